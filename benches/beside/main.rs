@@ -32,6 +32,8 @@ mod news;
 #[path = "../../tests/chaos/pods.rs"]
 #[allow(dead_code)]
 mod pods;
+#[path = "../../tests/support/program.rs"]
+mod program;
 #[path = "../../tests/chaos/registers.rs"]
 #[allow(dead_code)]
 mod registers;
@@ -119,7 +121,7 @@ fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Fig
 
 /// The proxy is where the clients are: on a machine that never vanishes.
 fn start_proxy(hive: &Hive, dir: &Path) -> Result<(Process, SocketAddr), String> {
-    let exe = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let exe = &program::exe();
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 6379));
     let dns = hive.dns.addr().to_string();
     let args = ["proxy", "--service", SERVICE, "--dns-server", &dns];

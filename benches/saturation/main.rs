@@ -47,12 +47,8 @@ struct Arguments {
 fn main() -> ExitCode {
     let command = std::iter::once("saturation".to_owned()).chain(figures::arguments());
     let arguments = Arguments::parse_from(command);
-    let hive = Hive::with(3, |options| {
-        if let Some(other) = std::env::var_os("HIVE_BIN") {
-            options.exe = other.into();
-        }
-        options.hive_args.extend(arguments.hive_arg.iter().cloned());
-    });
+    let hive =
+        Hive::with(3, |options| options.hive_args.extend(arguments.hive_arg.iter().cloned()));
     let mut hive = hive.expect("a Redis server");
     let before = hive.settle();
     let stories: Vec<usize> = (1..=3).map(|host| transitions(&hive, host)).collect();

@@ -23,6 +23,7 @@ use super::lab::{self, Lab};
 use super::load::Service;
 pub use super::pods::{connect, launch};
 use super::pods::{start_hive, start_redis};
+use super::program::exe;
 use super::watch::Watch;
 
 /// What every hive and every Redis of a run is started with.
@@ -359,10 +360,9 @@ impl Hive {
 
     /// Runs a command of redis-hive beside a sidecar; what it says if it fails.
     pub fn command(&self, host: u8, args: &[&str]) -> Result<String, String> {
-        let exe = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
         let args = args.iter().map(OsString::from).collect();
         let mut command = std::process::Command::new("ip");
-        command.args(lab::inside(host, exe, args));
+        command.args(lab::inside(host, &exe(), args));
         let out = command.output().map_err(|e| e.to_string())?;
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
         if out.status.success() {

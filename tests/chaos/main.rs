@@ -5,6 +5,7 @@
 //! - `HIVE_CHAOS_SEED=N`: the seed of the first mix; each further one takes the next number.
 //! - `HIVE_CHAOS_ONLY=TEXT`: only the hives and steps whose names contain it.
 //! - `HIVE_CHAOS_LOG=debug`: how much the sidecars write; `HIVE_DEV_KEEP=1` keeps their logs.
+//! - `HIVE_BIN=/path/to/redis-hive`: another program than the one that was built with this test.
 //! - `HIVE_TEST_POOL_MODE=shared`: clients share connections to the master.
 //! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in PATH.
 
@@ -24,6 +25,8 @@ mod news;
 mod plan;
 mod planned;
 mod pods;
+#[path = "../support/program.rs"]
+mod program;
 mod quorum;
 mod registers;
 mod relay;

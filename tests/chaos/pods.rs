@@ -12,6 +12,7 @@ use redis_hive::cli::dev::process::Process;
 use super::hive::service::SERVICE;
 use super::hive::{Node, Setting};
 use super::lab;
+use super::program::exe;
 
 /// Connects; nothing on it takes longer than `wait`.
 pub fn connect(addr: SocketAddr, wait: Duration) -> redis::RedisResult<redis::Connection> {
@@ -60,12 +61,10 @@ pub fn start_hive(setting: &Setting, node: &Node, dns: SocketAddr) -> io::Result
         push("--pool-mode", &mode);
     }
     args.extend(setting.hive_args.iter().chain(&node.hive_args).map(OsString::from));
-    let exe = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
-    launch(node.host, exe, args, node.dir.join("hive.log"))
+    launch(node.host, &exe(), args, node.dir.join("hive.log"))
 }
 
 /// Starts a program in a node's namespace; it dies with this process.
 pub fn launch(host: u8, program: &Path, args: Vec<OsString>, log: PathBuf) -> io::Result<Process> {
-    let exe = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
-    Process::start(exe, Path::new("ip"), lab::inside(host, program, args), log)
+    Process::start(&exe(), Path::new("ip"), lab::inside(host, program, args), log)
 }

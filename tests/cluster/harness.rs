@@ -5,6 +5,8 @@
 mod end;
 #[path = "../support/http.rs"]
 pub mod http;
+#[path = "../support/program.rs"]
+mod program;
 #[path = "../support/service.rs"]
 pub mod service;
 #[path = "harness/turn.rs"]
@@ -29,6 +31,7 @@ use redis_hive::cli::dev::process::Process;
 use serde_json::Value;
 
 use super::clients::{Auth, Login};
+pub use program::exe;
 use service::{DnsServer, SERVICE};
 use turn::Turn;
 #[allow(unused_imports)] // Benches use only some.
@@ -41,11 +44,6 @@ pub const PAUSE: Duration = Duration::from_millis(2_500);
 /// After so long without a request, a session continues at the next master, whatever happens to the old one. It takes two
 /// heartbeats, and whatever a busy machine adds to them.
 pub const IDLE: Duration = Duration::from_secs(2);
-
-/// The binary under test.
-pub fn exe() -> PathBuf {
-    PathBuf::from(env!("CARGO_BIN_EXE_redis-hive"))
-}
 
 /// The server to test with; `None`, said loudly, where there is none.
 pub fn redis_server() -> Option<PathBuf> {

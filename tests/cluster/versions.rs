@@ -17,8 +17,8 @@ const ENDS: Duration = Duration::from_secs(15);
 
 /// The released program; `None`, said loudly, where it was not built.
 pub fn released() -> Option<PathBuf> {
-    let program = exe();
-    let target = program.parent().and_then(Path::parent).expect("a folder of builds");
+    let built = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
+    let target = built.parent().and_then(Path::parent).expect("a folder of builds");
     let found = target.join("released/redis-hive");
     if found.is_file() {
         return Some(found);
