@@ -1,8 +1,9 @@
 //! What commands do to data, and which of them may travel on a connection that many clients use.
 
 use std::borrow::Cow;
+use std::sync::LazyLock;
 
-use super::{Does, does};
+use super::{Does, SIZE, SLOTS, does, key, slot};
 
 /// Requests that do not need a connection of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,14 +61,54 @@ const WRITES: &[&str] = &[
     "XTRIM", "ZADD", "ZINCRBY", "ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE",
 ];
 
+/// The lists that have a command.
+#[derive(Clone, Copy, Default)]
+struct Listed {
+    reads: bool,
+    dataless: bool,
+    alone: bool,
+    writes: bool,
+}
+
+/// A hash table of all lists: searching them took a tenth of the instructions of a shared request. A name whose slot is taken
+/// is in the next free one.
+static INDEX: LazyLock<Vec<Option<(&str, Listed)>>> = LazyLock::new(|| {
+    let mut index = vec![None; SIZE];
+    for name in READS.iter().chain(WRITES) {
+        let is_in = |list: &[&str]| list.contains(name);
+        let listed = Listed {
+            reads: is_in(READS),
+            dataless: is_in(DATALESS),
+            alone: is_in(ALONE),
+            writes: is_in(WRITES),
+        };
+        if let Some(free) = slots(name.as_bytes()).find(|at| index[*at].is_none()) {
+            index[free] = Some((*name, listed));
+        }
+    }
+    index
+});
+
+/// The places of [`INDEX`] at which a name may be, in order.
+fn slots(name: &[u8]) -> impl Iterator<Item = usize> {
+    let first = slot(key(name), SLOTS.multiplier);
+    (first..first + SIZE).map(|at| at % SIZE)
+}
+
+fn listed(name: &[u8]) -> Listed {
+    let mut entries = slots(name).map_while(|at| INDEX[at]);
+    let found = entries.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+    found.map(|(_, listed)| listed).unwrap_or_default()
+}
+
 /// Whether this command changes no data. One that is not known may.
 pub(in super::super) fn reads(name: &[u8]) -> bool {
-    is_listed(READS, name)
+    listed(name).reads
 }
 
 /// Whether the reply to this command may show data.
 pub(in super::super) fn shows_data(name: &[u8]) -> bool {
-    !is_listed(DATALESS, name)
+    !listed(name).dataless
 }
 
 /// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
@@ -76,20 +117,12 @@ pub(in super::super) fn kind<'a>(
     name: &[u8],
     second: impl FnOnce() -> Option<Cow<'a, [u8]>>,
 ) -> Option<Kind> {
-    match does(name, second) {
-        Does::Sets(_) | Does::SetsInfo | Does::Notifies | Does::Hello => Some(Kind::Setup),
-        Does::Nothing if is_listed(WRITES, name) => Some(Kind::Write),
-        Does::Nothing if reads(name) && !is_listed(ALONE, name) => Some(Kind::Read),
+    match (does(name, second), listed(name)) {
+        (Does::Sets(_) | Does::SetsInfo | Does::Notifies | Does::Hello, _) => Some(Kind::Setup),
+        (Does::Nothing, Listed { writes: true, .. }) => Some(Kind::Write),
+        (Does::Nothing, Listed { reads: true, alone: false, .. }) => Some(Kind::Read),
         _ => None,
     }
-}
-
-fn is_listed(names: &[&str], name: &[u8]) -> bool {
-    let mut upper = [0; 24];
-    let Some(upper) = upper.get_mut(..name.len()) else { return false };
-    upper.copy_from_slice(name);
-    upper.make_ascii_uppercase();
-    names.binary_search_by(|known| known.as_bytes().cmp(upper)).is_ok()
 }
 
 #[cfg(test)]
@@ -108,6 +141,7 @@ mod tests {
             assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
         }
         assert!([DATALESS, ALONE].concat().iter().all(|name| READS.contains(name)));
+        assert!(READS.iter().all(|name| reads(name.to_lowercase().as_bytes())));
         for name in WRITES {
             assert_eq!(kind_of(name), Some(Kind::Write), "{name}");
             assert!(!READS.contains(name), "{name}");
