@@ -1,10 +1,14 @@
 //! Socket options, and single system calls on sockets.
+//!
+//! Data is sent and received without the C library, which adds two locked instructions to each call so that threads can be
+//! cancelled.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use rustix::net::{RecvFlags, SendFlags};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::Interest;
 use tokio::net::{TcpSocket, TcpStream};
@@ -81,7 +85,7 @@ pub(super) fn shutdown_write(stream: &TcpStream) {
 
 /// Receives once, even if tokio considers the socket not ready.
 pub(super) fn recv_now(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
-    (&*SockRef::from(stream)).read(buffer)
+    Ok(rustix::net::recv(stream, buffer, RecvFlags::empty())?.0)
 }
 
 /// Whether there is a byte (1) or the end of file (0), even if tokio considers the socket not
@@ -121,11 +125,11 @@ pub(super) fn recv_after(
 }
 
 /// Sends once if the socket is ready; 0 if it is not. If less is sent than requested, its buffer is
-/// full, as with [`recv`]. (Rust programs ignore SIGPIPE.)
+/// full, as with [`recv`].
 pub(super) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     let mut sent = 0;
     let result = stream.try_io(Interest::WRITABLE, || {
-        sent = (&*SockRef::from(stream)).write(bytes)?;
+        sent = rustix::net::send(stream, bytes, SendFlags::NOSIGNAL)?;
         if sent < bytes.len() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
