@@ -14,14 +14,13 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Waker;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::runtime::{self, LocalOptions};
 use tokio::sync::{Semaphore, mpsc, watch};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::back::Pool;
 use super::copies::Held;
@@ -154,6 +153,14 @@ async fn run(
         }
     });
     stop.cancelled().await;
+}
+
+/// Returns at this time; never if there is none.
+async fn reached(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
 }
 
 /// The state of a worker's thread.
@@ -320,21 +327,6 @@ impl Worker {
                 ledger.note_text(sha);
             }
         }
-    }
-
-    /// Reserves a slot for a relay, which is woken when the route changes.
-    pub(super) fn enrol(&self, waker: Waker, visitor: bool) -> u32 {
-        self.tally().attached.add(1);
-        self.relays.borrow_mut().enrol(waker, visitor)
-    }
-
-    /// Frees the slot. Returns `false` if it was free.
-    pub(super) fn leave(&self, slot: u32) -> bool {
-        let left = self.relays.borrow_mut().leave(slot);
-        if left {
-            self.tally().attached.take_one();
-        }
-        left
     }
 
     /// The client of the relay in `slot` has closed: wakes the relay when the time for the last

@@ -30,6 +30,20 @@ impl Session {
     pub(in crate::proxy) fn worker(&self) -> &Rc<Worker> {
         self.seat.worker()
     }
+
+    /// Reports to the worker after a turn with a master: whether replies are outstanding, which scripts are used, and what a
+    /// list of clients shows. `upstream`: its own connection.
+    pub(super) fn account(&mut self, upstream: Option<&TcpStream>) {
+        self.seat.be_busy(!self.ledger.is_settled());
+        let (worker, slot) = (self.seat.worker(), self.seat.slot());
+        if worker.is_listing() {
+            worker.list_session(self, upstream);
+        }
+        let asked = !self.ledger.scripts().is_empty() && worker.asks_for_scripts(slot);
+        if self.ledger.take_script_news() || asked {
+            worker.runs_scripts(slot, &self.ledger);
+        }
+    }
 }
 
 /// A session without a master: what remains when a relay loses its master.

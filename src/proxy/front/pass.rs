@@ -91,9 +91,9 @@ pub(in crate::proxy) enum Fault {
 }
 
 impl<'a> Pass<'a> {
-    /// The checks of one direction of the session in `slot`.
-    pub(in crate::proxy) fn new(seat: &'a Seat, generation: u64, slot: u32, way: Way) -> Pass<'a> {
-        Pass { worker: seat.worker(), seat, generation, slot, way }
+    /// The checks of one direction of this session.
+    pub(in crate::proxy) fn new(seat: &'a Seat, generation: u64, way: Way) -> Pass<'a> {
+        Pass { worker: seat.worker(), seat, generation, slot: seat.slot(), way }
     }
 
     /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate

@@ -25,8 +25,6 @@ use crate::proxy::socket;
 
 /// A half-closed session ends after this many checks (every 10 s) without data.
 const IDLE_SWEEPS: u8 = 6;
-/// The value before the first poll.
-const NO_SLOT: u32 = u32::MAX;
 
 /// A session with a master. It ends with either side, or with its generation.
 pub(in crate::proxy) struct Relay {
@@ -40,11 +38,8 @@ struct Link {
     up: Flow,
     down: Flow,
     generation: u64,
-    slot: u32,
     sweeps: u8,
     idle: u8,
-    /// The worker counts this session as busy.
-    counted: bool,
     /// The client does not accept replies any longer.
     deaf: bool,
 }
@@ -85,10 +80,8 @@ impl Relay {
             up: Flow::new(Vec::new(), 0, unread),
             down: Flow::default(),
             generation,
-            slot: NO_SLOT,
             sweeps,
             idle: 0,
-            counted: false,
             deaf: false,
         };
         Relay { link: Some(link) }
@@ -127,7 +120,8 @@ impl Future for Relay {
         let Some(link) = &mut relay.link else { return Poll::Ready(()) };
         let waited = link.session.ledger.waiting();
         let end = link.turn(cx);
-        link.account(waited);
+        link.session.worker().count_waiting(waited, link.session.ledger.waiting());
+        link.session.account(Some(&link.master));
         let end = ready!(end);
         if let Some(link) = relay.link.take() {
             link.end(end);
@@ -138,7 +132,7 @@ impl Future for Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        if let Some(link) = &mut self.link {
+        if let Some(link) = &self.link {
             // The worker is shutting down.
             link.reset_both();
             link.leave();
@@ -148,11 +142,7 @@ impl Drop for Relay {
 
 impl Link {
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        if self.slot == NO_SLOT {
-            let worker = self.session.worker();
-            self.slot = worker.enrol(cx.waker().clone(), self.session.seat.is_visitor());
-            worker.tally().linked.add(1);
-        }
+        self.session.seat.enrol(cx.waker());
         if self.session.worker().shared().routes.stamp().generation() != self.generation {
             return self.outdated(cx).map_or(Poll::Pending, Poll::Ready);
         }
@@ -192,7 +182,7 @@ impl Link {
     }
 
     fn poll_down(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let (from, to, ledger) = (&self.master, &self.session.client, &mut self.session.ledger);
         let last = &mut self.session.last_reply;
         self.down.poll(cx, &mut Road { from, to, pass, ledger, last, turn: TURN })
@@ -200,7 +190,7 @@ impl Link {
 
     fn poll_up(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
         let turn = if self.takes_turns() { turns::BYTES } else { TURN };
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Requests);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Requests);
         let (from, to, ledger) = (&self.session.client, &self.master, &mut self.session.ledger);
         // Only replies count for the age of a session.
         let last = &mut Time(0);
@@ -246,7 +236,7 @@ impl Link {
             Ok(()) if self.session.ledger.waits() || self.down.done => {
                 socket::shutdown_write(&self.master)
             }
-            Ok(()) => self.session.worker().wait_for_last_replies(self.slot),
+            Ok(()) => self.session.worker().wait_for_last_replies(self.session.seat.slot()),
             Err(Fault::Source) => return Some(End::Client),
             // The master may have sent a reply before that. The end of its data ends the session.
             Err(Fault::Sink) if !self.down.done => self.up = Flow::default(),
@@ -264,10 +254,10 @@ impl Link {
     /// peer that vanished, or a client that never closes after its master did, would stay forever.
     fn half_closed(&mut self) -> Poll<End> {
         let worker = self.session.worker();
-        if self.up.done && worker.relays.borrow_mut().take_late(self.slot) {
+        if self.up.done && worker.relays.borrow_mut().take_late(self.session.seat.slot()) {
             socket::shutdown_write(&self.master);
         }
-        worker.relays.borrow_mut().half_closed(self.slot);
+        worker.relays.borrow_mut().half_closed(self.session.seat.slot());
         if worker.sweeps() != self.sweeps {
             self.sweeps = worker.sweeps();
             let moved = self.up.take_moved() | self.down.take_moved();
@@ -299,8 +289,10 @@ impl Link {
     /// outstanding or incomplete.
     fn is_drained(&self) -> bool {
         let worker = self.session.worker();
-        let sent_home =
-            || self.session.seat.is_visitor() && worker.relays.borrow().is_sent_home(self.slot);
+        let sent_home = || {
+            self.session.seat.is_visitor()
+                && worker.relays.borrow().is_sent_home(self.session.seat.slot())
+        };
         (worker.is_draining() || sent_home())
             && self.up.is_empty()
             && self.down.is_empty()
@@ -312,30 +304,7 @@ impl Link {
             }
     }
 
-    /// Reports to the worker whether replies are outstanding, how many bytes are held back instead
-    /// of `waited`, and which scripts are used.
-    fn account(&mut self, waited: u32) {
-        let busy = !self.session.ledger.is_settled();
-        if busy != self.counted {
-            self.counted = busy;
-            self.session.worker().count_busy(busy);
-        }
-        let waiting = self.session.ledger.waiting();
-        if waiting != waited {
-            self.session.worker().count_waiting(waited, waiting);
-        }
-        let worker = self.session.seat.worker();
-        if worker.is_listing() {
-            let upstream = Some(&self.master);
-            worker.list_relay(self.slot, &self.session, upstream);
-        }
-        let asked = !self.session.ledger.scripts().is_empty() && worker.asks_for_scripts(self.slot);
-        if self.session.ledger.take_script_news() || asked {
-            worker.runs_scripts(self.slot, &self.session.ledger);
-        }
-    }
-
-    fn end(mut self, end: End) {
+    fn end(self, end: End) {
         self.leave();
         match end {
             // Data in transit to the client is still delivered. Then the connection closes.
@@ -370,15 +339,9 @@ impl Link {
     }
 
     /// The worker no longer tracks this relay.
-    fn leave(&mut self) {
-        let worker = self.session.worker();
-        worker.count_waiting(self.session.ledger.waiting(), 0);
-        if std::mem::take(&mut self.counted) {
-            worker.count_busy(false);
-        }
-        if worker.leave(self.slot) {
-            worker.tally().linked.take_one();
-        }
+    fn leave(&self) {
+        self.session.worker().count_waiting(self.session.ledger.waiting(), 0);
+        self.session.seat.leave();
     }
 }
 

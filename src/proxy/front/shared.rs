@@ -32,8 +32,6 @@ use piece::Next;
 const PIPELINE_MAX: usize = piece::PIECE_MAX;
 /// Capacity of buffers that an idle session keeps.
 const KEPT: usize = 256;
-/// The value before the first poll.
-const NO_SLOT: u32 = u32::MAX;
 
 /// The task of a session. It ends with the client, or when the session continues elsewhere.
 pub(in crate::proxy) struct Sharer(Rc<Guest>);
@@ -41,7 +39,6 @@ pub(in crate::proxy) struct Sharer(Rc<Guest>);
 struct Core {
     session: Session,
     generation: u64,
-    slot: u32,
     waker: Option<Waker>,
     /// Received data. It starts with the current piece.
     input: Vec<u8>,
@@ -64,8 +61,6 @@ struct Core {
     eof: bool,
     /// The client does not accept replies any longer. Its requests are still executed.
     deaf: bool,
-    /// The worker counts this session as busy.
-    counted: bool,
 }
 
 /// What happens with the current piece.
@@ -108,7 +103,6 @@ impl Sharer {
         Sharer(Rc::new(Guest(RefCell::new(Some(Core {
             session,
             generation,
-            slot: NO_SLOT,
             waker: None,
             input: Vec::new(),
             piece: 0,
@@ -122,7 +116,6 @@ impl Sharer {
             unread,
             eof: false,
             deaf: false,
-            counted: false,
         })))))
     }
 
@@ -146,7 +139,7 @@ impl Future for Sharer {
         let mut place = self.0.0.borrow_mut();
         let Some(core) = place.as_mut() else { return Poll::Ready(()) };
         let end = core.turn(cx, &self.0);
-        core.account();
+        core.session.account(None);
         let end = ready!(end);
         let core = place.take();
         drop(place);
@@ -161,19 +154,17 @@ impl Drop for Sharer {
     fn drop(&mut self) {
         // Otherwise the worker is shutting down.
         let core = self.0.0.borrow_mut().take();
-        if let Some(mut core) = core {
+        if let Some(core) = core {
             socket::reset_on_close(&core.session.client);
-            core.leave();
+            core.session.seat.leave();
         }
     }
 }
 
 impl Core {
     fn turn(&mut self, cx: &mut Context<'_>, guest: &Rc<Guest>) -> Poll<End> {
-        if self.slot == NO_SLOT {
-            self.slot = self.session.worker().enrol(cx.waker().clone(), false);
-            self.waker = Some(cx.waker().clone());
-        }
+        self.session.seat.enrol(cx.waker());
+        self.waker.get_or_insert_with(|| cx.waker().clone());
         loop {
             if self.session.worker().shared().routes.stamp().generation() != self.generation {
                 // The connection first reads what the old master has sent, and then reports its end.
@@ -289,7 +280,7 @@ impl Core {
 
     /// Sends the replies to the client.
     fn deliver(&mut self) -> Poll<Option<End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let permit = match ready!(pass.ask(&self.session.ledger, false)) {
             Ok(permit) => permit,
             Err(Fault::Outdated) => return self.outdated().map(Some),
@@ -300,7 +291,7 @@ impl Core {
 
     /// The same with a permit, when enough copies have what the replies show.
     fn confirm(&mut self, permit: &Permit) -> Poll<Option<End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         if permit.awaits {
             let (waits, size) = (self.waits.take(), self.replies.len());
             match pass.ask_copies(&self.session.ledger, waits, size, permit.now) {
@@ -317,7 +308,7 @@ impl Core {
 
     /// The same without waiting.
     fn answer(&mut self, permit: &Permit) -> Poll<Option<End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let verdict = pass.judge(&mut self.session.ledger, &self.replies, permit);
         let clear = self.replies.get(..verdict.clear).unwrap_or_default();
         let sent = match clear {
@@ -364,18 +355,5 @@ impl Core {
         (self.piece, self.progress) = (0, Progress::Idle);
         self.input.shrink_to(KEPT);
         self.replies.shrink_to(KEPT);
-    }
-
-    /// Reports to the worker whether replies are outstanding, and describes the client for a list.
-    fn account(&mut self) {
-        let busy = !self.session.ledger.is_settled();
-        let worker = self.session.worker();
-        if busy != self.counted {
-            self.counted = busy;
-            worker.count_busy(busy);
-        }
-        if worker.is_listing() {
-            worker.list_relay(self.slot, &self.session, None);
-        }
     }
 }

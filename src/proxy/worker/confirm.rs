@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Worker;
+use super::{Worker, reached};
 
 /// How often waiting sessions check their time limit.
 const LOOK: Duration = Duration::from_millis(250);
@@ -79,9 +79,6 @@ impl Worker {
 
     /// Returns when the waiting sessions have to check again.
     pub(super) async fn look_time(&self) {
-        match self.awaiting.look.get() {
-            Some(at) => tokio::time::sleep_until(at).await,
-            None => std::future::pending().await,
-        }
+        reached(self.awaiting.look.get()).await;
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Wait, Worker};
+use super::{Wait, Worker, reached};
 
 /// A hold is confirmed after this time even if replies are outstanding. Clients wait in the
 /// meantime, and a session with a slower request is closed (ELECTION 6.2).
@@ -39,7 +39,7 @@ struct Settling {
 
 impl Worker {
     /// One relay more, or one less, has outstanding replies.
-    pub(in crate::proxy) fn count_busy(&self, more: bool) {
+    pub(super) fn count_busy(&self, more: bool) {
         let busy = self.replies.busy.get();
         self.replies.busy.set(if more { busy + 1 } else { busy.saturating_sub(1) });
         if self.replies.busy.get() == 0 {
@@ -88,10 +88,7 @@ impl Worker {
 
     /// Returns when a hold becomes a long one.
     pub(super) async fn becomes_long(&self) {
-        match self.replies.long_at.get() {
-            Some(at) => tokio::time::sleep_until(at).await,
-            None => std::future::pending().await,
-        }
+        reached(self.replies.long_at.get()).await;
     }
 
     /// Lets the sessions whose requests wait notify their clients.
@@ -108,9 +105,6 @@ impl Worker {
 
     /// Returns when the hold has to be confirmed at the latest.
     pub(super) async fn overdue(&self) {
-        match self.replies.settling.get() {
-            Some(settling) => tokio::time::sleep_until(settling.until).await,
-            None => std::future::pending().await,
-        }
+        reached(self.replies.settling.get().map(|settling| settling.until)).await;
     }
 }

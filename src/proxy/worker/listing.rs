@@ -75,13 +75,9 @@ impl Worker {
         self.lists.running.get()
     }
 
-    /// Adds the client of the relay in `slot` to the list. `upstream`: its own connection.
-    pub(in crate::proxy) fn list_relay(
-        &self,
-        slot: u32,
-        session: &Session,
-        upstream: Option<&TcpStream>,
-    ) {
+    /// Adds a client with a master to the list. `upstream`: its own connection.
+    pub(in crate::proxy) fn list_session(&self, session: &Session, upstream: Option<&TcpStream>) {
+        let slot = session.seat.slot();
         let held = self.relays.borrow().is_held(slot).then_some(ClientState::Held);
         self.lists.add(slot, || {
             let client = Client::of(session, held)?;

@@ -1,8 +1,10 @@
 //! A client's place at a worker.
 
+use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 
 use tokio::net::TcpStream;
 
@@ -11,6 +13,9 @@ use crate::proxy::back::Own;
 use crate::proxy::front::meter::Meter;
 use crate::proxy::front::session;
 use crate::proxy::front::{Session, accept};
+
+/// The slot of a session that has no master.
+const NO_SLOT: u32 = u32::MAX;
 
 /// Where clients arrive: at the write port or the read port.
 pub(in crate::proxy) struct Door {
@@ -38,7 +43,8 @@ impl Door {
     /// Serves a client that is already included in the counters.
     pub(super) fn admit(self: &Rc<Door>, client: io::Result<TcpStream>) {
         let meter = Meter::new(self.worker.now());
-        let seat = Seat(Box::new(Place { door: self.clone(), meter }));
+        let (slot, busy) = (Cell::new(NO_SLOT), Cell::new(false));
+        let seat = Seat(Box::new(Place { door: self.clone(), meter, slot, busy }));
         if let Ok(client) = client {
             tokio::task::spawn_local(session::serve(Session::new(client, seat)));
         }
@@ -52,6 +58,9 @@ pub(in crate::proxy) struct Seat(Box<Place>);
 struct Place {
     door: Rc<Door>,
     meter: Meter,
+    slot: Cell<u32>,
+    /// The worker counts this session among those with outstanding replies.
+    busy: Cell<bool>,
 }
 
 impl Seat {
@@ -62,6 +71,42 @@ impl Seat {
     /// What is measured of this client.
     pub(in crate::proxy) fn meter(&self) -> &Meter {
         &self.0.meter
+    }
+
+    /// The number by which the worker wakes the session, while it has a master.
+    pub(in crate::proxy) fn slot(&self) -> u32 {
+        self.0.slot.get()
+    }
+
+    /// The session has a master: its task is woken when the route changes. Further calls do nothing.
+    #[inline]
+    pub(in crate::proxy) fn enrol(&self, waker: &Waker) {
+        if self.slot() == NO_SLOT {
+            let worker = self.worker();
+            self.0.slot.set(worker.relays.borrow_mut().enrol(waker.clone(), self.is_visitor()));
+            worker.tally().attached.add(1);
+            worker.tally().linked.add(self.meter().own.get().is_some().into());
+        }
+    }
+
+    /// Undoes [`Seat::enrol`].
+    pub(in crate::proxy) fn leave(&self) {
+        self.be_busy(false);
+        let worker = self.worker();
+        if worker.relays.borrow_mut().leave(self.0.slot.replace(NO_SLOT)) {
+            worker.tally().attached.take_one();
+            if self.meter().own.get().is_some() {
+                worker.tally().linked.take_one();
+            }
+        }
+    }
+
+    /// Whether replies are outstanding. A hold waits for them.
+    #[inline]
+    pub(in crate::proxy) fn be_busy(&self, busy: bool) {
+        if self.0.busy.replace(busy) != busy {
+            self.worker().count_busy(busy);
+        }
     }
 
     /// Hands the client to the other proxy of this node if there is no route here, or closes it if

@@ -79,11 +79,11 @@ impl Link {
     }
 
     fn wait_for_late(&self) -> Settled {
-        let worker = self.session.worker();
+        let (worker, slot) = (self.session.worker(), self.session.seat.slot());
         // The first call also forgets what an earlier session has left in this slot.
-        let is_over = worker.relays.borrow_mut().take_late(self.slot);
-        if worker.relays.borrow_mut().hears_out(self.slot) {
-            worker.wait_for_last_replies(self.slot);
+        let is_over = worker.relays.borrow_mut().take_late(slot);
+        if worker.relays.borrow_mut().hears_out(slot) {
+            worker.wait_for_last_replies(slot);
         } else if is_over {
             return Settled::Over(End::Cut(Why::Outstanding));
         }

@@ -30,7 +30,7 @@ impl Link {
     /// They go out when the copies of the next master have what they show. Otherwise the client gets errors.
     pub(super) fn settle_waiting(&mut self) -> Settled {
         let Some((number, since)) = self.down.waits() else { return Settled::Done };
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         match pass.ask_next_copies(number, since) {
             Poll::Ready(true) => self.release(since),
             Poll::Pending => Settled::Waits,
@@ -47,7 +47,7 @@ impl Link {
     /// Releases replies of an old master that came before this time, and sends what the client takes at once.
     pub(super) fn release(&mut self, since: Time) -> Settled {
         let (mut said, released) = self.down.take();
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         // The old master may have refused requests that the next one can execute.
         let permit = Permit { now: since, held: true, awaits: true };
         let verdict = pass.judge(&mut self.session.ledger, &said[released..], &permit);
@@ -82,7 +82,7 @@ impl Link {
         if !self.tell(errors) {
             return End::Cut(Why::Outstanding);
         }
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let moves = pass.may_continue(&self.session.ledger, self.session.last_reply);
         // A reset could overtake what was sent.
         if moves { self.part(Parted::Outdated) } else { End::Drained }

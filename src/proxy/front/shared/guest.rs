@@ -131,10 +131,10 @@ impl Core {
         if self.kind == Kind::Setup || waited || self.session.worker().is_draining() {
             return false;
         }
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let Poll::Ready(Ok(permit)) = pass.ask(&self.session.ledger, false) else { return false };
         let handed = self.confirm(&permit);
-        self.account();
+        self.session.account(None);
         match handed {
             Poll::Ready(Some(end)) => self.progress = Progress::Over(end),
             Poll::Ready(None) => {}
@@ -145,7 +145,7 @@ impl Core {
     }
 
     fn release(&mut self, batch: &mut Vec<u8>) -> Option<u64> {
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Requests);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Requests);
         let permit = match pass.ask(&self.session.ledger, false) {
             Poll::Ready(Ok(permit)) => permit,
             // The worker wakes this session when requests may be sent again.
@@ -183,7 +183,7 @@ impl Core {
             self.session.ledger.writes_shared();
         }
         self.progress = Progress::Sent;
-        self.account();
+        self.session.account(None);
         Some(replies)
     }
 

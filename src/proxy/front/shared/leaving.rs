@@ -51,7 +51,7 @@ impl Core {
     }
 
     pub(super) fn end(mut self, end: End) {
-        self.leave();
+        self.session.seat.leave();
         match end {
             End::Closed => {}
             End::Drained => session::drained(self.session.client, self.session.seat),
@@ -96,14 +96,5 @@ impl Core {
             owed: self.replies.into_boxed_slice(),
             parted,
         }
-    }
-
-    /// The worker no longer tracks this session.
-    pub(super) fn leave(&mut self) {
-        let worker = self.session.worker();
-        if std::mem::take(&mut self.counted) {
-            worker.count_busy(false);
-        }
-        worker.leave(self.slot);
     }
 }

@@ -39,7 +39,7 @@ impl Core {
             let size = self.replies.len();
             self.waits = Some(Waits::new(shared.copies.number(), now, &worker.held, size));
         }
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let since = self.waits.as_ref().map_or(now, |waits| waits.since);
         let goes_out = match &self.waits {
             Some(waits) => ready!(pass.ask_next_copies(waits.number, since)),
@@ -57,7 +57,7 @@ impl Core {
         if let Some(end) = self.deny(false) {
             return Poll::Ready(end);
         }
-        let pass = Pass::new(&self.session.seat, self.generation, self.slot, Way::Replies);
+        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let continues = pass.may_continue(&self.session.ledger, self.session.last_reply);
         Poll::Ready(if continues { End::Part(Parted::Outdated, None) } else { End::Drained })
     }
