@@ -94,6 +94,11 @@ pub(super) fn peek_now(stream: &TcpStream) -> io::Result<usize> {
     SockRef::from(stream).peek(&mut [MaybeUninit::uninit()])
 }
 
+/// Whether the other side has neither closed the connection nor sent anything.
+pub(super) fn is_quiet(stream: &TcpStream) -> bool {
+    peek_now(stream).is_err_and(|error| is_retry(&error))
+}
+
 /// Receives once if the socket is ready. If less arrives than fits, the socket is empty: its
 /// readiness is cleared at once, which saves another receive. 0 is the end of file.
 pub(super) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {

@@ -1,5 +1,6 @@
 //! `--pool-mode shared`: every client gets exactly the replies that it would get alone.
 
+mod again;
 mod failures;
 mod logins;
 mod slow;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use redis_hive::proxy::ProxySettings;
+use redis_hive::proxy::{Own, ProxySettings};
 
 use crate::fake::{Act, Client, Data, Fake, request, served_with, timed};
 use crate::rng::Rng;
@@ -41,11 +42,16 @@ fn address(server: &Server) -> SocketAddr {
     SocketAddr::new(server.addr.ip, server.addr.port)
 }
 
-/// How many clients have a connection of their own.
-fn own(hive: &Hive) -> usize {
+/// Why clients have connections of their own.
+fn reasons(hive: &Hive) -> Vec<Own> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let listed = runtime.block_on(hive.proxy.lister().list(1000));
-    listed.clients.iter().filter(|client| client.own.is_some()).count()
+    listed.clients.iter().filter_map(|client| client.own).collect()
+}
+
+/// How many clients have one.
+fn own(hive: &Hive) -> usize {
+    reasons(hive).len()
 }
 
 /// Users, their passwords, and what only they may do. Every user may use the keys of the clients.

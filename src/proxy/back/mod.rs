@@ -49,7 +49,9 @@ words! {
         Mode = "own",
         /// A request that cannot share a connection.
         Command = "command",
-        /// Large requests, replies or pipelines.
+        /// A request whose effect or reply belongs to this connection.
+        Bound = "bound",
+        /// Large values or long pipelines.
         Large = "large",
         /// The client reads its replies slowly.
         Slow = "slow",
@@ -57,6 +59,13 @@ words! {
         Login = "login",
         /// A switchover interrupted a request.
         Moved = "moved",
+    }
+}
+
+impl Own {
+    /// Whether the session uses only its own connection from now on. Otherwise its ordinary requests can share again.
+    pub(super) fn is_final(self) -> bool {
+        !matches!(self, Own::Command | Own::Moved)
     }
 }
 

@@ -101,7 +101,7 @@ impl Setups {
         choose: impl Fn(&VecDeque<Free>) -> Option<usize>,
     ) -> Option<Free> {
         let mut free = self.free.borrow_mut();
-        free.retain(|free| free.generation == generation && is_open(&free.stream));
+        free.retain(|free| free.generation == generation && socket::is_quiet(&free.stream));
         let at = choose(&free)?;
         free.remove(at)
     }
@@ -156,9 +156,4 @@ pub(super) fn send(worker: &Rc<Worker>, generation: u64, guest: Rc<Guest>) {
 fn surplus(all: &VecDeque<Free>) -> Option<usize> {
     let same = |free: &Free| all.iter().filter(|other| other.common == free.common).count();
     all.iter().position(|free| same(free) > 1)
-}
-
-/// Whether Redis has neither closed the connection nor sent anything.
-fn is_open(stream: &TcpStream) -> bool {
-    socket::peek_now(stream).is_err_and(|error| socket::is_retry(&error))
 }

@@ -53,12 +53,23 @@ const ALONE: &[&str] = &[
 /// would have to wait in memory for its client.
 #[rustfmt::skip]
 const WRITES: &[&str] = &[
-    "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "EXPIRE", "EXPIREAT", "GEOADD", "HDEL", "HINCRBY",
-    "HINCRBYFLOAT", "HMSET", "HSET", "HSETNX", "INCR", "INCRBY", "INCRBYFLOAT", "LINSERT", "LPUSH", "LPUSHX",
-    "LREM", "LSET", "LTRIM", "MSET", "MSETNX", "PERSIST", "PEXPIRE", "PEXPIREAT", "PFADD", "PFCOUNT", "PFMERGE",
+    "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GEOADD",
+    "GEOSEARCHSTORE", "HDEL", "HEXPIRE", "HEXPIREAT", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HPERSIST", "HPEXPIRE",
+    "HPEXPIREAT", "HSET", "HSETEX", "HSETNX", "INCR", "INCRBY", "INCRBYFLOAT", "LINSERT", "LPUSH", "LPUSHX", "LREM",
+    "LSET", "LTRIM", "MSET", "MSETEX", "MSETNX", "PERSIST", "PEXPIRE", "PEXPIREAT", "PFADD", "PFCOUNT", "PFMERGE",
     "PSETEX", "PUBLISH", "RENAME", "RENAMENX", "RPUSH", "RPUSHX", "SADD", "SDIFFSTORE", "SET", "SETBIT", "SETEX",
-    "SETNX", "SETRANGE", "SINTERSTORE", "SMOVE", "SREM", "SUNIONSTORE", "TOUCH", "UNLINK", "XACK", "XADD", "XDEL",
-    "XTRIM", "ZADD", "ZINCRBY", "ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE",
+    "SETNX", "SETRANGE", "SINTERSTORE", "SMOVE", "SPUBLISH", "SREM", "SUNIONSTORE", "TOUCH", "UNLINK", "XACK",
+    "XADD", "XDEL", "XTRIM", "ZADD", "ZDIFFSTORE", "ZINCRBY", "ZINTERSTORE", "ZRANGESTORE", "ZREM",
+    "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZUNIONSTORE",
+];
+
+/// Further commands that applications use, sorted. They need the session's own connection, and leave nothing behind in it.
+#[rustfmt::skip]
+const OTHERS: &[&str] = &[
+    "ACL", "BITFIELD", "CONFIG", "FCALL", "FLUSHALL", "FLUSHDB", "FUNCTION", "GEORADIUS", "GEORADIUSBYMEMBER",
+    "GETDEL", "GETEX", "GETSET", "HGETDEL", "HGETEX", "LMOVE", "LMPOP", "LPOP", "MOVE", "PUBSUB", "RESTORE", "RPOP",
+    "RPOPLPUSH", "SCRIPT", "SORT", "SPOP", "VADD", "VREM", "VSETATTR", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX",
+    "XGROUP", "XSETID", "ZMPOP", "ZPOPMAX", "ZPOPMIN",
 ];
 
 /// The lists that have a command.
@@ -68,19 +79,21 @@ struct Listed {
     dataless: bool,
     alone: bool,
     writes: bool,
+    other: bool,
 }
 
 /// A hash table of all lists: searching them took a tenth of the instructions of a shared request. A name whose slot is taken
 /// is in the next free one.
 static INDEX: LazyLock<Vec<Option<(&str, Listed)>>> = LazyLock::new(|| {
     let mut index = vec![None; SIZE];
-    for name in READS.iter().chain(WRITES) {
+    for name in READS.iter().chain(WRITES).chain(OTHERS) {
         let is_in = |list: &[&str]| list.contains(name);
         let listed = Listed {
             reads: is_in(READS),
             dataless: is_in(DATALESS),
             alone: is_in(ALONE),
             writes: is_in(WRITES),
+            other: is_in(OTHERS),
         };
         if let Some(free) = slots(name.as_bytes()).find(|at| index[*at].is_none()) {
             index[free] = Some((*name, listed));
@@ -125,6 +138,22 @@ pub(in super::super) fn kind<'a>(
     }
 }
 
+/// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
+/// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
+pub(in super::super) fn binds<'a>(
+    name: &[u8],
+    second: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> bool {
+    match does(name, second) {
+        Does::Nothing => {
+            let Listed { reads, writes, other, .. } = listed(name);
+            !(reads || writes || other) || name.eq_ignore_ascii_case(b"CLIENT")
+        }
+        Does::Hello | Does::Tracks | Does::Mutes | Does::Names(_) | Does::Binds => true,
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -137,7 +166,7 @@ mod tests {
 
     #[test]
     fn the_lists_are_sorted_and_agree_with_the_table_of_effects() {
-        for names in [READS, DATALESS, ALONE, WRITES] {
+        for names in [READS, DATALESS, ALONE, WRITES, OTHERS] {
             assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
         }
         assert!([DATALESS, ALONE].concat().iter().all(|name| READS.contains(name)));
@@ -146,6 +175,23 @@ mod tests {
             assert_eq!(kind_of(name), Some(Kind::Write), "{name}");
             assert!(!READS.contains(name), "{name}");
         }
+    }
+
+    #[test]
+    fn unknown_commands_and_those_that_report_the_connection_bind() {
+        let binds = |words: &str| {
+            let mut words = words.split(' ').map(|word| Cow::from(word.as_bytes()));
+            binds(&words.next().expect("a word"), || words.next())
+        };
+        for words in ["CLIENT ID", "client info", "HELLO", "CLIENT REPLY", "JSON.GET", "READONLY"] {
+            assert!(binds(words), "{words}");
+        }
+        let followed =
+            ["MULTI", "EVAL", "BLPOP", "SCAN", "WAIT", "SELECT", "CLIENT SETNAME", "KEYS"];
+        for words in followed.iter().chain(OTHERS) {
+            assert!(!binds(words), "{words}");
+        }
+        assert!(OTHERS.iter().all(|name| kind_of(name).is_none()));
     }
 
     #[test]

@@ -7,7 +7,7 @@ mod data;
 
 use std::borrow::Cow;
 
-pub(super) use data::{Kind, kind, reads, shows_data};
+pub(super) use data::{Kind, binds, kind, reads, shows_data};
 
 /// The effect of a request on its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

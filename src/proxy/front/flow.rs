@@ -11,7 +11,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::net::TcpStream;
 
-use super::pass::{Fault, Pass, Permit, Replied, Stop, Verdict};
+use super::pass::{Fault, Pass, Permit, Replied, Stop, Verdict, Way};
+use super::shared::streak;
 use super::splice::{self, Pipe};
 use crate::election::Time;
 use crate::proxy::copies::Waits;
@@ -249,6 +250,9 @@ impl Flow {
         let Verdict { mut clear, body, stop, lapsed, edit } =
             road.pass.judge(road.ledger, &input, &permit);
         self.body = body;
+        if road.pass.way == Way::Requests {
+            streak::note(road.pass.seat, &input[..clear]);
+        }
         let input = match edit {
             Some(edit) => {
                 let mut bytes = input.into_owned();

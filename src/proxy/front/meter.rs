@@ -23,8 +23,10 @@ pub(in crate::proxy) struct Meter {
     pub(in crate::proxy) asked: Asked,
     /// Its place among the clients of its user, if those are limited.
     pub(in crate::proxy) place: Cell<Option<Place>>,
-    /// Why it has its own connection to the master; `None` while it may share one.
+    /// Why it has its own connection to the master; `None` while it needs none.
     pub(in crate::proxy) own: Cell<Option<Own>>,
+    /// How many of its last sends on that connection could have been shared.
+    pub(in crate::proxy) streak: Cell<u8>,
 }
 
 impl Meter {
@@ -40,6 +42,7 @@ impl Meter {
             asked: Asked::default(),
             place: Cell::new(None),
             own: Cell::new(None),
+            streak: Cell::new(0),
         }
     }
 

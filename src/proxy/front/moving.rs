@@ -141,7 +141,7 @@ impl Detached {
         match end {
             End::Shared => {
                 self.count_moved();
-                tokio::task::spawn_local(Sharer::resume(self.left));
+                tokio::task::spawn_local(Sharer::resume(self.left, None));
             }
             End::To(master, again) => {
                 let generation = self.left.generation;

@@ -18,6 +18,7 @@ use super::notices;
 use super::parted::{Leftover, Parted, Session};
 use super::pass::{Fault, Pass, Stop, Way};
 use super::session;
+use super::shared::{Sharer, streak};
 use crate::election::Time;
 use crate::proxy::back::Own;
 use crate::proxy::ledger::{Change, Why};
@@ -61,6 +62,8 @@ enum End {
     Cut(Why),
     /// The session may continue with another master.
     Part(Parted),
+    /// The session continues on shared connections.
+    Shares,
 }
 
 impl Relay {
@@ -73,7 +76,9 @@ impl Relay {
         unread: bool,
     ) -> Relay {
         let sweeps = session.worker().sweeps();
-        session.seat.has_own(Own::Mode);
+        if !session.seat.has_own() {
+            session.seat.give_own(Own::Mode);
+        }
         let link = Link {
             session,
             master,
@@ -176,6 +181,7 @@ impl Link {
             (true, _) if self.is_answered() => Poll::Ready(End::Complete),
             (true, true) => Poll::Ready(End::Complete),
             (false, false) if self.is_drained() => Poll::Ready(End::Drained),
+            (false, false) if self.may_share() => Poll::Ready(End::Shares),
             (false, false) => Poll::Pending,
             _ => self.half_closed(),
         }
@@ -285,6 +291,17 @@ impl Link {
             && self.session.worker().shared().settings.move_sessions
     }
 
+    /// Whether the next requests can be shared: the last ones were ordinary, and their replies prove that they were executed.
+    fn may_share(&self) -> bool {
+        let ledger = &self.session.ledger;
+        streak::is_complete(&self.session.seat)
+            && self.up.is_empty()
+            && self.stuck().is_none()
+            && self.is_at_rest()
+            && ledger.may_share()
+            && !ledger.is_early()
+    }
+
     /// Whether this node stops, or a redirected reader is to be disconnected, and no request is
     /// outstanding or incomplete.
     fn is_drained(&self) -> bool {
@@ -328,7 +345,12 @@ impl Link {
             }
             End::Part(parted) => {
                 socket::reset_on_close(&self.master);
-                session::outlive(self.into_leftover(parted));
+                session::outlive(self.into_leftover(parted).0);
+            }
+            End::Shares => {
+                self.session.seat.meter().streak.set(0);
+                let (left, own) = self.into_leftover(Parted::Shared);
+                tokio::task::spawn_local(Sharer::resume(left, Some(own)));
             }
         }
     }

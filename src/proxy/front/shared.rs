@@ -6,6 +6,7 @@
 mod guest;
 mod leaving;
 mod piece;
+pub(super) mod streak;
 mod waiting;
 
 use std::cell::RefCell;
@@ -54,8 +55,9 @@ struct Core {
     admitted: bool,
     /// The sessions with which it shares connections.
     group: Option<Member>,
-    /// The connection on which the last piece has set up the session, until it is known whether others may use it.
-    setup: Option<Box<TcpStream>>,
+    /// A connection that is as if only this client had used it: its own, or the one on which the last piece has set up the
+    /// session, until it is known whether others may use that one.
+    own: Option<Box<TcpStream>>,
     /// Read without waiting for readiness, until nothing is left.
     unread: bool,
     eof: bool,
@@ -112,21 +114,22 @@ impl Sharer {
             progress: Progress::Idle,
             admitted: false,
             group: None,
-            setup: None,
+            own: None,
             unread,
             eof: false,
             deaf: false,
         })))))
     }
 
-    /// Continues a session that had no master.
-    pub(in crate::proxy) fn resume(left: Leftover) -> Sharer {
+    /// Continues a session that had no master, or that has used this connection so far.
+    pub(in crate::proxy) fn resume(left: Leftover, own: Option<TcpStream>) -> Sharer {
         // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
         let admitted = left.session.ledger.common().1 > 0;
         let sharer = Sharer::new(left.session, left.generation, true);
         if let Some(core) = sharer.0.0.borrow_mut().as_mut() {
             core.admitted = admitted;
             core.input = left.tail;
+            core.own = own.map(Box::new);
         }
         sharer
     }
@@ -206,26 +209,20 @@ impl Core {
         if !self.session.ledger.may_share() {
             return own(Own::Command);
         }
-        if let Some(stream) = self.setup.take() {
+        let has_own = self.session.seat.has_own();
+        if let Some(stream) = self.own.take_if(|_| !has_own) {
             worker.pool.setups.keep(*stream, self.generation, guest, &self.session.ledger);
         }
         if self.group.as_ref().is_some_and(|group| group.is_refused()) {
-            return Some(End::Closed);
+            return if has_own { own(Own::Login) } else { Some(End::Closed) };
         }
         match piece::next(&self.input) {
-            Next::Special => {
-                let last = worker.pool.setups.take_back(self.generation, guest);
-                self.setup = last.map(Box::new);
+            Next::Special if !has_own => {
+                self.own = worker.pool.setups.take_back(self.generation, guest).map(Box::new);
                 own(Own::Command)
             }
-            Next::Piece(..) if self.input.len() > PIPELINE_MAX => own(Own::Large),
-            // `WAIT` needs a right for these writes that the next user may lack.
-            Next::Piece(Kind::Setup, length)
-                if self.session.ledger.has_written_shared()
-                    && piece::logs_in(&self.input, length) =>
-            {
-                own(Own::Command)
-            }
+            Next::Special => own(Own::Command),
+            Next::Piece(kind, length) if self.needs_own(kind, length) => own(Own::Command),
             Next::Piece(kind, length) => {
                 (self.kind, self.piece, self.progress) = (kind, length, Progress::Waits);
                 self.send(guest).err().and_then(own)
@@ -234,6 +231,20 @@ impl Core {
             Next::Part if self.eof => Some(End::Closed),
             Next::Part if self.input.is_empty() && worker.is_draining() => Some(End::Drained),
             Next::Part => None,
+        }
+    }
+
+    /// Whether this session needs its own connection for a piece that other sessions could share.
+    fn needs_own(&self, kind: Kind, length: usize) -> bool {
+        match kind {
+            _ if self.input.len() > PIPELINE_MAX => true,
+            // Its own connection needs the setting too.
+            Kind::Setup if self.session.seat.has_own() => true,
+            // `WAIT` needs a right for these writes that the next user may lack.
+            Kind::Setup => {
+                self.session.ledger.has_written_shared() && piece::logs_in(&self.input, length)
+            }
+            Kind::Read | Kind::Write => false,
         }
     }
 

@@ -85,7 +85,7 @@ impl Seat {
             let worker = self.worker();
             self.0.slot.set(worker.relays.borrow_mut().enrol(waker.clone(), self.is_visitor()));
             worker.tally().attached.add(1);
-            worker.tally().linked.add(self.meter().own.get().is_some().into());
+            worker.tally().linked.add(self.has_own().into());
         }
     }
 
@@ -95,7 +95,7 @@ impl Seat {
         let worker = self.worker();
         if worker.relays.borrow_mut().leave(self.0.slot.replace(NO_SLOT)) {
             worker.tally().attached.take_one();
-            if self.meter().own.get().is_some() {
+            if self.has_own() {
                 worker.tally().linked.take_one();
             }
         }
@@ -121,21 +121,23 @@ impl Seat {
         }
     }
 
-    /// Whether the client's requests may travel on shared connections.
+    /// Whether the client needs no connection of its own.
     pub(in crate::proxy) fn shares(&self) -> bool {
         let shared = &self.worker().shared;
-        shared.settings.share
-            && shared.elsewhere.is_none()
-            && !self.is_visitor()
-            && self.meter().own.get().is_none()
+        shared.settings.share && shared.elsewhere.is_none() && !self.is_visitor() && !self.has_own()
     }
 
-    /// The client gets its own connection, and keeps it. The first reason counts.
-    pub(in crate::proxy) fn has_own(&self, why: Own) {
+    /// The client gets its own connection, and keeps it. The first final reason stays.
+    pub(in crate::proxy) fn give_own(&self, why: Own) {
         let own = &self.meter().own;
-        if own.replace(own.get().or(Some(why))).is_none() {
+        if own.replace(own.get().filter(|it| it.is_final()).or(Some(why))).is_none() {
             self.worker().tally().own.add(1);
         }
+    }
+
+    /// Whether it has one, or gets one when it needs a master.
+    pub(in crate::proxy) fn has_own(&self) -> bool {
+        self.meter().own.get().is_some()
     }
 
     /// Whether the client came through the read endpoint.
@@ -149,7 +151,7 @@ impl Drop for Seat {
         let worker = self.worker();
         let tally = &worker.shared.tally;
         worker.desk().load.fetch_sub(1, Ordering::Relaxed);
-        if self.meter().own.get().is_some() {
+        if self.has_own() {
             worker.tally().own.take_one();
         }
         tally.visitors.fetch_sub(usize::from(self.is_visitor()), Ordering::Relaxed);

@@ -2,6 +2,8 @@
 
 use std::task::Context;
 
+use tokio::net::TcpStream;
+
 use super::waiting::Settled;
 use super::{End, Link};
 use crate::proxy::front::parted::{Leftover, Parted};
@@ -78,13 +80,15 @@ impl Link {
         said
     }
 
-    pub(super) fn into_leftover(mut self, parted: Parted) -> Leftover {
-        Leftover {
+    /// The session, and its connection to the master.
+    pub(super) fn into_leftover(mut self, parted: Parted) -> (Leftover, TcpStream) {
+        let left = Leftover {
             session: self.session,
             generation: self.generation,
             tail: self.up.take().0,
             owed: self.down.take().0.into_boxed_slice(),
             parted,
-        }
+        };
+        (left, self.master)
     }
 }

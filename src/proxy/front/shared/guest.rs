@@ -78,7 +78,7 @@ impl Guest {
     /// Its piece was executed on this connection, which has only the settings of this session.
     pub(in crate::proxy) fn has_set_up(&self, stream: TcpStream) {
         if let Some(core) = self.0.borrow_mut().as_mut() {
-            core.setup = Some(Box::new(stream));
+            core.own = Some(Box::new(stream));
         }
     }
 

@@ -2,6 +2,9 @@
 
 use std::task::Poll;
 
+use tokio::net::TcpStream;
+use tokio::task::spawn_local;
+
 use super::{Core, End, Progress, piece};
 use crate::proxy::back::Own;
 use crate::proxy::front::parted::{Leftover, Parted};
@@ -52,6 +55,11 @@ impl Core {
 
     pub(super) fn end(mut self, end: End) {
         self.session.seat.leave();
+        let has_own = self.session.seat.has_own();
+        let goes_alone = matches!(end, End::Part(Parted::Shared, why) if has_own || why.is_some());
+        // Redis may have closed it (`timeout`).
+        let own = self.own.take_if(|own| goes_alone && socket::is_quiet(own));
+        self.own.iter().for_each(|unused| socket::reset_on_close(unused));
         match end {
             End::Closed => {}
             End::Drained => session::drained(self.session.client, self.session.seat),
@@ -68,19 +76,22 @@ impl Core {
                 self.session.worker().count_cut(why);
                 socket::reset_on_close(&self.session.client);
             }
-            End::Part(parted, why) => {
-                why.into_iter().for_each(|why| self.session.seat.has_own(why));
-                let (generation, setup) = (self.generation, self.setup.take());
-                let left = self.into_leftover(parted);
-                match setup.filter(|_| parted == Parted::Shared && why.is_some()) {
-                    // This connection is as if only this client had used it.
-                    Some(master) => {
-                        let relay = Relay::resume(left, Vec::new(), *master, generation);
-                        tokio::task::spawn_local(relay);
-                    }
-                    None => session::outlive(left),
-                }
-            }
+            End::Part(parted, why) => self.part(parted, why, own),
+        }
+    }
+
+    /// Continues on the connection that only this client has used, or gets another one.
+    fn part(mut self, parted: Parted, why: Option<Own>, own: Option<Box<TcpStream>>) {
+        if self.session.seat.has_own() && own.is_none() {
+            // The next connection does not know what was written on the last one.
+            self.session.ledger.writes_shared();
+        }
+        why.into_iter().for_each(|why| self.session.seat.give_own(why));
+        let generation = self.generation;
+        let left = self.into_leftover(parted);
+        match own {
+            Some(own) => drop(spawn_local(Relay::resume(left, Vec::new(), *own, generation))),
+            None => session::outlive(left),
         }
     }
 

@@ -25,11 +25,14 @@ pub(super) fn next(input: &[u8]) -> Next {
     let (mut scanner, mut piece, mut at) = (Requests::default(), None, 0);
     while let Some(rest @ [first, ..]) = input.get(at..) {
         let found = match scanner.next(rest) {
-            _ if *first != b'*' => None,
             Request::Whole { end } if at + end <= PIECE_MAX => {
                 rest.get(..end).and_then(kind).map(|kind| (kind, at + end))
             }
-            Request::Part { body } if rest.len() as u64 + body <= PIECE_MAX as u64 => break,
+            Request::Part { body }
+                if *first == b'*' && rest.len() as u64 + body <= PIECE_MAX as u64 =>
+            {
+                break;
+            }
             _ => None,
         };
         match (found, piece) {
@@ -62,9 +65,9 @@ pub(super) fn logs_in(input: &[u8], length: usize) -> bool {
 }
 
 /// The kind of a complete request. `None`: it needs the session's own connection.
-fn kind(request: &[u8]) -> Option<Kind> {
+pub(super) fn kind(request: &[u8]) -> Option<Kind> {
     let mut words = args(request);
-    let name = words.next()?;
+    let name = words.next().filter(|_| request.starts_with(b"*"))?;
     let kind = commands::kind(&name, || args(request).nth(1))?;
     // SET with the option GET returns a value, which may be large. (This also finds a key or value of that name.)
     let is_set = name.eq_ignore_ascii_case(b"SET");
