@@ -253,6 +253,18 @@ fn wait_includes_what_was_written_on_a_shared_connection(binary: &Path) {
     client.ok(&["MULTI"]);
     assert_eq!(client.call(&["EXEC"]), "[]");
     assert_eq!(client.call(&["WAIT", "1", "100"]), "0", "the replica lacks it");
+    // A pipeline of redis-py is a transaction.
+    let mut client = Client::new(hive.client());
+    client.ok(&["SET", "a", "3"]);
+    client.ok(&["WATCH", "a"]);
+    client.ok(&["MULTI"]);
+    assert_eq!(client.call(&["WAIT", "1", "100"]), "QUEUED");
+    assert_eq!(client.call(&["EXEC"]), "[0]", "the replica lacks it");
+    let mut client = Client::new(hive.client());
+    client.ok(&["SET", "a", "3"]);
+    client.send(&["CLIENT", "REPLY", "SKIP"]);
+    client.send(&["GET", "a"]);
+    assert_eq!(client.call(&["WAIT", "1", "100"]), "0", "the replica lacks it");
     // The client keeps the connection that executes these.
     let mut client = Client::new(hive.client());
     client.ok(&["SET", "a", "3"]);

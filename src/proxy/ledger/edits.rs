@@ -59,8 +59,8 @@ impl Account {
     pub(super) fn needs_mark(&self, does: Does, logs_in: bool) -> bool {
         let is_needed = match self.lacks {
             Lacks::Moved => does == Does::Waits,
-            // The next user may not have the right to execute it.
-            Lacks::Shared => does == Does::Waits || logs_in,
+            // After the others it cannot be executed (see below), and the next user may not have the right.
+            Lacks::Shared => matches!(does, Does::Waits | Does::Multi | Does::Mutes) || logs_in,
             _ => false,
         };
         // In a transaction it would be queued. If replies are suppressed, or messages look like replies, its own could not

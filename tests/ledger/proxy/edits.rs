@@ -69,9 +69,12 @@ fn writes_on_shared_connections_are_never_forgotten_by_wait() {
         it.answer(OK);
         assert_eq!(it.send(&request("WAIT 1 100")).cut, cut);
     }
-    let mut it = written();
-    it.ask("MULTI", OK);
-    assert_eq!(it.send(&request("WAIT 1 100")).cut, Some(Why::Waited));
+    // After these, the reply to a request of the proxy could not be told from others.
+    for words in ["MULTI", "CLIENT REPLY SKIP"] {
+        let mut it = written();
+        after_mark(&mut it, words, OK);
+        assert_eq!(it.send(b"").send, request(words).len());
+    }
 }
 
 #[test]
