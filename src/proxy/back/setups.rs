@@ -9,11 +9,13 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
 use super::contact::{self, RESET, refusal};
@@ -26,6 +28,8 @@ use crate::proxy::worker::Worker;
 
 /// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
 const MOST: usize = 16;
+/// After this time without a reply, a connection no longer counts for that limit. A module can take seconds to check a login.
+const SLOW: Duration = Duration::from_millis(250);
 
 /// Requests, and the number of their replies.
 pub(super) type Requests = (Zeroizing<Vec<u8>>, u32);
@@ -136,7 +140,7 @@ pub(super) fn send(worker: &Rc<Worker>, generation: u64, guest: Rc<Guest>) {
     tokio::task::spawn_local(async move {
         let (setups, since) = (&worker.pool.setups, Instant::now());
         // The semaphore is never closed, so this cannot fail.
-        let _turn = setups.turns.acquire().await;
+        let turn = setups.turns.acquire().await;
         let connect = async || setups.connection(&worker, generation, &guest).await;
         let stream = match contact::insist(&worker, since, connect).await {
             Ok(stream) => stream,
@@ -144,9 +148,16 @@ pub(super) fn send(worker: &Rc<Worker>, generation: u64, guest: Rc<Guest>) {
         };
         let queue = Queue::default();
         queue.send(guest.clone());
+        let mut served = pin!(Wire::new(&queue, &worker, generation, stream).run_once());
+        let in_time = timeout(SLOW, &mut served).await;
+        drop(turn);
         // There must be no await between the last reply and the end: the session decides about the connection when it
         // has read the replies.
-        if let Some(stream) = Wire::new(&queue, &worker, generation, stream).run_once().await {
+        let stream = match in_time {
+            Ok(stream) => stream,
+            Err(_) => served.await,
+        };
+        if let Some(stream) = stream {
             guest.has_set_up(stream);
         }
     });
