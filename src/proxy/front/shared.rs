@@ -244,8 +244,13 @@ impl Core {
             Kind::Setup => {
                 self.session.ledger.has_written_shared() && piece::logs_in(&self.input, length)
             }
-            Kind::Read | Kind::Write => false,
+            Kind::Read | Kind::Write => self.is_new() && piece::is_long(&self.input, length),
         }
+    }
+
+    /// Whether Redis has not yet decided that this client needs no login.
+    fn is_new(&self) -> bool {
+        !self.admitted && !self.session.ledger.has_login()
     }
 
     /// Sends the piece on the connection for it.
@@ -259,8 +264,7 @@ impl Core {
         let group = match self.group.take() {
             Some(group) => group,
             None => {
-                let is_new = !self.admitted && !self.session.ledger.has_login();
-                worker.pool.join(worker, self.generation, &self.session.ledger, is_new)?
+                worker.pool.join(worker, self.generation, &self.session.ledger, self.is_new())?
             }
         };
         worker.pool.send(worker, &group, self.kind, guest.clone())?;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use super::{address, before, own, prepare, share};
-use crate::fake::{Client, request};
+use crate::fake::{Act, Client, Data, Fake, request, served_with};
 use crate::servers::{self, Server, on_every_server};
 use crate::support::*;
 
@@ -12,6 +12,7 @@ on_every_server!(
     a_new_client_is_subject_to_a_new_password,
     what_libraries_send_at_connect_does_not_prevent_sharing,
     a_wrong_login_never_shares,
+    a_long_request_without_a_login_ends_only_its_own_client,
     a_refused_login_behind_other_requests_is_answered,
     a_new_password_concerns_new_logins,
     a_client_with_an_old_password_gets_its_own_connection,
@@ -118,6 +119,41 @@ fn a_wrong_login_never_shares(binary: &Path) {
     assert!(other.call(&["GET", "common:one"]).starts_with("-NOPERM"));
     assert!(other.call(&["AUTH", "one", "wrong"]).starts_with("-WRONGPASS"));
     assert_eq!(other.call(&["GET", "common:two"]), "0", "it is logged in as before");
+}
+
+/// Redis closes a connection without a login if a request has more than ten words.
+fn a_long_request_without_a_login_ends_only_its_own_client(binary: &Path) {
+    let server = Server::master(binary);
+    let hive = before(&server);
+    let mut direct = Client::new(dial(address(&server)));
+    direct.ok(&["CONFIG", "SET", "requirepass", "secret"]);
+    for _ in 0..20 {
+        let mut clients = [(); 2].map(|()| Client::new(hive.client()));
+        hive.wait_for("both are there", |counters| counters.attached == 2);
+        let [long, other] = &mut clients;
+        // Both requests are in one batch if they wait for the end of a hold.
+        hive.route(held(1, address(&server)));
+        long.send(&[&["MGET"][..], &["a"; 10]].concat());
+        other.send(&["GET", "a"]);
+        hive.route(forward(1, address(&server)));
+        assert!(other.frame().expect("a reply").starts_with("-NOAUTH"));
+        assert!(long.frame().expect("a reply").starts_with("-ERR Protocol error"));
+        drop(clients);
+        hive.wait_for("they are gone", |counters| counters.clients == 0);
+    }
+}
+
+/// A module can ask a directory for the password, and wait for it.
+#[test]
+fn logins_that_hang_do_not_stop_others() {
+    let hangs = |words: &[String]| words.last().is_some_and(|word| word == "hangs");
+    let master = Fake::with(Data::default(), move |words| hangs(words).then_some(Act::Nothing));
+    let (hive, mut other) = served_with(&master, share);
+    let mut clients = [(); 20].map(|()| Client::new(hive.client()));
+    clients.iter_mut().for_each(|client| client.send(&["AUTH", "hangs"]));
+    let asked = || master.asked().iter().filter(|asked| *asked == "AUTH hangs").count();
+    wait_until("the master has all logins", || asked() == clients.len());
+    other.ok(&["AUTH", "secret"]);
 }
 
 fn a_new_password_concerns_new_logins(binary: &Path) {

@@ -69,7 +69,7 @@ impl Core {
                 session::crowded(
                     self.session.client,
                     self.session.seat,
-                    owed + piece::count(behind),
+                    owed + piece::requests(behind).count() as u64,
                 );
             }
             End::Cut(why) => {

@@ -9,6 +9,9 @@ use crate::resp::{Request, Requests, args};
 /// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
 pub(super) const PIECE_MAX: usize = 1024;
 
+/// Redis closes a connection that needs a login, and has none, if a request has more words.
+const WORDS_BEFORE_LOGIN: usize = 10;
+
 /// What a client has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
@@ -48,14 +51,19 @@ pub(super) fn next(input: &[u8]) -> Next {
     piece.map_or(Next::Part, |kind| Next::Piece(kind, at))
 }
 
-/// The number of complete requests.
-pub(super) fn count(mut input: &[u8]) -> u64 {
-    let (mut scanner, mut count) = (Requests::default(), 0);
-    while let Request::Whole { end } = scanner.next(input) {
-        input = input.get(end..).unwrap_or_default();
-        count += 1;
-    }
-    count
+/// The complete requests.
+pub(super) fn requests(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut scanner = Requests::default();
+    std::iter::from_fn(move || match scanner.next(input) {
+        Request::Whole { end } => input.split_off(..end),
+        _ => None,
+    })
+}
+
+/// Whether Redis may close the connection because of a request in a piece of this length.
+pub(super) fn is_long(input: &[u8], length: usize) -> bool {
+    let mut requests = requests(input.get(..length).unwrap_or_default());
+    requests.any(|request| args(request).count() > WORDS_BEFORE_LOGIN)
 }
 
 /// Whether the first request, of this length, may change the user.
@@ -142,7 +150,7 @@ mod tests {
         assert!(length <= PIECE_MAX && length + get.len() > PIECE_MAX);
         let hello = request(&["HELLO", "3"]);
         assert_eq!(next(&hello.repeat(2)), Next::Piece(Kind::Setup, hello.len()));
-        assert_eq!(count(&all), 4);
+        assert_eq!(requests(&all).count(), 4);
         let large = request(&["SET", "a", &"x".repeat(PIECE_MAX)]);
         assert_eq!(next(&large), Next::Special);
         assert_eq!(next(&large[..40]), Next::Special, "its rest need not be here");
