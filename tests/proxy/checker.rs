@@ -2,27 +2,17 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::fake::{Client, request};
 use crate::pair::{Column, Death, Pair};
+use crate::rng::Rng;
 use crate::servers;
 use crate::support::*;
 
 const CLIENTS: usize = 12;
 const ROUNDS: usize = 15;
-
-/// A sequence of numbers that belongs to `seed`.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.0 >> 33) % limit
-    }
-}
 
 /// What all clients together have come to.
 #[derive(Default)]
@@ -78,7 +68,7 @@ impl Session<'_> {
 
 /// One client of many sessions: opens the next one when one is cut.
 fn live(proxy: SocketAddr, me: usize, seed: u64, over: &AtomicBool, sum: &Sum) {
-    let mut random = Random(seed.wrapping_add(me as u64));
+    let mut random = Rng::new(seed.wrapping_add(me as u64));
     // Half of them hardly ever ask anything: those outlive crashes.
     let pause = if me.is_multiple_of(2) { 400 } else { 4 };
     let mut value = 0;
@@ -89,15 +79,19 @@ fn live(proxy: SocketAddr, me: usize, seed: u64, over: &AtomicBool, sum: &Sum) {
         let mut turn = || -> io::Result<()> {
             while !over.load(Ordering::SeqCst) {
                 match random.below(4) {
+                    // With shared connections, the session changes to its own one and back.
+                    _ if me % 4 == 1 && random.chance(1, 25) => {
+                        drop(session.ask(&["LPOP", "none"])?)
+                    }
                     0 => {
                         value += 1;
                         session.write(me, value)?;
                     }
                     1 => session.count(me)?,
                     2 => session.read(me)?,
-                    _ => session.read(random.below(CLIENTS as u64) as usize)?,
+                    _ => session.read(random.below(CLIENTS))?,
                 }
-                std::thread::sleep(Duration::from_millis(random.below(pause)));
+                std::thread::sleep(Duration::from_millis(random.between(0, pause)));
             }
             Ok(())
         };
@@ -106,11 +100,11 @@ fn live(proxy: SocketAddr, me: usize, seed: u64, over: &AtomicBool, sum: &Sum) {
     }
 }
 
-/// Runs clients, and these changes one after the other; returns how many sessions there were.
-fn check(binary: &Path, seed: u64, mut next: impl FnMut(&mut Random) -> Column) -> (Pair, u64) {
-    println!("seed {seed}");
-    let mut pair = Pair::start(binary);
-    let (over, sum, mut random) = (AtomicBool::new(false), Sum::default(), Random(seed));
+/// Runs clients, and these changes one after the other. Returns how many sessions there were, and how many were cut.
+fn check(share: bool, next: fn(&mut Rng) -> Column) -> Option<(u64, u64)> {
+    let (binary, seed) = (servers::binary("redis-system")?, seed());
+    let mut pair = Pair::with(&binary, |settings| settings.share = share);
+    let (over, sum, mut random) = (AtomicBool::new(false), Sum::default(), Rng::new(seed));
     std::thread::scope(|scope| {
         let _end = Raise(&over);
         for me in 0..CLIENTS {
@@ -120,7 +114,7 @@ fn check(binary: &Path, seed: u64, mut next: impl FnMut(&mut Random) -> Column) 
         for _ in 0..ROUNDS {
             let asked = sum.asked.load(Ordering::Relaxed);
             wait_until("they go on", || sum.asked.load(Ordering::Relaxed) > asked + 100);
-            std::thread::sleep(Duration::from_millis(random.below(200)));
+            std::thread::sleep(Duration::from_millis(random.between(0, 200)));
             let (column, before) = (next(&mut random), pair.hive.now());
             match column {
                 Column::Crash if random.below(2) == 0 => pair.crash(before, Death::Killed),
@@ -133,24 +127,35 @@ fn check(binary: &Path, seed: u64, mut next: impl FnMut(&mut Random) -> Column) 
     let counters = pair.counters();
     println!("{} requests, {sessions} sessions, {counters:?}", sum.asked.load(Ordering::Relaxed));
     assert!(counters.moved_total > 0);
-    (pair, sessions)
+    Some((sessions, counters.cut_total))
+}
+
+fn any_change(random: &mut Rng) -> Column {
+    random.pick(&[Column::Planned, Column::Planned, Column::Crash, Column::Crash, Column::Healed])
+}
+
+/// Planned changes alone: every session lasts to the end.
+fn cuts_nobody(share: bool) {
+    let Some(sessions_and_cuts) = check(share, |_| Column::Planned) else { return };
+    assert_eq!(sessions_and_cuts, (CLIENTS as u64, 0));
 }
 
 #[test]
 fn no_moved_session_sees_anything_undone() {
-    let Some(binary) = servers::binary("redis-system") else { return };
-    let seed = std::env::var("HIVE_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    check(&binary, seed, |random| match random.below(5) {
-        0 | 1 => Column::Planned,
-        2 | 3 => Column::Crash,
-        _ => Column::Healed,
-    });
+    check(false, any_change);
 }
 
-/// Planned changes alone: every session lasts to the end.
+#[test]
+fn no_moved_session_sees_anything_undone_on_shared_connections() {
+    check(true, any_change);
+}
+
 #[test]
 fn planned_changes_cut_nobody() {
-    let Some(binary) = servers::binary("redis-system") else { return };
-    let (pair, sessions) = check(&binary, 1, |_| Column::Planned);
-    assert_eq!((sessions, pair.counters().cut_total), (CLIENTS as u64, 0));
+    cuts_nobody(false);
+}
+
+#[test]
+fn planned_changes_cut_nobody_on_shared_connections() {
+    cuts_nobody(true);
 }

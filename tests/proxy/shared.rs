@@ -3,11 +3,12 @@
 mod again;
 mod failures;
 mod logins;
+mod property;
 mod slow;
 mod turns;
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::io::Write;
+use std::net::{Shutdown, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -21,7 +22,7 @@ use crate::servers::{self, Server, on_every_server};
 use crate::support::*;
 
 on_every_server!(
-    clients_get_the_replies_that_they_would_get_alone,
+    a_script_can_be_killed,
     wait_includes_what_was_written_on_a_shared_connection,
     requests_that_end_a_connection_end_only_that_of_their_client,
     a_client_has_no_name_of_another_one,
@@ -75,169 +76,6 @@ fn prepare(server: &Server) {
     }
 }
 
-/// Random requests whose replies depend on nothing but these, in groups that belong together. `special`: some need
-/// the client's own connection.
-fn requests(rng: &mut Rng, keys: &str, special: bool) -> Vec<Vec<u8>> {
-    let mut all = Vec::new();
-    let key = |rng: &mut Rng| format!("{keys}:{}", rng.below(4));
-    while all.len() < 300 {
-        let (one, two, number) = (key(rng), key(rng), rng.below(1000).to_string());
-        let (db, resp) = (rng.below(3).to_string(), rng.pick(&["2", "3"]));
-        let (user, password, _) = USERS[rng.below(if special { 3 } else { 2 })];
-        let common = format!("common:{}", USERS[rng.below(3)].0);
-        let large = "x".repeat(5_000);
-        let most = if special { 47 } else { 29 };
-        // Later logins need the client's own connection if it has written.
-        let is_first = all.is_empty() && rng.chance(3, 4);
-        let words: &[&[&str]] = match rng.below(most) {
-            _ if is_first => &[
-                &["AUTH", user, password],
-                &["HELLO", resp, "AUTH", user, password, "SETNAME", "me"],
-                &["SELECT", &db],
-            ],
-            0..4 => &[&["GET", &one]],
-            4..6 => &[&["SET", &one, &number]],
-            6 => &[&["INCR", &one]],
-            7 => &[&["APPEND", &one, &number]],
-            8 => &[&["MGET", &one, &two]],
-            9 => &[&["DEL", &one]],
-            10 => &[&["ECHO", &number]],
-            11 => &[&["GET", &one, &two]],
-            12 => &[&["RPUSH", &one, &number, "", "\r\n+OK\r\n"], &["LRANGE", &one, "0", "-1"]],
-            13 => &[&["HSET", &one, &number, &number], &["HGETALL", &one]],
-            14 => &[&["CLIENT", "SETNAME", &number]],
-            15 => &[&["CLIENT", "SETNAME", "two words"]],
-            16 => &[&["SET", &one, &number, "PX", "no"]],
-            17..20 => &[&["EXISTS", &one, &two], &["STRLEN", &one]],
-            20..24 => &[&["GET", &common]],
-            24 => &[&["ZADD", &one, &number, &number], &["ZRANGE", &one, "0", "-1", "WITHSCORES"]],
-            25 => &[&["SELECT", &db]],
-            26 => &[&["HELLO", resp]],
-            27 => &[&["SELECT", "a"], &["CLIENT", "SETINFO", "LIB-NAME", "x"]],
-            28 => &[&["CLIENT", "MAINT_NOTIFICATIONS"]],
-            29 => &[&["AUTH", user, password]],
-            30 => &[&["AUTH", user, "wrong"]],
-            31 => &[&["HELLO", resp, "AUTH", user, password, "SETNAME", "me"], &["SELECT", &db]],
-            32 => &[&["HELLO", resp, "AUTH", user, "wrong"]],
-            33 => &[&["MULTI"], &["INCR", &one], &["GET", &one], &["EXEC"]],
-            34 => &[&["SELECT", "1"], &["GET", &one], &["SET", &one, &number], &["SELECT", "0"]],
-            35 => &[&["CLIENT", "GETNAME"]],
-            36 => &[&["EVAL", "return ARGV", "0", &number]],
-            37 => &[&["GETDEL", &one]],
-            38 => &[&["NO-SUCH-COMMAND"]],
-            // A reply that is large for a shared connection, among others.
-            39..43 => &[&["DEL", &one], &["SETRANGE", &one, "20000", &number], &["GET", &one]],
-            43 => &[&["SET", &one, &large]],
-            // Some servers log in before they refuse the name.
-            44 => &[&["HELLO", resp, "AUTH", user, password, "SETNAME", "two words"]],
-            45 => &[&["CLIENT", "NO-TOUCH", "ON"], &["ACL", "WHOAMI"], &["RESET"]],
-            _ => &[&["SUBSCRIBE", "nothing"], &["UNSUBSCRIBE", "nothing"]],
-        };
-        all.push(words.iter().flat_map(|words| request(words)).collect());
-    }
-    all
-}
-
-/// Replaces the number of the connection in replies to HELLO.
-fn without_ids(replies: &[u8]) -> Vec<u8> {
-    const ID: &[u8] = b"\r\n$2\r\nid\r\n:";
-    let (mut out, mut rest) = (Vec::new(), replies);
-    while let Some(at) = rest.windows(ID.len()).position(|bytes| bytes == ID) {
-        let (before, behind) = rest.split_at(at + ID.len());
-        out.extend_from_slice(before);
-        let digits = behind.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        rest = &behind[digits..];
-    }
-    [&out, rest].concat()
-}
-
-/// Sends some requests at once, in pieces of any size, waits for the replies, and so on. Returns all replies.
-/// `most`: the largest number at once. A refused login is sent alone: Redis 8 does not answer it when other requests
-/// follow.
-fn replies(to: &TcpStream, requests: &[Vec<u8>], most: u64, rng: &mut Rng) -> Vec<u8> {
-    let (mut rest, mut replies) = (requests, Vec::new());
-    let (marker, end) = (request(&["ECHO", "the end"]), b"$7\r\nthe end\r\n");
-    while !rest.is_empty() {
-        let is_refused = |request: &[u8]| request.ends_with(b"wrong\r\n");
-        if is_refused(&rest[0]) {
-            { to }.write_all(&rest[0]).expect("the proxy reads");
-            read_until(to, &mut replies, b"disabled.\r\n");
-            rest = &rest[1..];
-            continue;
-        }
-        let until = rest.iter().position(|request| is_refused(request)).unwrap_or(rest.len());
-        let count = rng.between(1, most).min(until as u64) as usize;
-        let bytes = [&rest[..count].concat()[..], &marker].concat();
-        rest = &rest[count..];
-        let mut rng = Rng::new(rng.next());
-        std::thread::scope(|scope| {
-            scope.spawn(move || write_pieces(to, &bytes, &mut rng));
-            read_until(to, &mut replies, end);
-        });
-    }
-    replies
-}
-
-fn write_pieces(mut to: &TcpStream, mut bytes: &[u8], rng: &mut Rng) {
-    while !bytes.is_empty() {
-        let most = rng.pick(&[3, 50, 300, 3_000]);
-        let (now, later) = bytes.split_at(rng.between(1, most).min(bytes.len() as u64) as usize);
-        to.write_all(now).expect("the proxy reads");
-        bytes = later;
-        if rng.chance(1, 3) {
-            std::thread::sleep(Duration::from_micros(rng.between(0, 300)));
-        }
-    }
-}
-
-fn read_until(mut from: &TcpStream, replies: &mut Vec<u8>, end: &[u8]) {
-    let mut buffer = vec![0; 10_000];
-    let begin = replies.len();
-    while !replies[begin..].ends_with(end) {
-        let read = from.read(&mut buffer).expect("replies");
-        assert!(read > 0, "closed after {}", String::from_utf8_lossy(replies));
-        replies.extend_from_slice(&buffer[..read]);
-    }
-}
-
-/// Many clients at once, each with its own keys. The same requests with other keys go to the server directly.
-fn clients_get_the_replies_that_they_would_get_alone(binary: &Path) {
-    const CLIENTS: u64 = 16;
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let (direct, proxy) = (address(&server), hive.proxy.addresses()[0]);
-    let client = |seed: u64| {
-        // Half of them send only what can share, at most 1 KiB at once.
-        let special = seed.is_multiple_of(2);
-        let most = if special { 300 } else { 8 };
-        let ask = |to: &TcpStream, keys: &str| {
-            let requests = requests(&mut Rng::new(seed), &format!("{keys}{seed:03}"), special);
-            without_ids(&replies(to, &requests, most, &mut Rng::new(seed)))
-        };
-        let (alone, stream) = (ask(&dial(direct), "a"), dial(proxy));
-        let shared = ask(&stream, "s");
-        let same = alone.iter().zip(&shared).take_while(|(a, b)| a == b).count();
-        let near = |all: &[u8]| {
-            let near = &all[same.saturating_sub(100)..all.len().min(same + 100)];
-            String::from_utf8_lossy(near).into_owned()
-        };
-        assert!(alone == shared, "{seed}: {:?}\n{:?}", near(&alone), near(&shared));
-        stream
-    };
-    for round in 0..6 {
-        let streams: Vec<TcpStream> = std::thread::scope(|scope| {
-            let seeds = round * CLIENTS..(round + 1) * CLIENTS;
-            let threads: Vec<_> = seeds.map(|seed| scope.spawn(move || client(seed))).collect();
-            threads.into_iter().map(|thread| thread.join().expect("equal replies")).collect()
-        });
-        assert!(own(&hive) <= CLIENTS as usize / 2, "{} share no connection", own(&hive));
-        drop(streams);
-        hive.wait_for("all are gone", |counters| counters.clients == 0);
-    }
-    assert_eq!(hive.proxy.counters().cut_total, 0);
-}
-
 fn wait_includes_what_was_written_on_a_shared_connection(binary: &Path) {
     let (master, replica) = (Server::master(binary), Server::fenced(binary));
     replica.follow(&master);
@@ -277,6 +115,18 @@ fn wait_includes_what_was_written_on_a_shared_connection(binary: &Path) {
     client.ok(&["AUTH", "three", "third"]);
     assert_eq!(client.call(&["WAIT", "1", "100"]), "0", "the replica lacks it");
     replica.thaw();
+}
+
+/// Redis answers every other request with an error meanwhile, also those with which the proxy prepares a connection.
+fn a_script_can_be_killed(binary: &Path) {
+    let server = Server::master(binary);
+    server.ask(&["CONFIG", "SET", "lua-time-limit", "10"]);
+    let hive = before(&server);
+    let [mut runs, mut kills] = [(); 2].map(|()| crate::fake::answered(&hive));
+    runs.send(&["EVAL", "while true do end", "0"]);
+    wait_until("the script runs", || kills.call(&["GET", "a"]).starts_with("-BUSY"));
+    kills.ok(&["SCRIPT", "KILL"]);
+    assert!(runs.frame().expect("a reply").contains("killed"));
 }
 
 fn a_client_has_no_name_of_another_one(binary: &Path) {
@@ -374,6 +224,23 @@ fn replies_in_pieces_reach_those_who_asked() {
         }
     });
     assert!(server.accepted() <= 3, "{} connections", server.accepted());
+}
+
+/// An attribute belongs to the reply behind it.
+#[test]
+fn attributes_are_no_replies() {
+    let described = |key: &str| format!("|1\r\n+key\r\n+{key}\r\n+{key}\r\n");
+    let master = Fake::with(Data::default(), move |words| {
+        (words[0] == "GET").then(|| Act::Say(described(&words[1])))
+    });
+    let (hive, first) = served_with(&master, share);
+    let mut clients = [("a", first), ("b", crate::fake::answered(&hive))];
+    // Both requests are in one batch if they wait for the end of a hold.
+    hive.route(held(1, master.server.addr));
+    clients.iter_mut().for_each(|(key, client)| client.send(&["GET", key]));
+    hive.route(forward(1, master.server.addr));
+    clients.iter().for_each(|(key, client)| expect(&client.stream, described(key).as_bytes()));
+    assert_eq!(own(&hive), 0);
 }
 
 #[test]

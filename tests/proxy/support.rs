@@ -20,6 +20,11 @@ pub fn is_shared() -> bool {
     std::env::var("HIVE_TEST_POOL_MODE").as_deref() == Ok("shared")
 }
 
+/// The seed of random tests: `HIVE_SEED`, or 1.
+pub fn seed() -> u64 {
+    std::env::var("HIVE_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1)
+}
+
 /// For tests of a connection to the master that belongs to one client.
 pub fn own_connections(settings: &mut ProxySettings) {
     settings.share = false;

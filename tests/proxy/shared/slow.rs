@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redis_hive::election::Route;
+use redis_hive::proxy::Own;
 
-use super::{own, share};
+use super::{own, reasons, share};
 use crate::fake::{Act, Client, Data, Fake, planned, request, served_with};
 use crate::support::*;
 
@@ -53,6 +54,7 @@ fn fill(hive: &Hive, mut client: &TcpStream, most: usize) -> usize {
             is_slow || hive.proxy.counters().bytes_down >= expected
         });
         if is_slow {
+            assert_eq!(reasons(hive), [Own::Slow]);
             return times;
         }
     }

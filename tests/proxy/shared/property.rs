@@ -1,0 +1,233 @@
+//! Any interleaving of any clients' requests gives each client the replies that it would get alone. `HIVE_SEED=7` tries other
+//! requests.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+
+use super::{USERS, address, before, own, prepare};
+use crate::fake::request;
+use crate::rng::Rng;
+use crate::servers::{self, Server, on_every_server};
+use crate::support::*;
+
+on_every_server!(clients_get_the_replies_that_they_would_get_alone);
+
+/// Requests whose replies depend only on the earlier ones of their client. A semicolon separates requests that belong together.
+/// `K`, `L`: keys of the client; `C`: a key that only one user may read; `N`: a number; `D`: a database; `V`: a protocol version;
+/// `U`, `P`: a user and its password; `X`: a value of 5,000 bytes; `TWO`: two words; `RESP`: a value that looks like a reply.
+#[rustfmt::skip]
+const ORDINARY: &[&str] = &[
+    "GET K", "GET K", "GET K", "GET C", "GET C", "GET C", "SET K N", "SET K N", "INCR K", "APPEND K N", "MGET K L", "DEL K",
+    "DEL K L", "ECHO N", "PING", "GET K L", "SET K N PX no", "EXISTS K L; STRLEN K", "MSET K N L N", "SETNX K N",
+    "INCRBYFLOAT K 0.5", "SETBIT K N 1; BITCOUNT K", "GETRANGE K 0 3", "RENAME K L", "COPY K L REPLACE", "TYPE K", "PERSIST K; TTL K",
+    "RPUSH K N RESP; LRANGE K 0 -1", "LPOS K N; LINDEX K 0; LTRIM K 0 9", "HSET K N N; HGET K N; HLEN K", "HMGET K N 1; HDEL K N",
+    "SADD K N; SMISMEMBER K N 1; SCARD K", "ZADD K N N; ZRANGE K 0 9 WITHSCORES", "ZINCRBY K 1.5 N; ZSCORE K N",
+    "ZUNIONSTORE K 1 L", "XADD K N a N; XREVRANGE K + - COUNT 2", "GEOADD K 13 52 N; GEOPOS K N", "HEXPIRE K 100 FIELDS 1 none",
+    "PUBLISH nobody N",
+];
+/// These set up a session.
+#[rustfmt::skip]
+const SETUPS: &[&str] = &[
+    "SELECT D", "HELLO V", "CLIENT SETNAME N", "CLIENT SETNAME TWO", "SELECT a; CLIENT SETINFO LIB-NAME x",
+    "CLIENT MAINT_NOTIFICATIONS",
+];
+/// These need the client's own connection, some of them only after a write. It can share again afterwards.
+#[rustfmt::skip]
+const SPECIAL: &[&str] = &[
+    "AUTH U P", "AUTH U wrong", "MULTI; INCR K; GET K; EXEC", "WATCH L; MULTI; SET K N; WAIT 0 0; EXEC", "MULTI; DEL K; DISCARD",
+    "SELECT 1; GET K; SET K N; SELECT 0", "EVAL return(ARGV) 0 N", "GETDEL K", "LPOP K", "SET K X; DEL K", "WAIT 0 0",
+    "DEL K; RPUSH K N; BLPOP K 0", "SUBSCRIBE nothing; UNSUBSCRIBE nothing", "ACL WHOAMI", "CLIENT SETNAME N",
+];
+/// After these it stays on its own connection.
+#[rustfmt::skip]
+const BINDING: &[&str] = &[
+    "HELLO V AUTH U P SETNAME me; SELECT D", "HELLO V AUTH U wrong", "CLIENT GETNAME", "NO-SUCH-COMMAND",
+    "CLIENT REPLY SKIP; INCR K; GET K; WAIT 0 0", "CLIENT NO-TOUCH ON; ACL WHOAMI; RESET",
+    // A reply that is large for a shared connection, among others.
+    "DEL K; SETRANGE K 20000 N; GET K; DEL K",
+    // Some servers log in before they refuse the name.
+    "HELLO V AUTH U P SETNAME TWO",
+];
+const LOGIN: &str = "AUTH U P; HELLO V AUTH U P SETNAME me; SELECT D";
+
+/// What a client sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    /// Only what can share.
+    Shares,
+    /// Now and then something that cannot, so that it changes its connection again and again.
+    Changes,
+    /// Anything, in long pipelines too.
+    Anything,
+}
+
+/// Fills in a line of the lists above.
+fn group(line: &str, rng: &mut Rng, keys: &str, habit: Habit) -> Vec<u8> {
+    let [one, two] = [(); 2].map(|()| format!("{keys}:{}", rng.below(4)));
+    let (number, db) = (rng.between(1, 1000).to_string(), rng.below(3).to_string());
+    // The writes of the last user cannot share.
+    let (user, password, _) = USERS[rng.below(if habit == Habit::Anything { 3 } else { 2 })];
+    let (common, resp) = (format!("common:{}", USERS[rng.below(3)].0), rng.pick(&["2", "3"]));
+    let large = "x".repeat(5_000);
+    let fill = |word| match word {
+        "K" => &one,
+        "L" => &two,
+        "C" => &common,
+        "N" => &number,
+        "D" => &db,
+        "V" => resp,
+        "U" => user,
+        "P" => password,
+        "X" => &large,
+        "TWO" => "two words",
+        "RESP" => "\r\n+OK\r\n",
+        word => word,
+    };
+    line.split("; ")
+        .flat_map(|one| request(&one.split(' ').map(fill).collect::<Vec<_>>()))
+        .collect()
+}
+
+/// The requests of one client, in groups that belong together.
+fn requests(rng: &mut Rng, keys: &str, habit: Habit) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    if rng.chance(3, 4) {
+        all.push(group(LOGIN, rng, keys, habit));
+    }
+    while all.len() < 400 {
+        let list = match (habit, rng.below(120)) {
+            (Habit::Shares, 0..12) | (Habit::Anything, 20..32) => SETUPS,
+            (Habit::Changes, 0..3) | (Habit::Anything, 0..16) => SPECIAL,
+            (Habit::Anything, 16..20) => BINDING,
+            _ => ORDINARY,
+        };
+        all.push(group(rng.pick(list), rng, keys, habit));
+    }
+    all
+}
+
+/// Replaces the number of the connection in replies to HELLO.
+fn without_ids(replies: &[u8]) -> Vec<u8> {
+    const ID: &[u8] = b"\r\n$2\r\nid\r\n:";
+    let (mut out, mut rest) = (Vec::new(), replies);
+    while let Some(at) = rest.windows(ID.len()).position(|bytes| bytes == ID) {
+        let (before, behind) = rest.split_at(at + ID.len());
+        out.extend_from_slice(before);
+        let digits = behind.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        rest = &behind[digits..];
+    }
+    [&out, rest].concat()
+}
+
+/// Sends some requests at once, in pieces of any size, waits for the replies, and so on. Returns all replies.
+/// `most`: the largest number at once. A refused login is sent alone: Redis 8 does not answer it when other requests
+/// follow.
+fn replies(to: &TcpStream, requests: &[Vec<u8>], most: u64, rng: &mut Rng) -> Vec<u8> {
+    let (mut rest, mut replies) = (requests, Vec::new());
+    let (marker, end) = (request(&["ECHO", "the end"]), b"$7\r\nthe end\r\n");
+    while !rest.is_empty() {
+        let is_refused = |request: &[u8]| request.ends_with(b"wrong\r\n");
+        if is_refused(&rest[0]) {
+            { to }.write_all(&rest[0]).expect("the proxy reads");
+            read_until(to, &mut replies, b"disabled.\r\n");
+            rest = &rest[1..];
+            continue;
+        }
+        let until = rest.iter().position(|request| is_refused(request)).unwrap_or(rest.len());
+        let count = rng.between(1, most).min(until as u64) as usize;
+        let bytes = [&rest[..count].concat()[..], &marker].concat();
+        rest = &rest[count..];
+        let mut rng = Rng::new(rng.next());
+        std::thread::scope(|scope| {
+            scope.spawn(move || write_pieces(to, &bytes, &mut rng));
+            read_until(to, &mut replies, end);
+        });
+    }
+    replies
+}
+
+fn write_pieces(mut to: &TcpStream, mut bytes: &[u8], rng: &mut Rng) {
+    while !bytes.is_empty() {
+        let most = rng.pick(&[3, 50, 300, 3_000]);
+        let (now, later) = bytes.split_at(rng.between(1, most).min(bytes.len() as u64) as usize);
+        to.write_all(now).expect("the proxy reads");
+        bytes = later;
+        if rng.chance(1, 3) {
+            std::thread::sleep(Duration::from_micros(rng.between(0, 300)));
+        }
+    }
+}
+
+fn read_until(mut from: &TcpStream, replies: &mut Vec<u8>, end: &[u8]) {
+    let mut buffer = vec![0; 10_000];
+    let begin = replies.len();
+    while !replies[begin..].ends_with(end) {
+        let read = from.read(&mut buffer).expect("replies");
+        assert!(read > 0, "closed after {}", String::from_utf8_lossy(replies));
+        replies.extend_from_slice(&buffer[..read]);
+    }
+}
+
+/// Until the end: clients that leave in the middle of a request or without their replies, and holds.
+fn disturb(hive: &Hive, master: SocketAddr, mut rng: Rng, over: impl Fn() -> bool) {
+    while !over() {
+        let mut client = hive.client();
+        let sent =
+            [(); 4].map(|()| group(rng.pick(ORDINARY), &mut rng, "left", Habit::Shares)).concat();
+        client.write_all(&sent[..rng.below(sent.len())]).expect("the proxy reads");
+        if rng.chance(1, 4) {
+            hive.route(held(1, master));
+            std::thread::sleep(Duration::from_micros(rng.between(0, 2_000)));
+            hive.route(forward(1, master));
+        }
+        std::thread::sleep(Duration::from_micros(rng.between(0, 20_000)));
+        if rng.chance(1, 2) {
+            reset(client);
+        }
+    }
+}
+
+/// Sends the same requests to another server directly, and through the proxy. Returns that connection.
+fn compare(seed: u64, direct: SocketAddr, proxy: SocketAddr) -> TcpStream {
+    let (habit, most) = match seed % 4 {
+        0 => (Habit::Shares, 6),
+        1 | 2 => (Habit::Changes, 3),
+        _ => (Habit::Anything, [8, 300][seed as usize / 4 % 2]),
+    };
+    let ask = |to: &TcpStream| {
+        let requests = requests(&mut Rng::new(seed), &format!("a{seed}"), habit);
+        without_ids(&replies(to, &requests, most, &mut Rng::new(seed)))
+    };
+    let (alone, stream) = (ask(&dial(direct)), dial(proxy));
+    let shared = ask(&stream);
+    let same = alone.iter().zip(&shared).take_while(|(a, b)| a == b).count();
+    let near = |all: &[u8]| {
+        let near = &all[same.saturating_sub(100)..all.len().min(same + 100)];
+        String::from_utf8_lossy(near).into_owned()
+    };
+    assert!(alone == shared, "{seed}: {:?}\n{:?}", near(&alone), near(&shared));
+    stream
+}
+
+/// Many clients at once, each with its own keys.
+fn clients_get_the_replies_that_they_would_get_alone(binary: &Path) {
+    const CLIENTS: u64 = 24;
+    let first = seed() * CLIENTS;
+    let (server, other) = (Server::master(binary), Server::master(binary));
+    [&server, &other].into_iter().for_each(prepare);
+    let hive = before(&server);
+    let (direct, proxy) = (address(&other), hive.proxy.addresses()[0]);
+    let streams: Vec<TcpStream> = std::thread::scope(|scope| {
+        let client = |seed| scope.spawn(move || compare(seed, direct, proxy));
+        let threads: Vec<_> = (first..first + CLIENTS).map(client).collect();
+        disturb(&hive, address(&server), Rng::new(first), || {
+            threads.iter().all(|it| it.is_finished())
+        });
+        threads.into_iter().map(|thread| thread.join().expect("equal replies")).collect()
+    });
+    hive.wait_for("the others have left", |counters| counters.clients == CLIENTS);
+    assert!(own(&hive) <= streams.len() * 3 / 4, "{} have their own connection", own(&hive));
+    assert_eq!(hive.proxy.counters().cut_total, 0);
+}
