@@ -35,6 +35,7 @@ class Hive:
 
     def __init__(self, binary, server, directory, *hive_args):
         self.binary = binary
+        self.shares = "--pool-mode=shared" in hive_args
         self.port = free_ports()
         # `dev` takes the server that comes first in PATH.
         tools = pathlib.Path(directory) / "server"
@@ -101,13 +102,21 @@ class Hive:
         pairs = self.hear(words).split(": ", 1)[1].split()
         return [(host, int(port)) for host, port in (pair.rsplit(":", 1) for pair in pairs)]
 
-    def status(self, node):
+    def get(self, node, path, timeout):
         host, port = self.http[node - 1]
+        with urllib.request.urlopen(f"http://{host}:{port}{path}", timeout=timeout) as answer:
+            return json.load(answer)
+
+    def status(self, node):
         try:
-            with urllib.request.urlopen(f"http://{host}:{port}/status", timeout=1) as answer:
-                return json.load(answer)
+            return self.get(node, "/status", 1)
         except (OSError, ValueError):
             return None
+
+    def sharing_ports(self):
+        """The local ports of the clients that have no connection of their own to the master."""
+        clients = [client for node in NODES for client in self.get(node, "/clients", SOON)["clients"]]
+        return {int(client["addr"].rsplit(":", 1)[1]) for client in clients if client["connection"] == "shared"}
 
     def agreed(self, nodes=NODES):
         """The master's node, if these hives agree on it, one leads, and all copies are current."""

@@ -21,6 +21,7 @@ PARTS = {
     "connect": sends,
     "features": functions,
     "steady": steady,
+    "sharing": steady,
     "life": life,
     "patience": patience,
     "notices": notices,
@@ -64,7 +65,8 @@ def run(name, setting, metronome):
 def run_once(name, setting):
     checks = Checks(name)
     started = time.monotonic()
-    start = (setting.binary, setting.server, setting.place, *setting.hive_args)
+    mode = "shared" if name == "sharing" else setting.pool_mode
+    start = (setting.binary, setting.server, setting.place, f"--pool-mode={mode}")
     with checks.one("the part ran to its end"), Hive(*start) as hive:
         PARTS[name].run(checks, hive, setting)
     print(f"# {name} took {time.monotonic() - started:.1f} s", flush=True)

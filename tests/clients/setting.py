@@ -40,8 +40,7 @@ class Setting:
         self.kills = max(1, rounds // 4)
         self.binary = os.environ["HIVE_BIN"]
         self.server = os.environ["HIVE_TEST_REDIS_SERVER"]
-        mode = os.environ.get("HIVE_TEST_POOL_MODE")
-        self.hive_args = [f"--pool-mode={mode}"] if mode else []
+        self.pool_mode = os.environ.get("HIVE_TEST_POOL_MODE", "session")
         self.cli = shutil.which("redis-cli") or shutil.which("valkey-cli")
 
     def program(self, script):

@@ -18,6 +18,8 @@ SESSIONS = [
     ("group", 0.06),
     ("single", 0.7),
 ]
+# The sessions that send only requests which can share connections.
+ORDINARY = sum(kind in ("single", "pipeline") for kind, _ in SESSIONS)
 
 
 def run(checks, hive, setting):
@@ -35,7 +37,14 @@ def run(checks, hive, setting):
                 print(f"# planned change {turn + 1}: {sum(lost)} sessions were cut", flush=True)
             cut = [before + more for before, more in zip(cut, lost)]
             connected = now
+        sharing = hive.sharing_ports()
         reports = [load.stop() for load in loads]
+    if hive.shares:
+        # redis-cli begins with `COMMAND DOCS`, so it has a connection of its own.
+        libraries = [both for both in zip(loads, connected) if not both[0].name.startswith("redis-cli")]
+        for load, open_ in libraries:
+            count = sum(near in sharing for near, _ in open_)
+            checks.that(f"{load.name}: ordinary requests share connections", count >= ORDINARY, f"only {count} do")
     for load, report, lost in zip(loads, reports, cut):
         errors = sum(each["errors"] for each in report["sessions"])
         said = {words for each in report["sessions"] for words in each["said"]}
