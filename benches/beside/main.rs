@@ -34,6 +34,8 @@ mod news;
 mod pods;
 #[path = "../../tests/support/program.rs"]
 mod program;
+#[path = "../../tests/chaos/questions.rs"]
+mod questions;
 #[path = "../../tests/chaos/registers.rs"]
 #[allow(dead_code)]
 mod registers;
@@ -93,7 +95,8 @@ fn main() -> Result<(), String> {
 fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Figure>, String> {
     let text = |error: std::io::Error| error.to_string();
     let mut hive =
-        Hive::new(Setting { server, hive_args: Vec::new() }, dir.to_owned()).map_err(text)?;
+        Hive::new(Setting { server, hive_args: Vec::new(), shares: |_| false }, dir.to_owned())
+            .map_err(text)?;
     for _ in 0..3 {
         hive.add().map_err(text)?;
     }

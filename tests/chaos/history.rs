@@ -97,6 +97,8 @@ pub struct Seen {
     pub backsteps: Vec<String>,
     /// Messages that came twice or out of order, elements popped twice, damaged big values.
     pub disorder: Vec<String>,
+    /// Replies that do not fit their requests.
+    pub wrong_replies: Vec<String>,
     /// Results that more than one `INCR` returned.
     pub doubles: Vec<String>,
     taken: BTreeSet<u64>,
@@ -124,6 +126,9 @@ impl History {
     }
 
     pub fn failed(&self, via: u8, error: &redis::RedisError) {
+        if error.kind() == redis::ErrorKind::UnexpectedReturnType {
+            self.wrong_reply(via, &error.to_string());
+        }
         let mut seen = lock(&self.seen);
         seen.errors += 1;
         let text = format!("{error}");
@@ -132,6 +137,10 @@ impl History {
         if seen.kinds.len() < 30 || seen.kinds.contains_key(&kind) {
             *seen.kinds.entry(kind).or_default() += 1;
         }
+    }
+
+    pub fn wrong_reply(&self, via: u8, what: &str) {
+        lock(&self.seen).wrong_replies.push(format!("WRONG REPLY through {via}: {what}"));
     }
 
     pub fn stepped_back(&self, step: Backstep) {

@@ -27,12 +27,14 @@ use super::program::exe;
 use super::watch::Watch;
 
 /// What every hive and every Redis of a run is started with.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Setting {
     /// The server binary.
     pub server: PathBuf,
     /// More arguments for every sidecar.
     pub hive_args: Vec<String>,
+    /// Whether the clients of this node share connections to the master.
+    pub shares: fn(u8) -> bool,
 }
 
 /// A pod.

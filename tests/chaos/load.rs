@@ -13,6 +13,7 @@ use redis_hive::cli::dev::launch::PROXY_PORT;
 use super::history::{Ack, Backstep, History, now};
 use super::hive::connect;
 use super::lab;
+use super::questions::Questions;
 use super::registers::{self, REGISTERS};
 use super::rng::Rng;
 
@@ -26,6 +27,9 @@ const BIG_KEYS: u64 = 8;
 
 /// Between two requests of a client to registers: a hive that lives for minutes gets some ten thousand of them.
 const REGISTER_PAUSE: Duration = Duration::from_millis(8);
+
+/// Clients that check every reply: two at each of three nodes.
+const CHECKERS: u8 = 6;
 
 /// After so many writes a client goes back to its first hive: otherwise all would gather at the
 /// one that broke least.
@@ -107,6 +111,9 @@ impl Load {
         }
         for id in 0..amount.registers {
             load.spawn(service, id.into(), move |client| use_registers(client, id));
+        }
+        for id in 0..CHECKERS {
+            load.spawn(service, id.into(), move |client| check_replies(client, id));
         }
         load.spawn(service, 0, publish);
         load.spawn(service, 1, subscribe);
@@ -335,6 +342,25 @@ fn use_registers(client: &mut Client, id: u8) {
             history.registers.end(request, value);
         }
         std::thread::sleep(REGISTER_PAUSE);
+    }
+}
+
+/// Sends small pipelines whose replies can only be its own.
+fn check_replies(client: &mut Client, id: u8) {
+    let mut questions = Questions::new(id);
+    for number in 1.. {
+        if !client.goes_on() {
+            return;
+        }
+        if number % HOME_AGAIN == 0 {
+            client.connection = None;
+            client.turn = id.into();
+        }
+        if let Some((via, Some(wrong))) = client.with(|c| questions.ask(c)) {
+            client.history.wrong_reply(via, &wrong);
+            client.connection = None;
+        }
+        std::thread::sleep(Duration::from_millis(15));
     }
 }
 

@@ -6,7 +6,7 @@
 //! - `HIVE_CHAOS_ONLY=TEXT`: only the hives and steps whose names contain it.
 //! - `HIVE_CHAOS_LOG=debug`: how much the sidecars write; `HIVE_DEV_KEEP=1` keeps their logs.
 //! - `HIVE_BIN=/path/to/redis-hive`: another program than the one that was built with this test.
-//! - `HIVE_TEST_POOL_MODE=shared`: clients share connections to the master.
+//! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, instead of one for every second node.
 //! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in PATH.
 
 mod confirmed;
@@ -27,6 +27,7 @@ mod planned;
 mod pods;
 #[path = "../support/program.rs"]
 mod program;
+mod questions;
 mod quorum;
 mod registers;
 mod relay;

@@ -48,6 +48,11 @@ pub struct Plan<'a> {
     hives: u32,
 }
 
+/// Whether the clients of this node share connections.
+fn shares(host: u8) -> bool {
+    std::env::var("HIVE_TEST_POOL_MODE").map_or(host.is_multiple_of(2), |mode| mode == "shared")
+}
+
 /// So many processes share the work; each has namespaces of its own.
 pub const LANES: u64 = 2;
 
@@ -171,7 +176,8 @@ impl Plan<'_> {
     fn start(&mut self, name: &str, means: Means) -> Option<Chaos> {
         self.hives += 1;
         let dir = self.dir.join(format!("{}-{}", self.hives, name.replace(' ', "-")));
-        let setting = Setting { server: self.server.to_owned(), hive_args: means.args.to_vec() };
+        let setting =
+            Setting { server: self.server.to_owned(), hive_args: means.args.to_vec(), shares };
         let kept = dir.clone();
         let rng = Rng::new(means.seed);
         match Chaos::start(setting, dir, means.nodes, means.witness, means.amount, rng, self.long) {

@@ -57,9 +57,7 @@ pub fn start_hive(setting: &Setting, node: &Node, dns: SocketAddr) -> io::Result
     if let Ok(level) = std::env::var("HIVE_CHAOS_LOG") {
         push("--log-level", &level);
     }
-    if let Ok(mode) = std::env::var("HIVE_TEST_POOL_MODE") {
-        push("--pool-mode", &mode);
-    }
+    push("--pool-mode", if (setting.shares)(node.host) { "shared" } else { "session" });
     args.extend(setting.hive_args.iter().chain(&node.hive_args).map(OsString::from));
     launch(node.host, &exe(), args, node.dir.join("hive.log"))
 }

@@ -206,6 +206,7 @@ impl Chaos {
         let end = now();
         let seen = self.load.history.take_seen();
         wrong.extend(self.judge_order(step, &seen));
+        wrong.extend(seen.wrong_replies.iter().take(5).cloned());
         if step.loss == Loss::None {
             wrong.extend(seen.backsteps.iter().take(5).cloned());
             wrong.extend(seen.disorder.iter().take(5).cloned());
@@ -245,8 +246,9 @@ impl Chaos {
         }
         // No pause of the machine excuses a broken promise.
         let promised = self.durable && step.loss != Loss::All;
-        let excused = disturbance.is_some() && !(promised && self.tally.broken() > broken);
-        Verdict { wrong, stalled: excused }
+        let is_broken =
+            (promised && self.tally.broken() > broken) || !seen.wrong_replies.is_empty();
+        Verdict { wrong, stalled: disturbance.is_some() && !is_broken }
     }
 
     /// What this machine did to all processes since this was asked last, if a fair judgement is not possible.
