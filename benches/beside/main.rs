@@ -39,8 +39,14 @@ mod questions;
 #[path = "../../tests/chaos/registers.rs"]
 #[allow(dead_code)]
 mod registers;
+#[path = "../proxy/load.rs"]
+#[allow(dead_code)]
+mod requests;
 #[path = "../../tests/support/rng.rs"]
 mod rng;
+#[path = "../proxy/talk.rs"]
+#[allow(dead_code)]
+mod talk;
 mod thousand;
 #[path = "../support/usage.rs"]
 #[allow(dead_code)]

@@ -1,22 +1,27 @@
-//! One client that waits for each reply, by three ways to the same master.
+//! Clients that wait for each reply, by three ways to the same master.
 
+use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis_hive::cli::dev::nodes::{PROXY_PORT, REDIS_PORT};
 
 use crate::figures::Figure;
-use crate::hive::{Hive, connect};
+use crate::hive::Hive;
 use crate::lab;
+use crate::requests::Load;
+use crate::talk::{Exchange, SMALL};
 
-/// Requests of one sample.
-const REQUESTS: u32 = 2_000;
+/// Clients at once, for the throughput.
+const MANY: usize = 50;
+/// Length of one sample.
+const SPAN: Duration = Duration::from_millis(300);
 /// Samples of each way. The ways alternate, so that other load on the machine affects them equally.
-const SAMPLES: usize = 5;
+const SAMPLES: usize = 15;
 
-/// The time of a `SET`: straight to Redis, through this proxy, and through a node that is not the master's, as
-/// most clients of a Service have it.
-pub fn measure(hive: &mut Hive, proxy: SocketAddr, limit: Duration) -> Result<[Figure; 3], String> {
+/// The time of one client's `SET`, and the throughput of many: straight to Redis, through this proxy, and through a node that is
+/// not the master's, as most clients of a Service have it.
+pub fn measure(hive: &mut Hive, proxy: SocketAddr, limit: Duration) -> Result<Vec<Figure>, String> {
     let master = hive.settle(limit)?.0.master;
     let other = hive.hosts().into_iter().find(|host| *host != master).ok_or("a second node")?;
     let ways = [
@@ -27,21 +32,22 @@ pub fn measure(hive: &mut Hive, proxy: SocketAddr, limit: Duration) -> Result<[F
             SocketAddr::from((lab::ip(other), PROXY_PORT)),
         ),
     ];
-    let mut table = ways.map(|(way, _)| Figure::new(format!("SET {way}"), "us", 0));
+    let mut times = ways.map(|(way, _)| Figure::new(format!("SET {way}"), "us", 0));
+    let mut rates = ways.map(|(way, _)| Figure::new(format!("{MANY} clients, SET {way}"), "/s", 0));
     for _ in 0..SAMPLES {
-        for ((_, addr), figure) in ways.iter().zip(&mut table) {
-            figure.add(sample(*addr, limit).map_err(|error| format!("{addr}: {error}"))?);
+        for (at, (_, addr)) in ways.iter().enumerate() {
+            let rate = |clients| rate(*addr, clients).map_err(|error| format!("{addr}: {error}"));
+            times[at].add(1e6 / rate(1)?);
+            rates[at].add(rate(MANY)?);
         }
     }
-    Ok(table)
+    Ok(times.into_iter().chain(rates).collect())
 }
 
-/// Microseconds of one request.
-fn sample(addr: SocketAddr, limit: Duration) -> redis::RedisResult<f64> {
-    let mut connection = connect(addr, limit)?;
-    let began = Instant::now();
-    for _ in 0..REQUESTS {
-        redis::cmd("SET").arg("way").arg("1").exec(&mut connection)?;
-    }
-    Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(REQUESTS))
+/// Requests per second.
+fn rate(addr: SocketAddr, clients: usize) -> io::Result<f64> {
+    let (mut load, set) = (Load::connect(addr, clients)?, Exchange::set(SMALL));
+    load.run_for(&set, SPAN / 8)?;
+    let took = load.run_for(&set, SPAN)?;
+    Ok(took.exchanges as f64 / took.seconds)
 }

@@ -9,17 +9,12 @@ use std::time::{Duration, Instant};
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 
-use crate::talk::{ANY, Exchange};
+use crate::talk::{Exchange, PATIENCE, check};
 
-/// Silence after which a system counts as broken.
-pub const PATIENCE: Duration = Duration::from_secs(10);
 /// Large enough that the reads of bulk replies are few.
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Events of one wait.
 const EVENTS: usize = 256;
-/// How much of each end of a received piece is compared with what is expected there: enough to
-/// notice lost, doubled or swapped bytes, little enough to cost nothing beside the read.
-const COMPARED_BYTES: usize = 64;
 
 /// Open connections.
 pub struct Load {
@@ -177,23 +172,5 @@ impl Connection {
             }
         }
         Ok(())
-    }
-}
-
-/// Compares both ends of a piece that was received at this place of the reply.
-pub fn check(piece: &[u8], reply: &[u8], at: usize) -> io::Result<()> {
-    let wrong = || {
-        let shown = String::from_utf8_lossy(&piece[..piece.len().min(COMPARED_BYTES)]);
-        io::Error::other(format!("not the expected reply at byte {at}: {shown:?}"))
-    };
-    let expected = reply.get(at..at + piece.len()).ok_or_else(wrong)?;
-    let part = piece.len().min(COMPARED_BYTES);
-    let end = piece.len() - part;
-    let fits = |(is, should): (&u8, &u8)| is == should || *should == ANY;
-    let same = |is: &[u8], should: &[u8]| is == should || is.iter().zip(should).all(fits);
-    if same(&piece[..part], &expected[..part]) && same(&piece[end..], &expected[end..]) {
-        Ok(())
-    } else {
-        Err(wrong())
     }
 }

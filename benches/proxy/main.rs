@@ -2,6 +2,7 @@
 //! the hive take turns under the same loads. `benches/README.md` says how to run it and how to read
 //! it; `benches/proxy/run` is what starts it.
 
+mod bare;
 mod durable;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
@@ -24,13 +25,13 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use peers::PEERS;
 use report::{Report, Sample};
 use rows::{LEASE, ROWS, Row, Scale};
-use systems::{DIRECT, HIVE, LEASED, SHARED, Setup, System};
+use systems::{BARE, DIRECT, HIVE, LEASED, SHARED, Setup, System};
 
 /// A load of a quick run, in milliseconds, and its rounds and idle connections.
 const QUICK: (u64, usize, usize) = (200, 2, 2000);
 
 /// The systems that are no peers.
-const NO_PEERS: [&str; 3] = [DIRECT, HIVE, SHARED];
+const NO_PEERS: [&str; 4] = [DIRECT, BARE, HIVE, SHARED];
 
 /// Measures proxies in front of one Redis.
 #[derive(Parser)]
@@ -38,10 +39,10 @@ struct Arguments {
     /// How often each row is measured at each system
     #[arg(long, default_value_t = 8)]
     rounds: usize,
-    /// Only these: latency, many, pipeline, bulk, connect, pubsub, fair, beside, idle, unread, calls, lease, durable
+    /// Only these: latency, many, pipeline, bulk, connect, pubsub, fair, beside, idle, unread, calls, instructions, lease, durable
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
-    /// Only these: direct, haproxy, nginx, envoy, twemproxy, hive, hive-shared
+    /// Only these: direct, haproxy, nginx, envoy, twemproxy, bare, hive, hive-shared
     #[arg(long, value_delimiter = ',')]
     peers: Vec<String>,
     /// Threads of each proxy; several numbers are measured one after the other
@@ -62,7 +63,7 @@ struct Arguments {
     /// One more hive with a Redis of its own, at another binary or with more arguments
     #[arg(long, value_name = "NAME=[BINARY][,ARGUMENT...]")]
     also: Vec<String>,
-    /// Where the samples and the tables of system calls go
+    /// Where the samples and the files of strace and callgrind go
     #[arg(long, default_value = "target/bench-proxy")]
     out: PathBuf,
 }
@@ -115,6 +116,11 @@ fn known(flag: &str, given: &[String], known: &[&str]) -> Result<(), String> {
 }
 
 fn main() {
+    if let [_, flag, listen, redis] = &std::env::args().collect::<Vec<_>>()[..]
+        && let (bare::FLAG, Ok(listen), Ok(redis)) = (flag.as_str(), listen.parse(), redis.parse())
+    {
+        return eprintln!("{:?}", bare::serve(listen, redis));
+    }
     let arguments = Arguments::read().unwrap_or_else(|why| {
         eprintln!("{why}");
         std::process::exit(64);
@@ -171,6 +177,9 @@ fn start(arguments: &Arguments, setup: &Setup) -> io::Result<Vec<System>> {
         }
         systems.push(System::peer(peer, &hive, &room, setup)?);
         println!("- {}: {}", peer.name, peer.version()?);
+    }
+    if arguments.compares(BARE) {
+        systems.push(System::bare(&hive, &room)?);
     }
     systems.push(hive);
     if arguments.compares(SHARED) {

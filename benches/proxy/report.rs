@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::durable;
 use crate::peers::PEERS;
-use crate::systems::{DIRECT, HIVE, LEASED, SHARED};
+use crate::systems::{BARE, DIRECT, HIVE, LEASED, SHARED};
 
 /// What a number says.
 pub struct Measure {
@@ -89,6 +89,7 @@ pub static CPU_COPIES: [Measure; 3] = [
 pub static ACCEPTED: Measure = Measure::less("Redis: connections", 2, Goal::None).only(Table::Long);
 pub static RESIDENT: Measure = Measure::less("KiB/idle connection", 2, Goal::AtMost(1.0));
 pub static GROWTH: Measure = Measure::less("MiB grown", 2, Goal::AtMost(1.0));
+pub static INSTRUCTIONS: Measure = Measure::less("instructions/request", 0, Goal::None);
 pub static CALLS: Measure = Measure::less("calls/request", 2, Goal::None);
 
 /// A number, and what it is of.
@@ -303,7 +304,7 @@ impl Report {
 }
 
 fn is_hive(system: &str) -> bool {
-    system != DIRECT && PEERS.iter().all(|peer| peer.name != system)
+    system != DIRECT && system != BARE && PEERS.iter().all(|peer| peer.name != system)
 }
 
 fn stem(load: &str) -> &str {

@@ -11,9 +11,9 @@ use redis_hive::cli::dev::nodes::{
 };
 use redis_hive::cli::dev::process::Process;
 
-use crate::meter;
 use crate::peers::{PEERS, Peer, Place};
 use crate::talk::{self, Exchange};
+use crate::{bare, meter};
 
 /// The hive that is compared with the peers.
 pub const HIVE: &str = "hive";
@@ -21,6 +21,8 @@ pub const HIVE: &str = "hive";
 pub const SHARED: &str = "hive-shared";
 /// Redis without anything in front of it.
 pub const DIRECT: &str = "direct";
+/// The least that a proxy with shared connections can do.
+pub const BARE: &str = "bare";
 /// The hive with a lease, and a witness beside it.
 pub const LEASED: &str = "hive-quorum";
 
@@ -137,12 +139,43 @@ impl System {
             clients: setup.clients(),
             descriptors: setup.descriptors,
         };
-        let (program, arguments) = peer.command(&place)?;
-        let kind = Kind::Peer { program, arguments, log: dir.join("log"), process: None };
+        System::program(peer.name, peer.command(&place)?, addr, hive, dir.join("log"))
+    }
+
+    /// The proxy of [`bare`] in front of the Redis of a hive.
+    pub fn bare(hive: &System, room: &Path) -> io::Result<System> {
+        let addr = SocketAddr::new(hive.redis.ip(), FIRST_PORT + PEERS.len() as u16);
+        let arguments = [bare::FLAG.to_owned(), addr.to_string(), hive.redis.to_string()];
+        let command = (std::env::current_exe()?, arguments.map(OsString::from).into());
+        System::program(BARE, command, addr, hive, room.join("bare.log"))
+    }
+
+    /// A program with these arguments, which listens at `addr`.
+    fn program(
+        name: &str,
+        (program, arguments): (PathBuf, Vec<OsString>),
+        addr: SocketAddr,
+        hive: &System,
+        log: PathBuf,
+    ) -> io::Result<System> {
+        let kind = Kind::Peer { program, arguments, log, process: None };
         let System { redis, redis_pid, .. } = *hive;
-        let mut system = System { name: peer.name.to_owned(), addr, redis, redis_pid, kind };
+        let mut system = System { name: name.to_owned(), addr, redis, redis_pid, kind };
         system.restart()?;
         Ok(system)
+    }
+
+    /// Whether it is a sidecar.
+    pub fn is_hive(&self) -> bool {
+        matches!(self.kind, Kind::Hive(_))
+    }
+
+    /// Sets the program with which [`System::restart`] starts the sidecar. Returns the one before.
+    pub fn replace_program(&mut self, program: PathBuf) -> io::Result<PathBuf> {
+        let Kind::Hive(hive) = &mut self.kind else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        Ok(std::mem::replace(&mut hive.options_mut().exe, program))
     }
 
     /// Whether anything stands before Redis.

@@ -2,9 +2,13 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
-use crate::load::{PATIENCE, check};
-
+/// Silence after which a system counts as broken.
+pub const PATIENCE: Duration = Duration::from_secs(10);
+/// How much of each end of a received piece is compared with what is expected there: enough to
+/// notice lost, doubled or swapped bytes, little enough to cost nothing beside the read.
+const COMPARED_BYTES: usize = 64;
 /// Bytes of a small value.
 pub const SMALL: usize = 32;
 /// Bytes of the values that [`Exchange::get`] may ask for once [`prepare`] has set them.
@@ -154,4 +158,22 @@ fn value(bytes: usize) -> Vec<u8> {
     let mut value: Vec<u8> = (0..bytes.div_ceil(8)).flat_map(|_| next().to_le_bytes()).collect();
     value.truncate(bytes);
     value
+}
+
+/// Compares both ends of a piece that was received at this place of the reply.
+pub fn check(piece: &[u8], reply: &[u8], at: usize) -> io::Result<()> {
+    let wrong = || {
+        let shown = String::from_utf8_lossy(&piece[..piece.len().min(COMPARED_BYTES)]);
+        io::Error::other(format!("not the expected reply at byte {at}: {shown:?}"))
+    };
+    let expected = reply.get(at..at + piece.len()).ok_or_else(wrong)?;
+    let part = piece.len().min(COMPARED_BYTES);
+    let end = piece.len() - part;
+    let fits = |(is, should): (&u8, &u8)| is == should || *should == ANY;
+    let same = |is: &[u8], should: &[u8]| is == should || is.iter().zip(should).all(fits);
+    if same(&piece[..part], &expected[..part]) && same(&piece[end..], &expected[end..]) {
+        Ok(())
+    } else {
+        Err(wrong())
+    }
 }

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use super::small::MANY;
 use super::{Scale, Sheet, steady};
-use crate::load::{Load, PATIENCE};
+use crate::load::Load;
 use crate::meter;
 use crate::report::{CPU_REQUESTS, Finding, P50, P99, REQUESTS, RESIDENT};
 use crate::systems::System;
-use crate::talk::{self, Exchange, SMALL};
+use crate::talk::{self, Exchange, PATIENCE, SMALL};
 
 /// Connections that are opened before each says its PING.
 const STEP: usize = 50;

@@ -6,6 +6,7 @@ mod calls;
 mod connect;
 mod fair;
 mod idle;
+mod instructions;
 mod pubsub;
 mod small;
 mod unread;
@@ -18,7 +19,7 @@ use crate::load::{Load, Took};
 use crate::meter;
 use crate::peers::TWEMPROXY;
 use crate::report::{Finding, Measure};
-use crate::systems::{HIVE, LEASED, System};
+use crate::systems::{BARE, HIVE, LEASED, System};
 use crate::talk::Exchange;
 
 /// Several loads that are measured together.
@@ -40,17 +41,17 @@ pub struct Scale {
     pub span: Duration,
     /// Idle connections.
     pub idle: usize,
-    /// Where tables of system calls go.
+    /// Where the files of strace and callgrind go.
     pub out: PathBuf,
 }
 
 /// All rows, in the order of the tables.
-pub const ROWS: [Row; 12] = [
+pub const ROWS: [Row; 13] = [
     row("latency", small::latency),
-    row("many", small::many),
+    Row { fits: simple, ..row("many", small::many) },
     row("pipeline", small::pipeline),
     row("bulk", bulk::bulk),
-    row("connect", connect::connect),
+    Row { fits: simple, ..row("connect", connect::connect) },
     Row {
         fits: |system| usual(system) && system.name != TWEMPROXY,
         ..row("pubsub", pubsub::pubsub)
@@ -61,6 +62,11 @@ pub const ROWS: [Row; 12] = [
     Row { fits: |system| usual(system) && system.is_proxy(), ..row("unread", unread::unread) },
     // The calls are the same in each round.
     Row { rounds: 2, ..row("calls", calls::calls) },
+    Row {
+        rounds: 2,
+        fits: |system| usual(system) && system.is_hive(),
+        ..row("instructions", instructions::instructions)
+    },
     Row { fits: |system| [HIVE, LEASED].contains(&&*system.name), ..row(LEASE, small::lease) },
 ];
 
@@ -72,6 +78,11 @@ const fn row(name: &'static str, run: Run) -> Row {
 }
 
 fn usual(system: &System) -> bool {
+    simple(system) && system.name != BARE
+}
+
+/// For rows in which a client sends one small request at a time.
+fn simple(system: &System) -> bool {
     system.name != LEASED
 }
 

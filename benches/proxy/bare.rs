@@ -1,0 +1,72 @@
+//! The least that a proxy with shared connections can do, to show what the machine allows: one `recv` and one `send` for each
+//! request, and one of each for a batch. It knows no commands, sessions or errors, and takes each read for one request.
+
+use std::collections::VecDeque;
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+
+use redis_hive::resp::{Replies, Reply};
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use socket2::SockRef;
+
+/// Starts this program as that proxy; the addresses of the proxy and of Redis follow.
+pub const FLAG: &str = "--bare";
+
+/// Serves clients until an error.
+pub fn serve(listen: SocketAddr, redis: SocketAddr) -> io::Result<()> {
+    let (listener, mut master) = (TcpListener::bind(listen)?, TcpStream::connect(redis)?);
+    // Accepted sockets inherit the option.
+    SockRef::from(&listener).set_tcp_nodelay(true)?;
+    SockRef::from(&listener).listen(4096)?;
+    master.set_nodelay(true)?;
+    let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+    let accepts = watch(&epoll, SockRef::from(&listener), EventFlags::empty())?;
+    let answers = watch(&epoll, SockRef::from(&master), EventFlags::ET)?;
+    let mut clients: Vec<Option<TcpStream>> = Vec::new();
+    let (mut asked, mut batch) = (VecDeque::new(), Vec::new());
+    let (mut scanner, mut buffer) = (Replies::default(), vec![0; 1 << 20]);
+    let mut events: Vec<Event> = Vec::with_capacity(1024);
+    loop {
+        events.clear();
+        epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None)?;
+        let ready = || events.iter().map(|event| event.data.u64() as usize);
+        for at in ready().filter(|at| *at != answers) {
+            if at == accepts {
+                let (client, _) = listener.accept()?;
+                let at = watch(&epoll, SockRef::from(&client), EventFlags::ET)?;
+                clients.resize_with(clients.len().max(at + 1), || None);
+                clients[at] = Some(client);
+            } else if let Some(Ok(length @ 1..)) =
+                clients[at].as_mut().map(|it| it.read(&mut buffer))
+            {
+                batch.extend_from_slice(&buffer[..length]);
+                asked.push_back(at);
+            } else {
+                clients[at] = None;
+            }
+        }
+        master.write_all(&batch)?;
+        batch.clear();
+        let length = if ready().any(|at| at == answers) { master.read(&mut buffer)? } else { 0 };
+        let mut rest = &buffer[..length];
+        while let Some(at) = asked.front().copied().filter(|_| !rest.is_empty()) {
+            let end = match scanner.next(rest) {
+                Reply::Whole { end, .. } => {
+                    asked.pop_front();
+                    end
+                }
+                _ => rest.len(),
+            };
+            clients[at].as_mut().map_or(Ok(()), |client| client.write_all(&rest[..end]))?;
+            rest = &rest[end..];
+        }
+    }
+}
+
+/// Reports when the socket has data. Returns the number in these events.
+fn watch(epoll: &OwnedFd, socket: SockRef<'_>, flags: EventFlags) -> io::Result<usize> {
+    let number = socket.as_raw_fd() as usize;
+    epoll::add(epoll, &*socket, EventData::new_u64(number as u64), EventFlags::IN | flags)?;
+    Ok(number)
+}
