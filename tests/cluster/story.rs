@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
+use redis_hive::problem::{Code, Entry};
 
 use super::asks::cli;
 use super::clients::fill;
@@ -92,6 +93,9 @@ fn asked_for(page: &str) {
         let labels = served.get(name)?.labels.clone();
         labels.or_else(|| documented[name].labels.clone())
     };
+    // A page has only the problems of that moment.
+    let problem = |entry: &Entry| format!("redis_hive_problem{{code=\"{}\"}} 1\n", entry.word);
+    let page = &Code::entries().iter().map(problem).chain([page.to_owned()]).collect::<String>();
     let faults = queries::all().into_iter().flat_map(|query| {
         let unknown = queries::unknown_values(&query, page);
         queries::faults(&query, labels_of).into_iter().chain(unknown)
