@@ -12,13 +12,14 @@ use super::engine::Engine;
 /// Where cargo keeps what it built between two runs.
 pub const FOLDER: &str = "image";
 const BUILDER: &str = "localhost/redis-hive-builder:local";
-/// Paths, no network, and a faster compiler: the profile of a release keeps one core busy for five minutes. Without
-/// its last two settings the program is larger, and otherwise the same.
-const SET: [&str; 4] = [
+/// Paths, no network, and a faster compiler: the profile of a release keeps one core busy for five minutes. `tests/run` lets whole
+/// hives run this program, so it also checks for overflows. With the last three settings it is larger, and otherwise the same.
+const SET: [&str; 5] = [
     "ENV PATH=/usr/bin:/bin",
     "ENV CARGO_NET_OFFLINE=true",
     "ENV CARGO_PROFILE_RELEASE_LTO=off",
     "ENV CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16",
+    "ENV CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true",
 ];
 /// What the scripts of pods and `compose.yaml` call, besides the server.
 const PROGRAMS: [&str; 8] = ["sh", "rm", "mkfifo", "sed", "tr", "tail", "cat", "sleep"];
