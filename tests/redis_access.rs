@@ -4,6 +4,8 @@
 mod acl;
 #[path = "redis_access/check.rs"]
 mod check;
+#[path = "support/program.rs"]
+mod program;
 #[path = "redis_access/rotation.rs"]
 mod rotation;
 mod support;

@@ -212,6 +212,11 @@ problems! {
         says "no other node can use the Redis of {}, though it is open"
         means "the network blocks the connections. The node is not ready, and becomes master only if no other node can"
         advice "check firewalls and NetworkPolicies (port 6379)";
+    CopyRights "copy-rights" Risk
+        says "no replica can copy from the Redis at {}: the Redis user of the nodes may not run {}"
+        means "if this Redis is the master, its replicas receive no data. While another node can take its place, this node is not ready and does not become master"
+        advice "run `ACL SETUSER USER +psync +sync +replconf` on that Redis, and write the same into its ACL file; remove `rename-command` for these commands"
+        see "security.md#the-redis-user-of-the-hive";
     RedisSilent "redis-silent" Risk
         says "the Redis of {} does not answer"
         means "Redis hangs, is stopped, or cannot be used. A master is replaced after `--redis-timeout`, unless it is busy with a script"

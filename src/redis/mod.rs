@@ -32,6 +32,7 @@ pub use info::{Attached, Clients, Info, InfoError, Memory, NEEDED, OLDEST, Syncs
 pub use markers::{Channel, MARKER_CHANNEL, Publisher, refusal};
 pub(crate) use probes::contact::ask_local;
 pub use probes::outside::usable_at;
+pub(crate) use probes::rights::{problem as copy_problem, refused as refused_copy};
 pub use settings::checks::LIVE;
 pub(crate) use settings::checks::{READ, oddities};
 pub(crate) use settings::values::{Values, read as read_settings};

@@ -18,7 +18,7 @@ use crate::support::servers::{self, Server, send};
 const LOOK: Duration = Duration::from_millis(20);
 
 /// What follows `ACL SETUSER hive on >PASSWORD` in the documentation.
-fn documented() -> Vec<String> {
+pub fn documented() -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/security.md");
     let text = std::fs::read_to_string(path).expect("the page");
     let begin = "ACL SETUSER hive on >PASSWORD ";

@@ -1,16 +1,17 @@
-//! `redis-hive check` knows TLS.
+//! `redis-hive check` knows passwords, rights and TLS.
 
 use std::path::Path;
 use std::process::Command;
 
+use crate::acl::documented;
 use crate::support::certs::{Authority, Files, NAME, contents};
 use crate::support::mount::Mount;
-use crate::support::servers::{BOOT_FLAGS, PORT, Server, send};
-use crate::system;
+use crate::support::servers::{self, BOOT_FLAGS, PORT, Server, send};
+use crate::{program, system};
 
 /// What `check` says of the Redis at this place, with its lines joined.
 fn check(server: &Server, flags: &[String]) -> String {
-    let ran = Command::new(env!("CARGO_BIN_EXE_redis-hive"))
+    let ran = Command::new(program::exe())
         .args(["check", "--peer=127.0.0.1:1", "--bind=127.0.0.1"])
         .args([format!("--advertise={}", server.addr.ip), format!("--redis={}", server.addr)])
         .args(flags)
@@ -61,6 +62,40 @@ fn a_redis_that_is_open_to_everybody_is_told() {
         send(&mut client, &[&["ACL", "SETUSER", "default"], rule].concat()).expect("a rule");
         let told = check(&server, &flags);
         assert!(told.contains("other nodes can connect to it"), "{rule:?}: {told}");
+    }
+}
+
+/// The documented user may not run `ACL DRYRUN`, and Redis 6.2 does not have it.
+#[test]
+fn missing_rights_to_replicate_are_found_without_a_copy() {
+    let mount = Mount::new(&[("password", "sesame")]);
+    let file = format!("--redis-password-file={}", mount.path("password").display());
+    let flags = ["--redis-username=hive".to_owned(), file];
+    let rule = documented();
+    for (name, binary) in servers::all() {
+        // With threads, a server reads and executes the commands of one write in other steps.
+        let server = Server::start(&binary, &["--io-threads", "2"]);
+        let dual = ["CONFIG", "SET", "dual-channel-replication-enabled", "yes"];
+        let needs_sync = server.try_ask(&dual).is_ok();
+        assert_eq!(needs_sync, name.starts_with("valkey"));
+        let with = |change: &str| {
+            let mut words = vec!["ACL", "SETUSER", "hive", "reset", "on", ">sesame"];
+            words.extend(rule.iter().map(String::as_str).chain([change]));
+            server.ask(&words);
+            check(&server, &flags)
+        };
+        for (change, refused) in [("-sync", "SYNC"), ("-psync", "PSYNC"), ("-replconf", "REPLCONF")]
+        {
+            let told = with(change);
+            let found = told.contains("BAD user") && told.contains(&format!("run {refused} why:"));
+            assert_eq!(found, needs_sync || change != "-sync", "{name} {change}: {told}");
+        }
+        let told = with("on");
+        let unchecked = "ok user hive may replicate. Its other rights were not checked";
+        assert!(told.contains(unchecked), "{name}: {told}");
+        let all = with("+acl|dryrun").contains("ok user hive has the rights");
+        assert_eq!(all, name != "redis-6.2", "{name}");
+        assert!(server.info().contains("sync_full:0"), "{name} began a copy");
     }
 }
 

@@ -10,8 +10,8 @@ use crate::config::{Config, is_local};
 use crate::election::{RedisAddr, RedisRole, Version};
 use crate::problem::{Code, Problem};
 use crate::redis::{
-    CHECK_NAME, Info, LIVE, MARKER_CHANNEL, READ, Values, ask_local, oddities, read_settings,
-    usable_at,
+    CHECK_NAME, Info, LIVE, MARKER_CHANNEL, READ, Values, ask_local, copy_problem, oddities,
+    read_settings, refused_copy, usable_at,
 };
 
 use super::finding::{Finding, Level};
@@ -20,8 +20,8 @@ use super::tls;
 /// For connecting with everything that belongs to it, and for every question.
 const DEADLINE: Duration = Duration::from_secs(3);
 
-/// Commands the user must be allowed to give.
-const COMMANDS: [&[&str]; 10] = [
+/// Commands the user must be allowed to give, besides the commands of a replica.
+const COMMANDS: [&[&str]; 8] = [
     &["INFO"],
     &["REPLICAOF", "NO", "ONE"],
     &["CONFIG", "GET", "save"],
@@ -30,8 +30,6 @@ const COMMANDS: [&[&str]; 10] = [
     &["CLIENT", "LIST"],
     &["CLIENT", "PAUSE", "1", "WRITE"],
     &["CLIENT", "UNPAUSE"],
-    &["PSYNC", "?", "-1"],
-    &["REPLCONF", "capa", "eof"],
 ];
 
 /// What `--sync-replicas` needs besides.
@@ -39,9 +37,6 @@ const MARKERS: [&[&str]; 2] = [&["SPUBLISH", MARKER_CHANNEL, "x"], &["SSUBSCRIBE
 
 /// What `--sentinel-announce master` needs besides.
 const DIRECT: [&[&str]; 1] = [&["CLIENT", "KILL", "ID", "1"]];
-
-/// With this setting a replica of a Valkey takes its copy over a second connection, with `SYNC`.
-const DUAL_CHANNEL: &str = "dual-channel-replication-enabled";
 
 /// Checks the local Redis. `own`: the address at which other nodes reach it.
 pub(super) async fn look(config: &Config, own: Option<IpAddr>) -> Vec<Finding> {
@@ -65,7 +60,6 @@ pub(super) async fn look(config: &Config, own: Option<IpAddr>) -> Vec<Finding> {
     let clients = ask(&link, &["CLIENT", "LIST"]).await;
     let has_hive = matches!(clients, Answer::Text(clients) if has_hive(&clients));
     findings.push(fence(config, &info, has_hive));
-    findings.extend(permissions(&link, config, &info).await);
     match settings(&link, &info).await {
         Ok(settings) => {
             findings.extend(judge_settings(config, &settings));
@@ -76,6 +70,7 @@ pub(super) async fn look(config: &Config, own: Option<IpAddr>) -> Vec<Finding> {
             findings.push(Finding::listed("redis.config", Level::Bad, &problem));
         }
     }
+    findings.extend(rights(&link, config, &info).await);
     findings
 }
 
@@ -143,34 +138,60 @@ fn fence(config: &Config, info: &Info, has_hive: bool) -> Finding {
     Finding::listed("fence.missing", Level::Bad, &problem)
 }
 
-/// What an ACL user may not do, where the server reports it (7.0 and later).
-async fn permissions(link: &Link, config: &Config, info: &Info) -> Option<Finding> {
-    let user = config.redis_username.as_deref()?;
+/// The rights that the user lacks, and the rights that could not be checked. This is the last use of `link`.
+async fn rights(link: &Link, config: &Config, info: &Info) -> Vec<Finding> {
+    let name = config.redis_username.as_deref();
+    let others = match name {
+        Some(user) => dry_run(link, config, info, user).await,
+        None => None,
+    };
+    let user = name.unwrap_or("default");
+    let Some(copy) = timeout(DEADLINE, refused_copy(link)).await.ok().flatten() else {
+        return vec![Finding::odd(
+            "user.unchecked",
+            format!("the rights of {user} were not checked: Redis did not answer"),
+            "without the rights to replicate, no replica receives data",
+            "run `redis-hive check` again",
+        )];
+    };
+    let lacking = others.as_ref().filter(|refused| !refused.is_empty()).map(|refused| {
+        let why = format!("{user} may not: {}", refused.join("; "));
+        Problem::new(Code::RedisLogin, &[&config.redis, &why])
+    });
+    let problems = lacking.into_iter().chain(copy_problem(&config.redis, &copy));
+    let mut findings: Vec<Finding> =
+        problems.map(|problem| Finding::listed("user.rights", Level::Bad, &problem)).collect();
+    if findings.is_empty() && name.is_some() {
+        let seen = match others {
+            Some(_) => format!("{user} has the rights that redis-hive needs"),
+            None => format!(
+                "{user} may replicate. Its other rights were not checked: that needs +acl|dryrun \
+                 and Redis 7.0"
+            ),
+        };
+        findings.push(Finding::good("user", seen));
+    }
+    findings
+}
+
+/// The commands that `ACL DRYRUN` refuses to this user. `None`: the server is too old for that, or
+/// the user may not ask.
+async fn dry_run(link: &Link, config: &Config, info: &Info, user: &str) -> Option<Vec<String>> {
     if info.passport.version < (Version { major: 7, minor: 0, patch: 0 }) {
         return None;
     }
     let mut refused = Vec::new();
-    let copies = ask(link, &["CONFIG", "GET", DUAL_CHANNEL]).await;
-    let copies_with_sync =
-        matches!(copies, Answer::List(pair) if pair.get(1).is_some_and(|value| value == "yes"));
-    let more: &[&[&str]] = if copies_with_sync { &[&["SYNC"]] } else { &[] };
     let markers: &[&[&str]] = if config.sync_replicas > 0 { &MARKERS } else { &[] };
     let direct: &[&[&str]] = if config.announces_master() { &DIRECT } else { &[] };
-    for command in COMMANDS.iter().chain(more).chain(markers).chain(direct) {
+    for command in COMMANDS.iter().chain(markers).chain(direct) {
         let words = [&["ACL", "DRYRUN", user], *command].concat();
         match ask(link, &words).await {
             Answer::Text(answer) if answer == "OK" => {}
             Answer::Text(_) => refused.push(command.join(" ")),
-            // It may not ask; a refusal will show in the log of `run`.
             _ => return None,
         }
     }
-    if refused.is_empty() {
-        return Some(Finding::good("user", format!("{user} has the rights that redis-hive needs")));
-    }
-    let why = format!("{user} may not: {}", refused.join("; "));
-    let problem = Problem::new(Code::RedisLogin, &[&config.redis, &why]);
-    Some(Finding::listed("user.rights", Level::Bad, &problem))
+    Some(refused)
 }
 
 /// Reads all settings that matter.

@@ -3,4 +3,5 @@
 pub(super) mod contact;
 pub(super) mod outside;
 pub(super) mod remote;
+pub(super) mod rights;
 pub(super) mod tended;
