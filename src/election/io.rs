@@ -58,6 +58,13 @@ pub enum Input {
         /// What is there.
         view: RedisView,
     },
+    /// Whether the local Redis lets the user of the nodes replicate. It is assumed to, until this says otherwise.
+    Feeds {
+        /// The run that was tested.
+        run_id: RunId,
+        /// Replicas can copy from it.
+        replicas: bool,
+    },
     /// What a Redis keeps for its node: comes before the first [`RedisView::Up`] of that run, and from
     /// the local one again when it has executed an [`Action::Keep`] with [`Kept::sync`].
     Kept {

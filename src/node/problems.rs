@@ -98,7 +98,7 @@ fn of_service(view: &View, me: IpAddr, quorum: u32, standby: bool) -> Vec<Proble
 /// Why this node is not ready, and becomes master only if no other can.
 fn of_the_outside(view: &View, facts: &Facts, me: IpAddr) -> Option<Problem> {
     let shut = || facts.shut.clone().unwrap_or_else(|| Problem::new(Code::RedisIsolated, &[&me]));
-    view.shut.then(|| shut().of([me]))
+    (view.shut || facts.refuses_replicas()).then(|| shut().of([me]))
 }
 
 /// Why this node neither leads nor has a leader.

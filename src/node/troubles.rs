@@ -25,7 +25,7 @@ pub(super) fn own(from: &Sources<'_>, open: bool, limit: u64) -> Troubles {
         (Trouble::SecretFile, from.secret.is_some()),
         (Trouble::Credentials, !from.access.is_empty()),
         (Trouble::Settings, redis && unset),
-        (Trouble::Redis, redis && (from.view.shut || unusable)),
+        (Trouble::Redis, redis && (from.view.shut || facts.refuses_replicas() || unusable)),
         (Trouble::Backup, from.backup.problem.is_some()),
     ];
     let found = found.into_iter().filter_map(|(trouble, there)| there.then_some(trouble));

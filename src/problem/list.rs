@@ -278,12 +278,12 @@ problems! {
         says "no replica is in sync: the data is in one place"
         means "if the master dies now, data is lost"
         advice "look at the nodes whose copy is not in sync; run at least two nodes with a Redis"
-        because RedisLogin CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+        because RedisLogin CopyRights CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
     OneCopy "one-copy" Risk
         says "only one replica is in sync: after the next failure the data is in one place"
         means "the hive has more nodes with a Redis, and at least one of them has no copy in sync"
         advice "look at the nodes whose copy is not in sync"
-        because RedisLogin CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+        because RedisLogin CopyRights CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
     CopyBehind "copy-behind" Risk
         says "the copy of {} is not in sync: {}"
         means "this Redis serves no reads, and does not become master while a better copy exists. Normal for a new pod"

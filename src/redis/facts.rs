@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::info::{Clients, Memory, Syncs};
 use crate::election::{RunId, Version};
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 
 /// Facts about the local Redis, for `check`, `/status` and the log. Sentences never contain a secret, and their number and
 /// length are limited.
@@ -50,6 +50,13 @@ pub struct Facts {
     pub master_crowd: Option<Crowd>,
     /// The latest files to which copies were saved before they were discarded.
     pub rescued: Vec<String>,
+}
+
+impl Facts {
+    /// Whether replicas lack a right to copy from it.
+    pub fn refuses_replicas(&self) -> bool {
+        self.shut.as_ref().is_some_and(|problem| problem.code == Code::CopyRights)
+    }
 }
 
 /// The number of connections of a Redis.

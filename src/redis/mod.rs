@@ -49,6 +49,7 @@ use connection::keeper::{Charge, Command, Job, Keeper, Local, Stale};
 use copies::shelf::Shelf;
 use probes::outside;
 use probes::remote::Probes;
+use probes::rights::{Rights, Tested};
 use probes::tended::Tending;
 use settings::carry::Successors;
 use settings::kept::Keep;
@@ -100,6 +101,7 @@ pub struct Redis {
     successors: Successors,
     /// `None`: it has not been asked without a login yet.
     open_again: Arc<Mutex<Option<OpenAgain>>>,
+    rights: Rights,
     end: CancellationToken,
 }
 
@@ -153,6 +155,7 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> Redis {
         shelf,
         successors,
         open_again: Arc::default(),
+        rights: Rights::default(),
         end,
     }
 }
@@ -286,7 +289,8 @@ impl Redis {
     }
 
     /// Tests the local Redis at `addr`, the address that other nodes use. `Input::Probed` reports
-    /// the result, and [`Facts::shut`] names the setting that refuses other nodes.
+    /// the result, and [`Facts::shut`] names the setting that refuses other nodes. Before that,
+    /// `Input::Feeds` reports whether replicas may copy from it.
     pub fn try_outside(&self, addr: RedisAddr) {
         let Some(endpoint) = self.settings.local.clone() else { return };
         let (board, inputs) = (self.board.clone(), self.inputs.clone());
@@ -294,10 +298,15 @@ impl Redis {
         let local = dialer(&self.settings, endpoint, None, purpose);
         let others = dialer(&self.settings, addr.into(), None, purpose);
         let limit = self.settings.election_timeout;
-        let again = self.open_again.clone();
+        let (again, rights) = (self.open_again.clone(), self.rights.clone());
         let look = async move {
-            let outside::Outcome { view, shut } = outside::look(local, others.clone(), limit).await;
-            board.shut(shut);
+            let asked = outside::ask(&others, limit).await;
+            let tested = rights.test(&asked, limit).await;
+            let outside::Outcome { view, shut } = outside::look(local, &others, asked).await;
+            board.shut(shut.or_else(|| copy_problem(&addr, &tested.as_ref()?.refused)));
+            if let Some(Tested { run_id, refused, .. }) = tested {
+                let _ = inputs.send(Input::Feeds { run_id, replicas: refused.is_empty() }).await;
+            }
             let run = match view {
                 RedisView::Up(passport) => Some(passport.run_id),
                 _ => None,

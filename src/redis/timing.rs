@@ -59,7 +59,8 @@ pub const TRIAL_AGAIN: Duration = Duration::from_secs(3);
 /// Interval for checking that the current credentials still work for a new connection, and for
 /// repeating what Redis refused.
 pub const CREDENTIALS_CHECKED: Duration = Duration::from_secs(60);
-/// Interval for checking that a Redis still refuses clients without a login. Redis logs every refusal.
+/// Interval for checking that a Redis still refuses clients without a login, and still lets replicas copy. Redis counts
+/// each check as an error.
 pub const CLOSED_CHECKED: Duration = Duration::from_secs(3600);
 
 // Markers (`--sync-replicas`)

@@ -1,5 +1,5 @@
-//! A Redis that only its own pod can use: never ready, never master while another one can be, and the
-//! setting that is the reason is named.
+//! A Redis that only its own pod can use, or from which no replica may copy: never ready and never
+//! master while another one can be, and the reason is named.
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use redis_hive::cli::dev::nodes::Part;
 
+use super::access::ask;
 use super::asks::cli;
 use super::harness::{Hive, SOON, exe, holds_for, http_code, password, wait_until};
+use super::health::{await_cause, await_healthy};
 use super::mount::Mount;
 
 /// Set in the process that runs in the namespace.
@@ -114,7 +116,7 @@ fn what_only_its_own_pod_can_use_is_not_ready_and_no_master() {
     });
     let before = hive.agreed(&[1, 2]).expect("a leader");
     let refused = cli(&hive, 3, &["switchover", "--to", "10.77.0.4"]);
-    assert!(refused.text.contains("can only be used in its own pod"), "{refused:?}");
+    assert!(refused.text.contains("other nodes cannot use the Redis of"), "{refused:?}");
     assert_eq!(cli(&hive, 5, &["switchover"]).code, Some(0));
     let moved = wait_until("the other one leads", SOON, || {
         hive.agreed(&[1, 2]).filter(|now| now.master == 3 - before.master)
@@ -153,4 +155,50 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
     assert!(others.iter().all(|host| ready(&hive, *host)));
     set("correct-horse");
     wait_until("it is ready again", SOON, || ready(&hive, before.master).then_some(()));
+}
+
+#[test]
+fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
+    let file = Mount::new(&[("password", "sesame")]);
+    let login = format!("--redis-password-file={}", file.path("password").display());
+    let hive = Hive::empty(|o| o.hive_args = vec!["--redis-username=hive".into(), login]);
+    let Some(mut hive) = hive else { return };
+    let fit = ["--user", "hive", "on", ">sesame", "~*", "&*", "+@all"];
+    let lacking = [&fit[..], &["-psync", "-sync"]].concat();
+    let reason = "may not run PSYNC";
+    hive.start_with(1, &[], &[&fit[..], &["-replconf"]].concat()).expect("start");
+    wait_until("a single node is ready", SOON, || ready(&hive, 1).then_some(()));
+    await_cause(&hive, 1, "no replica can copy");
+    assert!(status(&hive, 1).contains("may not run REPLCONF") && ready(&hive, 1));
+    ask(&hive, 1, &["ACL", "SETUSER", "hive", "+replconf"]);
+    hive.start_with(3, &["--priority", "200"], &fit).expect("start");
+    await_healthy(&hive, &[1, 3]);
+
+    // Node 2 would win an election against node 3 by its priority.
+    hive.start_with(2, &[], &lacking).expect("start");
+    let before = hive.settle();
+    wait_until(reason, SOON, || status(&hive, 2).contains(reason).then_some(()));
+    let only_two = || (1..=3).all(|host| ready(&hive, host) == (host != 2));
+    wait_until("only node 2 is not ready", SOON, || only_two().then_some(()));
+    wait_until("the others know it", SOON, || {
+        [1, 3].iter().all(|host| status(&hive, *host).contains("needs attention")).then_some(())
+    });
+    let refused = cli(&hive, 1, &["switchover", "--to", &hive.ip(2).to_string()]);
+    assert!(refused.text.contains("other nodes cannot use the Redis of"), "{refused:?}");
+    // A Redis with all rights is tested once.
+    let stats = ask(&hive, 3, &["INFO", "commandstats"]);
+    let stats: String = redis::from_redis_value(stats).expect("text");
+    let psync = stats.lines().find_map(|line| line.strip_prefix("cmdstat_psync:"));
+    let counts = psync.expect("a test").split(',').filter_map(|field| {
+        field.strip_prefix("calls=").or(field.strip_prefix("rejected_calls="))?.parse::<u32>().ok()
+    });
+    assert_eq!(counts.sum::<u32>(), 1, "{psync:?}");
+    assert_eq!(ask(&hive, 3, &["ACL", "LOG"]), redis::Value::Array(Vec::new()));
+
+    hive.kill(before.master, Part::Both).expect("kill");
+    let fit = hive.settle().master;
+    assert_ne!(fit, 2);
+    hive.kill(fit, Part::Both).expect("kill");
+    assert_eq!(hive.settle().master, 2);
+    wait_until("the last node is ready", SOON, || ready(&hive, 2).then_some(()));
 }

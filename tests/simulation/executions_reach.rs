@@ -1,6 +1,7 @@
 //! Executions of ELECTION 9 about reach: who is better placed leads.
 
-use redis_hive::election::NodeRole;
+use redis_hive::election::frame::Verdict;
+use redis_hive::election::{Ask, Input, NodeRole};
 
 use crate::network::Path;
 use crate::scenario::{A, B, C, D, execution, plain};
@@ -169,5 +170,39 @@ fn x86_a_second_follower_becomes_fit_while_the_first_one_is_ahead() {
         [A, C].into_iter().for_each(|client| w.shut_door(client, B, Path::Dropped));
         w.expect(7 * SEC, "another one leads", |w| w.agreed().is_some_and(|host| host != B));
         w.ends_with(6 * SEC, kept);
+    });
+}
+
+/// The sidecar of this host finds that its Redis refuses the commands of replicas.
+fn refuses_replicas(w: &mut World, host: usize) {
+    let (life, run_id) = (w.running(host).life, w.hosts[host].redis.run_id);
+    w.deliver(host, life, Input::Feeds { run_id, replicas: false });
+}
+
+#[test]
+fn a_master_that_refuses_new_replicas_hands_over() {
+    execution(3, plain, |w| {
+        w.settled();
+        w.start_writers();
+        [A, B].into_iter().for_each(|host| refuses_replicas(w, host));
+        w.expect(8 * SEC, "C leads", |w| w.agreed() == Some(C));
+        w.always(5 * SEC, "only C is of use", |w| w.of_use(C) && !w.of_use(A) && !w.of_use(B));
+        w.ends_whole(3 * SEC);
+    });
+}
+
+#[test]
+fn nodes_that_all_refuse_new_replicas_serve_and_switch_over() {
+    execution(3, plain, |w| {
+        w.settled();
+        w.start_writers();
+        (A..=C).for_each(|host| refuses_replicas(w, host));
+        w.run_for(SEC);
+        w.always(30 * SEC, "all are of use, and A stays", |w| {
+            (A..=C).all(|host| w.of_use(host)) && w.agreed() == Some(A)
+        });
+        let token = w.ask(B, Ask::Switchover { to: None });
+        w.expect(3 * SEC, "the switchover is done", |w| w.verdict(token) == Some(Verdict::Done));
+        w.ends_whole(3 * SEC);
     });
 }

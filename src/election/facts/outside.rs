@@ -1,13 +1,13 @@
 //! Checks whether other nodes can use the local Redis. The sidecar uses it over loopback, where it
 //! may answer although it refuses other machines: it only listens there, its protected mode is on,
-//! or its password was changed. So this node also probes it at the address that the others use, and
-//! reads their reports.
+//! its password was changed, or replicas lack a right. So this node also probes it at the address
+//! that the others use, and reads their reports.
 
 use crate::election::Core;
 use crate::election::frame::State;
 use crate::election::io::{Action, RedisView};
 use crate::election::timing::{OWN_PORT_AGAIN, OWN_PORT_EVERY, SHUT_LASTING};
-use crate::election::types::{NodeId, Passport, RedisAddr, RunId, Time};
+use crate::election::types::{Copy, CopyState, NodeId, Passport, RedisAddr, RunId, Time};
 
 /// In a larger hive the other nodes are probed too rarely to report that one of them cannot be
 /// used.
@@ -45,9 +45,18 @@ pub(in crate::election) struct Outside {
     /// This comes from the reports of other nodes, and only they can withdraw it. The node that
     /// reported it may have died.
     by_others: bool,
+    /// It refuses the commands of replicas.
+    pub refuses_replicas: bool,
 }
 
 impl Outside {
+    /// Records whether replicas can copy from this run of the local Redis.
+    pub fn record_rights(&mut self, run_id: RunId, replicas: bool) {
+        if self.run == Some(run_id) {
+            self.refuses_replicas = !replicas;
+        }
+    }
+
     /// Records the result of a probe of the local Redis.
     pub fn record(&mut self, view: RedisView) {
         self.tried = true;
@@ -70,7 +79,7 @@ impl Outside {
     }
 }
 
-/// Whether a node reports that its Redis answers, but only within its own pod.
+/// Whether a node reports that its Redis answers, but that other nodes cannot use it.
 pub(in crate::election) fn says_shut(node: NodeId, state: &State) -> bool {
     state.redis.is_some() && state.redis_answers && !state.usable.contains(&node)
 }
@@ -165,11 +174,25 @@ impl Core {
     }
 
     /// Whether its Redis can only be used within this pod: at the first probe, or for some time.
+    /// A Redis that refuses replicas counts too, if another one can take its place.
     pub(in crate::election) fn is_shut(&self) -> bool {
         let outside = &self.outside;
-        outside.shut_since.is_some_and(|since| {
+        let lasts = outside.shut_since.is_some_and(|since| {
             let refused = matches!(outside.door, Some(Door::Closed | Door::Locked));
             (refused && !outside.used) || self.now().since(since) >= SHUT_LASTING
+        });
+        lasts || (outside.refuses_replicas && self.another_feeds())
+    }
+
+    /// Whether replicas could copy the data from the Redis of another node. Clients can use a Redis
+    /// that refuses replicas, so nodes that all have this fault serve and hand over as usual.
+    fn another_feeds(&self) -> bool {
+        let is_complete =
+            |copy: Option<Copy>| copy.is_some_and(|it| it.state == CopyState::Complete);
+        let has_data = is_complete(self.local.copy());
+        self.peers.reachable(self.now()).any(|(node, _, state)| {
+            let usable = state.redis_answers && state.usable.contains(&node) && !state.stopping;
+            usable && (is_complete(state.copy) || !has_data)
         })
     }
 

@@ -23,6 +23,7 @@ impl Core {
             Input::Redis(view) => self.record_redis(view, now),
             Input::Watched { addr, view } => self.record_watched(addr, view, now),
             Input::Probed { addr, view } => self.record_probed(addr, view, now),
+            Input::Feeds { run_id, replicas } => self.outside.record_rights(run_id, replicas),
             Input::Kept { run_id, kept, own } => self.record_kept(run_id, kept, own),
             Input::Routed { id } => self.record_routed(id, now),
             Input::Done { id, outcome } => self.record_done(id, outcome, now),

@@ -95,7 +95,7 @@ impl Core {
             .filter_map(|(node, _, state)| state.redis.is_some_and(usable).then_some(node));
         // A busy Redis counts as usable.
         let there = self.local.passport().is_some() && self.local.silent_since().is_none();
-        let there = there && !self.is_shut();
+        let there = there && !self.is_shut() && !self.outside.refuses_replicas;
         let own = there.then_some(self.set.me);
         own.into_iter().chain(others).collect()
     }

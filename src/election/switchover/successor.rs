@@ -106,8 +106,9 @@ impl Core {
         if !self.peers.reaches(node, self.now()) {
             return Some(format!("{node} does not hear this node"));
         }
-        if says_shut(node, state) {
-            return Some(format!("the Redis of {node} can only be used in its own pod"));
+        // A node whose Redis refuses replicas calls itself unfit only while another node is fit.
+        if says_shut(node, state) && state.failed_promotion {
+            return Some(format!("other nodes cannot use the Redis of {node}"));
         }
         if self.sync.is_on() && state.sync.lost.is_some() {
             return Some(format!("the copy of {node} does not count yet"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::contact::{Unfit, contact, view_at};
+use super::contact::{Contact, Unfit, contact, view_at};
 use crate::client::{Access, Answer, DialError, Dialer, Endpoint, Link, short};
 use crate::election::{RedisAddr, RedisView, Version};
 use crate::problem::{Code, Problem};
@@ -15,10 +15,13 @@ use crate::redis::CHECK_NAME;
 use crate::redis::settings::values::read;
 use crate::redis::timing::REASON_SEARCHED;
 
-/// Tests the Redis behind `local` at the address that other nodes use.
-pub(in crate::redis) async fn look(local: Dialer, others: Dialer, limit: Duration) -> Outcome {
-    let asked = timeout(limit, contact(others.clone())).await;
-    let asked = asked.unwrap_or(Err(DialError::Unreachable));
+/// Asks the local Redis for its state at the address that other nodes use.
+pub(in crate::redis) async fn ask(others: &Dialer, limit: Duration) -> Contact {
+    timeout(limit, contact(others.clone())).await.unwrap_or(Err(DialError::Unreachable))
+}
+
+/// Judges the answer to [`ask`], and searches the settings behind `local` for the reason of a refusal.
+pub(in crate::redis) async fn look(local: Dialer, others: &Dialer, asked: Contact) -> Outcome {
     let (view, _, refusal) = view_at(&asked);
     // If Redis only closes the connection, protected mode can be the reason: it sends an error and closes, possibly
     // before it reads the question.
@@ -146,7 +149,7 @@ pub async fn usable_at(
         client_name: CHECK_NAME.to_owned(),
     };
     let others = dialer(at.into());
-    let outcome = look(dialer(local), others.clone(), REASON_SEARCHED).await;
+    let outcome = look(dialer(local), &others, ask(&others, REASON_SEARCHED).await).await;
     if let Some(shut) = outcome.shut {
         return Err(shut);
     }
