@@ -35,6 +35,8 @@ pub struct Checks {
     pub asks: Vec<crate::checks_planned::Asked>,
     /// Claims that were sent.
     pub claims: u64,
+    /// Each report of another master: the host, and whether it calls the change planned.
+    pub moves: Vec<(usize, bool)>,
     /// Confirmations of markers that were sent.
     pub confirms: u64,
     /// Orders to lead that were sent.

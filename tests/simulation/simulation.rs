@@ -25,6 +25,7 @@ mod executions_pause;
 mod executions_planned;
 mod executions_quorum;
 mod executions_reach;
+mod executions_reports;
 mod executions_restore;
 mod executions_size;
 mod executions_stopping;

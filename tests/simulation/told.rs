@@ -12,6 +12,7 @@ impl World {
             if let EventKind::Leads(new) | EventKind::LeadsOn(new) | EventKind::Follows(new) = &kind
             {
                 self.check_new_leader(host, new);
+                self.checks.moves.extend(new.has_moved().then_some((host, new.planned)));
             }
             let run_id = self.hosts[host].redis.run_id;
             let Some(hive) = self.hosts[host].hive.as_mut() else { return };

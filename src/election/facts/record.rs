@@ -79,6 +79,9 @@ impl Core {
                 if state.asks {
                     self.speech.answer_soon();
                 }
+                if let Some(promise) = state.promise.filter(|promise| promise.to == from) {
+                    self.story.peer_is_ordered(from, promise.epoch);
+                }
                 let ends = state.pause_left_ms.map(|ms| self.pause_end(ms));
                 self.pause.learn(state.pause, ends);
                 self.note_led(from, frame.incarnation, &state);

@@ -55,7 +55,9 @@ impl Core {
         let cause = cause.or(self.story.cause());
         let planned = match self.role.candidate().and_then(Candidate::successor) {
             Some(successor) => successor == leadership.leader,
-            None => leadership.leader == self.set.me && cause == Some(Cause::Planned),
+            None if leadership.leader == self.set.me => cause == Some(Cause::Planned),
+            // The request to hold clients was late, and the leader did not wait for this node.
+            None => self.story.was_ordered(&leadership),
         };
         let cause = match cause {
             // Other nodes only heard that the leader stepped down.

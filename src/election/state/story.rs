@@ -6,7 +6,7 @@ use crate::election::cause::Cause;
 use crate::election::events::{Event, EventKind};
 use crate::election::facts::copies::given_up;
 use crate::election::timing::{LEADERLESS, LEADERLESS_AGAIN, LEADERLESS_AT_START};
-use crate::election::types::{Passport, Time};
+use crate::election::types::{Epoch, Leadership, NodeId, Passport, Time};
 
 /// The story of the present change.
 #[derive(Debug, Default)]
@@ -19,6 +19,8 @@ pub struct Story {
     discards: Option<Option<u64>>,
     /// When the lack of a leader was last reported.
     leaderless: Option<Time>,
+    /// The last peer that reported an order to lead, and the epoch of that order.
+    ordered: Option<(NodeId, Epoch)>,
 }
 
 impl Story {
@@ -43,6 +45,16 @@ impl Story {
     /// The last leader ordered this node to lead, whatever happened before.
     pub fn is_ordered(&mut self) {
         self.cause = Some(Cause::Planned);
+    }
+
+    /// A peer reports that it was ordered to lead in this epoch.
+    pub fn peer_is_ordered(&mut self, peer: NodeId, epoch: Epoch) {
+        self.ordered = Some((peer, epoch));
+    }
+
+    /// Whether the leader reported an order for this leadership.
+    pub fn was_ordered(&self, leadership: &Leadership) -> bool {
+        self.ordered == Some((leadership.leader, leadership.epoch))
     }
 
     /// There is a leader again.
