@@ -59,7 +59,10 @@ impl BackupNote {
     }
 }
 
-/// A set of problems, and of notes about backups. Unknown bits come from a newer node and are ignored.
+/// The bit of the note that every silent address belongs to a node that was replaced.
+const ALL_REPLACED: u32 = 1 << 24;
+
+/// A set of problems, and of notes. Unknown bits come from a newer node and are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Troubles(pub u32);
 
@@ -78,6 +81,17 @@ impl Troubles {
     /// The notes about backups.
     pub fn notes(self) -> impl Iterator<Item = BackupNote> {
         BackupNote::ALL.into_iter().filter(move |note| self.0 & note.bit() != 0)
+    }
+
+    /// The same, with the note that all silent nodes were replaced if that is so.
+    #[must_use]
+    pub fn with_all_replaced(self, replaced: bool) -> Troubles {
+        Troubles(if replaced { self.0 | ALL_REPLACED } else { self.0 })
+    }
+
+    /// Whether the node knows silent addresses, and has seen the replacement of each.
+    pub fn all_replaced(self) -> bool {
+        self.0 & ALL_REPLACED != 0
     }
 
     /// Those that are known, by their bits.

@@ -65,6 +65,7 @@ pub fn peer(host: u8, of: Option<u8>) -> PeerView {
         redis: Some(redis(host)),
         redis_answers: true,
         listed: true,
+        in_dns_for: None,
         copy: Some(copy(host, of)),
         priority: 100,
         witness: false,

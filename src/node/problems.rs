@@ -2,6 +2,7 @@
 //! the same problems of the whole hive.
 
 mod copies;
+mod replaced;
 mod standby;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,8 @@ use crate::problem::{Code, Problem};
 use crate::redis::Facts;
 pub(super) use copies::is_stopping;
 use copies::{Holder, holders, missing, of_copies};
+use replaced::replaced;
+pub(super) use replaced::{Needed, has_seen_all_replaced};
 use standby::of_standby;
 
 /// With a larger difference between the clocks, the logs of two nodes are hard to compare. Messages
@@ -31,6 +34,7 @@ pub(super) fn problems(from: &Sources<'_>, shown: &Shown, own: Troubles) -> Vec<
     let (view, me) = (&from.view, shown.me.ip);
     let holders = holders(view, me);
     let site = from.standby.as_ref();
+    let replaced = replaced(view, shown.needed());
     let mut problems = of_service(view, me, shown.quorum, site.is_some());
     problems.extend(waits(view, me));
     if !view.witness {
@@ -42,12 +46,12 @@ pub(super) fn problems(from: &Sources<'_>, shown: &Shown, own: Troubles) -> Vec<
     problems.extend(from.backup.problem.iter().cloned().map(|it| it.of([me])));
     problems.extend(from.import.iter().chain(&from.other_backups).cloned());
     problems.extend(site.and_then(|site| of_standby(site, from.behind.as_deref(), &holders)));
-    problems.extend(of_copies(&holders, view, site.is_some()));
+    problems.extend(of_copies(&holders, view, &replaced, site.is_some()));
     let refused = from.refused.iter();
     problems.extend(refused.map(|(ip, why)| Problem::new(Code::PeerRefused, &[ip, why]).of([*ip])));
     problems.extend(view.members.iter().flat_map(|members| of_members(members, me)));
     problems.extend(view.sync.and_then(of_sync));
-    problems.extend(of_silent_nodes(view));
+    problems.extend(of_silent_nodes(view, &replaced));
     problems.extend(too_many(from.dns.iter().flat_map(|service| &service.addresses)));
     problems.extend(Heard::new(view, me, own).problems());
     problems.extend(of_clocks(view, me));
@@ -143,13 +147,16 @@ fn of_members(members: &MembersView, me: IpAddr) -> Vec<Problem> {
     twice.chain(conflicting).chain(pending).chain(unlisted).collect()
 }
 
-fn of_silent_nodes(view: &View) -> impl Iterator<Item = Problem> {
+fn of_silent_nodes(view: &View, replaced: &[NodeId]) -> impl Iterator<Item = Problem> {
     // A new pod is listed before its sidecar runs.
-    let unheard = view.unheard.iter().filter(|(_, since)| *since >= NEVER_HEARD);
+    let unheard = view
+        .unheard
+        .iter()
+        .filter(|(node, since)| *since >= NEVER_HEARD && !replaced.contains(node));
     let unheard = unheard.map(|(node, since)| {
         Problem::new(Code::NodeSilent, &[node, &since.as_secs()]).of([node.ip])
     });
-    let missing = missing(view).map(|peer| {
+    let missing = missing(view).filter(|peer| !replaced.contains(&peer.node)).map(|peer| {
         let node = &peer.node;
         let problem = match peer.heard {
             true => Problem::new(Code::NodeDeaf, &[node]),
@@ -226,7 +233,7 @@ mod tests {
     fn told(view: &View) -> Vec<String> {
         let me = id_of(ME).ip;
         let holders = holders(view, me);
-        let mut all = of_copies(&holders, view, false);
+        let mut all = of_copies(&holders, view, &[], false);
         all.extend(of_clocks(view, me));
         all.extend(of_versions(view, &holders));
         all.iter().map(ToString::to_string).collect()
@@ -236,7 +243,7 @@ mod tests {
     fn a_listed_address_without_a_node_is_named() {
         let mut view = healthy();
         view.unheard = vec![(id_of(7), Duration::from_secs(30)), (id_of(8), NEVER_HEARD / 2)];
-        let told: Vec<String> = of_silent_nodes(&view).map(|it| it.to_string()).collect();
+        let told: Vec<String> = of_silent_nodes(&view, &[]).map(|it| it.to_string()).collect();
         assert_eq!(told.len(), 1, "{told:?}");
         assert!(told[0].starts_with(&format!("{} has been silent for 30 s", id_of(7))), "{told:?}");
     }
@@ -247,9 +254,9 @@ mod tests {
         let mut view = healthy();
         let third = &mut view.peers[1];
         (third.reachable, third.heard, third.stopping) = (false, false, true);
-        assert_eq!(of_silent_nodes(&view).count(), 0, "it may return");
+        assert_eq!(of_silent_nodes(&view, &[]).count(), 0, "it may return");
         view.peers[1].silent_for = RETURNS_WITHIN;
-        let told: Vec<String> = of_silent_nodes(&view).map(|it| it.to_string()).collect();
+        let told: Vec<String> = of_silent_nodes(&view, &[]).map(|it| it.to_string()).collect();
         assert_eq!(told, [format!("{} has been silent for 900 s and is still listed", id_of(3))]);
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::backups::Report;
 use super::journal::{Journal, socket};
-use super::problems::{is_stopping, problems};
+use super::problems::{Needed, has_seen_all_replaced, is_stopping, problems};
 use super::troubles;
 use crate::config::Config;
 use crate::discovery::{Outcome, ServiceState};
@@ -160,7 +160,13 @@ impl Shown {
 
     /// The problems that this node reports to the others.
     pub fn troubles(&self, from: &Sources<'_>) -> Troubles {
-        troubles::own(from, self.open, self.memory_limit)
+        let replaced = has_seen_all_replaced(&from.view, self.needed());
+        troubles::own(from, self.open, self.memory_limit).with_all_replaced(replaced)
+    }
+
+    /// Which nodes the hive needs.
+    pub fn needed(&self) -> Needed {
+        Needed { quorum: self.quorum, members: self.members.len() }
     }
 
     /// The current status. `troubles` are the problems of this node.

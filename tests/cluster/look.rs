@@ -6,7 +6,8 @@ use redis_hive::cli::dev::nodes::Part;
 use redis_hive::http::Status;
 
 use super::asks::cli;
-use super::harness::{Hive, SOON, wait_until};
+use super::harness::{Hive, SOON, holds_for, wait_until};
+use super::health::await_healthy;
 
 /// A hive that is gone is told of after five seconds of silence.
 const NOTICED: Duration = Duration::from_secs(15);
@@ -56,6 +57,16 @@ fn every_hive_shows_the_same_and_what_is_wrong() {
         (said.code == Some(1) && missed && told).then_some(said.text)
     });
     assert!(ill.lines().all(|line| line.chars().count() <= 80), "{ill}");
+
+    // A Deployment replaces the pod of a dead machine, and DNS lists both.
+    hive.start(4).expect("start");
+    hive.settle();
+    let running = hive.up();
+    await_healthy(&hive, &running);
+    // The new node would report an address that it has never heard after ten seconds.
+    holds_for("the new node does not miss the dead one", Duration::from_secs(11), || {
+        hive.status(4).is_some_and(|status| !status["problems"].to_string().contains("silent"))
+    });
 }
 
 /// One Redis of three is started without the boot fence. Only its own hive can see that, and all tell it.

@@ -7,6 +7,7 @@ use redis_hive::cli::dev::nodes::Part;
 use super::asks::cli;
 use super::clients::{Crew, assert_kept, put_soon};
 use super::harness::{Hive, exe, wait_until};
+use super::health::await_healthy;
 use super::versions::released;
 
 const LIST: &str = "--members=n1,n2,n3";
@@ -59,6 +60,7 @@ fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
     assert_eq!(members(&hive, after.leader), (Some(true), Some(3)));
     let status = cli(&hive, after.leader, &["status", "--all"]);
     assert!(status.text.contains("members 3 of 3 count: n1, n2, n3"), "{status:?}");
+    await_healthy(&hive, &[other]);
 
     // It wakes, and two nodes have one name.
     hive.thaw(before.leader, Part::Both).expect("thaw");

@@ -1,6 +1,6 @@
 //! What a driver shows of the core.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -96,6 +96,8 @@ pub struct PeerView {
     pub heard: bool,
     /// DNS or `--peer` lists its address now.
     pub listed: bool,
+    /// How long this node has known its address, if DNS lists it and `--peer` does not.
+    pub in_dns_for: Option<Duration>,
     /// It takes part without a Redis.
     pub witness: bool,
     /// It is stopping.
@@ -130,8 +132,10 @@ impl Core {
     /// What is to be shown.
     pub fn view(&self) -> View {
         let now = self.now();
-        let listed = self.roster.listed().map(|(addr, _)| self.roster.node_behind(addr));
-        let listed: BTreeSet<NodeId> = listed.collect();
+        let listed = self.roster.listed().map(|(addr, address)| {
+            (self.roster.node_behind(addr), (!address.fixed).then(|| now.since(address.since)))
+        });
+        let listed: BTreeMap<NodeId, Option<Duration>> = listed.collect();
         let peer = |(node, peer): (NodeId, &Peer)| {
             let state = peer.state.as_ref()?;
             Some(PeerView {
@@ -145,7 +149,8 @@ impl Core {
                 heard: self.peers.heard(node, now).is_some(),
                 redis: state.redis.filter(|_| !state.witness),
                 redis_answers: state.redis_answers,
-                listed: listed.contains(&node),
+                listed: listed.contains_key(&node),
+                in_dns_for: listed.get(&node).copied().flatten(),
                 witness: state.witness,
                 stopping: state.stopping,
                 version: (state.version != Version::default()).then_some(state.version),

@@ -18,7 +18,8 @@ pub const ADDRESSES_MAX: usize = 256;
 pub struct Address {
     /// DNS (or `--peer`) lists it now.
     pub listed: bool,
-    fixed: bool,
+    /// `--peer` lists it.
+    pub fixed: bool,
     /// A reachable node heard a node there.
     told: bool,
     /// A master may be there.

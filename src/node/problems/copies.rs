@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use crate::election::{Copy, CopyState, PeerView, View};
+use crate::election::{Copy, CopyState, NodeId, PeerView, View};
 use crate::node::timing::RETURNS_WITHIN;
 use crate::problem::{Code, Problem};
 
@@ -57,7 +57,12 @@ pub(in crate::node) fn is_stopping(peer: &PeerView) -> bool {
 
 /// The number of copies in sync and of possible ones, and the problem of each of the others.
 /// Without a leader, none is in sync. `standby`: the hive has no data that could be lost, and one node imports.
-pub(super) fn of_copies(holders: &[Holder], view: &View, standby: bool) -> Vec<Problem> {
+pub(super) fn of_copies(
+    holders: &[Holder],
+    view: &View,
+    replaced: &[NodeId],
+    standby: bool,
+) -> Vec<Problem> {
     let silent = holders.iter().filter(|holder| !holder.up);
     let mut problems: Vec<Problem> = silent
         .map(|holder| Problem::new(Code::RedisSilent, &[&holder.ip]).of([holder.ip]))
@@ -65,7 +70,8 @@ pub(super) fn of_copies(holders: &[Holder], view: &View, standby: bool) -> Vec<P
     if view.leadership.is_none() {
         return problems;
     }
-    let could = holders.len() + missing(view).filter(|peer| !peer.witness).count();
+    let is_needed = |peer: &&PeerView| !peer.witness && !replaced.contains(&peer.node);
+    let could = holders.len() + missing(view).filter(is_needed).count();
     match holders.iter().filter(|holder| holder.current()).count() {
         _ if standby => {}
         0 | 1 => problems.push(Problem::new(Code::NoCopy, &[])),

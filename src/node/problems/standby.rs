@@ -54,7 +54,7 @@ mod tests {
         let of = "redis://first:6379".to_owned();
         let standby = StandbyStatus { of, copies: reason == Some("no route"), lag_bytes };
         let holders = holders(view, id_of(1).ip);
-        let problems = of_copies(&holders, view, true).into_iter();
+        let problems = of_copies(&holders, view, &[], true).into_iter();
         let all = problems.chain(of_standby(&standby, reason, &holders));
         all.map(|problem| problem.to_string()).collect()
     }
