@@ -27,7 +27,7 @@ pub(super) fn redis_tls(
         return None;
     }
     for (flag, problem) in &outside.redis_tls {
-        read.error(flag, format!("{problem}; mount the file there and let this user read it"));
+        read.error(flag, problem.clone());
     }
     if ca.1.is_none() {
         read.error("--redis-ca", "TLS needs the CA that signed the certificates of Redis (PEM)");

@@ -142,7 +142,11 @@ fn every_mistake_is_told_with_how_to_mend_it() {
     let told = check(&server, &wrong("ca.pem", "missing.pem"));
     assert!(told.contains("--redis-ca: cannot read"), "{told}");
     let told = check(&server, &wrong("key.pem", "cert.pem"));
-    assert!(told.contains("--redis-key: there is no unencrypted private key"), "{told}");
+    let no_key = "--redis-key: there is no unencrypted private key in";
+    assert!(told.contains(&format!("{no_key} {}", mount.path("cert.pem").display())), "{told}");
+    let told = check(&server, &wrong("cert.pem", "ca.pem"));
+    let [key, ca] = ["key.pem", "ca.pem"].map(|name| mount.path(name).display().to_string());
+    assert!(told.contains(&format!("{key} does not belong to the certificate in {ca}")), "{told}");
 }
 
 #[test]

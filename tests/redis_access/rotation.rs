@@ -275,7 +275,7 @@ async fn certificates_are_changed_without_a_cut_connection() {
     soon("it is told", || {
         problems(&room)
             .iter()
-            .any(|it| it.starts_with("--redis-key: it does not belong"))
+            .any(|it| it.starts_with("--redis-key: ") && it.contains("key.pem does not belong"))
             .then_some(())
     })
     .await;

@@ -7,7 +7,7 @@ use secrecy::SecretString;
 use zeroize::Zeroizing;
 
 use super::passwords::{PASSWORD_MAX_BYTES, Passwords};
-use crate::client::tls::{AccessError, Material, Tls};
+use crate::client::tls::{AccessError, Material, Pem, Tls};
 use crate::secrets::SecretsError;
 use crate::secrets::reading::read_bytes;
 use crate::secrets::text::Place;
@@ -79,13 +79,16 @@ struct Raw {
 /// The content of the TLS files.
 #[derive(PartialEq)]
 struct RawTls {
+    files: TlsFiles,
     ca: Bytes,
     pair: Option<(Bytes, Bytes)>,
 }
 
 impl RawTls {
-    fn pair(&self) -> Option<(&[u8], &[u8])> {
-        self.pair.as_ref().map(|(chain, key)| (chain.as_slice(), key.as_slice()))
+    fn pair(&self) -> Option<(Pem<'_>, Pem<'_>)> {
+        let (paths, (chain, key)) = self.files.pair.as_ref().zip(self.pair.as_ref())?;
+        let chain = Pem { flag: "--redis-cert", path: &paths.0, bytes: chain };
+        Some((chain, Pem { flag: "--redis-key", path: &paths.1, bytes: key }))
     }
 }
 
@@ -121,6 +124,8 @@ impl Credentials {
         ca: Option<&[u8]>,
     ) -> Result<Credentials, String> {
         let pair = self.raw.tls.as_ref().and_then(RawTls::pair);
+        // The file is on the machine of the command line, which sends only its content.
+        let ca = ca.map(|bytes| Pem { flag: "--redis-ca", path: Path::new("the CA file"), bytes });
         let tls = ca.map(|ca| Tls::new(&Material { ca, pair, server_name: None }));
         let tls = tls.transpose().map_err(|errors| {
             errors.into_iter().map(|error| error.problem).collect::<Vec<_>>().join("; ")
@@ -178,7 +183,7 @@ impl Credentials {
         }
         let tls = settings.tls.as_ref().zip(raw.tls.as_ref()).map(|(files, tls)| {
             Tls::new(&Material {
-                ca: &tls.ca,
+                ca: Pem { flag: "--redis-ca", path: &files.ca, bytes: &tls.ca },
                 pair: tls.pair(),
                 server_name: files.server_name.as_deref(),
             })
@@ -199,7 +204,13 @@ impl Raw {
     fn read(settings: &AccessSettings) -> (Raw, Vec<AccessError>) {
         let mut errors = Vec::new();
         let mut read = |flag, path: &Path, max| {
-            let told = |why: SecretsError| errors.push(AccessError::new(flag, why.to_string()));
+            let told = |why: SecretsError| {
+                let advice = match why {
+                    SecretsError::Unreadable { .. } => "; mount it there and let this user read it",
+                    _ => "",
+                };
+                errors.push(AccessError::new(flag, format!("{why}{advice}")));
+            };
             read_bytes(path, max).map_err(told).ok()
         };
         let passwords = match &settings.password {
@@ -213,8 +224,8 @@ impl Raw {
                 chain.zip(read("--redis-key", key, PEM_MAX_BYTES))
             });
             match pair {
-                None => Some(RawTls { ca: ca?, pair: None }),
-                Some(pair) => Some(RawTls { ca: ca?, pair: Some(pair?) }),
+                None => Some(RawTls { files: files.clone(), ca: ca?, pair: None }),
+                Some(pair) => Some(RawTls { files: files.clone(), ca: ca?, pair: Some(pair?) }),
             }
         });
         (Raw { passwords, tls }, errors)
