@@ -223,4 +223,4 @@ impl Info {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -18,6 +18,7 @@ use crate::client::{Answer, Dialer, Link, Wire, WireError};
 use crate::election::{
     Epoch, Id, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisView, Version,
 };
+use crate::net::boot_time;
 use crate::problem::{Code, Problem};
 use crate::redis::timing::{MARKER_DEADLINE, MARKER_FRESH, MARKERS_SILENT, SUBSCRIBED_AGAIN};
 
@@ -141,14 +142,16 @@ async fn follow(
     loop {
         let line = wire.line().await?;
         let Some(marker) = parse(&line) else { continue };
-        let read = Instant::now();
+        // This clock also runs while the machine sleeps.
+        let read = boot_time();
         // The replication id is read after the marker, because the copy may have been replaced.
         let replid = match link.ask(&["INFO", "replication"]).await {
             Answer::Text(text) => replid(&text),
             Answer::Busy(_) => None,
             _ => return Err(gone()),
         };
-        if let Some(replid) = replid.filter(|_| read.elapsed() < MARKER_FRESH)
+        if let Some(replid) =
+            replid.filter(|_| Duration::from_micros(boot_time() - read) < MARKER_FRESH)
             && inputs.send(Input::Marker { marker, replid }).await.is_err()
         {
             return Ok(());

@@ -43,9 +43,10 @@ use crate::election::{
 };
 use crate::net::{boot_time, lock};
 use crate::problem::{Code, Problem};
-use crate::redis::timing::{ANSWER_TIMEOUT, CLOSED_CHECKED, CREDENTIALS_CHECKED};
+use crate::redis::timing::{CLOSED_CHECKED, CREDENTIALS_CHECKED};
 use board::Board;
 use connection::keeper::{Charge, Command, Job, Keeper, Local, Stale};
+use connection::limit::Limit;
 use copies::shelf::Shelf;
 use probes::outside;
 use probes::remote::Probes;
@@ -175,8 +176,7 @@ impl Redis {
     /// while Redis is busy or loading. It fails if Redis does not answer for a second, or if the
     /// master is no longer watched.
     pub fn order(&self, id: u64, at: Target, run_id: RunId, order: RedisOrder) {
-        let until = Instant::now() + ANSWER_TIMEOUT;
-        if !self.command(at, Command::Order(Job { id, run_id, order, until })) {
+        if !self.command(at, Command::Order(Job { id, run_id, order, limit: Limit::start() })) {
             let inputs = self.inputs.clone();
             let gone = Input::Done { id, outcome: Err(OrderError::Gone) };
             let told = async move {

@@ -38,7 +38,7 @@ impl Keeper {
     ) -> Attended<T> {
         let mut what = std::pin::pin!(what);
         loop {
-            let wake = [Some(until), self.beat(), self.job.map(|job| job.until)];
+            let wake = [Some(until), self.beat(), self.job.map(|job| job.limit.until)];
             let wake = wake.into_iter().flatten().chain(self.probes.front().copied()).min();
             let alarm = &mut self.alarm;
             let late = async move {
@@ -104,7 +104,7 @@ impl Keeper {
             // A save has its own limit for the time without progress.
             self.extend_job();
         }
-        if self.job.is_some_and(|job| now >= job.until) {
+        if self.job.is_some_and(|job| now >= job.limit.until) {
             let error = match self.view {
                 Some(RedisView::Gone) => OrderError::Gone,
                 _ => OrderError::Silent,

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::attend::Attended;
+use super::limit::Limit;
 use super::size::Size;
 use crate::client::{Answer, Busy, DialError, Dialer, Link};
 use crate::election::{
@@ -31,7 +32,7 @@ use crate::redis::settings::carry::Carry;
 use crate::redis::settings::kept::Keep;
 use crate::redis::settings::renew::Renewal;
 use crate::redis::settings::wishes::MinReplicas;
-use crate::redis::timing::{ANSWER_TIMEOUT, BUSY_AGAIN, FULL_SHOWN, LATE, LINK_POLL, UNFIT_AGAIN};
+use crate::redis::timing::{BUSY_AGAIN, FULL_SHOWN, LINK_POLL, UNFIT_AGAIN};
 
 /// How many new connections are opened without a pause when each one ends without an answer.
 const RETRIES_AT_ONCE: u32 = 3;
@@ -52,8 +53,7 @@ pub(in crate::redis) struct Job {
     pub id: u64,
     pub run_id: RunId,
     pub order: RedisOrder,
-    /// When it fails if Redis does not answer at all.
-    pub until: Instant,
+    pub limit: Limit,
 }
 
 /// Which Redis the connection leads to, and the state needed for that kind only.
@@ -360,8 +360,8 @@ impl Keeper {
 
     /// Redis has answered, so the time limit of the order starts again, unless this process was suspended.
     pub fn extend_job(&mut self) {
-        if let Some(job) = self.job.as_mut().filter(|job| job.until.elapsed() < LATE) {
-            job.until = Instant::now() + ANSWER_TIMEOUT;
+        if let Some(job) = self.job.as_mut().filter(|job| !job.limit.is_overdue()) {
+            job.limit = Limit::start();
         }
     }
 

@@ -3,6 +3,7 @@
 pub(super) mod attend;
 pub(super) mod fence;
 pub(super) mod keeper;
+pub(super) mod limit;
 pub(super) mod orders;
 pub(super) mod question;
 pub(super) mod size;

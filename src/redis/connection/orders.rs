@@ -17,10 +17,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::attend::Attended;
 use super::fence::replica_of;
 use super::keeper::{Job, Keeper};
+use super::limit::Limit;
 use crate::client::{Answer, Dialer, Link};
 use crate::election::{Input, OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView};
 use crate::redis::info::Info;
-use crate::redis::timing::{ANSWER_TIMEOUT, BACKLOG_POLL, BACKLOG_TIMEOUT, LATE, PROMOTION_UNDONE};
+use crate::redis::timing::{ANSWER_TIMEOUT, BACKLOG_POLL, BACKLOG_TIMEOUT, PROMOTION_UNDONE};
 
 /// The result of a step of an order.
 enum Step {
@@ -50,7 +51,10 @@ impl Keeper {
                 self.give_up(link, promotion);
                 return Duration::ZERO;
             }
-            if let Some(pause) = self.rescue(job).await {
+            // A rescue begins with a pause of the writes.
+            if !job.limit.is_overdue()
+                && let Some(pause) = self.rescue(job).await
+            {
                 return pause;
             }
             // The copy may be replaced: what is kept of both comes first.
@@ -65,7 +69,7 @@ impl Keeper {
             }
             // It may have failed meanwhile, or have more time.
             let Some(job) = self.job.take_if(|it| it.id == job.id) else { continue };
-            if job.until.elapsed() >= LATE {
+            if job.limit.is_overdue() {
                 // This process was suspended, and the hive may have another leader by now.
                 self.end(job, Err(OrderError::Silent)).await;
                 continue;
@@ -94,12 +98,15 @@ impl Keeper {
             let reason = "the copies of that master failed, and the next attempt has to wait";
             return self.end(job, Err(OrderError::Refused(reason.to_owned()))).await;
         }
-        let before = self.passport;
+        let (before, began) = (self.passport, Limit::start());
         if matches!(job.order, RedisOrder::Park | RedisOrder::Rescue)
             && before.is_some_and(|it| it.role == RedisRole::Master && it.keys > 0 && !it.backlog)
             && let Some(step) = self.begin_backlog(link, job).await
         {
             return step;
+        }
+        if began.is_overdue() {
+            return self.end(job, Err(OrderError::Silent)).await;
         }
         let sent = link.clone();
         let command = command(job.order);
@@ -244,7 +251,7 @@ impl Keeper {
     /// the same run until its time is up. Repeating it changes nothing.
     async fn redial(&mut self, job: Job) -> Step {
         self.lose_link();
-        if self.job.is_none() && Instant::now() >= job.until {
+        if self.job.is_none() && Instant::now() >= job.limit.until {
             return self.end(job, Err(OrderError::Gone)).await;
         }
         self.job.get_or_insert(job);
