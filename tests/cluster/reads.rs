@@ -280,17 +280,28 @@ fn reads_leave_a_lost_copy_at_once_and_come_back_gently() {
 fn readers_of_a_hung_copy_wait_for_two_seconds() {
     let Some(mut hive) = Hive::of(3) else { return };
     let agreed = hive.settle();
-    let follower = hive.follower(agreed);
-    let mut reader = connect(&hive, hive.reads(follower)).expect("connect");
-    reader.set_read_timeout(Some(SOON)).expect("timeout");
-    run_of(&mut reader).expect("an answer");
-    hive.freeze(follower, Part::Redis).expect("freeze");
-    let frozen = Instant::now();
-    assert!(run_of(&mut reader).is_err(), "nobody answers there");
-    let waited = frozen.elapsed();
-    assert!(waited < Duration::from_secs(5), "{waited:?}");
-    assert!(waited > Duration::from_secs(1), "a short pause cuts nobody: {waited:?}");
-    assert!(serves(&hive, agreed.master, follower), "the next connection goes to the master");
+    let mut waits = Vec::new();
+    // A busy machine may add to one wait, but hardly to three.
+    for follower in (1..=3).filter(|host| *host != agreed.master).cycle().take(3) {
+        wait_until("its own Redis answers", SOON, || {
+            serves(&hive, follower, follower).then_some(())
+        });
+        let mut reader = connect(&hive, hive.reads(follower)).expect("connect");
+        reader.set_read_timeout(Some(SOON)).expect("timeout");
+        run_of(&mut reader).expect("an answer");
+        hive.freeze(follower, Part::Redis).expect("freeze");
+        let frozen = Instant::now();
+        assert!(run_of(&mut reader).is_err(), "nobody answers there");
+        let waited = frozen.elapsed();
+        assert!(waited > Duration::from_secs(1), "a short pause cuts nobody: {waited:?}");
+        assert!(serves(&hive, agreed.master, follower), "the next connection goes to the master");
+        if waited < Duration::from_millis(2_700) {
+            return;
+        }
+        waits.push(waited);
+        hive.thaw(follower, Part::Redis).expect("thaw");
+    }
+    panic!("readers waited for {waits:?}");
 }
 
 /// A replica that slept with its sidecar still has the old data, and was in sync when it fell asleep.
