@@ -44,6 +44,10 @@ fn the_released_version_and_this_one_form_one_hive() {
         for program in [exe(), released.clone()] {
             hive.run_from(program);
             let next = hosts.map(|host| if host > 200 { host - 200 } else { host + 10 });
+            // The master of the outgoing version dies beside nodes of both: a released one first, then one of today.
+            join(&mut hive, next[0]);
+            switch(&mut hive, hosts[0]);
+            kept.extend(crash(&mut hive, next[0], &format!("mixed:{}", next[0])));
             kept.extend(roll(&mut hive, hosts, next));
             hosts = next;
             kept.extend(crash(&mut hive, hosts[round % 3], &format!("crash:{}", hosts[0])));
@@ -53,16 +57,15 @@ fn the_released_version_and_this_one_form_one_hive() {
     assert_kept(&hive, after.leader, &hosts, &kept);
 }
 
-/// Replaces each of these nodes by an empty one of the other version, under writers. Returns what was
-/// acknowledged.
+/// Replaces each of these nodes by an empty one of the other version, under writers. The first new node
+/// runs already. Returns what was acknowledged.
 fn roll(hive: &mut Hive, old: [u8; 3], new: [u8; 3]) -> Vec<String> {
     let all: Vec<u8> = old.into_iter().chain(new).collect();
     let crew = Crew::start(hive, &format!("roll:{}", new[0]), &all, 4);
     for (at, (old, new)) in old.into_iter().zip(new).enumerate() {
-        hive.start(new).expect("start");
-        wait_until(&format!("{new} holds a current copy"), SOON, || {
-            hive.current(new).then_some(())
-        });
+        if at > 0 {
+            join(hive, new);
+        }
         if at == 1 {
             // Both versions are there: the master goes from one to the other and back.
             switch(hive, new);
@@ -80,14 +83,19 @@ fn roll(hive: &mut Hive, old: [u8; 3], new: [u8; 3]) -> Vec<String> {
     acked
 }
 
+fn join(hive: &mut Hive, new: u8) {
+    hive.start(new).expect("start");
+    wait_until(&format!("{new} holds a current copy"), SOON, || hive.current(new).then_some(()));
+}
+
 /// A planned change to this node, asked for at the leader.
 #[track_caller]
 fn switch(hive: &mut Hive, to: u8) {
     let wish = hive.ip(to).to_string();
     wait_until(&format!("{to} leads"), SOON, || {
-        let leader = hive.settle().leader;
-        let said = cli(hive, leader, &["switchover", "--to", &wish]);
-        (said.code == Some(0)).then_some(())
+        let now = hive.settle();
+        let moves = || cli(hive, now.leader, &["switchover", "--to", &wish]).code == Some(0);
+        (now.master == to || moves()).then_some(())
     });
     assert_eq!(hive.settle().master, to);
 }
@@ -100,7 +108,7 @@ fn restart_the_leaders_sidecar(hive: &mut Hive) {
     hive.settle();
 }
 
-/// Kills the master after both replicas have confirmed some writes, and lets `witness` be asked for
+/// Kills the master after two replicas have confirmed some writes, and lets `witness` be asked for
 /// them. Returns these.
 fn crash(hive: &mut Hive, witness: u8, key: &str) -> Vec<String> {
     let keys = fill(hive, witness, key, 200, 2);
