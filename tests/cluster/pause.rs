@@ -1,6 +1,6 @@
 //! Pause mode: nothing fails over until somebody resumes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redis_hive::cli::dev::nodes::Part;
 
@@ -88,8 +88,12 @@ fn pause_mode_outlives_restarts() {
         hive.kill(host, Part::Hive).expect("kill");
         undisturbed.iter().for_each(|w| w.wait_for(50));
         hive.revive(host, Part::Hive).expect("revive");
-        let now = hive.settle();
-        assert_eq!((now.leader, now.master), (before.leader, before.master), "after {host}");
+        // An acting leader needs a moment to hand back.
+        wait_until("the node with the master leads", SOON, || {
+            let now = hive.settle();
+            assert_eq!(now.master, before.master, "after {host}");
+            (now.leader == before.leader).then_some(())
+        });
         wait_for_pause(&mut hive, true);
         for writer in undisturbed {
             writer.wait_for(20);
@@ -100,7 +104,42 @@ fn pause_mode_outlives_restarts() {
     }
     assert_kept(&hive, before.leader, &[1, 2, 3], &keys);
     assert_eq!(hive.fulls(&[1, 2, 3]), full, "somebody copied again");
+
+    // Now the pause is the cause of an outage, and `status` begins with it and with its cure.
+    hive.kill(before.leader, Part::Both).expect("kill");
+    let said = wait_until("there is no leader", SOON, || {
+        Some(cli(&hive, others[0], &["status"]).text).filter(|said| said.contains("no leader"))
+    });
+    let first = said.lines().next().unwrap_or_default();
+    assert!(first.starts_with("! paused") && first.contains("redis-hive resume"), "{said}");
     assert_eq!(cli(&hive, others[0], &["resume"]).code, Some(0));
     wait_for_pause(&mut hive, false);
     hive.settle();
+}
+
+/// With a quorum the lease ends with the leader's sidecar. The other nodes may not lead in a pause, so they have to vote
+/// for the sidecar that returns.
+#[test]
+fn writes_continue_soon_after_the_leader_restarts_in_a_pause() {
+    let hive = Hive::with(3, |o| o.hive_args = ["--quorum", "2"].map(String::from).into());
+    let Some(mut hive) = hive else { return };
+    let before = hive.settle();
+    assert_eq!(cli(&hive, before.leader, &["pause"]).code, Some(0));
+    wait_for_pause(&mut hive, true);
+    let follower = hive.follower(before);
+    let writer = Writer::start(&hive, "load", &[hive.proxy(follower)]);
+    let mut waits = Vec::new();
+    // A busy machine may delay one restart.
+    while waits.iter().filter(|waited| **waited < Duration::from_secs(5)).count() < 2 {
+        assert!(waits.len() < 3, "writes stopped for {waits:?}");
+        writer.wait_for(50);
+        hive.kill(before.leader, Part::Hive).expect("kill");
+        hive.revive(before.leader, Part::Hive).expect("revive");
+        let restarted = Instant::now();
+        put_soon(&hive, before.leader, "again", "written");
+        put_soon(&hive, follower, "again", "written");
+        waits.push(restarted.elapsed());
+        assert_eq!(hive.settle().master, before.master);
+    }
+    println!("writes stopped for {waits:?}");
 }
