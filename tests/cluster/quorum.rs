@@ -134,6 +134,38 @@ fn min_replicas_follow_those_who_follow() {
     assert_kept(&hive, follower, &[1, 2], &["alone".to_owned()]);
 }
 
+/// The master counts a replica that has slept only when that replica has acknowledged data again.
+#[test]
+fn no_write_is_refused_when_the_only_replica_wakes() {
+    let Some(mut hive) = Hive::with(2, |o| {
+        o.hive_args = ["--min-replicas-to-write", "1"].map(String::from).into();
+        o.redis_args = ["--min-replicas-max-lag", "3"].map(String::from).into();
+    }) else {
+        return;
+    };
+    let before = hive.settle();
+    let follower = hive.follower(before);
+    wait_for_minimum(&hive, before.master, "1");
+    hive.freeze(follower, Part::Both).expect("freeze");
+    wait_for_minimum(&hive, before.master, "0");
+    wait_until("the master does not count the replica", LONG, || {
+        let lag: u32 = hive
+            .info(before.master, "slave0")?
+            .split("lag=")
+            .nth(1)?
+            .split(',')
+            .next()?
+            .parse()
+            .ok()?;
+        (lag > 3).then_some(())
+    });
+    let writer = Writer::start(&hive, "w", &[hive.proxy(before.leader)]);
+    hive.thaw(follower, Part::Both).expect("thaw");
+    wait_for_minimum(&hive, before.master, "1");
+    writer.wait_for(100);
+    assert_eq!(writer.stop().kinds.get("NOREPLICAS"), None, "writes were refused");
+}
+
 /// A new master refuses writes until a replica is connected. Clients wait for that instead.
 #[test]
 fn a_new_master_refuses_no_write() {
