@@ -271,3 +271,27 @@ fn dies_during_a_switchover(leader: bool) {
         assert_eq!(hive.fulls(&all), full, "somebody copied again");
     }
 }
+
+/// A master sends writes to a new replica only after an acknowledgement. A replica with a fast disk sends the first one too
+/// early, and the next one a second later.
+#[test]
+fn a_switchover_right_after_a_start_is_not_undone() {
+    let Some(mut hive) = Hive::of(1) else { return };
+    let mut undone = Vec::new();
+    for new in 2..=5 {
+        // Redis deletes the file when it has loaded it.
+        let file = format!("{}.rdb", hive.ip(new));
+        hive.start_with(new, &[], &["--dir", "/dev/shm", "--dbfilename", &file]).expect("start");
+        let old = hive.settle().leader;
+        let writer = Writer::start(&hive, &format!("for{new}"), &[hive.proxy(old)]);
+        wait_until("the master has moved", SOON, || {
+            let (_, _, text) = post(&hive, old, &format!("/switchover?to={}", hive.ip(new)));
+            undone.extend(text.contains("did not catch up in time").then_some(text));
+            hive.agreed(&[old, new]).filter(|now| now.master == new)
+        });
+        writer.stop();
+        hive.remove(old).expect("remove");
+    }
+    // A busy machine may delay a replica too.
+    assert!(undone.len() <= 1, "{undone:?}");
+}
