@@ -74,12 +74,12 @@ fn a_wrong_password_comes_before_its_consequences() {
 /// The sidecar of a Redis that has run for a while knows as much as the first one did.
 #[test]
 fn a_hive_is_healthy_after_its_sidecars_restarted() {
-    let Some(mut hive) = Hive::of(2) else { return };
-    for host in [1, 2] {
+    let Some(mut hive) = Hive::of(3) else { return };
+    for host in 1..=3 {
         hive.kill(host, Part::Hive).expect("kill");
         hive.revive(host, Part::Hive).expect("revive");
         hive.settle();
-        await_healthy(&hive, &[1, 2]);
+        await_healthy(&hive, &[1, 2, 3]);
     }
     works(&mut hive);
 }
