@@ -7,7 +7,9 @@ use redis_hive::cli::dev::nodes::{PROXY_PORT, Part, READ_PORT, REDIS_PORT};
 
 use super::asks::switch_over;
 use super::beside::Beside;
-use super::harness::{Agreed, Hive, IDLE, SOON, wait_until};
+use super::clients::{Auth, connect};
+use super::harness::{Agreed, Hive, IDLE, SOON, password, wait_until};
+use super::mount::Mount;
 
 const PORT: u16 = 26379;
 
@@ -132,4 +134,22 @@ fn servers_are_announced() {
 #[test]
 fn endpoints_are_announced() {
     follows("proxy", PROXY_PORT, READ_PORT);
+}
+
+/// Applications of Bitnami's chart send the password of Redis to Sentinel too.
+#[test]
+fn the_password_of_redis_is_accepted() {
+    const SECRET: &str = "secret-of-the-hive-in-this-test";
+    let mount = Mount::new(&[("secret", SECRET)]);
+    let Some(hive) = Hive::with(1, |options| {
+        let secret = format!("--secret-file={}", mount.path("secret").display());
+        options.hive_args = vec![format!("--sentinel-port={PORT}"), secret];
+        options.auth = password();
+    }) else {
+        return;
+    };
+    let login = |auth| connect((hive.ip(1), PORT).into(), &auth).map(drop);
+    login(Auth::Password(SECRET.to_owned())).expect("the secret");
+    login(password()).expect("the password of Redis");
+    login(Auth::Password("wrong".to_owned())).expect_err("another password");
 }
