@@ -43,6 +43,25 @@ fn every_way_to_save_the_password_is_accepted() {
     }
 }
 
+/// They are part of the password, as in Redis, but often a mistake.
+#[test]
+fn a_hash_and_outer_blanks_in_a_password_are_accepted_with_a_warning() {
+    let Some(binary) = system() else { return };
+    for (password, warning) in [
+        ("#abc", "begins with `#`"),
+        (" abc", "begins or ends with a blank"),
+        ("abc ", "begins or ends with a blank"),
+    ] {
+        let server = Server::master(&binary);
+        server.ask(&["CONFIG", "SET", "requirepass", password]);
+        let mount = Mount::new(&[("password", &format!("{password}\n"))]);
+        let file = mount.path("password").display().to_string();
+        let told = check(&server, &[format!("--redis-password-file={file}")]);
+        assert!(told.contains("ok redis Redis"), "{password:?}: {told}");
+        assert!(told.contains(&format!("line 1 of {file} {warning}")), "{password:?}: {told}");
+    }
+}
+
 /// An ACL file without the user `default` leaves that one without a password.
 #[test]
 fn a_redis_that_is_open_to_everybody_is_told() {
