@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use redis_hive::cli::dev::nodes::Part;
 
-use super::clients::{Auth, assert_kept, connect, fill, get};
+use super::access::ask;
+use super::clients::{Auth, assert_kept, connect, fill, get, put};
 use super::harness::{Hive, SILENT_LOAD, SOON, wait_until};
 
 /// The leader's Redis is killed and is back, empty, before anybody can notice by silence. Behind
@@ -135,4 +136,29 @@ fn the_master_dies_while_the_only_replica_loads() {
     hive.revive(1, Part::Both).expect("revive");
     assert_eq!(hive.settle().master, 2);
     assert_kept(&hive, 1, &[1, 2], &keys);
+}
+
+/// As docs/data-safety.md describes it for values above 256 MB, with smaller numbers.
+#[test]
+fn a_value_above_the_buffer_limit_costs_the_link_and_no_data() {
+    const LIMIT: &str = "client-output-buffer-limit";
+    let Some(mut hive) = Hive::of(2) else { return };
+    let before = hive.settle();
+    // A limit below the size of the backlog does not count, and Valkey has a larger backlog.
+    ask(&hive, before.master, &["CONFIG", "SET", "repl-backlog-size", "1mb"]);
+    let value = "x".repeat(4 << 20);
+    let syncs =
+        |hive: &Hive| ["sync_full", "sync_partial_ok"].map(|it| hive.counter(before.master, it));
+    for (key, limit, breaks) in [("fits", "8mb", false), ("exceeds", "1mb", true)] {
+        ask(
+            &hive,
+            before.master,
+            &["CONFIG", "SET", LIMIT, &format!("replica {limit} {limit} 60")],
+        );
+        let earlier = syncs(&hive);
+        put(&hive, hive.proxy(before.leader), key, &value).expect("a large write");
+        assert_kept(&hive, before.leader, &[1, 2], &[key.to_owned()]);
+        hive.settle_as(before);
+        assert_eq!(syncs(&hive) > earlier, breaks, "{key}");
+    }
 }
