@@ -1,9 +1,9 @@
-//! Which sections of `INFO` are asked for.
+//! Which sections of `INFO` are asked for, and how long they may be.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use redis_hive::election::{Input, RedisView};
+use redis_hive::election::{Input, RedisOrder, RedisView, Target};
 
 use crate::support::room::Room;
 use crate::support::servers::{self, Server, unused_address};
@@ -35,6 +35,30 @@ async fn most_answers_have_only_what_is_needed() {
         assert!(all >= 9 && some >= expected && some < all, "{name}: {some} of {all}");
         assert!(name != "redis-6.2" || some == 0, "{name} takes one section only");
     }
+}
+
+/// Redis 6.2 has a line for every error code that a script has ever returned.
+#[tokio::test]
+async fn an_info_of_several_megabytes_leaves_redis_usable() {
+    let Some(binary) = servers::binary("redis-6.2") else { return };
+    let server = Server::master(&binary);
+    server.ask(&["SET", "key", "value"]);
+    let mut client = server.client();
+    for round in 0..60 {
+        let mut errors = redis::pipe();
+        for number in 0..1_000 {
+            let error = format!("CODE{round:012}{number:012} of a script");
+            errors.cmd("EVAL").arg("return redis.error_reply(ARGV[1])").arg(0).arg(error);
+        }
+        errors.exec(&mut client).expect_err("errors");
+    }
+    assert!(server.info().len() > 2 << 20, "{} bytes", server.info().len());
+    let mut room = Room::at(server.addr);
+    // The number of keys comes after the errors.
+    let passport = room.up("the server", |it| it.keys == 1).await;
+    assert_eq!(passport.replid, server.passport().replid);
+    room.redis.order(1, Target::Own, passport.run_id, RedisOrder::Park);
+    assert!(room.done(1).await.expect("an order is executed").parked());
 }
 
 /// Other products claim to be a recent Redis, too.
