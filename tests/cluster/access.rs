@@ -4,8 +4,9 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
+use std::thread::JoinHandle;
 
-use redis::{ClientTlsConfig, TlsCertificates};
+use redis::{ClientTlsConfig, RedisResult, TlsCertificates};
 use redis_hive::cli::dev::nodes::{Part, REDIS_PORT};
 use serde_json::Value;
 
@@ -209,6 +210,40 @@ pub fn shown(ca: &str, identity: &Identity) -> TlsCertificates {
     TlsCertificates { client_tls, root_cert: Some(ca.as_bytes().to_vec()) }
 }
 
+type Blocked = JoinHandle<RedisResult<redis::Value>>;
+
+/// Two clients at each node wait at the master: one for a list, one for a stream.
+fn block_clients(hive: &Hive, master: u8) -> Vec<Blocked> {
+    let commands = ["BLPOP list 0", "XREAD BLOCK 0 STREAMS stream $"];
+    let clients = (1..=3).flat_map(|host| commands.map(|command| (host, command)));
+    let block = |(host, command): (u8, &str)| {
+        let mut client = hive.login().connect_within(hive.proxy(host), 6 * SOON).expect("connect");
+        let mut request = redis::Cmd::new();
+        request.arg(command.split(' ').collect::<Vec<_>>());
+        std::thread::spawn(move || request.query(&mut client))
+    };
+    let blocked: Vec<_> = clients.map(block).collect();
+    wait_until("all are blocked", SOON, || {
+        (hive.counter(master, "blocked_clients") == blocked.len() as u64).then_some(())
+    });
+    blocked
+}
+
+/// No client has received an error of Redis, such as `-UNBLOCKED`.
+fn assert_cut_or_continued(hive: &Hive, blocked: Vec<Blocked>) {
+    wait_until("no client waits any more", SOON, || {
+        let mut wake = redis::pipe();
+        wake.cmd("RPUSH").arg(&["list", "item"]).cmd("XADD").arg(&["stream", "*", "a", "b"]);
+        wake.exec(&mut hive.connect(hive.proxy(1)).ok()?).ok()?;
+        blocked.iter().all(JoinHandle::is_finished).then_some(())
+    });
+    for client in blocked {
+        if let Err(error) = client.join().expect("the client") {
+            assert!(error.is_io_error() && !error.is_timeout(), "{error}");
+        }
+    }
+}
+
 /// Clients talk TLS through the write endpoint, which holds no certificate.
 #[test]
 fn servers_that_speak_nothing_but_tls_elect_copy_and_fail_over() {
@@ -220,7 +255,9 @@ fn servers_that_speak_nothing_but_tls_elect_copy_and_fail_over() {
     let plain = connect(hive.proxy(before.leader), &hive.login().auth);
     assert!(plain.is_err(), "a plain client gets nowhere");
     let keys = fill(&hive, before.leader, "kept", 500, 2);
+    let blocked = block_clients(&hive, before.master);
     let moved = switch_over(&mut hive, before);
+    assert_cut_or_continued(&hive, blocked);
     assert_kept(&hive, before.leader, &[1, 2, 3], &keys);
     hive.kill(moved.master, Part::Both).expect("kill");
     let after = hive.settle();
