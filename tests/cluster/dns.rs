@@ -10,6 +10,9 @@ use super::harness::service::Fault;
 use super::harness::{Hive, SOON, holds_for, wait_until};
 use super::health::await_cause;
 
+/// The time to the first leader. It is shorter than the five seconds for which glibc waits for a missing answer.
+const FIRST_LEADER: Duration = Duration::from_secs(4);
+
 /// Half a minute of SERVFAIL, half a minute of silence: leader, master and copies stay. Then the leader dies, and its
 /// successor needs no DNS either.
 #[test]
@@ -61,13 +64,21 @@ fn empty_hives_wait_for_dns() {
 /// Some resolvers cannot do AAAA. Three empty nodes have a leader behind them all the same.
 #[test]
 fn a_resolver_without_aaaa_delays_no_leader() {
-    for fault in [Fault::NoAaaa { silent: false }, Fault::NoAaaa { silent: true }] {
-        let Some(mut hive) = Hive::empty(|_| {}) else { return };
-        hive.dns().set_fault(fault);
-        let begun = Instant::now();
-        (1..=3).for_each(|host| hive.start(host).expect("start"));
-        hive.settle();
-        println!("{fault:?}: a leader after {} ms", begun.elapsed().as_millis());
+    let silent = Fault::NoAaaa { silent: true };
+    for fault in [Fault::AaaaDenied, Fault::NoAaaa { silent: false }, silent] {
+        let mut times = Vec::new();
+        // A busy machine may delay a start, but hardly three.
+        while times.last().is_none_or(|took| *took >= FIRST_LEADER) {
+            assert!(times.len() < 3, "{fault:?}: a leader after {times:?}");
+            let Some(mut hive) = Hive::empty(|_| {}) else { return };
+            hive.dns().set_fault(fault);
+            (1..=3).for_each(|host| hive.start(host).expect("start"));
+            let begun = Instant::now();
+            wait_until("a leader", SOON, || hive.agreed(&[1, 2, 3]));
+            times.push(begun.elapsed());
+            hive.settle();
+        }
+        println!("{fault:?}: a leader after {times:?}");
     }
 }
 

@@ -109,6 +109,7 @@ async fn one_family_is_enough() {
         ("A: no address", vec![six(none())], v6, AT_ONCE),
         ("A: NXDOMAIN", vec![six(NxDomain)], v6, AT_ONCE),
         ("A: SERVFAIL", vec![six(ServFail)], v6, AT_ONCE),
+        ("A: refused", vec![six(Refused)], v6, AT_ONCE),
         ("A: silent", vec![six(Drop)], v6, HALF),
         ("both: no address", vec![both(none())], FAILED, AT_ONCE),
         ("both: NXDOMAIN", vec![both(NxDomain)], FAILED, AT_ONCE),

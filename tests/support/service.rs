@@ -32,6 +32,8 @@ pub enum Fault {
     Slow(Duration),
     /// It does not answer questions for AAAA, or answers them with SERVFAIL.
     NoAaaa { silent: bool },
+    /// It answers questions for AAAA with NXDOMAIN, although the name exists.
+    AaaaDenied,
 }
 
 /// A running server, which ends with this value.
@@ -130,6 +132,7 @@ impl State {
             Fault::ServFail => Zone::both(Reply::ServFail),
             Fault::Drop => Zone::both(Reply::Drop),
             Fault::Slow(delay) => Zone { delay, ..fine },
+            Fault::AaaaDenied => Zone { aaaa: Reply::NxDomain, ..fine },
             Fault::NoAaaa { silent: true } => Zone { aaaa: Reply::Drop, ..fine },
             Fault::NoAaaa { silent: false } => Zone { aaaa: Reply::ServFail, ..fine },
         }
