@@ -40,6 +40,7 @@ mod members;
 #[path = "../support/mount.rs"]
 mod mount;
 mod names;
+mod namespace;
 mod old_server;
 mod outside;
 mod page;
@@ -51,6 +52,7 @@ mod quorum;
 mod reads;
 mod repair;
 mod rescue;
+mod resolv_conf;
 mod restore;
 mod restore_from;
 mod rolling;

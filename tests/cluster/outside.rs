@@ -12,44 +12,13 @@ use super::asks::cli;
 use super::harness::{Hive, SOON, exe, holds_for, http_code, password, wait_until};
 use super::health::{await_cause, await_healthy};
 use super::mount::Mount;
+use super::namespace::inside;
 
-/// Set in the process that runs in the namespace.
-const INSIDE: &str = "HIVE_TEST_INSIDE";
 /// For Redis 127.0.0.0/8 is its own machine, so its protected mode shows only at other addresses. In a
 /// network namespace of its own the loopback device may have any.
 const NETWORK: [u8; 3] = [10, 77, 0];
-const PREPARE: &str = "ip link set lo up && ip address add 10.77.0.1/24 dev lo";
+const PREPARE: &str = "ip address add 10.77.0.1/24 dev lo";
 const SECRET: &str = "secret-of-the-hive-in-this-test";
-/// As root, and as anybody else.
-const WAYS: [&[&str]; 2] = [&["--net"], &["--map-root-user", "--net"]];
-
-/// Whether this process is in the namespace; else the test of this name is run there.
-fn inside(test: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    let unshare = |way: &[&str], script: &str| {
-        let mut command = Command::new("unshare");
-        command.args(way).args(["sh", "-c", script]).stdin(Stdio::null());
-        command
-    };
-    let works = |way: &&&[&str]| {
-        let probe = unshare(way, PREPARE).stderr(Stdio::null()).status();
-        probe.is_ok_and(|status| status.success())
-    };
-    let Some(way) = WAYS.iter().find(works) else {
-        assert!(std::env::var("CI").is_err(), "network namespaces are needed");
-        eprintln!("SKIPPED, NOTHING WAS TESTED: no network namespaces");
-        return false;
-    };
-    let mut command = unshare(way, &format!("{PREPARE} && exec \"$@\""));
-    command.arg("sh").arg(std::env::current_exe().expect("this program"));
-    command.args(["--exact", test, "--nocapture"]).env(INSIDE, "1");
-    // At other addresses than 127.0.0.0/8 a switchover needs one.
-    let status = command.env("HIVE_SECRET", SECRET).status();
-    assert!(status.expect("unshare").success(), "it failed in the namespace");
-    false
-}
 
 fn ready(hive: &Hive, host: u8) -> bool {
     http_code(hive.ip(host), "/readyz") == 200
@@ -70,7 +39,9 @@ fn check(ip: Ipv4Addr, local: &str) -> String {
 
 #[test]
 fn what_only_its_own_pod_can_use_is_not_ready_and_no_master() {
-    if !inside("outside::what_only_its_own_pod_can_use_is_not_ready_and_no_master") {
+    let test = "outside::what_only_its_own_pod_can_use_is_not_ready_and_no_master";
+    // At other addresses than 127.0.0.0/8 a switchover needs a secret.
+    if !inside(test, PREPARE, &[("HIVE_SECRET", SECRET)]) {
         return;
     }
     let secret = Mount::new(&[("secret", SECRET)]);
