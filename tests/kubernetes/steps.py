@@ -186,6 +186,26 @@ def cut_off() -> str:
     return node
 
 
+def uninstall() -> None:
+    """The commands for Helm in docs/kubernetes.md leave nothing of the hive, and no pod stays for a minute."""
+    section = (ROOT / "docs/kubernetes.md").read_text().partition("\n## Uninstall\n")[2].partition("\n## ")[0]
+    blocks = [part.partition("\n```")[0] for part in section.split("```sh cluster\n")[1:]]
+    began = time.monotonic()
+    for block in blocks:
+        if "--kustomize" not in block:
+            run("bash", "-ec", block)
+    kinds = "all,configmaps,secrets,networkpolicies,poddisruptionbudgets,persistentvolumeclaims"
+
+    def left() -> list[str]:
+        return [name for name in kubectl("get", kinds, "--output=name").split() if "redis-hive" in name]
+
+    soon("nothing of the hive is left", lambda: not left())
+    took = time.monotonic() - began
+    print(f"{'helm uninstall':34} {took:5.0f} s", flush=True)
+    if took > 45:
+        sys.exit("FAILED: a pod stayed in Terminating")
+
+
 install()
 admit_documented_pod()
 step("nothing happens", nothing)
@@ -199,3 +219,4 @@ step("deploy/kubernetes/to-statefulset", to_statefulset)
 step("helm upgrade (to durable.yaml)", lambda: upgrade(f"--values={CHART}/examples/durable.yaml"), planned=False)
 step("the master's pod is killed", kill_pod, planned=False)
 step("the master's node is cut off", cut_off, planned=False)
+uninstall()
