@@ -130,11 +130,13 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
 
 #[test]
 fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
-    let file = Mount::new(&[("password", "sesame")]);
-    let login = format!("--redis-password-file={}", file.path("password").display());
-    let hive = Hive::empty(|o| o.hive_args = vec!["--redis-username=hive".into(), login]);
-    let Some(mut hive) = hive else { return };
-    let fit = ["--user", "hive", "on", ">sesame", "~*", "&*", "+@all"];
+    let Some(mut hive) = Hive::empty(|options| {
+        options.auth = password();
+        options.hive_args = vec!["--redis-username=hive".into()];
+    }) else {
+        return;
+    };
+    let fit = ["--user", "hive", "on", ">correct-horse", "~*", "&*", "+@all"];
     let lacking = [&fit[..], &["-psync", "-sync"]].concat();
     let reason = "may not run PSYNC";
     hive.start_with(1, &[], &[&fit[..], &["-replconf"]].concat()).expect("start");
