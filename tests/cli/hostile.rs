@@ -187,7 +187,8 @@ async fn frames_without_end() {
     }
     sleep(WATCHED).await;
     assert!(!talkers.is_empty());
-    besieged.grew_at_most(64);
+    // On an idle machine they fill the node's queue of 1,024 messages of 64 KiB.
+    besieged.grew_at_most(64 + 32);
 }
 
 /// A thousand nodes connect, send all they can, and disconnect.
