@@ -24,8 +24,8 @@ fn the_hive_takes_over_while_clients_write() {
     let Some((mut hive, _)) = saving(3) else { return };
     let before = hive.settle();
     let (old, keys) = Old::of(&hive, &[], 3_000);
-    let addrs = [old.addr, hive.proxy(1), hive.proxy(2), hive.proxy(3)];
-    let writer = Writer::start(&hive, "while", &addrs);
+    let address = Moving::start(hive.ip(OLD + 1), old.addr);
+    let writer = Writer::start(&hive, "while", &[address.addr]);
     let began = succeeds(import(&hive, before.master, &["start", &old.url()]));
     assert!(began.contains("follows its writes") && !began.contains("log in"), "{began}");
     // The connection breaks, and the local Redis continues where it was.
@@ -43,6 +43,7 @@ fn the_hive_takes_over_while_clients_write() {
 
     let by = ["cutover", "--by", "ada", "--reason", "the move"];
     let ended = succeeds(import(&hive, 1, &by));
+    address.lead_to(hive.proxy(2));
     assert!(ended.contains("ada at") && ended.contains("Writes waited for"), "{ended}");
     // Its clients are just being disconnected.
     wait_until("the old server refuses writes", SOON, || {
