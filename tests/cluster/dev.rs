@@ -249,7 +249,10 @@ fn nodes_do_as_they_are_told() {
     // Not PING: behind the boot fence nearly everything is refused, INFO is not.
     let ping = |hive: &Hive| hive.info(1, "run_id");
     wait_until("Redis answers", SOON, || ping(&hive));
-    assert_eq!(hive.info(1, "role").as_deref(), Some("slave"), "the boot fence");
+    // The node is alone, so its Redis is promoted soon.
+    let log = std::fs::read_to_string(hive.node(1).expect("node").redis_log()).expect("a log");
+    let (before, _) = log.split_once("MASTER MODE").unwrap_or((&log, ""));
+    assert!(before.contains(":S "), "the boot fence makes it a replica: {log}");
     let first = ping(&hive);
     let pids = hive.node(1).expect("node").pids();
     assert_eq!(pids.len(), 2);
