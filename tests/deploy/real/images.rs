@@ -13,10 +13,11 @@ use super::engine::Engine;
 pub const FOLDER: &str = "image";
 const BUILDER: &str = "localhost/redis-hive-builder:local";
 /// Paths, no network, and a faster compiler: the profile of a release keeps one core busy for five minutes. `tests/run` lets whole
-/// hives run this program, so it also checks for overflows. With the last three settings it is larger, and otherwise the same.
-const SET: [&str; 5] = [
+/// hives run this program, so it also checks for overflows. It is larger than a release all the same.
+const SET: [&str; 6] = [
     "ENV PATH=/usr/bin:/bin",
     "ENV CARGO_NET_OFFLINE=true",
+    "ENV CARGO_PROFILE_RELEASE_OPT_LEVEL=s",
     "ENV CARGO_PROFILE_RELEASE_LTO=off",
     "ENV CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16",
     "ENV CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS=true",
