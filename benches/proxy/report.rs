@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde_json::json;
 
 use crate::durable;
-use crate::peers::PEERS;
+use crate::peers::{PEERS, TWEMPROXY};
 use crate::systems::{BARE, DIRECT, HIVE, LEASED, SHARED};
 
 /// What a number says.
@@ -255,9 +255,10 @@ impl Report {
         median(ratios.filter(|ratio| ratio.is_finite()).collect())
     }
 
+    /// Among the proxies that have one connection to Redis for each client, like the hive in its default mode.
     fn best_peer(&self, key: Key) -> Option<&'static str> {
-        let medians =
-            PEERS.iter().filter_map(|peer| Some((peer.name, median(self.values(peer.name, key))?)));
+        let names = PEERS.iter().map(|peer| peer.name).filter(|name| *name != TWEMPROXY);
+        let medians = names.filter_map(|name| Some((name, median(self.values(name, key))?)));
         let sign = if key.1.more { -1.0 } else { 1.0 };
         let best = medians.min_by(|(_, one), (_, other)| (one * sign).total_cmp(&(other * sign)));
         best.map(|(name, _)| name)

@@ -12,19 +12,21 @@ use crate::talk::{Exchange, bulk, open, request};
 const SUBSCRIBERS: usize = 50;
 /// Messages published at once; the next ones follow when everybody has got these.
 const BATCH: usize = 32;
-const CHANNEL: &[u8] = b"bench:news";
 const MESSAGE: &[u8] = b"a message of thirty-two bytes...";
 
 /// All through the same proxy, the publisher as well.
 pub fn pubsub(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
+    // The proxy that was measured before may still have its subscribers at the same Redis.
+    let channel = format!("{:_<12}", system.name).into_bytes();
+    let (publish, delivery) = (publish(&channel), delivery(&channel));
     let mut subscribers = Load::connect(system.addr, SUBSCRIBERS)?;
-    subscribers.run_times(&subscribe(), 0)?;
+    subscribers.run_times(&subscribe(&channel), 0)?;
     let mut publisher = open(system.addr)?;
     let mut round = || -> io::Result<Took> {
         // Nothing is read in between, so that the three of them take one turn.
-        io::Write::write_all(&mut publisher, &publish().request)?;
-        let took = subscribers.run_times(&delivery(), 0)?;
-        publish().answered(&mut publisher)?;
+        io::Write::write_all(&mut publisher, &publish.request)?;
+        let took = subscribers.run_times(&delivery, 0)?;
+        publish.answered(&mut publisher)?;
         Ok(took)
     };
     let warm = Instant::now();
@@ -49,22 +51,22 @@ pub fn pubsub(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
     Ok(sheet.cpu(&spent, &CPU_MESSAGES, messages / 1e6).findings)
 }
 
-fn subscribe() -> Exchange {
+fn subscribe(channel: &[u8]) -> Exchange {
     let mut reply = b"*3\r\n".to_vec();
     bulk(b"subscribe", &mut reply);
-    bulk(CHANNEL, &mut reply);
+    bulk(channel, &mut reply);
     reply.extend_from_slice(b":1\r\n");
-    Exchange { request: request(&[b"SUBSCRIBE", CHANNEL]), reply, requests: 1 }
+    Exchange { request: request(&[b"SUBSCRIBE", channel]), reply, requests: 1 }
 }
 
-fn publish() -> Exchange {
-    let request = request(&[b"PUBLISH", CHANNEL, MESSAGE]);
+fn publish(channel: &[u8]) -> Exchange {
+    let request = request(&[b"PUBLISH", channel, MESSAGE]);
     let reply = format!(":{SUBSCRIBERS}\r\n").into_bytes();
     Exchange { request, reply, requests: 1 }.pipelined(BATCH)
 }
 
 /// What every subscriber gets, without asking.
-fn delivery() -> Exchange {
-    let reply = request(&[b"message", CHANNEL, MESSAGE]);
+fn delivery(channel: &[u8]) -> Exchange {
+    let reply = request(&[b"message", channel, MESSAGE]);
     Exchange { request: Vec::new(), reply, requests: 1 }.pipelined(BATCH)
 }
