@@ -82,8 +82,7 @@ struct Listed {
     other: bool,
 }
 
-/// A hash table of all lists: searching them took a tenth of the instructions of a shared request. A name whose slot is taken
-/// is in the next free one.
+/// A hash table of all lists, because each shared request is looked up. A name whose slot is taken is in the next free one.
 static INDEX: LazyLock<Vec<Option<(&str, Listed)>>> = LazyLock::new(|| {
     let mut index = vec![None; SIZE];
     for name in READS.iter().chain(WRITES).chain(OTHERS) {
