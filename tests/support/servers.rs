@@ -103,13 +103,13 @@ pub struct Server {
 
 /// A loopback address that no other server of this machine's tests has.
 pub fn unused_address() -> RedisAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(1);
+    static NEXT: AtomicU32 = AtomicU32::new(0);
     let process = std::process::id();
-    let [second, third] = [1 + process % 250, process / 250 % 256].map(|part| part as u8);
     loop {
+        // Without nextest, one process runs all tests of a binary, and they need more than 254 addresses.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        assert!(number < 255, "one test binary has 254 addresses");
-        let ip = Ipv4Addr::new(127, second, third, number as u8);
+        let parts = [127, 1 + process % 250, process / 250 + number / 254, 1 + number % 254];
+        let ip = Ipv4Addr::from(parts.map(|part| part as u8));
         if TcpListener::bind((ip, PORT)).is_ok() {
             return RedisAddr::new(ip.into(), PORT);
         }
