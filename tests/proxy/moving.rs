@@ -107,7 +107,8 @@ fn a_new_master_that_pauses_is_waited_for() {
 #[test]
 fn a_large_request_without_a_master_is_sent_whole() {
     for size in [70_000, 150_000, 300_000, 1_000_000] {
-        let (hive, mut client) = served(&Fake::start());
+        let old = Fake::start();
+        let (hive, mut client) = served(&old);
         // The system makes the buffer of the connection larger.
         client.ok(&["SET", "key", &"x".repeat(4_000_000)]);
         hive.route_keeping(Route::Hold, planned(&hive));

@@ -371,7 +371,10 @@ fn where_splice_is_refused_it_copies() {
 #[ignore = "a part of another test"]
 fn child_that_splices() {
     let Ok(master) = std::env::var("HIVE_TEST_MASTER") else { return };
-    let hive = Hive::with(|settings| settings.threads = 1);
+    let hive = Hive::with(|settings| {
+        own_connections(settings);
+        settings.threads = 1;
+    });
     hive.route(forward(1, master.parse().unwrap()));
     println!("\nport={}", hive.proxy.addresses()[0].port());
     let mut line = String::new();
