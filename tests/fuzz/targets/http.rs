@@ -61,7 +61,9 @@ impl Site {
     }
 
     fn exchange(&self, input: &[u8]) {
-        let answer = exchange(self.http.addr, input);
+        let all = exchange(self.http.addr, input);
+        // A request with `Expect` first gets the permission to send its body.
+        let answer = all.strip_prefix(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap_or(&all);
         let line = answer.strip_prefix(b"HTTP/1.1 ").or(answer.strip_prefix(b"HTTP/1.0 "));
         let known =
             line.is_some_and(|line| CODES.iter().any(|code| line.starts_with(code.as_bytes())));
