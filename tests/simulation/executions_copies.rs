@@ -1,6 +1,6 @@
 //! Executions about copies that nobody could read, or compare, when a leader was elected.
 
-use redis_hive::election::NodeRole;
+use redis_hive::election::{Input, NodeRole, RedisOrder};
 
 use crate::redis::Link;
 use crate::scenario::{A, B, C, execution, plain};
@@ -217,5 +217,23 @@ fn x104_a_file_wins_over_none() {
         w.start_from_file(B, &kept);
         w.start_both(C);
         w.ends_with(15 * SEC, kept.data);
+    });
+}
+
+/// A reading of the master reaches the leader after the report of a replica that was read later.
+#[test]
+fn x116_a_detached_replica_is_not_ahead_of_its_master() {
+    execution(3, plain, |w| {
+        w.settled();
+        w.moment(SEC);
+        let late = Input::Redis(w.look(A, w.redis_addr(A)));
+        w.input(80 * MS, A, w.running(A).life, late);
+        w.write_some(A, 3);
+        w.expect(10 * MS, "B has all", |w| w.replicates(B, A));
+        w.part(A, B, false, true);
+        w.meddle(B, RedisOrder::Park);
+        w.always(SEC, "A leads", |w| w.role(A) == Some(NodeRole::Leader));
+        w.mend();
+        w.ends_with(5 * SEC, w.data(A));
     });
 }

@@ -239,15 +239,17 @@ impl Core {
             };
             let fit = waits && state.redis_answers && !state.failed_promotion;
             let young = self.peers.echo(state).is_some_and(|echo| echo >= leader.first);
-            // Its own leader's link up to this master: it can only be behind.
-            let attached = copy.passport.upstream == Some(leader.leadership.master.addr)
+            // A copy of the stream that this master writes can only be behind, whatever the two readings show.
+            let linked = copy.passport.upstream == Some(leader.leadership.master.addr)
                 && copy.passport.link_up;
+            let writes = master.passport.role == RedisRole::Master;
+            let behind = linked || (writes && copy.passport.replid == master.passport.replid);
             let gave_way = state
                 .resignations
                 .iter()
                 .any(|resignation| resignation.leader == node && resignation.successor == Some(me));
             let key = (node, copy.passport.run_id, copy.offset);
-            let compared = fit && young && !attached && !gave_way && peer.received <= read;
+            let compared = fit && young && !behind && !gave_way && peer.received <= read;
             let better = reach.by_data(&copy, &master) == Ordering::Greater;
             let again = self.resignations.may_step_down_for(&key, now);
             (compared && better && again).then_some(key)
