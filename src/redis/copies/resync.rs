@@ -38,6 +38,8 @@ pub(in crate::redis) struct Resync {
     /// How many runs in a row have ended before they had one.
     ended: u32,
     own: Own,
+    /// How many full copies it had begun to send, as a master.
+    sent: Option<u64>,
     replicas: BTreeMap<String, Replica>,
 }
 
@@ -58,7 +60,9 @@ impl Resync {
             }
             RedisRole::Master => {
                 self.own = Own::default();
-                self.see_replicas(&info.attached, now)
+                let sent = info.syncs.map(|syncs| syncs.full);
+                let copies = std::mem::replace(&mut self.sent, sent) != sent || sent.is_none();
+                self.see_replicas(&info.attached, copies, now)
             }
         }
     }
@@ -95,12 +99,14 @@ impl Resync {
         }
     }
 
-    fn see_replicas(&mut self, attached: &[Attached], now: Instant) -> Vec<Failure> {
+    /// `copies`: a full copy may have begun since the last `INFO`.
+    fn see_replicas(&mut self, attached: &[Attached], copies: bool, now: Instant) -> Vec<Failure> {
         let mut failures = Vec::new();
         self.replicas.retain(|name, replica| {
             let seen = attached.iter().filter(|it| it.name == *name);
             // If several replicas have the same name, the replica furthest behind counts.
-            let state = seen.map(Attached::state).min();
+            let syncs = copies || matches!(replica.phase, Phase::Syncing { .. });
+            let state = seen.map(|it| it.state(syncs)).min();
             if let Some(silent) = replica.see(state, now)
                 && replica.failed >= TRIES
             {
@@ -109,9 +115,9 @@ impl Resync {
             }
             !replica.forgotten(now)
         });
-        for new in attached.iter().filter(|it| it.state() != State::Fed) {
+        for new in attached.iter().filter(|it| it.state(copies) != State::Fed) {
             if self.replicas.len() < REPLICAS && !self.replicas.contains_key(&new.name) {
-                let phase = Phase::Syncing { since: now, state: new.state() };
+                let phase = Phase::Syncing { since: now, state: new.state(copies) };
                 let replica = Replica { failed: 0, phase, returned: None, ended: false };
                 self.replicas.insert(new.name.clone(), replica);
             }
@@ -132,10 +138,11 @@ enum State {
 }
 
 impl Attached {
-    fn state(&self) -> State {
+    /// `syncs`: it may have got a full copy. One that continues its stream has acknowledged nothing either, for up to a second.
+    fn state(&self, syncs: bool) -> State {
         match (self.online, self.acknowledged) {
             (false, _) => State::Copied,
-            (true, 0) => State::Loading,
+            (true, 0) if syncs => State::Loading,
             (true, _) => State::Fed,
         }
     }
@@ -363,6 +370,25 @@ mod tests {
         }
         assert_eq!([(); 4].map(|()| see(false, true).0), [true, true, false, false]);
         assert_eq!(see(false, true), (false, true));
+    }
+
+    #[test]
+    fn a_replica_that_continues_its_stream_makes_no_attempt() {
+        let tries = |copies_each_time: u64| {
+            let text = include_str!("../../../tests/corpus/info/redis-8-2-master");
+            let mut info = Info::parse(text).expect("an INFO");
+            let name = "10.0.0.2:6379".to_owned();
+            let new = Attached { name, online: true, acknowledged: 0, ack_age: None };
+            let (mut resync, now) = (Resync::default(), Instant::now());
+            let mut failures = Vec::new();
+            for is_there in [true, false, true, true, false, true, false] {
+                info.syncs.get_or_insert_default().full += copies_each_time * u64::from(is_there);
+                info.attached = is_there.then(|| new.clone()).into_iter().collect();
+                failures.extend(resync.see(&info, now).iter().map(|it| it.tries));
+            }
+            failures
+        };
+        assert_eq!([tries(0), tries(1)], [vec![], vec![2, 3]]);
     }
 
     #[test]
