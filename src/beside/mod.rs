@@ -230,8 +230,9 @@ impl Beside {
         let now = boot_time();
         let zero = now.saturating_sub(self.origin.elapsed().as_micros() as u64);
         let judged = self.judge.judge(Clock { now, zero }, &self.nodes.reports());
+        // The free connections may be reported after the route. Clients can take all of them before the next tick.
+        self.make_room();
         if let Some((route, keep)) = judged {
-            self.make_room();
             self.set(&route, keep);
         }
         self.renew_lease();
@@ -278,7 +279,7 @@ impl Beside {
     /// Limits the clients to what the master has room for.
     fn make_room(&mut self) {
         let free = self.judge.route().master().and_then(|master| self.nodes.free(master));
-        self.proxy.limit(self.room.limit(&self.proxy.counters(), free));
+        self.proxy.limit(self.room.limit(Instant::now(), &self.proxy.counters(), free));
     }
 
     fn list(&mut self, input: Input) {

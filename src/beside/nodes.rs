@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::judge::Report;
 use super::link::{self, End, News};
+use super::room::Free;
 use crate::routes::{Master, Way};
 
 /// Number of links. With several, the loss of one node delays nothing.
@@ -125,10 +126,15 @@ impl Nodes {
     }
 
     /// The smallest number of free connections to this master that a node reports.
-    pub fn free(&self, master: Master) -> Option<u64> {
-        let is_there = |report: &Report| report.notice.route.master() == Some(master);
-        let nodes = self.links.values().filter(|node| node.report.as_ref().is_some_and(is_there));
-        nodes.filter_map(|node| node.free).min()
+    pub fn free(&self, master: Master) -> Option<Free> {
+        let reported = self.links.values().filter_map(|node| {
+            let notice = &node.report.as_ref()?.notice;
+            // A node reads the master, and repeats its lines, more often than its peer timeout.
+            let age = 2 * Duration::from_millis(notice.silence_ms).max(Duration::from_secs(1));
+            let connections = node.free.filter(|_| notice.route.master() == Some(master))?;
+            Some(Free { connections, age })
+        });
+        reported.min_by_key(|free| free.connections)
     }
 
     /// If the route of this node is held, the node is answered as soon as the route `own` of this proxy is in force.
