@@ -196,6 +196,37 @@ fn connections_to_the_master_know_clients_only_as_guests() {
     }
 }
 
+/// The other side of that wall: only the back half opens connections, and the rest knows only its interface.
+#[test]
+fn sessions_get_connections_only_from_the_interface_of_the_back_half() {
+    let inside: Vec<_> = sources()
+        .iter()
+        .filter_map(|(file, _)| file.strip_prefix("proxy/back/")?.split(['/', '.']).next())
+        .map(|module| format!("back::{module}::"))
+        .collect();
+    let strange = |text: &str| {
+        paths(&tokens(&code(text))).into_iter().find(|path| {
+            let opens =
+                ["socket::connect", "TcpStream::connect"].iter().any(|it| path.ends_with(it));
+            opens || inside.iter().any(|module| format!("{path}::").contains(module))
+        })
+    };
+    for planted in [
+        "use crate::proxy::back::{Own, shared};",
+        "use super::back::talk::Talk;",
+        "socket::connect(addr)",
+    ] {
+        assert!(strange(planted).is_some(), "{planted}");
+    }
+    for (file, text) in sources() {
+        // The tests of the sockets connect to listeners of their own.
+        let is_exempt = file.starts_with("proxy/back/") || file == "proxy/socket.rs";
+        if file.starts_with("proxy/") && !is_exempt {
+            assert_eq!(strange(&text), None, "src/{file}");
+        }
+    }
+}
+
 #[test]
 fn unsafe_lives_on_its_island_only() {
     for (file, text) in sources() {

@@ -7,7 +7,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use super::ProxySettings;
-use super::back::scripts::Scripts;
+use super::back::Scripts;
 use super::clients::Ask;
 use super::copies::Copies;
 use super::front::accept::Entry;

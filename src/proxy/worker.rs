@@ -3,11 +3,9 @@
 mod confirm;
 mod hold;
 mod listing;
-mod probe;
 mod relays;
 mod seat;
 mod stall;
-mod supply;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -19,17 +17,17 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::runtime::{self, LocalOptions};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::back::Pool;
+use super::back::{self, Back};
 use super::copies::Held;
 use super::desk::{Desk, Job, Shared, Tally};
 use super::front::accept::Entry;
+use super::front::dismiss;
 use super::front::recent::Recent;
-use super::front::session;
 use super::front::splice::Pipes;
-use super::ledger::{self, Ledger, Why};
+use super::ledger::{self, Ledger};
 use super::requests::Timer;
 use super::route::Current;
 use crate::election::Route;
@@ -37,24 +35,19 @@ use crate::net::Listener;
 use confirm::Awaiting;
 use hold::Replies;
 use listing::Lists;
-pub(super) use listing::{describing, listed};
-use probe::Probes;
+pub(super) use listing::describing;
 use relays::Relays;
 pub(super) use relays::Wait;
 pub(super) use seat::{Door, Seat};
-use supply::Supply;
 
 /// Buffer size: the most that one receive and one send move.
 const BUFFER: usize = 64 * 1024;
-/// Maximum number of connections that a worker opens to a master at the same time. If all waiting
-/// clients were connected at once, the accept queue of the master would overflow.
-const CONNECTING: usize = 32;
 /// Limit on the bytes of incomplete requests that the sessions of a worker hold back. Above it they
 /// forward what they have, so that clients that never finish a request cannot exhaust the memory.
 const WAITING: usize = 4 * 1024 * 1024;
 /// How long an old master has for outstanding replies after a switchover. And any master after the client has closed,
 /// and to close by itself, as it does at the end of TLS. Then it learns that the client has closed.
-const LAST_REPLIES: Duration = Duration::from_millis(500);
+pub(super) const LAST_REPLIES: Duration = Duration::from_millis(500);
 /// How often half-closed sessions are checked for progress.
 const SWEEP: Duration = Duration::from_secs(10);
 
@@ -167,16 +160,15 @@ async fn reached(time: Option<Instant>) {
 pub(super) struct Worker {
     shared: Arc<Shared>,
     index: usize,
-    view: watch::Sender<View>,
+    pub(super) view: watch::Sender<View>,
     /// All small pieces of data go through this buffer, so that an idle session needs none.
     pub(super) buffer: RefCell<Box<[u8]>>,
     /// Pipes for large values.
     pub(super) pipes: RefCell<Pipes>,
     /// Recent requests, which can be sent again.
     pub(super) recent: RefCell<Recent>,
-    pub(super) connecting: Semaphore,
-    /// Connections that clients share.
-    pub(super) pool: Pool,
+    /// Connections to the master.
+    pub(super) back: Back,
     /// Selects the requests that are timed.
     pub(super) timer: Timer,
     /// The sessions that run, and what they wait for.
@@ -184,9 +176,7 @@ pub(super) struct Worker {
     /// A client without a master waits for the gate.
     gate_awaited: Cell<bool>,
     sweeps: Cell<u8>,
-    probes: Probes,
     replies: Replies,
-    supply: Supply,
     lists: Lists,
     /// Sessions whose replies wait for copies.
     awaiting: Awaiting,
@@ -217,15 +207,12 @@ impl Worker {
             buffer: RefCell::new(vec![0; BUFFER].into_boxed_slice()),
             pipes: RefCell::new(Pipes::new()),
             recent: RefCell::new(Recent::new()),
-            connecting: Semaphore::new(CONNECTING),
-            pool: Pool::default(),
+            back: Back::default(),
             timer: Timer::default(),
             relays: RefCell::default(),
             gate_awaited: Cell::new(false),
             sweeps: Cell::new(0),
-            probes: Probes::default(),
             replies: Replies::default(),
-            supply: Supply::default(),
             lists: Lists::default(),
             awaiting: Awaiting::default(),
             held: Held::default(),
@@ -247,12 +234,6 @@ impl Worker {
         &self.desk().tally
     }
 
-    /// Counts a closed session.
-    pub(super) fn count_cut(&self, why: Why) {
-        tracing::debug!(?why, "a session is cut");
-        self.tally().cut(why);
-    }
-
     /// Updates the number of bytes that a session holds back.
     pub(super) fn count_waiting(&self, before: u32, now: u32) {
         let others = self.waiting.get().saturating_sub(before as usize);
@@ -267,13 +248,6 @@ impl Worker {
     /// The time in milliseconds, as the session states use it.
     pub(super) fn millis(&self) -> u64 {
         self.shared.settings.origin.elapsed().as_millis() as u64
-    }
-
-    /// Whether new requests may go to the master of `generation` now. The rest of a started request
-    /// may always follow.
-    pub(super) fn may_ask(&self, generation: u64) -> bool {
-        let stamp = self.shared.routes.stamp();
-        stamp.generation() == generation && !stamp.is_held() && self.shared.gate.is_open()
     }
 
     /// Handles a wake-up from another thread: a new route, a touch of the gate, other possible next
@@ -292,7 +266,7 @@ impl Worker {
             }
             self.view.send_replace(View { current, probe: 0 });
             if cut {
-                self.pool.outdated();
+                self.back.outdated();
                 self.relays.borrow_mut().begin_waking();
             }
         }
@@ -300,7 +274,7 @@ impl Worker {
             0 => {}
             one_in => self.relays.borrow_mut().send_home(one_in),
         }
-        self.follow_successors();
+        back::follow_successors(self);
         self.unstall();
         let draining = self.shared.draining.load(Ordering::SeqCst);
         if self.draining.replace(draining) != draining {
@@ -339,13 +313,6 @@ impl Worker {
         });
     }
 
-    /// Returns when the master of this generation has been replaced, and has had its time for the last replies.
-    pub(super) async fn outlasts_replies(&self, generation: u64) {
-        // An error means that the worker is shutting down.
-        let _ = self.view().wait_for(|view| view.current.generation != generation).await;
-        tokio::time::sleep(LAST_REPLIES).await;
-    }
-
     /// Number of past checks of half-closed relays.
     pub(super) fn sweeps(&self) -> u8 {
         self.sweeps.get()
@@ -361,13 +328,13 @@ impl Worker {
         let worker = self.clone();
         tokio::task::spawn_local(async move {
             if let Ok(client) = TcpStream::from_std(client) {
-                session::too_many(client, &worker).await;
+                dismiss(&client, &worker, "-ERR max number of clients reached\r\n").await;
             }
             worker.shared.tally.turned_away.fetch_sub(1, Ordering::Relaxed);
         });
     }
 
-    fn desk(&self) -> &Desk {
+    pub(super) fn desk(&self) -> &Desk {
         // The index was assigned when these values were created, so it is always valid.
         &self.shared.desks[self.index]
     }

@@ -1,45 +1,47 @@
 //! The back half: connections to the master.
 //!
-//! A session has its own connection, which [`replay`] prepares, or uses the shared ones (`--pool-mode shared`).
-//!
-//! Redis needs far less time for requests that arrive together. So ordinary requests of all clients of a worker with
-//! the same login, database and protocol version travel on two connections, one for requests that only read and one
-//! for all others: a master that pauses writes still answers the first.
-//!
-//! The first request of a client without a login travels with those of other new clients: Redis may need a login now.
+//! The front half asks a [`Master`] for a [`Connection`], which is the session's own or a place on the shared ones
+//! (`--pool-mode shared`). This half knows a client only by its session state, and as a guest of a shared connection.
 //!
 //! ```text
-//! front/shared.rs: clients --pieces--> line.rs: a batch each turn (wire.rs) --------------> master
-//!                                  --> setups.rs: HELLO, AUTH, SELECT, one client at a time ->
+//! own.rs: opens and prepares the connection of one session     shared/: connections for many sessions
+//! talk.rs: requests of the proxy itself                        probe.rs: whether the master accepts connections
+//! scripts.rs: the texts of scripts                             supply.rs: loads them into the next masters
 //! ```
-//!
-//! This half knows a client only as a [`Guest`].
 
-mod contact;
-mod line;
-pub(super) mod replay;
-pub(super) mod scripts;
-mod setups;
-mod wire;
+mod own;
+mod probe;
+mod scripts;
+mod shared;
+mod supply;
+mod talk;
 
-use std::cell::{Cell, RefCell};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::election::{Time, words};
-use crate::proxy::commands::Kind;
-use crate::proxy::front::Guest;
+use crate::election::{RedisAddr, Time, words};
 use crate::proxy::ledger::{Ledger, Why};
 use crate::proxy::worker::Worker;
-pub(super) use line::Member;
-use line::{Group, Line};
-use replay::Failed;
-use setups::Setups;
+pub(super) use scripts::Scripts;
+pub(super) use shared::Share;
+pub(super) use supply::{follow_successors, report_scripts};
 
-/// Maximum number of shared connections of a worker: two for each login, database and protocol version.
-const LINES_MAX: usize = 128;
+/// How the requests of a session reach the master.
+pub(super) enum Connection {
+    /// On a connection that only this session uses. Large values move to and from it by `splice(2)`.
+    Own(TcpStream),
+    /// On the shared connections.
+    Shared(Share),
+}
+
+impl Connection {
+    /// A place on the shared connections. The session keeps its own connection, if it has one.
+    pub(super) fn shared(own: Option<TcpStream>) -> Connection {
+        Connection::Shared(Share::new(own))
+    }
+}
 
 words! {
     /// Why a session has its own connection.
@@ -69,175 +71,120 @@ impl Own {
     }
 }
 
-/// Why a client gets no shared connection now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
-    /// It has to wait for a master.
-    NoMaster,
-    /// The master has served no new connection for `--hold-timeout`.
+/// Why a connection could not be prepared.
+#[derive(Clone, Copy)]
+pub(super) enum Failed {
+    /// The master may no longer be asked: the route has changed, or the gate is closed.
+    Outdated,
+    /// The master closed without an answer.
+    Closed,
+    /// The master serves no new connection for now.
     Busy,
-    /// It needs its own.
-    Own(Own),
+    /// The master refuses the login, or the user lacks a right.
+    Denied,
+    /// The session cannot continue.
+    Cut(Why),
 }
 
-/// How long the shared connections count as busy after a batch. Clients that send one request after the other need
-/// less, also if the master is in another data centre.
-const BUSY: Duration = Duration::from_millis(5);
-
-/// The shared connections of a worker.
+/// The state of this half in one worker.
 #[derive(Default)]
-pub(super) struct Pool {
-    lines: RefCell<Vec<Rc<Line>>>,
-    /// Sessions keep their group while Redis has closed its connections.
-    groups: RefCell<Vec<Weak<Group>>>,
-    pub(super) setups: Setups,
-    /// When a batch was last sent.
-    sent: Cell<Time>,
+pub(super) struct Back {
+    connecting: own::Connecting,
+    probes: probe::Probes,
+    supply: supply::Supply,
+    pool: shared::Pool,
 }
 
-impl Pool {
-    /// Finds the sessions with which this one may share connections. `is_new`: Redis has not yet decided whether it
-    /// needs a login.
-    ///
-    /// # Errors
-    ///
-    /// It has to get its own.
-    pub(super) fn join(
-        &self,
-        worker: &Rc<Worker>,
-        generation: u64,
-        ledger: &Ledger,
-        is_new: bool,
-    ) -> Result<Member, Own> {
-        let new = Group::new(generation, ledger, is_new);
-        let mut groups = self.groups.borrow_mut();
-        groups.retain(|group| group.strong_count() > 0);
-        if let Some(group) = groups.iter().filter_map(Weak::upgrade).find(|it| it.serves(&new)) {
-            return Ok(Member::new(group));
-        }
-        let mut lines = self.lines.borrow_mut();
-        lines.retain(|line| line.queue.is_open() && line.group.is_of(generation));
-        if lines.len() + 2 > LINES_MAX {
-            let unused = lines.extract_if(.., |line| !line.group.is_used());
-            unused.for_each(|line| line.queue.close());
-        }
-        if lines.len() + 2 > LINES_MAX {
-            return Err(Own::Login);
-        }
-        let group = Rc::new(new);
-        groups.push(Rc::downgrade(&group));
-        if !is_new {
-            // Both at once: Redis may refuse the login later.
-            lines.extend([true, false].map(|reads| Line::open(worker, &group, reads)));
-        }
-        Ok(Member::new(group))
-    }
-
-    /// Sends the client's piece with the next batch.
-    ///
-    /// # Errors
-    ///
-    /// The session has to get its own connection.
-    pub(super) fn send(
-        &self,
-        worker: &Rc<Worker>,
-        group: &Rc<Group>,
-        kind: Kind,
-        guest: Rc<Guest>,
-    ) -> Result<(), Own> {
-        let reads = kind == Kind::Read;
-        if !reads && group.only_reads() {
-            return Err(Own::Login);
-        }
-        self.line(worker, group, reads).queue.send(guest);
-        Ok(())
-    }
-
+impl Back {
     /// Whether clients are using the shared connections.
     pub(super) fn is_busy(&self, now: Time) -> bool {
-        now.since(self.sent.get()) < BUSY
+        self.pool.is_busy(now)
     }
 
-    /// The connection of this group for such requests.
-    fn line(&self, worker: &Rc<Worker>, group: &Rc<Group>, reads: bool) -> Rc<Line> {
-        let mut lines = self.lines.borrow_mut();
-        let is_meant = |line: &&Rc<Line>| {
-            Rc::ptr_eq(&line.group, group) && line.reads == reads && line.queue.is_open()
-        };
-        if let Some(line) = lines.iter().find(is_meant) {
-            return line.clone();
+    /// The master has changed: closes the shared connections to the old one.
+    pub(super) fn outdated(&self) {
+        self.pool.outdated();
+    }
+}
+
+/// The master of one generation, as one worker reaches it.
+#[derive(Clone, Copy)]
+pub(super) struct Master<'a> {
+    worker: &'a Rc<Worker>,
+    generation: u64,
+}
+
+impl Master<'_> {
+    pub(super) fn new(worker: &Rc<Worker>, generation: u64) -> Master<'_> {
+        Master { worker, generation }
+    }
+
+    /// A connection for a session, shared if the session `shares`. `None`: the route or the state of the master has changed.
+    pub(super) async fn connect(self, addr: RedisAddr, shares: bool) -> Option<Connection> {
+        if shares {
+            return Some(Connection::shared(None));
         }
-        lines.retain(|line| line.queue.is_open());
-        let line = Line::open(worker, group, reads);
-        lines.push(line.clone());
-        line
+        own::connect(self, addr).await.map(Connection::Own)
     }
 
-    /// Whether the other connection of this one's group is open.
-    fn has_other(&self, line: &Line) -> bool {
-        let is_other = |it: &Rc<Line>| Rc::ptr_eq(&it.group, &line.group) && it.reads != line.reads;
-        self.lines.borrow().iter().any(|it| is_other(it) && it.queue.is_open())
-    }
-
-    /// The master has closed a connection of this group. If sessions use the group, a new connection shows whether
-    /// their login is still valid.
-    fn check(&self, worker: &Rc<Worker>, lost: &Rc<Line>) {
-        let generation = worker.shared().routes.stamp().generation();
-        if lost.group.is_of(generation) && !lost.group.is_refused() && lost.group.is_used() {
-            self.line(worker, &lost.group, lost.reads);
-        }
-    }
-
-    /// Sends the client's piece, which sets up its session, on a connection that no other client uses meanwhile.
-    pub(super) fn set_up(&self, worker: &Rc<Worker>, generation: u64, guest: Rc<Guest>) {
-        setups::send(worker, generation, guest);
-    }
-
-    /// Prepares this new connection for a session. If Redis refuses a login that it has accepted before, the password has
-    /// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
-    /// are refused there, and it continues without them. `moved`: the session comes from another master.
+    /// Prepares a new connection for a session that has used another one, within this time. Afterwards requests may be
+    /// sent, until the next await. `moved`: the session comes from another master.
     ///
     /// # Errors
     ///
-    /// [`Failed`]
+    /// [`Failed`]. After [`Failed::Closed`] clients wait until the master accepts connections.
     pub(super) async fn prepare(
-        &self,
-        master: TcpStream,
-        worker: &Worker,
-        generation: u64,
+        self,
+        connection: Connection,
         ledger: &Ledger,
         moved: bool,
-    ) -> Result<TcpStream, Failed> {
-        let replay = async |master: TcpStream, (requests, replies): setups::Requests| {
-            let settings = (&requests[..], replies);
-            replay::replay(&master, worker, generation, ledger, settings).await?;
-            Ok(master)
-        };
-        let replayed = match ledger.replay() {
-            // A new client may speak TLS.
-            (_, 0) if !moved && ledger.was_answered() => {
-                contact::greet(&master, worker, generation).await.map(|()| master)
+        limit: Duration,
+    ) -> Result<Connection, Failed> {
+        // Shared connections are prepared when they are opened.
+        let Connection::Own(stream) = connection else { return Ok(connection) };
+        let prepare = async {
+            match own::prepare(self, stream, ledger, moved).await {
+                Err(failed) if !moved => shared::take_over(self, ledger, failed).await,
+                prepared => prepared,
             }
-            settings => replay(master, settings).await,
         };
-        let is_refused =
-            matches!(replayed, Err(Failed::Denied | Failed::Busy | Failed::Cut(Why::Refused)));
-        // Without a login there may be a password by now, which the client does not know.
-        if moved || !is_refused || !ledger.has_login() {
-            return replayed;
+        let prepared = self.unless_outdated(tokio::time::timeout(limit, prepare)).await?;
+        if !self.may_ask() {
+            return Err(Failed::Outdated);
         }
-        let Some((spare, (mut requests, replies))) = self.setups.take_over(generation, ledger)
-        else {
-            return replayed;
-        };
-        let (names, more) = ledger.names();
-        requests.extend_from_slice(&names);
-        replay::rename(&spare, worker, generation, (&requests, replies + more)).await?;
-        Ok(spare)
+        if let Ok(Err(Failed::Closed)) = prepared {
+            self.is_silent();
+        }
+        prepared.unwrap_or(Err(Failed::Cut(Why::Refused))).map(Connection::Own)
     }
 
-    /// The master has changed: closes the connections to the old one.
-    pub(super) fn outdated(&self) {
-        self.lines.borrow().iter().for_each(|line| line.queue.wake());
+    /// Whether new requests may go to this master now. The rest of a started request may always follow.
+    fn may_ask(self) -> bool {
+        self.is_routed() && self.worker.shared().gate.is_open()
+    }
+
+    /// Whether the newest route forwards clients to this master. This worker may not have read that route yet.
+    fn is_routed(self) -> bool {
+        let stamp = self.worker.shared().routes.stamp();
+        stamp.generation() == self.generation && !stamp.is_held()
+    }
+
+    /// Whether the newest route has another master.
+    fn is_outdated(self) -> bool {
+        self.worker.shared().routes.stamp().generation() != self.generation
+    }
+
+    /// Returns when this worker has read a route with another master, or shuts down.
+    async fn replaced(self) {
+        let _ = self.worker.view().wait_for(|it| it.current.generation != self.generation).await;
+    }
+
+    /// Stops waiting when the master changes: it may never answer.
+    async fn unless_outdated<T>(self, asked: impl Future<Output = T>) -> Result<T, Failed> {
+        tokio::select! {
+            biased;
+            () = self.replaced() => Err(Failed::Outdated),
+            answer = asked => Ok(answer),
+        }
     }
 }

@@ -11,18 +11,18 @@ use std::task::{Context, Poll, ready};
 
 use tokio::net::TcpStream;
 
-use super::pass::{Fault, Pass, Permit, Replied, Stop, Verdict, Way};
+use super::end::End;
+use super::pass::{Fault, Pass, Permit, Replied, Verdict, Way};
 use super::shared::streak;
 use super::splice::{self, Pipe};
 use crate::election::Time;
 use crate::proxy::copies::Waits;
-use crate::proxy::ledger::Ledger;
-use crate::proxy::ledger::Why;
+use crate::proxy::ledger::{Ledger, Why};
 use crate::proxy::socket;
 use crate::proxy::worker::Worker;
 
 /// Bytes moved in one direction before other sessions get their turn.
-pub(in crate::proxy) const TURN: usize = 512 * 1024;
+pub(super) const TURN: usize = 512 * 1024;
 /// Minimum that a step counts towards [`TURN`], however little it moves.
 const STEP: usize = 16 * 1024;
 /// The session state holds back less than this of a request.
@@ -32,7 +32,7 @@ const SPLICE_FROM: u64 = 64 * 1024;
 
 /// One direction.
 #[derive(Default)]
-pub(in crate::proxy) struct Flow {
+pub(super) struct Flow {
     /// Data that was read and not yet written. Boxed, because an idle session has none.
     kept: Option<Box<Kept>>,
     /// Number of following bytes to forward without parsing.
@@ -42,19 +42,19 @@ pub(in crate::proxy) struct Flow {
     eof: bool,
     moved: bool,
     /// The end was forwarded, or the other side is closed.
-    pub(in crate::proxy) done: bool,
+    pub(super) done: bool,
 }
 
 /// Both sockets of a direction, and everything that decides about its data.
-pub(in crate::proxy) struct Road<'a> {
-    pub(in crate::proxy) from: &'a TcpStream,
-    pub(in crate::proxy) to: &'a TcpStream,
-    pub(in crate::proxy) pass: Pass<'a>,
-    pub(in crate::proxy) ledger: &'a mut Ledger,
+pub(super) struct Road<'a> {
+    pub(super) from: &'a TcpStream,
+    pub(super) to: &'a TcpStream,
+    pub(super) pass: Pass<'a>,
+    pub(super) ledger: &'a mut Ledger,
     /// When data was last released.
-    pub(in crate::proxy) last: &'a mut Time,
+    pub(super) last: &'a mut Time,
     /// Bytes that may be moved before other sessions get their turn.
-    pub(in crate::proxy) turn: usize,
+    pub(super) turn: usize,
 }
 
 /// At most one buffer, or one pipe.
@@ -72,7 +72,7 @@ struct Kept {
     /// Data that follows the released bytes.
     pipe: Option<Pipe>,
     /// What happens after that.
-    stop: Option<Stop>,
+    stop: Option<End>,
     /// They are replies that wait for copies.
     waits: Option<Waits>,
 }
@@ -80,21 +80,21 @@ struct Kept {
 impl Flow {
     /// Creates a direction that starts with these bytes, of which `clear` are already released.
     /// `unread`: the socket may have data for which the runtime will not report readiness again.
-    pub(in crate::proxy) fn new(bytes: Vec<u8>, clear: usize, unread: bool) -> Flow {
+    pub(super) fn new(bytes: Vec<u8>, clear: usize, unread: bool) -> Flow {
         let mut flow = Flow { unread, ..Flow::default() };
         flow.put(bytes, clear, None);
         flow
     }
 
     /// Keeps these bytes, of which `clear` are released. The others may wait for copies.
-    pub(in crate::proxy) fn put(&mut self, bytes: Vec<u8>, clear: usize, waits: Option<Waits>) {
+    pub(super) fn put(&mut self, bytes: Vec<u8>, clear: usize, waits: Option<Waits>) {
         if !bytes.is_empty() {
             self.keep(Kept { bytes, clear, waits, unseen: true, ..Kept::default() });
         }
     }
 
     /// Takes all bytes that wait here, and the number of released ones among them, which come first.
-    pub(in crate::proxy) fn take(&mut self) -> (Vec<u8>, usize) {
+    pub(super) fn take(&mut self) -> (Vec<u8>, usize) {
         let Some(mut kept) = self.kept.take() else { return Default::default() };
         if let Some(pipe) = kept.pipe {
             let bytes = pipe.into_bytes();
@@ -107,7 +107,7 @@ impl Flow {
 
     /// Moves available data. Ready at the end of file, when everything before it is written, or at
     /// a fault.
-    pub(in crate::proxy) fn poll(
+    pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         road: &mut Road<'_>,
@@ -126,33 +126,33 @@ impl Flow {
     }
 
     /// Whether the end of file was read, or released bytes wait here.
-    pub(in crate::proxy) fn is_committed(&self) -> bool {
+    pub(super) fn is_committed(&self) -> bool {
         self.eof || self.has_released()
     }
 
     /// Whether released bytes wait here.
-    pub(in crate::proxy) fn has_released(&self) -> bool {
+    pub(super) fn has_released(&self) -> bool {
         self.kept.as_ref().is_some_and(|kept| kept.clear > 0 || kept.pipe.is_some())
     }
 
     /// Whether no bytes wait here.
-    pub(in crate::proxy) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.kept.is_none()
     }
 
     /// Whether all bytes that wait here are released.
-    pub(in crate::proxy) fn is_released(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         self.kept.as_ref().is_none_or(|kept| kept.clear == kept.bytes.len())
     }
 
     /// Whether the session may not continue after the bytes that wait here.
-    pub(in crate::proxy) fn is_last(&self) -> bool {
+    pub(super) fn is_last(&self) -> bool {
         let stop = self.kept.as_ref().and_then(|kept| kept.stop);
-        stop.is_some_and(|stop| stop != Stop::Undone)
+        stop.is_some_and(|stop| !matches!(stop, End::Part(_)))
     }
 
     /// Whether data was forwarded since the last call.
-    pub(in crate::proxy) fn take_moved(&mut self) -> bool {
+    pub(super) fn take_moved(&mut self) -> bool {
         std::mem::take(&mut self.moved)
     }
 
@@ -280,7 +280,7 @@ impl Flow {
             // Data after a stop is discarded.
             bytes.truncate(clear);
         } else if bytes.len() - clear > KEPT_MAX {
-            return Poll::Ready(Err(Fault::Stop(Stop::Cut(Why::HalfRequest))));
+            return Poll::Ready(Err(Fault::Stop(End::Cut(Why::HalfRequest))));
         }
         // Data that a hold, an earlier request or an edit has stopped must be inspected again, even if nothing more
         // arrives.
@@ -303,7 +303,7 @@ impl Flow {
         let rest = input.get(taken..).unwrap_or_default();
         // Of what cannot be followed no reply can be told from another one.
         if road.ledger.is_tunnel() || rest.len() > KEPT_MAX || cut {
-            return Poll::Ready(Err(Fault::Stop(Stop::Cut(Why::Outstanding))));
+            return Poll::Ready(Err(Fault::Stop(End::Cut(Why::Outstanding))));
         }
         let clear = bytes.len();
         bytes.extend_from_slice(rest);
@@ -312,13 +312,13 @@ impl Flow {
     }
 
     /// The marker that the replies here wait for, and a time after they came.
-    pub(in crate::proxy) fn waits(&self) -> Option<(u64, Time)> {
+    pub(super) fn waits(&self) -> Option<(u64, Time)> {
         let waits = self.kept.as_ref()?.waits.as_ref()?;
         Some((waits.number, waits.since))
     }
 
     /// Takes replies that wait for copies, if all that is outstanding is here.
-    pub(in crate::proxy) fn take_unconfirmed(&mut self, ledger: &mut Ledger) -> Option<Vec<u8>> {
+    pub(super) fn take_unconfirmed(&mut self, ledger: &mut Ledger) -> Option<Vec<u8>> {
         let kept = self.kept.as_ref().filter(|kept| kept.waits.is_some())?;
         let (released, rest) = kept.bytes.split_at(kept.clear);
         let (errors, taken) = ledger.unconfirmed(rest, false);

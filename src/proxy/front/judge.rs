@@ -1,7 +1,8 @@
 //! What happens to every piece of data beside its inspection: the client is measured, and its user's clients are
 //! limited.
 
-use super::pass::{Pass, Permit, Stop, Verdict, Way};
+use super::end::End;
+use super::pass::{Pass, Permit, Verdict, Way};
 use crate::proxy::ledger::Ledger;
 
 impl Pass<'_> {
@@ -28,13 +29,7 @@ impl Pass<'_> {
         }
         if self.worker.shared().users.are_limited() && !self.has_room(ledger) {
             let owed = if is_reply { owed } else { ledger.owed() };
-            return Verdict {
-                clear: 0,
-                body: 0,
-                stop: Some(Stop::Crowded { owed }),
-                lapsed: false,
-                edit: None,
-            };
+            return Verdict { stop: Some(End::Crowded(owed)), ..Verdict::default() };
         }
         verdict
     }

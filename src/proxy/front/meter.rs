@@ -53,7 +53,7 @@ impl Meter {
     }
 
     /// Counts forwarded bytes.
-    pub(in crate::proxy) fn count(&self, way: Way, bytes: u64) {
+    pub(super) fn count(&self, way: Way, bytes: u64) {
         let count = match way {
             Way::Requests => &self.up,
             Way::Replies => &self.down,

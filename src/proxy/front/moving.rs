@@ -12,20 +12,18 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::ReadBuf;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::end::End;
 use super::notices;
 use super::parted::{Leftover, Parted};
-use super::relay::Relay;
-use super::session::{self, Held, Leave, Looked, Waited};
-use super::shared::Sharer;
+use super::session::{self, GONE, Miss, NoMaster, Waited};
 use crate::election::Route;
-use crate::proxy::back::replay::Failed;
+use crate::proxy::back::{Connection, Failed, Master};
 use crate::proxy::ledger::{Again, Change, Why};
 use crate::proxy::socket;
-use crate::proxy::worker::{View, Worker, describing, listed};
+use crate::proxy::worker::{View, Worker, describing};
 
 /// How long the route may take to change after a master closed an idle connection and still
 /// answers. Then it has not crashed (CLIENT KILL, `timeout`, too many clients), and the client is
@@ -36,7 +34,7 @@ const AGAIN: Duration = Duration::from_millis(250);
 
 /// Keeps the client of a session until the session can continue, or closes it. The connection to
 /// the old master is already closed.
-pub(in crate::proxy) fn outlive(leftover: Leftover) {
+pub(super) fn outlive(leftover: Leftover) {
     let mut session = Detached::new(leftover);
     if session.closed_by.is_some() && !session.may_move() {
         return;
@@ -45,7 +43,7 @@ pub(in crate::proxy) fn outlive(leftover: Leftover) {
         Ok(()) => {
             tokio::task::spawn_local(Box::new(session).run());
         }
-        Err(why) => session.cut(why),
+        Err(why) => session.left.session.close(End::Cut(why)),
     }
 }
 
@@ -65,19 +63,8 @@ struct Detached {
     moved: bool,
 }
 
-/// How the wait ends.
-enum End {
-    /// The session continues with this master, which first receives these bytes.
-    To(TcpStream, Vec<u8>),
-    /// It continues on shared connections.
-    Shared,
-    /// The client has closed or reset the connection.
-    Gone,
-    /// The client is closed, because the master closed its connection.
-    Closed,
-    Cut(Why),
-    Leave(Leave),
-}
+/// The connection on which the session continues, and the bytes that the master receives first.
+type Next = (Connection, Vec<u8>);
 
 impl Detached {
     fn new(left: Leftover) -> Detached {
@@ -121,120 +108,90 @@ impl Detached {
         Ok(())
     }
 
-    fn cut(self, why: Why) {
-        self.worker().count_cut(why);
-        socket::reset_on_close(&self.left.session.client);
-    }
-
     // Boxed, because there may be ten thousand idle sessions, and a future has the size of its
     // largest state.
     async fn run(mut self: Box<Self>) {
         let mut view = self.worker().view();
-        let end = loop {
-            if let Some(end) = self.step(&mut view).await {
-                break end;
+        let miss = loop {
+            match self.step(&mut view).await {
+                Ok(_) if !notices::end(&self.left.session) => return,
+                Ok((connection, again)) => {
+                    self.worker().tally().moved.add(u64::from(self.moved));
+                    return self.left.start(connection, again, true);
+                }
+                Err(Miss::Changed) => {}
+                Err(miss) => break miss,
             }
         };
-        if matches!(end, End::Shared | End::To(..)) && !notices::end(&self.left.session) {
+        // The client would read an error as the rest of a reply of which it has taken a part.
+        let is_told = matches!(miss, Miss::TurnedAway(_) | Miss::Over(End::Drained));
+        if is_told && Box::pin(self.send_owed()).await.is_err() {
             return;
         }
-        match end {
-            End::Shared => {
-                self.count_moved();
-                tokio::task::spawn_local(Sharer::resume(self.left, None));
-            }
-            End::To(master, again) => {
-                let generation = self.left.generation;
-                self.count_moved();
-                tokio::task::spawn_local(Relay::resume(self.left, again, master, generation));
-            }
-            End::Closed => tracing::debug!("the master's close is passed on"),
-            End::Gone => {}
-            End::Cut(why) => self.cut(why),
-            End::Leave(how) => Box::pin(self.leave(how)).await,
+        match miss {
+            Miss::TurnedAway(reason) => self.left.session.turn_away(&reason),
+            Miss::Over(end) if end != End::Master => self.left.session.close(end),
+            // The settings of a session cannot be handed to the other proxy either.
+            _ => tracing::debug!("the master's close is passed on"),
         }
-    }
-
-    /// Closes the client, after the rest of a reply of which it has taken a part: it would read an error as that rest.
-    async fn leave(&self, how: Leave) {
-        if self.tell(&self.left.owed).await.is_ok() {
-            session::leave(&self.left.session.client, &self.left.session.seat, how).await;
-        }
-    }
-
-    fn count_moved(&self) {
-        self.worker().tally().moved.add(u64::from(self.moved));
     }
 
     /// Reads the route once, and waits for a change.
-    async fn step(&mut self, view: &mut watch::Receiver<View>) -> Option<End> {
-        if let Err(why) = self.judge() {
-            return Some(End::Cut(why));
-        }
+    async fn step(&mut self, view: &mut watch::Receiver<View>) -> Result<Next, Miss> {
+        self.judge().map_err(cut)?;
         let now = view.borrow_and_update().clone();
         if now.current.generation != self.left.generation {
             // This worker has not read the newest route yet.
-            return view.changed().await.err().map(|_| End::Gone);
+            return Err(view.changed().await.map_or(GONE, |()| Miss::Changed));
         }
         if let Route::Refuse { reason } = &now.current.route {
-            return Some(End::Leave(Leave::TurnedAway(reason.clone())));
+            return Err(Miss::TurnedAway(reason.clone()));
         }
         if self.worker().is_draining() && !self.left.parted.is_owed() {
-            return Some(End::Leave(Leave::Drained));
+            return Err(Miss::Over(End::Drained));
         }
         if self.closed_by == Some(self.left.generation) {
-            return Box::pin(self.doubt(&now, view)).await;
+            return Err(Box::pin(self.doubt(&now, view)).await);
         }
         if !self.wants {
-            return self.idle(view).await;
+            return Err(self.idle(view).await);
         }
-        let gone_on = Box::pin(self.go_on(view)).await;
-        gone_on.map_or_else(|end| end, |(master, again)| Some(End::To(master, again)))
+        Box::pin(self.go_on(view)).await
     }
 
     /// Called if the master that closed the session is still the current one.
-    async fn doubt(&mut self, now: &View, view: &mut watch::Receiver<View>) -> Option<End> {
+    async fn doubt(&mut self, now: &View, view: &mut watch::Receiver<View>) -> Miss {
         let (Route::Forward { master, .. } | Route::Held { master, .. }) = now.current.route else {
-            return Some(End::Closed);
+            return Miss::Over(End::Master);
         };
-        let worker = self.worker().clone();
         if now.probe != 0 {
             self.alive_since = None;
             return self.wait(view).await;
         }
         let Some(since) = self.alive_since else {
-            let generation = self.left.generation;
+            let (worker, generation) = (self.worker().clone(), self.left.generation);
             let alive = tokio::select! {
                 biased;
-                end = self.wait(view) => return end,
-                alive = worker.is_alive(generation, master) => alive,
+                miss = self.wait(view) => return miss,
+                alive = Master::new(&worker, generation).is_alive(master) => alive,
             };
             self.alive_since = alive.then(Instant::now);
-            return None;
+            return Miss::Changed;
         };
         let waited = tokio::time::timeout_at(since + NOTICE, self.wait(view)).await;
-        waited.unwrap_or(Some(End::Closed))
+        waited.unwrap_or(Miss::Over(End::Master))
     }
 
     /// Waits like a held client if there is something to send, otherwise until there is.
-    async fn wait(&mut self, view: &mut watch::Receiver<View>) -> Option<End> {
+    async fn wait(&mut self, view: &mut watch::Receiver<View>) -> Miss {
         if !self.wants {
             return self.idle(view).await;
         }
-        let held = session::hold(&self.left.session, view, &mut self.waited);
-        let held = listed(&self.left.session, pin!(held)).await;
-        match held {
-            Held::Changed => None,
-            Held::Gone => Some(End::Gone),
-            Held::TooLong => {
-                let reason = "the master closed and takes no connections (redis-hive)".to_owned();
-                Some(End::Leave(Leave::TurnedAway(reason)))
-            }
-        }
+        self.waited.hold(&self.left.session, view, NoMaster::Closed).await
     }
 
     /// Waits, without a limit, until the client sends something or the route changes.
-    async fn idle(&mut self, view: &mut watch::Receiver<View>) -> Option<End> {
+    async fn idle(&mut self, view: &mut watch::Receiver<View>) -> Miss {
         // The relay may have consumed the readiness of the socket, so the first read does not wait
         // for it.
         let mut first = Some(socket::peek_now(&self.left.session.client));
@@ -249,118 +206,73 @@ impl Detached {
         let listed = describing(&self.left.session, false);
         tokio::select! {
             biased;
-            changed = view.changed() => changed.err().map(|_| End::Gone),
+            changed = view.changed() => changed.map_or(GONE, |()| Miss::Changed),
             sent = sent => {
                 self.wants = sent;
-                (!sent).then_some(End::Gone)
+                if sent { Miss::Changed } else { GONE }
             }
             never = listed => match never {},
         }
     }
 
-    /// Connects to the master, and prepares the connection for this session.
-    ///
-    /// # Errors
-    ///
-    /// The end of the session, or `None` to check again.
-    async fn go_on(
-        &mut self,
-        view: &mut watch::Receiver<View>,
-    ) -> Result<(TcpStream, Vec<u8>), Option<End>> {
-        let looked = session::look(&self.left.session, view, &mut self.waited);
-        let looked = listed(&self.left.session, pin!(looked)).await;
-        let (master, generation) = match looked {
-            Looked::Shared(generation) => {
-                if self.judge().is_err() || self.left.generation != generation {
-                    return Err(None);
-                }
-                if self.moved {
-                    self.left.session.ledger.moved();
-                }
-                return Err(Some(End::Shared));
-            }
-            Looked::Master(master, generation) => (master, generation),
-            Looked::Changed => return Err(None),
-            Looked::Gone => return Err(Some(End::Gone)),
-            Looked::Over(how) => return Err(Some(End::Leave(how))),
-            // The settings of a session cannot be handed to the other proxy.
-            Looked::Elsewhere => return Err(Some(End::Closed)),
-        };
+    /// Gets a connection to the master that is prepared for this session.
+    async fn go_on(&mut self, view: &mut watch::Receiver<View>) -> Result<Next, Miss> {
+        let (connection, generation) =
+            session::connect(&self.left.session, view, &mut self.waited).await?;
         if self.judge().is_err() || self.left.generation != generation {
-            return Err(None);
+            return Err(Miss::Changed);
         }
-        let worker = self.worker().clone();
-        let ledger = &self.left.session.ledger;
-        let prepare = async {
-            let prepare = worker.pool.prepare(master, &worker, generation, ledger, self.moved);
-            listed(&self.left.session, pin!(prepare)).await
-        };
-        let rest = self.waited.rest(worker.shared().settings.hold_timeout);
-        let prepared = tokio::select! {
-            biased;
-            () = session::gone(&self.left.session.client), if self.waited.any() => {
-                return Err(Some(End::Gone));
-            }
-            _ = view.wait_for(|view| view.current.generation != generation) => {
-                return Err(None);
-            }
-            prepared = tokio::time::timeout(rest, prepare) => {
-                prepared.unwrap_or(Err(Failed::Cut(Why::Refused)))
-            }
-        };
-        if !worker.may_ask(generation) {
-            return Err(None);
-        }
-        let master = match prepared {
-            Ok(master) => master,
-            Err(Failed::Outdated) => return Err(None),
-            Err(Failed::Denied) => return Err(Some(End::Cut(Why::Refused))),
+        let (worker, session) = (self.worker().clone(), &self.left.session);
+        let limit = self.waited.rest(worker.shared().settings.hold_timeout);
+        let master = Master::new(&worker, generation);
+        let prepare = master.prepare(connection, &session.ledger, self.moved, limit);
+        let prepared = self.waited.during(session, pin!(prepare)).await?;
+        let connection = match prepared {
+            Ok(connection) => connection,
+            Err(Failed::Outdated | Failed::Closed) => return Err(Miss::Changed),
+            Err(Failed::Denied) => return Err(cut(Why::Refused)),
+            Err(Failed::Cut(why)) => return Err(cut(why)),
             Err(Failed::Busy) => {
                 let waited = tokio::time::timeout(AGAIN, self.wait(view)).await;
-                return Err(waited.unwrap_or(None));
-            }
-            Err(Failed::Cut(why)) => return Err(Some(End::Cut(why))),
-            Err(Failed::Closed) => {
-                // The view is changed below, so it must not be borrowed then.
-                let current = view.borrow().current.clone();
-                if let Route::Forward { master, .. } = current.route {
-                    worker.master_is_silent(generation, master);
-                }
-                return Err(None);
+                return Err(waited.unwrap_or(Miss::Changed));
             }
         };
         if self.moved {
             self.left.session.ledger.moved();
         }
+        let Connection::Own(own) = &connection else { return Ok((connection, Vec::new())) };
         // There must be no await between the check of the master and this point.
         let again = match self.left.session.ledger.again(worker.millis()) {
-            Some(Again::Request(request)) => self.begin(&master, request)?,
+            // A hold does not stop what is sent at once.
+            Some(Again::Request(mut request)) => {
+                let sent = socket::send(own, &request).map_err(|_| cut(Why::Outstanding))?;
+                worker.tally().up.add(sent as u64);
+                request.split_off(sent)
+            }
             Some(Again::Reply(reply)) => {
                 self.left.owed = [&self.left.owed, reply].concat().into_boxed_slice();
                 Vec::new()
             }
             None => Vec::new(),
         };
-        Ok((master, again))
+        Ok((connection, again))
     }
 
-    /// Sends what can be sent at once, which a hold no longer stops. Returns the rest.
-    fn begin(&self, master: &TcpStream, mut request: Vec<u8>) -> Result<Vec<u8>, Option<End>> {
-        let sent = socket::send(master, &request).map_err(|_| End::Cut(Why::Outstanding))?;
-        self.worker().tally().up.add(sent as u64);
-        Ok(request.split_off(sent))
-    }
-
-    /// Sends a reply to the client.
-    async fn tell(&self, mut reply: &[u8]) -> Result<(), Option<End>> {
-        while !reply.is_empty() {
-            self.left.session.client.writable().await.map_err(|_| End::Gone)?;
-            let sent = socket::send(&self.left.session.client, reply).map_err(|_| End::Gone)?;
+    /// Sends the replies that the client has not taken yet.
+    async fn send_owed(&self) -> std::io::Result<()> {
+        let (client, mut rest) = (&self.left.session.client, &self.left.owed[..]);
+        while !rest.is_empty() {
+            client.writable().await?;
+            let sent = socket::send(client, rest)?;
             self.worker().tally().down.add(sent as u64);
-            reply = reply.get(sent..).unwrap_or_default();
+            rest = rest.get(sent..).unwrap_or_default();
         }
         Ok(())
     }
+}
+
+fn cut(why: Why) -> Miss {
+    Miss::Over(End::Cut(why))
 }
 
 #[cfg(test)]

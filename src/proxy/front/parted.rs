@@ -3,8 +3,12 @@
 use std::rc::Rc;
 
 use tokio::net::TcpStream;
+use tokio::task::spawn_local;
 
+use super::relay::Relay;
+use super::shared::Sharer;
 use crate::election::Time;
+use crate::proxy::back::{self, Connection, Own};
 use crate::proxy::ledger::Ledger;
 use crate::proxy::worker::{Seat, Worker};
 
@@ -39,9 +43,9 @@ impl Session {
         if worker.is_listing() {
             worker.list_session(self, upstream);
         }
-        let asked = !self.ledger.scripts().is_empty() && worker.asks_for_scripts(slot);
-        if self.ledger.take_script_news() || asked {
-            worker.runs_scripts(slot, &self.ledger);
+        let is_news = self.ledger.take_script_news();
+        if is_news || !self.ledger.scripts().is_empty() {
+            back::report_scripts(worker, slot, &self.ledger, is_news);
         }
     }
 }
@@ -50,7 +54,6 @@ impl Session {
 ///
 /// No data is in transit: released requests were sent, and all replies of the master are here or at the client.
 pub(in crate::proxy) struct Leftover {
-    /// Its client may have sent data for which the runtime will not report readiness again.
     pub(in crate::proxy) session: Session,
     /// The generation of its last master.
     pub(in crate::proxy) generation: u64,
@@ -62,9 +65,28 @@ pub(in crate::proxy) struct Leftover {
     pub(in crate::proxy) parted: Parted,
 }
 
-/// Why a session has lost its master.
+impl Leftover {
+    /// A new client, before it uses the master of this generation.
+    pub(super) fn new(session: Session, generation: u64) -> Leftover {
+        let (tail, owed) = Default::default();
+        Leftover { session, generation, tail, owed, parted: Parted::New }
+    }
+
+    /// Runs the session on this connection, in a new task. `again`: requests that the session state already includes,
+    /// which are sent first. `unread`: the client may have sent data for which the runtime will not report readiness again.
+    pub(super) fn start(self, connection: Connection, again: Vec<u8>, unread: bool) {
+        match connection {
+            Connection::Own(own) => drop(spawn_local(Relay::new(self, own, again, unread))),
+            Connection::Shared(share) => drop(spawn_local(Sharer::new(self, share, unread))),
+        }
+    }
+}
+
+/// Why a session has no master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::proxy) enum Parted {
+    /// It has not had one yet.
+    New,
     /// The route has changed.
     Outdated,
     /// In a switchover the old master did not execute a request. The new one may.
@@ -73,16 +95,16 @@ pub(in crate::proxy) enum Parted {
     /// has failed, the route will change soon. Otherwise the master wanted to disconnect this
     /// client, which has to be closed.
     Lost,
-    /// It shared a connection to this master, and needs another one.
-    Shared,
-    /// The same, and a request has to be sent again.
+    /// It needs another connection to this master: its own, if there is a reason.
+    Shared(Option<Own>),
+    /// The reply to a request is too large for a shared connection. The request has to be sent again.
     Again,
 }
 
 impl Parted {
     /// Whether the master is not the reason.
     pub(in crate::proxy) fn keeps_master(self) -> bool {
-        matches!(self, Parted::Shared | Parted::Again)
+        matches!(self, Parted::Shared(_) | Parted::Again)
     }
 
     /// Whether the client waits for a reply, or will as soon as its data is sent.

@@ -3,26 +3,28 @@
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use super::end::End;
+use super::parted::Parted;
 use crate::election::Time;
 use crate::proxy::copies::Waits;
-use crate::proxy::ledger::{Change, Down, Edit, Ledger, Why};
+use crate::proxy::ledger::{Down, Edit, Ledger};
 use crate::proxy::worker::{Seat, Wait, Worker};
 
 /// The checks of one direction.
 #[derive(Clone, Copy)]
-pub(in crate::proxy) struct Pass<'a> {
-    pub(in crate::proxy) worker: &'a Worker,
+pub(super) struct Pass<'a> {
+    pub(super) worker: &'a Worker,
     /// The client's place, where it is measured.
-    pub(in crate::proxy) seat: &'a Seat,
+    pub(super) seat: &'a Seat,
     /// The generation of this session: it may forward bytes only while this is the current one.
-    pub(in crate::proxy) generation: u64,
-    pub(in crate::proxy) slot: u32,
-    pub(in crate::proxy) way: Way,
+    pub(super) generation: u64,
+    pub(super) slot: u32,
+    pub(super) way: Way,
 }
 
 /// The direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Way {
+pub(super) enum Way {
     /// From the client to the master. A hold stops this direction.
     Requests,
     /// From the master to the client.
@@ -30,17 +32,17 @@ pub(in crate::proxy) enum Way {
 }
 
 /// Permission to forward bytes now.
-pub(in crate::proxy) struct Permit {
+pub(super) struct Permit {
     /// The time, as the gate read it.
-    pub(in crate::proxy) now: Time,
+    pub(super) now: Time,
     /// Clients are held for a switchover.
-    pub(in crate::proxy) held: bool,
+    pub(super) held: bool,
     /// Replies wait for copies.
-    pub(in crate::proxy) awaits: bool,
+    pub(super) awaits: bool,
 }
 
 /// What becomes of replies that may have to wait for copies.
-pub(in crate::proxy) enum Replied {
+pub(super) enum Replied {
     /// They go out.
     Confirmed,
     /// Not yet.
@@ -50,36 +52,23 @@ pub(in crate::proxy) enum Replied {
 }
 
 /// The decision of the session state about received bytes.
-pub(in crate::proxy) struct Verdict {
+#[derive(Default)]
+pub(super) struct Verdict {
     /// Number of bytes that may be sent.
-    pub(in crate::proxy) clear: usize,
+    pub(super) clear: usize,
     /// Number of bytes after those that may be forwarded without parsing.
-    pub(in crate::proxy) body: u64,
+    pub(super) body: u64,
     /// The direction ends after the bytes that may be sent.
-    pub(in crate::proxy) stop: Option<Stop>,
+    pub(super) stop: Option<End>,
     /// These replies carry no data, so they may be sent although the lease has ended.
-    pub(in crate::proxy) lapsed: bool,
+    pub(super) lapsed: bool,
     /// A change of the data behind the bytes that may be sent. The rest has to be inspected again.
-    pub(in crate::proxy) edit: Option<Edit>,
-}
-
-/// A reason in the data itself to end a direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Stop {
-    /// The session is closed.
-    Cut(Why),
-    /// The master did not execute a request.
-    Undone,
-    /// The user of this session has too many clients. The client waits for this many replies.
-    Crowded {
-        /// Number of replies.
-        owed: u64,
-    },
+    pub(super) edit: Option<Edit>,
 }
 
 /// Why a direction ends before its end of file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Fault {
+pub(super) enum Fault {
     /// Reading from the source socket failed.
     Source,
     /// Writing to the other socket failed.
@@ -87,22 +76,18 @@ pub(in crate::proxy) enum Fault {
     /// The route has changed.
     Outdated,
     /// The session state ended it.
-    Stop(Stop),
+    Stop(End),
 }
 
 impl<'a> Pass<'a> {
     /// The checks of one direction of this session.
-    pub(in crate::proxy) fn new(seat: &'a Seat, generation: u64, way: Way) -> Pass<'a> {
+    pub(super) fn new(seat: &'a Seat, generation: u64, way: Way) -> Pass<'a> {
         Pass { worker: seat.worker(), seat, generation, slot: seat.slot(), way }
     }
 
     /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
     /// opens, or earlier replies have come. `let_go`: the session state has already released these bytes.
-    pub(in crate::proxy) fn ask(
-        &self,
-        ledger: &Ledger,
-        let_go: bool,
-    ) -> Poll<Result<Permit, Fault>> {
+    pub(super) fn ask(&self, ledger: &Ledger, let_go: bool) -> Poll<Result<Permit, Fault>> {
         let shared = self.worker.shared();
         let stamp = shared.routes.stamp();
         if stamp.generation() != self.generation {
@@ -124,7 +109,7 @@ impl<'a> Pass<'a> {
     /// Whether replies that have just come, or wait already, may go out: the copies that `--sync-replicas`
     /// asks for have the data that they report. If not, the relay is woken when they have, and now and then before.
     /// `now`: the time, after they came.
-    pub(in crate::proxy) fn ask_copies(
+    pub(super) fn ask_copies(
         &self,
         ledger: &Ledger,
         waits: Option<Waits>,
@@ -156,7 +141,7 @@ impl<'a> Pass<'a> {
     /// The same for replies of an old master: they had to wait for this marker, and came before this time. After a
     /// switchover the next master has the data that they report. So they go out when enough copies of its data have that too;
     /// `false`: the client gets errors instead.
-    pub(in crate::proxy) fn ask_next_copies(&self, number: u64, since: Time) -> Poll<bool> {
+    pub(super) fn ask_next_copies(&self, number: u64, since: Time) -> Poll<bool> {
         let shared = self.worker.shared();
         let confirmed =
             !shared.routes.stamp().awaits_copies() || self.worker.has_copies(self.slot, number);
@@ -173,22 +158,14 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Whether a session that got such errors may continue at the next master, which may lack the data that they report.
-    pub(in crate::proxy) fn may_continue(&self, ledger: &Ledger, last_reply: Time) -> bool {
-        let shared = self.worker.shared();
-        shared.settings.move_sessions
-            && shared.routes.fate(self.generation, last_reply).is_ok()
-            && ledger.may_move(Change::Crash).is_ok()
-    }
-
     /// Whether there may be messages among unconfirmed data. With `--sync-reads` the client must not get them, and no
     /// error can take their place.
-    pub(in crate::proxy) fn shows_messages(&self, ledger: &Ledger) -> bool {
+    pub(super) fn shows_messages(&self, ledger: &Ledger) -> bool {
         self.worker.shared().settings.sync_reads && ledger.gets_messages()
     }
 
     /// Ready unless clients are held, or another relay already waits for the gate.
-    pub(in crate::proxy) fn ask_to_read(&self, ledger: &Ledger) -> Poll<()> {
+    pub(super) fn ask_to_read(&self, ledger: &Ledger) -> Poll<()> {
         let stamp = self.worker.shared().routes.stamp();
         if stamp.is_held() && self.is_stopped_by_hold(ledger, false) {
             return Poll::Pending;
@@ -213,7 +190,7 @@ impl<'a> Pass<'a> {
     /// A hold stops new requests, but not the rest of a request that was partly forwarded, which
     /// would leave half a request at the master. In a session that cannot be parsed there are no
     /// known boundaries, so it stops at any byte.
-    pub(in crate::proxy) fn is_stopped_by_hold(&self, ledger: &Ledger, let_go: bool) -> bool {
+    pub(super) fn is_stopped_by_hold(&self, ledger: &Ledger, let_go: bool) -> bool {
         let begun = || ledger.is_midway() || (let_go && !ledger.is_tunnel());
         let stopped = self.way == Way::Requests && !begun();
         if stopped {
@@ -223,17 +200,12 @@ impl<'a> Pass<'a> {
     }
 
     /// Whether the next request waits for earlier replies. These wake the relay.
-    pub(in crate::proxy) fn is_stopped_by_replies(&self, ledger: &Ledger) -> bool {
+    pub(super) fn is_stopped_by_replies(&self, ledger: &Ledger) -> bool {
         self.way == Way::Requests && ledger.is_early()
     }
 
     /// Lets the session state inspect bytes that may be forwarded.
-    pub(in crate::proxy) fn inspect(
-        &self,
-        ledger: &mut Ledger,
-        input: &[u8],
-        permit: &Permit,
-    ) -> Verdict {
+    pub(super) fn inspect(&self, ledger: &mut Ledger, input: &[u8], permit: &Permit) -> Verdict {
         match self.way {
             Way::Requests => {
                 let now = permit.now.0 / 1_000;
@@ -266,14 +238,15 @@ impl<'a> Pass<'a> {
                 Verdict {
                     clear: up.send,
                     body: up.body,
-                    stop: up.cut.map(Stop::Cut),
+                    stop: up.cut.map(End::Cut),
                     lapsed: false,
                     edit,
                 }
             }
             Way::Replies => {
                 let down = hear(self.worker, ledger, input, permit.held);
-                let stop = down.cut.map(Stop::Cut).or(down.undone.then_some(Stop::Undone));
+                let stop =
+                    down.cut.map(End::Cut).or(down.undone.then_some(End::Part(Parted::Undone)));
                 Verdict {
                     clear: down.send,
                     body: down.body,
@@ -287,7 +260,7 @@ impl<'a> Pass<'a> {
 
     /// Whether replies that were held back may be sent, because the hold is over. Otherwise the
     /// task is woken when it is.
-    pub(in crate::proxy) fn is_released(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         if self.way == Way::Requests {
             return false;
         }
@@ -299,7 +272,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Informs the session state about forwarded bytes that were not parsed.
-    pub(in crate::proxy) fn skip(&self, ledger: &mut Ledger, bytes: usize) {
+    pub(super) fn skip(&self, ledger: &mut Ledger, bytes: usize) {
         self.seat.meter().touch(self.worker.now());
         match self.way {
             Way::Requests => ledger.skip_request(bytes as u64),
@@ -308,7 +281,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Counts forwarded bytes.
-    pub(in crate::proxy) fn count(&self, bytes: usize) {
+    pub(super) fn count(&self, bytes: usize) {
         self.seat.meter().count(self.way, bytes as u64);
         let tally = self.worker.tally();
         let count = match self.way {
@@ -321,12 +294,7 @@ impl<'a> Pass<'a> {
 
 /// Lets the session state inspect the last replies of a master, and returns requests that were not
 /// executed to it.
-pub(in crate::proxy) fn hear(
-    worker: &Worker,
-    ledger: &mut Ledger,
-    said: &[u8],
-    held: bool,
-) -> Down {
+pub(super) fn hear(worker: &Worker, ledger: &mut Ledger, said: &[u8], held: bool) -> Down {
     let scanner = ledger.scanner();
     let down = ledger.replies(said, held);
     if ledger.has_failed() {

@@ -13,14 +13,15 @@ use std::task::{Context, Poll, ready};
 
 use tokio::net::TcpStream;
 
+use super::end::{self, End};
 use super::flow::{Flow, Road, TURN};
+use super::moving;
 use super::notices;
 use super::parted::{Leftover, Parted, Session};
-use super::pass::{Fault, Pass, Stop, Way};
-use super::session;
-use super::shared::{Sharer, streak};
+use super::pass::{Fault, Pass, Way};
+use super::shared::streak;
 use crate::election::Time;
-use crate::proxy::back::Own;
+use crate::proxy::back::{Connection, Own};
 use crate::proxy::ledger::{Change, Why};
 use crate::proxy::socket;
 
@@ -45,75 +46,23 @@ struct Link {
     deaf: bool,
 }
 
-/// How a session ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// The master closed and all data is delivered, or the client closed and has all its replies.
-    Complete,
-    /// The connection of the client broke, or a half-closed session made no progress.
-    Client,
-    /// The connection of the master broke.
-    Master,
-    /// This node stops, or a redirected reader is disconnected, and the client has all its replies.
-    Drained,
-    /// The user of the client has too many clients. The client waits for this many replies.
-    Crowded(u64),
-    /// The session may not continue.
-    Cut(Why),
-    /// The session may continue with another master.
-    Part(Parted),
-    /// The session continues on shared connections.
-    Shares,
-}
-
 impl Relay {
-    /// Creates a relay for the master of `generation`. `unread`: the client may have sent data for
-    /// which the runtime will not report readiness again.
-    pub(in crate::proxy) fn new(
-        session: Session,
-        master: TcpStream,
-        generation: u64,
-        unread: bool,
-    ) -> Relay {
-        let sweeps = session.worker().sweeps();
+    /// Creates a relay on this connection. See [`Leftover::start`].
+    pub(super) fn new(left: Leftover, master: TcpStream, again: Vec<u8>, unread: bool) -> Relay {
+        let Leftover { mut session, generation, tail, owed, parted } = left;
         if !session.seat.has_own() {
             session.seat.give_own(Own::Mode);
         }
-        let link = Link {
-            session,
-            master,
-            up: Flow::new(Vec::new(), 0, unread),
-            down: Flow::default(),
-            generation,
-            sweeps,
-            idle: 0,
-            deaf: false,
-        };
-        Relay { link: Some(link) }
-    }
-
-    /// Continues with another master: sends `again`, which the session state already includes, then
-    /// the remaining data.
-    pub(in crate::proxy) fn resume(
-        left: Leftover,
-        mut again: Vec<u8>,
-        master: TcpStream,
-        generation: u64,
-    ) -> Relay {
-        let mut relay = Relay::new(left.session, master, generation, true);
-        if let Some(link) = &mut relay.link {
-            let clear = again.len();
-            again.extend_from_slice(&left.tail);
-            if link.session.worker().shared().routes.stamp().awaits_copies() {
-                link.session.ledger.await_all();
-            }
-            link.session.worker().count_waiting(0, link.session.ledger.waiting());
-            link.up = Flow::new(again, clear, true);
-            let owed = left.owed.into_vec();
-            let clear = owed.len();
-            link.down = Flow::new(owed, clear, false);
+        let worker = session.seat.worker();
+        if parted != Parted::New && worker.shared().routes.stamp().awaits_copies() {
+            session.ledger.await_all();
         }
-        relay
+        worker.count_waiting(0, session.ledger.waiting());
+        let up = Flow::new([&again[..], &tail].concat(), again.len(), unread);
+        let (clear, sweeps) = (owed.len(), worker.sweeps());
+        let down = Flow::new(owed.into_vec(), clear, false);
+        let link = Link { session, master, up, down, generation, sweeps, idle: 0, deaf: false };
+        Relay { link: Some(link) }
     }
 }
 
@@ -139,7 +88,8 @@ impl Drop for Relay {
     fn drop(&mut self) {
         if let Some(link) = &self.link {
             // The worker is shutting down.
-            link.reset_both();
+            socket::reset_on_close(&link.master);
+            socket::reset_on_close(&link.session.client);
             link.leave();
         }
     }
@@ -149,7 +99,7 @@ impl Link {
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.session.seat.enrol(cx.waker());
         if self.session.worker().shared().routes.stamp().generation() != self.generation {
-            return self.outdated(cx).map_or(Poll::Pending, Poll::Ready);
+            return self.outdated(cx);
         }
         if !notices::follow_hold(&self.session, || self.only_waits()) {
             return Poll::Ready(End::Client);
@@ -181,7 +131,7 @@ impl Link {
             (true, _) if self.is_answered() => Poll::Ready(End::Complete),
             (true, true) => Poll::Ready(End::Complete),
             (false, false) if self.is_drained() => Poll::Ready(End::Drained),
-            (false, false) if self.may_share() => Poll::Ready(End::Shares),
+            (false, false) if self.may_share() => Poll::Ready(End::Part(Parted::Shared(None))),
             (false, false) => Poll::Pending,
             _ => self.half_closed(),
         }
@@ -227,9 +177,7 @@ impl Link {
             }
             // The next turn begins with that.
             Err(Fault::Outdated) => None,
-            Err(Fault::Stop(Stop::Cut(why))) => Some(End::Cut(why)),
-            Err(Fault::Stop(Stop::Undone)) => Some(self.part(Parted::Undone)),
-            Err(Fault::Stop(Stop::Crowded { owed })) => Some(End::Crowded(owed)),
+            Err(Fault::Stop(end)) => Some(self.stop(end)),
         }
     }
 
@@ -248,9 +196,7 @@ impl Link {
             Err(Fault::Sink) if !self.down.done => self.up = Flow::default(),
             Err(Fault::Sink) => return Some(End::Master),
             Err(Fault::Outdated) => return None,
-            Err(Fault::Stop(Stop::Cut(why))) => return Some(End::Cut(why)),
-            Err(Fault::Stop(Stop::Undone)) => return Some(self.part(Parted::Undone)),
-            Err(Fault::Stop(Stop::Crowded { owed })) => return Some(End::Crowded(owed)),
+            Err(Fault::Stop(end)) => return Some(self.stop(end)),
         }
         self.up.done = true;
         None
@@ -330,34 +276,21 @@ impl Link {
             }
             End::Complete | End::Master => {}
             // The client is gone, but its requests still have to be executed.
-            End::Client => session::finish(self.master, self.session.seat),
-            End::Cut(why) => {
-                self.session.worker().count_cut(why);
-                self.reset_both();
-            }
-            End::Drained => {
-                socket::reset_on_close(&self.master);
-                session::drained(self.session.client, self.session.seat);
-            }
-            End::Crowded(owed) => {
-                socket::reset_on_close(&self.master);
-                session::crowded(self.session.client, self.session.seat, owed);
+            End::Client => end::finish(self.master, self.session.seat),
+            End::Part(parted @ Parted::Shared(_)) => {
+                self.session.seat.meter().streak.set(0);
+                let (left, own) = self.into_leftover(parted);
+                left.start(Connection::shared(Some(own)), Vec::new(), true);
             }
             End::Part(parted) => {
                 socket::reset_on_close(&self.master);
-                session::outlive(self.into_leftover(parted).0);
+                moving::outlive(self.into_leftover(parted).0);
             }
-            End::Shares => {
-                self.session.seat.meter().streak.set(0);
-                let (left, own) = self.into_leftover(Parted::Shared);
-                tokio::task::spawn_local(Sharer::resume(left, Some(own)));
+            End::Cut(_) | End::Drained | End::Unserved | End::Crowded(_) => {
+                socket::reset_on_close(&self.master);
+                self.session.close(end);
             }
         }
-    }
-
-    fn reset_both(&self) {
-        socket::reset_on_close(&self.master);
-        socket::reset_on_close(&self.session.client);
     }
 
     /// The worker no longer tracks this relay.

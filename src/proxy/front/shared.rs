@@ -15,15 +15,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
-use tokio::net::TcpStream;
-
+use super::end::End;
 use super::notices;
 use super::parted::{Leftover, Parted, Session};
-use super::pass::{Fault, Pass, Permit, Replied, Stop, Way};
-use crate::proxy::back::{Member, Own};
+use super::pass::{Fault, Pass, Permit, Replied, Way};
+use crate::proxy::back::{Master, Own, Share};
 use crate::proxy::commands::Kind;
 use crate::proxy::copies::Waits;
-use crate::proxy::ledger::Why;
 use crate::proxy::socket;
 pub(in crate::proxy) use guest::Guest;
 use piece::Next;
@@ -53,11 +51,7 @@ struct Core {
     progress: Progress,
     /// Redis serves this client without a login.
     admitted: bool,
-    /// The sessions with which it shares connections.
-    group: Option<Member>,
-    /// A connection that is as if only this client had used it: its own, or the one on which the last piece has set up the
-    /// session, until it is known whether others may use that one.
-    own: Option<Box<TcpStream>>,
+    share: Share,
     /// Read without waiting for readiness, until nothing is left.
     unread: bool,
     eof: bool,
@@ -82,56 +76,26 @@ enum Progress {
     Over(End),
 }
 
-/// How a session ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    /// The client has closed and has all its replies, or a connection broke.
-    Closed,
-    /// This node stops, and the client has all its replies.
-    Drained,
-    /// The master has served no new connection for `--hold-timeout`.
-    Unserved,
-    /// The user of the client has too many clients. The client waits for this many replies.
-    Crowded(u64),
-    /// The session may not continue.
-    Cut(Why),
-    /// It continues in another way, on its own connection if there is a reason.
-    Part(Parted, Option<Own>),
-}
-
 impl Sharer {
-    /// A new client. `unread`: it may have sent data for which the runtime will not report readiness again.
-    pub(in crate::proxy) fn new(session: Session, generation: u64, unread: bool) -> Sharer {
+    /// Continues a session on shared connections. See [`Leftover::start`].
+    pub(super) fn new(left: Leftover, share: Share, unread: bool) -> Sharer {
         Sharer(Rc::new(Guest(RefCell::new(Some(Core {
-            session,
-            generation,
+            // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
+            admitted: left.session.ledger.common().1 > 0,
+            session: left.session,
+            generation: left.generation,
             waker: None,
-            input: Vec::new(),
+            input: left.tail,
             piece: 0,
             kind: Kind::Read,
             replies: Vec::new(),
             waits: None,
             progress: Progress::Idle,
-            admitted: false,
-            group: None,
-            own: None,
+            share,
             unread,
             eof: false,
             deaf: false,
         })))))
-    }
-
-    /// Continues a session that had no master, or that has used this connection so far.
-    pub(in crate::proxy) fn resume(left: Leftover, own: Option<TcpStream>) -> Sharer {
-        // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
-        let admitted = left.session.ledger.common().1 > 0;
-        let sharer = Sharer::new(left.session, left.generation, true);
-        if let Some(core) = sharer.0.0.borrow_mut().as_mut() {
-            core.admitted = admitted;
-            core.input = left.tail;
-            core.own = own.map(Box::new);
-        }
-        sharer
     }
 }
 
@@ -177,7 +141,7 @@ impl Core {
                 };
             }
             if !notices::follow_hold(&self.session, || self.only_waits()) {
-                return Poll::Ready(End::Closed);
+                return Poll::Ready(End::Client);
             }
             match self.progress {
                 Progress::Over(end) => return Poll::Ready(end),
@@ -205,30 +169,32 @@ impl Core {
     /// Starts to send the next piece, if there is one. Returns the end of the session, if it may not continue here.
     fn begin(&mut self, guest: &Rc<Guest>) -> Option<End> {
         let worker = self.session.worker();
-        let own = |why| Some(End::Part(Parted::Shared, Some(why)));
+        let master = Master::new(worker, self.generation);
+        let own = |why| Some(End::Part(Parted::Shared(Some(why))));
         if !self.session.ledger.may_share() {
             return own(Own::Command);
         }
         let has_own = self.session.seat.has_own();
-        if let Some(stream) = self.own.take_if(|_| !has_own) {
-            worker.pool.setups.keep(*stream, self.generation, guest, &self.session.ledger);
+        if !has_own {
+            self.share.give_back(master, guest, &self.session.ledger);
         }
-        if self.group.as_ref().is_some_and(|group| group.is_refused()) {
-            return if has_own { own(Own::Login) } else { Some(End::Closed) };
+        if self.share.is_refused() {
+            return if has_own { own(Own::Login) } else { Some(End::Master) };
         }
         match piece::next(&self.input) {
             Next::Special if !has_own => {
-                self.own = worker.pool.setups.take_back(self.generation, guest).map(Box::new);
+                self.share.take_back(master, guest);
                 own(Own::Command)
             }
             Next::Special => own(Own::Command),
             Next::Piece(kind, length) if self.needs_own(kind, length) => own(Own::Command),
             Next::Piece(kind, length) => {
                 (self.kind, self.piece, self.progress) = (kind, length, Progress::Waits);
-                self.send(guest).err().and_then(own)
+                let (ledger, is_new) = (&self.session.ledger, self.is_new());
+                self.share.send(master, guest, kind, ledger, is_new).err().and_then(own)
             }
             // The rest of a request will never come.
-            Next::Part if self.eof => Some(End::Closed),
+            Next::Part if self.eof => Some(End::Complete),
             Next::Part if self.input.is_empty() && worker.is_draining() => Some(End::Drained),
             Next::Part => None,
         }
@@ -251,25 +217,6 @@ impl Core {
     /// Whether Redis has not yet decided that this client needs no login.
     fn is_new(&self) -> bool {
         !self.admitted && !self.session.ledger.has_login()
-    }
-
-    /// Sends the piece on the connection for it.
-    fn send(&mut self, guest: &Rc<Guest>) -> Result<(), Own> {
-        let worker = self.session.worker();
-        if self.kind == Kind::Setup {
-            self.group = None;
-            worker.pool.set_up(worker, self.generation, guest.clone());
-            return Ok(());
-        }
-        let group = match self.group.take() {
-            Some(group) => group,
-            None => {
-                worker.pool.join(worker, self.generation, &self.session.ledger, self.is_new())?
-            }
-        };
-        worker.pool.send(worker, &group, self.kind, guest.clone())?;
-        self.group = Some(group);
-        Ok(())
     }
 
     /// Receives once. Pending if there is nothing, or enough.
@@ -299,7 +246,7 @@ impl Core {
         let permit = match ready!(pass.ask(&self.session.ledger, false)) {
             Ok(permit) => permit,
             Err(Fault::Outdated) => return self.outdated().map(Some),
-            Err(_) => return Poll::Ready(Some(End::Closed)),
+            Err(_) => return Poll::Ready(Some(End::Master)),
         };
         self.confirm(&permit)
     }
@@ -343,14 +290,10 @@ impl Core {
         let unsent = clear.len() - sent;
         let is_whole = clear.len() == self.replies.len();
         self.replies.drain(..sent);
-        match verdict.stop {
-            Some(Stop::Undone) => {
-                self.replies.truncate(unsent);
-                return Poll::Ready(Some(End::Part(Parted::Undone, Some(Own::Moved))));
-            }
-            Some(Stop::Cut(why)) => return Poll::Ready(Some(End::Cut(why))),
-            Some(Stop::Crowded { owed }) => return Poll::Ready(Some(End::Crowded(owed))),
-            None => {}
+        if let Some(end) = verdict.stop {
+            // Data after a stop is discarded.
+            self.replies.truncate(unsent);
+            return Poll::Ready(Some(end));
         }
         if !is_whole {
             // Whether the master has refused the requests is decided after the hold.
@@ -360,7 +303,7 @@ impl Core {
             return Poll::Ready(Some(self.ask_again()));
         }
         self.finish();
-        let slow = End::Part(Parted::Shared, Some(Own::Slow));
+        let slow = End::Part(Parted::Shared(Some(Own::Slow)));
         Poll::Ready((unsent > 0).then_some(slow))
     }
 

@@ -35,6 +35,9 @@ pub use why::Why;
 /// The first byte of TLS: the type of a handshake record.
 const TLS: u8 = 0x16;
 
+/// Requests that set up a connection, and the number of their replies. Contains passwords.
+pub(super) type Setup = (Zeroizing<Vec<u8>>, u32);
+
 /// What to do with bytes from the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Up {
@@ -344,17 +347,17 @@ impl Ledger {
 
     /// The requests that repeat the settings on a new connection, and the number of their replies,
     /// none of which may be an error. Contains passwords.
-    pub(super) fn replay(&self) -> (Zeroizing<Vec<u8>>, u32) {
+    pub(super) fn replay(&self) -> Setup {
         self.requests_of(&Setting::ALL)
     }
 
     /// The same, only for the login.
-    pub(super) fn login(&self) -> (Zeroizing<Vec<u8>>, u32) {
+    pub(super) fn login(&self) -> Setup {
         self.requests_of(&[Setting::Auth])
     }
 
     /// The same, for some of the settings.
-    fn requests_of(&self, settings: &[Setting]) -> (Zeroizing<Vec<u8>>, u32) {
+    fn requests_of(&self, settings: &[Setting]) -> Setup {
         self.account.settings().map(|values| values.requests(settings)).unwrap_or_default()
     }
 

@@ -1,9 +1,7 @@
 //! What a session needs of a connection that it shares with others.
 
-use zeroize::Zeroizing;
-
 use super::super::commands::Setting;
-use super::Ledger;
+use super::{Ledger, Setup};
 use crate::resp::request;
 
 /// Settings on which replies to ordinary requests depend.
@@ -24,18 +22,18 @@ impl Ledger {
     }
 
     /// The requests that set up such a connection, and the number of their replies. Contains passwords.
-    pub(in crate::proxy) fn common(&self) -> (Zeroizing<Vec<u8>>, u32) {
+    pub(in crate::proxy) fn common(&self) -> Setup {
         self.requests_of(&COMMON)
     }
 
     /// The requests that give a connection the names of this session, and the number of their replies.
-    pub(in crate::proxy) fn names(&self) -> (Zeroizing<Vec<u8>>, u32) {
+    pub(in crate::proxy) fn names(&self) -> Setup {
         self.requests_of(&NAMES)
     }
 
     /// The requests that remove these names.
-    pub(in crate::proxy) fn unname(&self) -> (Zeroizing<Vec<u8>>, u32) {
-        let (mut requests, mut replies) = <(Zeroizing<Vec<u8>>, u32)>::default();
+    pub(in crate::proxy) fn unname(&self) -> Setup {
+        let (mut requests, mut replies) = Setup::default();
         let settings = self.account.settings();
         for name in NAMES.iter().filter(|name| settings.is_some_and(|it| it.has(**name))) {
             requests.extend_from_slice(&request(&[name.prefix(), &[b""]].concat()));

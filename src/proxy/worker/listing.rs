@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
@@ -114,18 +113,6 @@ pub(in crate::proxy) fn describing(
         }
         Poll::Pending
     })
-}
-
-/// Runs `inner`, which gets a master for a client, and includes the client in lists meanwhile.
-pub(in crate::proxy) async fn listed<T>(
-    session: &Session,
-    inner: Pin<&mut impl Future<Output = T>>,
-) -> T {
-    tokio::select! {
-        biased;
-        done = inner => done,
-        never = describing(session, true) => match never {},
-    }
 }
 
 /// The slot of a client without a relay.

@@ -78,16 +78,9 @@ impl Relays {
         true
     }
 
-    /// Records that the session of this slot has reported its scripts in this round.
-    pub(super) fn runs_scripts(&mut self, slot: u32, round: u32) {
-        if let Some(slot) = self.get(slot) {
-            slot.scripts = Some(round);
-        }
-    }
-
-    /// The last round in which the session of this slot reported its scripts.
-    pub(super) fn told_scripts(&self, slot: u32) -> Option<u32> {
-        self.peek(slot)?.scripts
+    /// Records that the session of this slot reports its scripts in this round. Returns whether it has not done so yet.
+    pub(in crate::proxy) fn runs_scripts(&mut self, slot: u32, round: u32) -> bool {
+        self.get(slot).is_none_or(|slot| slot.scripts.replace(round) != Some(round))
     }
 
     /// Makes the requests of this slot wait. If they wait for the end of a hold, no wake-up is lost: the route that
@@ -165,7 +158,7 @@ impl Relays {
     }
 
     /// The same for relays whose sessions run scripts.
-    pub(super) fn begin_asking(&mut self) {
+    pub(in crate::proxy) fn begin_asking(&mut self) {
         self.asking = Some(0);
     }
 

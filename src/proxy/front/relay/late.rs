@@ -3,48 +3,45 @@
 //! A hold waits for replies for 50 ms at most (ELECTION 6.2). On a busy machine some come later. Only their clients
 //! wait for them; all others already use the next master.
 
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use super::waiting::Settled;
+use super::waiting::{DONE, Settled};
 use super::{End, Link};
 use crate::proxy::copies::Waits;
 use crate::proxy::ledger::{Change, Why};
 use crate::proxy::socket;
 
 impl Link {
-    /// Passes on what the old master still owes, if the next one has all that it had.
+    /// Passes on the replies that wait for copies. Then what the old master still owes, if the next one has all that it had.
     pub(super) fn hear_late(&mut self, cx: &mut Context<'_>) -> Settled {
+        ready!(self.settle_waiting())?;
         let worker = self.session.worker().clone();
         let is_whole = worker.shared().routes.has_whole(self.generation);
         if !is_whole || self.up.is_committed() {
-            return Settled::Done;
+            return DONE;
         }
         let mut is_news = !self.down.is_released();
         while self.is_owed() {
             if std::mem::take(&mut is_news) {
-                match self.pass_late() {
-                    Settled::Done => continue,
-                    settled => return settled,
-                }
+                ready!(self.pass_late())?;
+                continue;
             }
             if self.down.has_released() {
                 // The client reads slowly.
                 if self.session.client.poll_write_ready(cx).is_pending() {
                     return self.wait_for_late();
                 }
-                match self.flush() {
-                    Some(end) => return Settled::Over(end),
-                    None => continue,
-                }
+                self.flush()?;
+                continue;
             }
             match self.master.poll_read_ready(cx) {
                 Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(_)) => return Settled::Done,
+                Poll::Ready(Err(_)) => return DONE,
                 Poll::Pending => return self.wait_for_late(),
             }
             let mut buffer = worker.buffer.borrow_mut();
             match socket::recv(&self.master, &mut buffer) {
-                Ok(0) => return Settled::Done,
+                Ok(0) => return DONE,
                 Ok(received) => {
                     let (mut said, _) = self.down.take();
                     said.extend_from_slice(&buffer[..received]);
@@ -52,10 +49,10 @@ impl Link {
                     is_news = true;
                 }
                 Err(error) if socket::is_retry(&error) => {}
-                Err(_) => return Settled::Done,
+                Err(_) => return DONE,
             }
         }
-        Settled::Done
+        DONE
     }
 
     /// Passes on what was received, when enough copies have what it shows.
@@ -63,7 +60,7 @@ impl Link {
         let worker = self.session.worker().clone();
         let (shared, now) = (worker.shared(), worker.now());
         if !shared.routes.stamp().awaits_copies() {
-            return self.release(now);
+            return Poll::Ready(self.release(now));
         }
         let (said, clear) = self.down.take();
         let waits = Waits::new(shared.copies.number(), now, &worker.held, said.len());
@@ -85,8 +82,8 @@ impl Link {
         if worker.relays.borrow_mut().hears_out(slot) {
             worker.wait_for_last_replies(slot);
         } else if is_over {
-            return Settled::Over(End::Cut(Why::Outstanding));
+            return Poll::Ready(Err(End::Cut(Why::Outstanding)));
         }
-        Settled::Waits
+        Poll::Pending
     }
 }

@@ -1,10 +1,9 @@
 //! How a session leaves its master.
 
-use std::task::Context;
+use std::task::{Context, Poll, ready};
 
 use tokio::net::TcpStream;
 
-use super::waiting::Settled;
 use super::{End, Link};
 use crate::proxy::front::parted::{Leftover, Parted};
 use crate::proxy::front::pass;
@@ -29,23 +28,21 @@ impl Link {
         self.stuck().map_or(End::Part(parted), End::Cut)
     }
 
+    /// How the session ends if its data asks for this end.
+    pub(super) fn stop(&self, end: End) -> End {
+        if let End::Part(parted) = end { self.part(parted) } else { end }
+    }
+
     /// The route has changed. Data of the old master may have arrived without being inspected. In a
     /// switchover it can state that requests were not executed. Any other data is a reply that the
-    /// client will not receive. `None`: the client still waits for replies that the next master confirms, or that the
+    /// client will not receive. Pending while the client still waits for replies that the next master confirms, or that the
     /// old one owes.
-    pub(super) fn outdated(&mut self, cx: &mut Context<'_>) -> Option<End> {
+    pub(super) fn outdated(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         if self.down.is_last() {
-            return Some(End::Cut(Why::Outstanding));
+            return Poll::Ready(End::Cut(Why::Outstanding));
         }
-        let settled = match self.settle_waiting() {
-            Settled::Done => self.hear_late(cx),
-            settled => settled,
-        };
-        match settled {
-            Settled::Waits => None,
-            Settled::Over(end) => Some(end),
-            Settled::Done => Some(self.leave_master()),
-        }
+        let heard = ready!(self.hear_late(cx));
+        Poll::Ready(heard.err().unwrap_or_else(|| self.leave_master()))
     }
 
     fn leave_master(&mut self) -> End {

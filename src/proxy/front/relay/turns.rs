@@ -16,7 +16,7 @@ impl Link {
     /// Whether this client has long pipelines, and others share connections.
     pub(super) fn takes_turns(&self) -> bool {
         let worker = self.session.worker();
-        self.session.seat.meter().own.get() == Some(Own::Large) && worker.pool.is_busy(worker.now())
+        self.session.seat.meter().own.get() == Some(Own::Large) && worker.back.is_busy(worker.now())
     }
 
     /// Whether replies have to come before the next requests are read. They wake this relay. A client that does not read its

@@ -1,24 +1,20 @@
 //! Requests that wait for the end of a hold, and replies that still wait for copies (`--sync-replicas`) when their master is
 //! replaced.
 
-use std::task::Poll;
+use std::task::{Poll, ready};
 
 use super::{End, Link};
 use crate::election::Time;
-use crate::proxy::front::parted::Parted;
-use crate::proxy::front::pass::{Fault, Pass, Permit, Stop, Way};
+use crate::proxy::front::pass::{Pass, Permit, Way};
 use crate::proxy::ledger::Why;
 use crate::proxy::socket;
 
-/// What becomes of waiting replies.
-pub(super) enum Settled {
-    /// None wait any longer.
-    Done,
-    /// They wait for the next master, or for its copies.
-    Waits,
-    /// The session ends like this.
-    Over(End),
-}
+/// What becomes of replies of an old master. Pending while they wait for the next master, or for its copies. An error
+/// ends the session.
+pub(super) type Settled = Poll<Result<(), End>>;
+
+/// No replies wait any longer.
+pub(super) const DONE: Settled = Poll::Ready(Ok(()));
 
 impl Link {
     /// Whether there is a request of the client that was not sent, and no reply is outstanding.
@@ -29,23 +25,20 @@ impl Link {
 
     /// They go out when the copies of the next master have what they show. Otherwise the client gets errors.
     pub(super) fn settle_waiting(&mut self) -> Settled {
-        let Some((number, since)) = self.down.waits() else { return Settled::Done };
+        let Some((number, since)) = self.down.waits() else { return DONE };
         let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        match pass.ask_next_copies(number, since) {
-            Poll::Ready(true) => self.release(since),
-            Poll::Pending => Settled::Waits,
-            Poll::Ready(false) if pass.shows_messages(&self.session.ledger) => {
-                Settled::Over(End::Cut(Why::Subscribed))
-            }
-            Poll::Ready(false) => match self.down.take_unconfirmed(&mut self.session.ledger) {
-                Some(errors) => Settled::Over(self.tell_unconfirmed(&errors)),
-                None => Settled::Done,
+        Poll::Ready(match ready!(pass.ask_next_copies(number, since)) {
+            true => self.release(since),
+            false if pass.shows_messages(&self.session.ledger) => Err(End::Cut(Why::Subscribed)),
+            false => match self.down.take_unconfirmed(&mut self.session.ledger) {
+                Some(errors) => Err(self.tell_unconfirmed(&errors)),
+                None => Ok(()),
             },
-        }
+        })
     }
 
     /// Releases replies of an old master that came before this time, and sends what the client takes at once.
-    pub(super) fn release(&mut self, since: Time) -> Settled {
+    pub(super) fn release(&mut self, since: Time) -> Result<(), End> {
         let (mut said, released) = self.down.take();
         let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         // The old master may have refused requests that the next one can execute.
@@ -57,41 +50,32 @@ impl Link {
         }
         self.session.last_reply = self.session.last_reply.max(since);
         self.down.put(said, clear, None);
-        let end = self.flush().or_else(|| match verdict.stop? {
-            Stop::Undone => Some(self.part(Parted::Undone)),
-            _ if self.down.has_released() => Some(End::Cut(Why::Outstanding)),
-            stop => self.after_down(Err(Fault::Stop(stop))),
-        });
-        end.map_or(Settled::Done, Settled::Over)
+        self.flush()?;
+        match verdict.stop {
+            None => Ok(()),
+            Some(End::Part(parted)) => Err(self.part(parted)),
+            Some(_) if self.down.has_released() => Err(End::Cut(Why::Outstanding)),
+            Some(end) => Err(end),
+        }
     }
 
-    /// Sends released replies, as far as the client takes them now. Returns the end of the session, if the client is gone.
-    pub(super) fn flush(&mut self) -> Option<End> {
+    /// Sends released replies, as far as the client takes them now. Fails if the client is gone.
+    pub(super) fn flush(&mut self) -> Result<(), End> {
         let (mut said, clear) = self.down.take();
-        let Ok(sent) = socket::send(&self.session.client, &said[..clear]) else {
-            return Some(End::Client);
-        };
+        let sent = socket::send(&self.session.client, &said[..clear]).map_err(|_| End::Client)?;
         self.session.worker().tally().down.add(sent as u64);
         self.down.put(said.split_off(sent), clear - sent, None);
-        None
+        Ok(())
     }
 
     /// The next master may lack what the replies show. The client gets errors instead, so that it does not
     /// send the same again, and continues if it may.
     fn tell_unconfirmed(&mut self, errors: &[u8]) -> End {
-        if !self.tell(errors) {
+        let sent = socket::send(&self.session.client, errors).unwrap_or(0);
+        self.session.worker().tally().down.add(sent as u64);
+        if sent < errors.len() {
             return End::Cut(Why::Outstanding);
         }
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        let moves = pass.may_continue(&self.session.ledger, self.session.last_reply);
-        // A reset could overtake what was sent.
-        if moves { self.part(Parted::Outdated) } else { End::Drained }
-    }
-
-    /// Sends this to the client; `false`: it does not take it at once.
-    fn tell(&self, bytes: &[u8]) -> bool {
-        let sent = socket::send(&self.session.client, bytes).unwrap_or(0);
-        self.session.worker().tally().down.add(sent as u64);
-        sent == bytes.len()
+        self.stop(self.session.after_unconfirmed(self.generation))
     }
 }

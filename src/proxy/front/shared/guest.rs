@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::task::Poll;
 
 use tokio::net::TcpStream;
-use zeroize::Zeroizing;
 
-use super::{Core, End, Kind, Parted, Pass, Progress, Stop, Way, Why};
-use crate::proxy::back::Refusal;
+use super::{Core, End, Kind, Parted, Pass, Progress, Way};
+use crate::proxy::back::{Failed, Master, Own};
+use crate::proxy::ledger::{Setup, Why};
 
 /// Replies to one piece, in bytes. Larger ones would delay the replies of others, so the client asks again on its
 /// own connection.
@@ -26,80 +26,70 @@ impl Guest {
     /// Adds the client's piece to a batch that is sent now. Returns the number of its replies; `None` if it is not
     /// sent.
     pub(in crate::proxy) fn release(&self, batch: &mut Vec<u8>) -> Option<u64> {
-        let mut core = self.0.borrow_mut();
-        let core = core.as_mut()?;
-        core.release(batch)
+        self.with(|core| core.release(batch))
     }
 
     /// A complete reply came, in two parts. Returns `false` if this and the remaining ones are to be dropped.
     pub(in crate::proxy) fn reply(&self, begin: &[u8], rest: &[u8]) -> bool {
-        let mut core = self.0.borrow_mut();
-        let Some(core) = core.as_mut() else { return false };
-        if !core.has_room(begin.len() + rest.len()) {
-            core.go_on(Progress::TooLarge);
-            return false;
-        }
-        let from = core.replies.len();
-        core.replies.extend_from_slice(begin);
-        core.replies.extend_from_slice(rest);
-        if core.kind == Kind::Setup {
-            core.replace_id(from);
-        }
-        true
+        self.with(|core| {
+            if !core.expect(begin.len() + rest.len()) {
+                return false;
+            }
+            let from = core.replies.len();
+            core.replies.extend_from_slice(begin);
+            core.replies.extend_from_slice(rest);
+            if core.kind == Kind::Setup {
+                core.replace_id(from);
+            }
+            true
+        })
     }
 
     /// The beginning of a reply came, of this size. Returns as [`Guest::reply`].
     pub(in crate::proxy) fn expect(&self, bytes: usize) -> bool {
-        let mut core = self.0.borrow_mut();
-        let Some(core) = core.as_mut() else { return false };
-        let has_room = core.has_room(bytes);
-        if !has_room {
-            core.go_on(Progress::TooLarge);
-        }
-        has_room
+        self.with(|core| core.expect(bytes))
     }
 
     /// All replies to its piece have come. `at_once`: they go to the client now, and its task need not run.
     pub(in crate::proxy) fn is_answered(&self, at_once: bool) {
-        let mut core = self.0.borrow_mut();
-        let Some(core) = core.as_mut() else { return };
-        core.progress = Progress::Answered;
-        core.note_admission();
-        if !at_once || !core.hand_out() {
-            core.go_on(core.progress);
-        }
+        self.with(|core| {
+            core.progress = Progress::Answered;
+            core.note_admission();
+            if !at_once || !core.hand_out() {
+                core.go_on(core.progress);
+            }
+        });
     }
 
-    /// The requests that repeat the settings of its session, and the number of their replies. Contains passwords.
-    pub(in crate::proxy) fn settings(&self) -> (Zeroizing<Vec<u8>>, u32) {
-        self.0.borrow().as_ref().map(|core| core.session.ledger.replay()).unwrap_or_default()
+    /// The requests that repeat the settings of its session.
+    pub(in crate::proxy) fn settings(&self) -> Setup {
+        self.with(|core| core.session.ledger.replay())
     }
 
     /// Its piece was executed on this connection, which has only the settings of this session.
     pub(in crate::proxy) fn has_set_up(&self, stream: TcpStream) {
-        if let Some(core) = self.0.borrow_mut().as_mut() {
-            core.own = Some(Box::new(stream));
-        }
+        self.with(|core| core.share.keep(stream));
     }
 
     /// The connection broke. If the client's piece was sent, it may have been executed.
     pub(in crate::proxy) fn is_lost(&self, sent: bool) {
-        self.go_on(if sent { Progress::Over(End::Closed) } else { Progress::Idle });
+        let progress = if sent { Progress::Over(End::Master) } else { Progress::Idle };
+        self.with(|core| core.go_on(progress));
     }
 
     /// There is no shared connection for it now.
-    pub(in crate::proxy) fn is_refused(&self, why: Refusal) {
-        self.go_on(Progress::Over(match why {
-            Refusal::NoMaster => End::Part(Parted::Shared, None),
-            Refusal::Busy => End::Unserved,
-            Refusal::Own(why) => End::Part(Parted::Shared, Some(why)),
-        }));
+    pub(in crate::proxy) fn is_refused(&self, why: Failed) {
+        let end = match why {
+            Failed::Outdated => End::Part(Parted::Shared(None)),
+            Failed::Closed | Failed::Busy => End::Unserved,
+            Failed::Denied | Failed::Cut(_) => End::Part(Parted::Shared(Some(Own::Login))),
+        };
+        self.with(|core| core.go_on(Progress::Over(end)));
     }
 
-    fn go_on(&self, progress: Progress) {
-        if let Some(core) = self.0.borrow_mut().as_mut() {
-            core.go_on(progress);
-        }
+    /// Does nothing if the session has ended.
+    fn with<T: Default>(&self, act: impl FnOnce(&mut Core) -> T) -> T {
+        self.0.borrow_mut().as_mut().map(act).unwrap_or_default()
     }
 }
 
@@ -116,11 +106,8 @@ impl Core {
     fn note_admission(&mut self) {
         if !self.admitted && !self.replies.starts_with(b"-") {
             self.admitted = true;
-            if self.group.take_if(|group| group.is_new()).is_some() {
-                let worker = self.session.worker();
-                self.group =
-                    worker.pool.join(worker, self.generation, &self.session.ledger, false).ok();
-            }
+            let master = Master::new(self.session.worker(), self.generation);
+            self.share.admit(master, &self.session.ledger);
         }
     }
 
@@ -162,8 +149,8 @@ impl Core {
         let before = self.session.ledger.sent();
         let verdict = pass.judge(&mut self.session.ledger, piece, &permit);
         let replies = self.session.ledger.sent() - before;
-        if let Some(Stop::Crowded { owed }) = verdict.stop {
-            self.go_on(Progress::Over(End::Crowded(owed)));
+        if let Some(end @ End::Crowded(_)) = verdict.stop {
+            self.go_on(Progress::Over(end));
             return None;
         }
         let sent = match verdict.edit {
@@ -200,8 +187,12 @@ impl Core {
     }
 
     /// Whether more replies may wait here. Only requests that change nothing can be asked again elsewhere.
-    fn has_room(&self, bytes: usize) -> bool {
-        self.kind != Kind::Read || self.replies.len() + bytes <= REPLIES_MAX
+    fn expect(&mut self, bytes: usize) -> bool {
+        let has_room = self.kind != Kind::Read || self.replies.len() + bytes <= REPLIES_MAX;
+        if !has_room {
+            self.go_on(Progress::TooLarge);
+        }
+        has_room
     }
 }
 

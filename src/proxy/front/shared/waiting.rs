@@ -50,15 +50,11 @@ impl Core {
             // The old master may have refused requests that the next one can execute.
             let permit = Permit { now: since, held: true, awaits: false };
             return Poll::Ready(match self.answer(&permit) {
-                Poll::Ready(end) => end.unwrap_or(End::Part(Parted::Outdated, None)),
+                Poll::Ready(end) => end.unwrap_or(End::Part(Parted::Outdated)),
                 Poll::Pending => End::Cut(Why::Outstanding),
             });
         }
-        if let Some(end) = self.deny(false) {
-            return Poll::Ready(end);
-        }
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        let continues = pass.may_continue(&self.session.ledger, self.session.last_reply);
-        Poll::Ready(if continues { End::Part(Parted::Outdated, None) } else { End::Drained })
+        let end = self.deny(false);
+        Poll::Ready(end.unwrap_or_else(|| self.session.after_unconfirmed(self.generation)))
     }
 }

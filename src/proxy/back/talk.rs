@@ -1,16 +1,19 @@
-//! Prepares a new connection for a moved session: repeats its settings and loads its scripts.
+//! Requests of the proxy itself, which prepare a connection: settings, and the scripts of a session.
 
 use tokio::net::TcpStream;
-use zeroize::Zeroizing;
 
 use super::scripts::Sha;
-use crate::election::RedisAddr;
-use crate::proxy::ledger::edits::MARK;
-use crate::proxy::ledger::{Ledger, Why};
+use super::{Failed, Master};
+use crate::proxy::ledger::Why;
 use crate::proxy::socket;
 use crate::proxy::worker::Worker;
 use crate::resp::{Replies, Reply, request};
 
+/// Requests, and the number of their replies.
+pub(super) type Asks<'a> = (&'a [u8], u32);
+
+/// Makes an open connection like a new one.
+pub(super) const RESET: Asks<'_> = (b"*1\r\n$5\r\nRESET\r\n", 1);
 /// Errors that every new connection gets for a while.
 const BUSY: [&[u8]; 3] = [b"-ERR max number of clients", b"-BUSY", b"-LOADING"];
 /// Errors that every connection with this login gets.
@@ -18,134 +21,54 @@ const DENIED: [&[u8]; 4] = [b"-WRONGPASS", b"-NOAUTH", b"-NOPERM", b"-ERR unknow
 /// Maximum size of its answers. (HELLO answers with a few hundred bytes.)
 const MOST: usize = 64 * 1024;
 
-/// Why a connection could not be prepared.
-pub(in crate::proxy) enum Failed {
-    /// The master may no longer be asked: the route has changed, or the gate is closed.
-    Outdated,
-    /// The master closed without an answer.
-    Closed,
-    /// The master serves no new connection for now.
-    Busy,
-    /// The master refuses the login, or the user lacks a right.
-    Denied,
-    /// The session cannot continue.
-    Cut(Why),
-}
+impl<'a> Master<'a> {
+    /// Talks to this master while it may be asked.
+    pub(super) fn talk(self, stream: &'a TcpStream) -> Talk<'a> {
+        Talk { master: Some(self), ..Talk::new(stream, self.worker) }
+    }
 
-/// Sends these requests, which repeat the settings of this session, on `master`, and loads missing scripts.
-///
-/// # Errors
-///
-/// [`Failed`]. The connection cannot be used then.
-pub(in crate::proxy) async fn replay(
-    master: &TcpStream,
-    worker: &Worker,
-    generation: u64,
-    ledger: &Ledger,
-    settings: (&[u8], u32),
-) -> Result<(), Failed> {
-    let talk = Talk { master, worker, generation: Some(generation), forgives: false };
-    talk.ask(settings).await?;
-    talk.bring_scripts(ledger.scripts()).await?;
-    Talk { forgives: true, ..talk }.bring_scripts(ledger.texts()).await
-}
+    /// Sends requests, none of which may fail, and waits for at most `--hold-timeout`.
+    pub(super) async fn ask(self, stream: &TcpStream, requests: Asks<'_>) -> Result<(), Failed> {
+        let (talk, longest) = (self.talk(stream), self.worker.shared().settings.hold_timeout);
+        let asked = self.unless_outdated(tokio::time::timeout(longest, talk.ask(requests))).await?;
+        asked.unwrap_or(Err(Failed::Busy)).map(drop)
+    }
 
-/// Sends requests that a session can do without.
-///
-/// # Errors
-///
-/// [`Failed`]. The connection cannot be used then.
-pub(super) async fn rename(
-    master: &TcpStream,
-    worker: &Worker,
-    generation: u64,
-    requests: (&[u8], u32),
-) -> Result<(), Failed> {
-    let talk = Talk { master, worker, generation: Some(generation), forgives: true };
-    talk.ask(requests).await.map(drop)
-}
-
-/// Sends requests, none of which may fail, on a connection of no client.
-///
-/// # Errors
-///
-/// [`Failed`]. The connection cannot be used then.
-pub(super) async fn ask(
-    master: &TcpStream,
-    worker: &Worker,
-    generation: u64,
-    requests: (&[u8], u32),
-) -> Result<(), Failed> {
-    let talk = Talk { master, worker, generation: Some(generation), forgives: false };
-    let longest = worker.shared().settings.hold_timeout;
-    let asked = tokio::time::timeout(longest, talk.ask(requests));
-    let asked = unless_outdated(worker, generation, asked).await?;
-    asked.unwrap_or(Err(Failed::Busy)).map(drop)
-}
-
-/// Whether the user of this connection may execute [`MARK`]. While writes are paused, the answer waits as they do.
-///
-/// # Errors
-///
-/// [`Failed`]. The connection cannot be used then.
-pub(super) async fn may_mark(
-    master: &TcpStream,
-    worker: &Worker,
-    generation: u64,
-) -> Result<bool, Failed> {
-    let talk = Talk { master, worker, generation: Some(generation), forgives: false };
-    match unless_outdated(worker, generation, talk.ask((MARK, 1))).await? {
-        // Redis checks rights first, so any other refusal is a yes.
-        Ok(_) | Err(Failed::Busy | Failed::Cut(_)) => Ok(true),
-        Err(Failed::Denied) => Ok(false),
-        Err(failed) => Err(failed),
+    /// The first request on a connection without settings. Redis refuses a new connection in its first reply, and a client that
+    /// was served before must not get that as the reply to its request.
+    pub(super) async fn greet(self, stream: &TcpStream) -> Result<(), Failed> {
+        match self.ask(stream, RESET).await {
+            // It refuses only this request.
+            Err(Failed::Denied | Failed::Cut(_)) => Ok(()),
+            asked => asked,
+        }
     }
 }
 
-/// Stops waiting when the master changes: it may never answer.
-pub(super) async fn unless_outdated<T>(
-    worker: &Worker,
-    generation: u64,
-    asked: impl Future<Output = T>,
-) -> Result<T, Failed> {
-    let mut view = worker.view();
-    tokio::select! {
-        biased;
-        _ = view.wait_for(|view| view.current.generation != generation) => Err(Failed::Outdated),
-        answer = asked => Ok(answer),
-    }
-}
-
-/// Loads missing scripts into a Redis that is not a master yet. `login`: requests for the login,
-/// and the number of replies to them.
-///
-/// # Errors
-///
-/// [`Failed`]. Some scripts may have been loaded.
-pub(in crate::proxy) async fn supply(
-    to: RedisAddr,
-    worker: &Worker,
-    (login, replies): &(Zeroizing<Vec<u8>>, u32),
-    shas: &[Sha],
-) -> Result<(), Failed> {
-    let stream = socket::connect(to).await.map_err(|_| Failed::Closed)?;
-    let talk = Talk { master: &stream, worker, generation: None, forgives: false };
-    talk.ask((login, *replies)).await?;
-    talk.bring_scripts(shas).await
-}
-
-struct Talk<'a> {
-    master: &'a TcpStream,
+/// Requests on one connection. After a failure the connection cannot be used.
+#[derive(Clone, Copy)]
+pub(super) struct Talk<'a> {
+    stream: &'a TcpStream,
     worker: &'a Worker,
-    /// The generation of this master, if it must still be current.
-    generation: Option<u64>,
+    /// The master at the other end, if it must still be current.
+    master: Option<Master<'a>>,
     /// The master may refuse requests, because the session can continue without them.
     forgives: bool,
 }
 
-impl Talk<'_> {
+impl<'a> Talk<'a> {
+    /// Talks to a Redis that need not be the master.
+    pub(super) fn new(stream: &'a TcpStream, worker: &'a Worker) -> Talk<'a> {
+        Talk { stream, worker, master: None, forgives: false }
+    }
+
+    /// For requests that a session can do without.
+    pub(super) fn forgiving(self) -> Talk<'a> {
+        Talk { forgives: true, ..self }
+    }
+
     /// Loads the scripts that the master lacks.
-    async fn bring_scripts(&self, shas: &[Sha]) -> Result<(), Failed> {
+    pub(super) async fn bring_scripts(&self, shas: &[Sha]) -> Result<(), Failed> {
         if shas.is_empty() {
             return Ok(());
         }
@@ -171,17 +94,17 @@ impl Talk<'_> {
     }
 
     /// Sends requests and returns their replies, of which there are this many.
-    async fn ask(&self, (requests, replies): (&[u8], u32)) -> Result<Vec<u8>, Failed> {
+    pub(super) async fn ask(&self, (requests, replies): Asks<'_>) -> Result<Vec<u8>, Failed> {
         if replies == 0 {
             return Ok(Vec::new());
         }
         let mut rest = requests;
         while !rest.is_empty() {
-            if self.generation.is_some_and(|generation| !self.worker.may_ask(generation)) {
+            if self.master.is_some_and(|master| !master.may_ask()) {
                 return Err(Failed::Outdated);
             }
-            match socket::send(self.master, rest) {
-                Ok(0) => self.master.writable().await.map_err(|_| Failed::Closed)?,
+            match socket::send(self.stream, rest) {
+                Ok(0) => self.stream.writable().await.map_err(|_| Failed::Closed)?,
                 Ok(sent) => rest = rest.get(sent..).unwrap_or_default(),
                 Err(_) => return Err(Failed::Closed),
             }
@@ -222,9 +145,9 @@ impl Talk<'_> {
 
     async fn receive(&self, into: &mut Vec<u8>) -> Result<(), Failed> {
         loop {
-            self.master.readable().await.map_err(|_| Failed::Closed)?;
+            self.stream.readable().await.map_err(|_| Failed::Closed)?;
             let mut buffer = self.worker.buffer.borrow_mut();
-            match socket::recv(self.master, &mut buffer) {
+            match socket::recv(self.stream, &mut buffer) {
                 Ok(1..) if into.len() > MOST => return Err(Failed::Cut(Why::Refused)),
                 Ok(received @ 1..) => {
                     into.extend_from_slice(buffer.get(..received).unwrap_or_default());

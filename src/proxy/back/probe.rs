@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 
-use super::Worker;
-use crate::election::RedisAddr;
+use super::Master;
+use crate::election::{RedisAddr, Route};
 use crate::proxy::socket;
+use crate::proxy::worker::Worker;
 
 /// First and longest pause between two probes.
 const PROBE_FIRST: Duration = Duration::from_millis(50);
@@ -42,61 +43,48 @@ impl Probes {
     }
 }
 
-impl Worker {
-    /// The master of `generation` did not accept a connection: all clients wait for one probe
-    /// instead of each trying alone.
-    pub(in crate::proxy) fn master_is_silent(
-        self: &Rc<Worker>,
-        generation: u64,
-        master: RedisAddr,
-    ) {
-        let view = self.view.borrow().clone();
-        if view.current.generation != generation || view.probe != 0 {
-            return;
+impl Master<'_> {
+    /// This master did not accept a connection: all clients wait for one probe instead of each trying alone.
+    pub(super) fn is_silent(self) {
+        let view = self.worker.view.borrow().clone();
+        if let Route::Forward { master, .. } | Route::Held { master, .. } = view.current.route
+            && view.current.generation == self.generation
+            && view.probe == 0
+        {
+            let count = &self.worker.back.probes.count;
+            count.set(count.get().checked_add(1).unwrap_or(1));
+            self.worker.view.send_modify(|view| view.probe = count.get());
+            tokio::task::spawn_local(probe(self.worker.clone(), count.get(), master));
         }
-        let probe = self.probes.count.get().checked_add(1).unwrap_or(1);
-        self.probes.count.set(probe);
-        self.view.send_modify(|view| view.probe = probe);
-        tokio::task::spawn_local(self.clone().probe(probe, master));
     }
 
-    /// Whether the master of `generation`, which closed a connection, is alive. If not, all clients
-    /// wait as in [`Worker::master_is_silent`].
-    pub(in crate::proxy) async fn is_alive(
-        self: &Rc<Worker>,
-        generation: u64,
-        master: RedisAddr,
-    ) -> bool {
-        let question = self.probes.question(generation);
+    /// Whether this master, which closed a connection, is alive. If not, all clients wait until it accepts connections.
+    pub(in crate::proxy) async fn is_alive(self, addr: RedisAddr) -> bool {
+        let question = self.worker.back.probes.question(self.generation);
         let ask = || async {
-            let answered = tokio::time::timeout(ANSWER, answers(master)).await;
+            let answered = tokio::time::timeout(ANSWER, answers(addr)).await;
             matches!(answered, Ok(Ok(())))
         };
         let alive = *question.get_or_init(ask).await;
         if !alive {
-            self.master_is_silent(generation, master);
+            self.is_silent();
         }
         alive
     }
+}
 
-    async fn probe(self: Rc<Worker>, probe: u32, master: RedisAddr) {
-        let mut wait = PROBE_FIRST;
-        loop {
-            tokio::time::sleep(wait).await;
-            wait = (wait * 3 / 2).min(PROBE_LONGEST);
-            if self.view.borrow().probe != probe {
-                return;
-            }
-            if socket::connect(master).await.is_ok() {
-                self.view.send_if_modified(|view| {
-                    let mine = view.probe == probe;
-                    if mine {
-                        view.probe = 0;
-                    }
-                    mine
-                });
-                return;
-            }
+/// Runs the probe with this number until the master accepts a connection, or the route changes.
+async fn probe(worker: Rc<Worker>, number: u32, master: RedisAddr) {
+    let is_current = || worker.view.borrow().probe == number;
+    let mut wait = PROBE_FIRST;
+    loop {
+        tokio::time::sleep(wait).await;
+        wait = (wait * 3 / 2).min(PROBE_LONGEST);
+        if !is_current() {
+            return;
+        }
+        if socket::connect(master).await.is_ok() && is_current() {
+            return worker.view.send_modify(|view| view.probe = 0);
         }
     }
 }

@@ -7,15 +7,16 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use zeroize::Zeroizing;
 
-use super::contact::{self, ECHO, refusal};
-use super::replay::{self, Failed};
 use super::wire::{Queue, Wire};
-use super::{Own, Refusal};
-use crate::proxy::ledger::Ledger;
+use crate::proxy::back::talk::{Asks, RESET};
+use crate::proxy::back::{Failed, Master};
+use crate::proxy::ledger::edits::MARK;
+use crate::proxy::ledger::{Ledger, Setup};
 use crate::proxy::worker::Worker;
 
+/// Finds out whether a new connection may be used without a login. (Redis refuses PING while it cannot save its data.)
+const ECHO: Asks<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
 /// Shows people whose connection it is. Some users may not do that.
 const NAME: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nredis-hive\r\n";
 /// How long the route may take to change after a master closed a connection.
@@ -23,18 +24,17 @@ const NOTICE: Duration = Duration::from_millis(50);
 
 /// What sessions have in common that share connections. Its login is that of the first one; the others sent the same,
 /// and Redis accepted it.
-pub(in crate::proxy) struct Group {
-    generation: u64,
-    /// The requests that set up a connection, and the number of their replies. Contains passwords.
-    setup: (Zeroizing<Vec<u8>>, u32),
+pub(super) struct Group {
+    pub(super) generation: u64,
+    setup: Setup,
     has_login: bool,
     /// Its sessions have not logged in, and Redis has not yet served them. A connection that was opened before a password
     /// was set stays usable without one, so these connections are made like new ones before each batch.
-    is_new: bool,
+    pub(super) is_new: bool,
     /// The user may not execute what `WAIT` needs after writes on these connections.
-    only_reads: Cell<bool>,
+    pub(super) only_reads: Cell<bool>,
     /// The login is no longer valid.
-    refused: Cell<bool>,
+    pub(super) refused: Cell<bool>,
     /// Number of sessions.
     sessions: Cell<usize>,
 }
@@ -72,28 +72,10 @@ impl Group {
     pub(super) fn is_used(&self) -> bool {
         self.sessions.get() > 0
     }
-
-    pub(super) fn is_of(&self, generation: u64) -> bool {
-        self.generation == generation
-    }
-
-    pub(super) fn only_reads(&self) -> bool {
-        self.only_reads.get()
-    }
-
-    /// Whether its sessions have to join another group when Redis has served them.
-    pub(in crate::proxy) fn is_new(&self) -> bool {
-        self.is_new
-    }
-
-    /// Whether its sessions have to end, because Redis closed a connection and refuses the login now.
-    pub(in crate::proxy) fn is_refused(&self) -> bool {
-        self.refused.get()
-    }
 }
 
 /// A session's place in a group.
-pub(in crate::proxy) struct Member(Rc<Group>);
+pub(super) struct Member(Rc<Group>);
 
 impl Member {
     pub(super) fn new(group: Rc<Group>) -> Member {
@@ -118,23 +100,23 @@ impl Drop for Member {
 
 impl Line {
     /// Opens a connection. Clients may use it at once.
-    pub(super) fn open(worker: &Rc<Worker>, group: &Rc<Group>, reads: bool) -> Rc<Line> {
+    pub(super) fn open(master: Master<'_>, group: &Rc<Group>, reads: bool) -> Rc<Line> {
         let line = Rc::new(Line { group: group.clone(), reads, queue: Queue::default() });
-        tokio::task::spawn_local(run(line.clone(), worker.clone()));
+        tokio::task::spawn_local(run(line.clone(), master.worker.clone()));
         line
     }
 
     /// Returns a new connection, and whether it can be used for writes.
-    async fn connect(&self, worker: &Rc<Worker>) -> Result<(TcpStream, bool), Failed> {
+    async fn connect(&self, master: Master<'_>) -> Result<(TcpStream, bool), Failed> {
         let group = &*self.group;
         let setup = match group.setup.1 {
             // The first requests show whether new clients need a login.
-            _ if group.is_new => contact::RESET,
+            _ if group.is_new => RESET,
             0 => ECHO,
             replies => (&group.setup.0[..], replies),
         };
-        let stream = contact::open(worker, group.generation, setup).await?;
-        let may_write = self.reads || replay::may_mark(&stream, worker, group.generation).await?;
+        let stream = master.open(setup).await?;
+        let may_write = self.reads || may_mark(master, &stream).await?;
         Ok((stream, may_write))
     }
 
@@ -143,28 +125,25 @@ impl Line {
     /// # Errors
     ///
     /// The clients cannot use it.
-    async fn serve(&self, worker: &Rc<Worker>) -> Result<(), Refusal> {
-        let group = &*self.group;
-        let connect = async || self.connect(worker).await;
-        let connected = contact::insist(worker, Instant::now(), connect).await;
-        let (stream, may_write) = connected.map_err(|failed| {
-            // Clients that logged in before a password was changed keep what is open.
-            let is_denied = group.has_login && matches!(failed, Failed::Denied);
-            if is_denied && !worker.pool.has_other(self) {
-                group.refused.set(true);
-                worker.wake_all();
-            }
-            refusal(&failed)
-        })?;
+    async fn serve(&self, master: Master<'_>) -> Result<(), Failed> {
+        let group = &self.group;
+        let connected = master.insist(Instant::now(), async || self.connect(master).await).await;
+        // Clients that logged in before a password was changed keep what is open.
+        let is_denied = group.has_login && matches!(connected, Err(Failed::Denied));
+        if is_denied && master.pool().find(group, !self.reads).is_none() {
+            group.refused.set(true);
+            master.worker.wake_all();
+        }
+        let (stream, may_write) = connected?;
         if !may_write {
             group.only_reads.set(true);
-            return Err(Refusal::Own(Own::Login));
+            return Err(Failed::Denied);
         }
-        let mut wire = Wire::new(&self.queue, worker, group.generation, stream);
+        let mut wire = Wire::new(&self.queue, master, stream);
         // Redis may refuse a login that it has accepted before.
         wire.may_retire = !group.has_login;
         if group.is_new {
-            let (requests, replies) = contact::RESET;
+            let (requests, replies) = RESET;
             wire.begin_batches([requests, &group.setup.0].concat(), replies + group.setup.1);
         } else {
             wire.begin_with(NAME);
@@ -175,12 +154,26 @@ impl Line {
 }
 
 async fn run(line: Rc<Line>, worker: Rc<Worker>) {
-    if let Err(why) = line.serve(&worker).await {
+    let (group, master) = (&line.group, Master::new(&worker, line.group.generation));
+    if let Err(why) = line.serve(master).await {
         return line.queue.refuse(why);
     }
-    // Redis closes the connections of a deleted user. The sessions of that user must end even if they send nothing.
-    if line.group.has_login {
+    // Redis closes the connections of a deleted user. The sessions of that user must end even if they send nothing, so
+    // a new connection shows whether their login is still valid.
+    if group.has_login {
         tokio::time::sleep(NOTICE).await;
-        worker.pool.check(&worker, &line);
+        if !master.is_outdated() && !group.refused.get() && group.is_used() {
+            master.pool().line(master, group, line.reads);
+        }
+    }
+}
+
+/// Whether the user of this connection may execute [`MARK`]. While writes are paused, the answer waits as they do.
+async fn may_mark(master: Master<'_>, stream: &TcpStream) -> Result<bool, Failed> {
+    match master.unless_outdated(master.talk(stream).ask((MARK, 1))).await? {
+        // Redis checks rights first, so any other refusal is a yes.
+        Ok(_) | Err(Failed::Busy | Failed::Cut(_)) => Ok(true),
+        Err(Failed::Denied) => Ok(false),
+        Err(failed) => Err(failed),
     }
 }

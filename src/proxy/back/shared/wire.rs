@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Waker};
 
 use tokio::net::TcpStream;
 
-use super::Refusal;
+use crate::proxy::back::{Failed, Master};
 use crate::proxy::front::Guest;
 use crate::proxy::socket;
-use crate::proxy::worker::Worker;
+use crate::proxy::worker::LAST_REPLIES;
 use crate::resp::{Replies, Reply};
 
 /// Size from which a batch is sent, in bytes; the sockets have room for more.
@@ -61,7 +61,7 @@ impl Queue {
     }
 
     /// There is no connection for the waiting clients.
-    pub(super) fn refuse(&self, why: Refusal) {
+    pub(super) fn refuse(&self, why: Failed) {
         self.closed.set(true);
         self.ready.take().iter().for_each(|guest| guest.is_refused(why));
     }
@@ -70,8 +70,7 @@ impl Queue {
 /// The side of the master.
 pub(super) struct Wire<'a> {
     queue: &'a Queue,
-    worker: &'a Worker,
-    generation: u64,
+    master: Master<'a>,
     stream: TcpStream,
     /// The clients that get the next replies, in order.
     asked: VecDeque<Asked>,
@@ -100,17 +99,11 @@ struct Asked {
 struct Lost;
 
 impl<'a> Wire<'a> {
-    /// Uses this connection to the master of this generation for the clients in the queue.
-    pub(super) fn new(
-        queue: &'a Queue,
-        worker: &'a Worker,
-        generation: u64,
-        stream: TcpStream,
-    ) -> Wire<'a> {
+    /// Uses this connection to the master for the clients in the queue.
+    pub(super) fn new(queue: &'a Queue, master: Master<'a>, stream: TcpStream) -> Wire<'a> {
         Wire {
             queue,
-            worker,
-            generation,
+            master,
             stream,
             asked: VecDeque::new(),
             replies: Replies::default(),
@@ -136,7 +129,11 @@ impl<'a> Wire<'a> {
 
     /// Serves clients until the connection is lost.
     pub(super) async fn run(mut self) {
-        let too_late = self.worker.outlasts_replies(self.generation);
+        let master = self.master;
+        let too_late = async {
+            master.replaced().await;
+            tokio::time::sleep(LAST_REPLIES).await;
+        };
         let served = poll_fn(|cx| match self.turn(cx) {
             Err(Lost) => Poll::Ready(()),
             Ok(()) => Poll::Pending,
@@ -151,7 +148,7 @@ impl<'a> Wire<'a> {
 
     /// Serves the clients that are in the queue. Returns the connection, unless it is lost.
     pub(super) async fn run_once(mut self) -> Option<TcpStream> {
-        let (generation, mut view) = (self.generation, self.worker.view());
+        let replaced = self.master.replaced();
         let served = poll_fn(|cx| match self.turn(cx) {
             Err(Lost) => Poll::Ready(false),
             Ok(()) if self.is_idle() => Poll::Ready(true),
@@ -161,7 +158,7 @@ impl<'a> Wire<'a> {
             biased;
             is_done = served => is_done,
             // A master that has vanished never answers.
-            _ = view.wait_for(|view| view.current.generation != generation) => false,
+            () = replaced => false,
         };
         if is_done {
             return Some(self.stream);
@@ -190,19 +187,16 @@ impl<'a> Wire<'a> {
         self.queue.retire();
     }
 
-    fn is_outdated(&self) -> bool {
-        self.worker.shared().routes.stamp().generation() != self.generation
-    }
-
     /// Whether replies of an old master may still go out, because the next one has all that it had.
     fn is_heard_out(&self) -> bool {
-        self.batch.is_empty() && self.worker.shared().routes.has_whole(self.generation)
+        self.batch.is_empty()
+            && self.master.worker.shared().routes.has_whole(self.master.generation)
     }
 
     /// Receives replies. From an old master these are the last ones.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), Lost> {
-        if self.is_outdated() && !self.is_heard_out() {
-            let worker = self.worker;
+        if self.master.is_outdated() && !self.is_heard_out() {
+            let worker = self.master.worker;
             let mut buffer = worker.buffer.borrow_mut();
             let received = socket::recv_now(&self.stream, &mut buffer).unwrap_or(0);
             self.deliver(buffer.get(..received).unwrap_or_default())?;
@@ -214,7 +208,7 @@ impl<'a> Wire<'a> {
                 Poll::Ready(Err(_)) => return Err(Lost),
                 Poll::Pending => return Ok(()),
             }
-            let worker = self.worker;
+            let worker = self.master.worker;
             let mut buffer = worker.buffer.borrow_mut();
             match socket::recv(&self.stream, &mut buffer) {
                 Ok(0) => return Err(Lost),
@@ -273,10 +267,10 @@ impl<'a> Wire<'a> {
 
     /// Sends what clients have given since the last turn.
     fn send(&mut self, cx: &mut Context<'_>) -> Result<(), Lost> {
-        if (!self.queue.is_open() || self.is_outdated()) && self.asked.is_empty() {
+        if (!self.queue.is_open() || self.master.is_outdated()) && self.asked.is_empty() {
             return Err(Lost);
         }
-        if self.is_outdated() {
+        if self.master.is_outdated() {
             // It only waits for the last replies.
             return Ok(());
         }
@@ -285,7 +279,7 @@ impl<'a> Wire<'a> {
                 if self.queue.is_open() {
                     self.gather();
                 }
-            } else if self.is_outdated() || !self.worker.shared().gate.is_open() {
+            } else if self.master.is_outdated() || !self.master.worker.shared().gate.is_open() {
                 // The rest of a batch cannot wait for the gate.
                 return Err(Lost);
             }
@@ -302,7 +296,7 @@ impl<'a> Wire<'a> {
             if self.sent == self.batch.len() {
                 self.batch.clear();
                 self.sent = 0;
-                self.worker.pool.sent.set(self.worker.now());
+                self.master.pool().sent.set(self.master.worker.now());
             }
         }
     }

@@ -12,13 +12,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use zeroize::Zeroizing;
-
-use super::Worker;
-use crate::proxy::back::replay;
-use crate::proxy::back::scripts::{Scripts, Sha};
+use super::scripts::{Scripts, Sha};
+use super::talk::Talk;
+use crate::election::RedisAddr;
 use crate::proxy::desk::Successor;
-use crate::proxy::ledger::Ledger;
+use crate::proxy::ledger::{Ledger, Setup};
+use crate::proxy::socket;
+use crate::proxy::worker::Worker;
 
 /// Scripts that sessions report within this time are loaded together.
 const GATHER: Duration = Duration::from_millis(20);
@@ -55,7 +55,7 @@ type User = u64;
 
 /// The scripts that sessions of one user have reported.
 struct Told {
-    login: (Zeroizing<Vec<u8>>, u32),
+    login: Setup,
     user: User,
     shas: BTreeSet<Sha>,
     /// Number of failed attempts.
@@ -85,7 +85,7 @@ impl Supply {
         any
     }
 
-    fn note(&self, login: (Zeroizing<Vec<u8>>, u32), user: User, news: Vec<Sha>) {
+    fn note(&self, login: Setup, user: User, news: Vec<Sha>) {
         let mut all = self.told.borrow_mut();
         let place = all.iter().position(|told| told.user == user).unwrap_or(all.len());
         if place == all.len() && place < USERS {
@@ -99,15 +99,6 @@ impl Supply {
                 self.missed.set(true);
             }
         }
-    }
-
-    /// Sets the possible next masters, and forgets which scripts the previous ones had. Sessions
-    /// report their scripts again.
-    fn follow(&self, to: Arc<Vec<Successor>>) {
-        self.brought.borrow_mut().clear();
-        self.failed.borrow_mut().clear();
-        self.told.borrow_mut().clear();
-        *self.to.borrow_mut() = to;
     }
 
     /// Records the result for the scripts of a user. Returns whether to retry.
@@ -135,77 +126,84 @@ fn remember<T: Ord>(known: &RefCell<BTreeSet<T>>, more: impl ExactSizeIterator<I
     known.extend(more);
 }
 
-impl Worker {
-    /// Called when the session in `slot` runs scripts by their SHA-1.
-    pub(in crate::proxy) fn runs_scripts(self: &Rc<Worker>, slot: u32, ledger: &Ledger) {
-        let round = self.scripts_round();
-        self.relays.borrow_mut().runs_scripts(slot, round);
-        if self.supply.hear(ledger, &self.shared.scripts) && !self.supply.at_work.replace(true) {
-            tokio::task::spawn_local(self.clone().supply_all());
+/// Called after each turn of the session in `slot`, if it runs scripts by their SHA-1. `is_news`: it has new ones.
+pub(in crate::proxy) fn report_scripts(
+    worker: &Rc<Worker>,
+    slot: u32,
+    ledger: &Ledger,
+    is_news: bool,
+) {
+    let (supply, texts) = (&worker.back.supply, &worker.shared().scripts);
+    // Sessions report again in each round: for other servers, or because this worker has learned the text of a script.
+    let round = supply.asked.get().wrapping_add(texts.learned());
+    let is_asked = worker.relays.borrow_mut().runs_scripts(slot, round);
+    if (is_news || is_asked) && supply.hear(ledger, texts) && !supply.at_work.replace(true) {
+        tokio::task::spawn_local(supply_all(worker.clone()));
+    }
+}
+
+/// Reads the possible next masters. If there are new ones, forgets which scripts the previous ones had, and sessions
+/// have to report their scripts again.
+pub(in crate::proxy) fn follow_successors(worker: &Worker) {
+    let (supply, to) = (&worker.back.supply, worker.shared().successors());
+    if !Arc::ptr_eq(&to, &supply.to.borrow()) {
+        supply.brought.borrow_mut().clear();
+        supply.failed.borrow_mut().clear();
+        supply.told.borrow_mut().clear();
+        supply.to.replace(to);
+        ask_for_scripts(worker);
+    }
+}
+
+fn ask_for_scripts(worker: &Worker) {
+    worker.back.supply.asked.update(|asked| asked.wrapping_add(1));
+    worker.relays.borrow_mut().begin_asking();
+}
+
+async fn supply_all(worker: Rc<Worker>) {
+    let supply = &worker.back.supply;
+    let mut pause = GATHER;
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = GATHER;
+        let all = supply.told.take();
+        if all.is_empty() {
+            break;
         }
-    }
-
-    /// Whether the session in `slot` has to report its scripts again. True once per round.
-    pub(in crate::proxy) fn asks_for_scripts(&self, slot: u32) -> bool {
-        self.relays.borrow().told_scripts(slot) != Some(self.scripts_round())
-    }
-
-    /// The number of the current round. It changes when sessions have to report again: for other
-    /// servers, or because this worker has learned the text of a script.
-    fn scripts_round(&self) -> u32 {
-        self.supply.asked.get().wrapping_add(self.shared.scripts.learned())
-    }
-
-    /// Reads the possible next masters. If there are new ones, sessions have to report their
-    /// scripts again.
-    pub(super) fn follow_successors(&self) {
-        let to = self.shared.successors();
-        if !Arc::ptr_eq(&to, &self.supply.to.borrow()) {
-            self.supply.follow(to);
-            self.ask_for_scripts();
-        }
-    }
-
-    fn ask_for_scripts(&self) {
-        self.supply.asked.set(self.supply.asked.get().wrapping_add(1));
-        self.relays.borrow_mut().begin_asking();
-    }
-
-    async fn supply_all(self: Rc<Worker>) {
-        let mut pause = GATHER;
-        loop {
-            tokio::time::sleep(pause).await;
-            pause = GATHER;
-            let all = std::mem::take(&mut *self.supply.told.borrow_mut());
-            if all.is_empty() {
-                break;
-            }
-            for told in all {
-                if self.supply_one(told).await {
-                    pause = AGAIN;
-                }
+        for told in all {
+            if supply_one(&worker, told).await {
+                pause = AGAIN;
             }
         }
-        self.supply.at_work.set(false);
-        if self.supply.missed.take() {
-            self.ask_for_scripts();
-            self.desk().bell.notify_one();
-        }
     }
+    supply.at_work.set(false);
+    if supply.missed.take() {
+        ask_for_scripts(&worker);
+        worker.desk().bell.notify_one();
+    }
+}
 
-    /// Loads the scripts of one user. Returns whether to retry.
-    async fn supply_one(&self, mut told: Told) -> bool {
-        let known = self.shared.scripts.known_of(&told.shas);
-        told.shas.retain(|sha| known.contains(sha));
-        let to = self.supply.to.borrow().clone();
-        let mut done = true;
-        for (addr, _) in to.iter() {
-            let brought = replay::supply(*addr, self, &told.login, &known);
-            let brought = matches!(tokio::time::timeout(LONGEST, brought).await, Ok(Ok(())));
-            tracing::debug!(to = %addr, scripts = known.len(), brought, "scripts for the next master");
-            done &= brought;
-        }
-        // If the possible next masters have changed, sessions report the scripts again.
-        Arc::ptr_eq(&to, &self.supply.to.borrow()) && self.supply.is_again(told, done)
+/// Loads the scripts of one user. Returns whether to retry.
+async fn supply_one(worker: &Worker, mut told: Told) -> bool {
+    let supply = &worker.back.supply;
+    let known = worker.shared().scripts.known_of(&told.shas);
+    told.shas.retain(|sha| known.contains(sha));
+    let to = supply.to.borrow().clone();
+    let mut done = true;
+    for (addr, _) in to.iter() {
+        let brought = tokio::time::timeout(LONGEST, load(worker, *addr, &told.login, &known)).await;
+        let brought = brought == Ok(Some(()));
+        tracing::debug!(to = %addr, scripts = known.len(), brought, "scripts for the next master");
+        done &= brought;
     }
+    // If the possible next masters have changed, sessions report the scripts again.
+    Arc::ptr_eq(&to, &supply.to.borrow()) && supply.is_again(told, done)
+}
+
+/// Loads missing scripts into one server. If that fails, some of them may have been loaded.
+async fn load(worker: &Worker, to: RedisAddr, login: &Setup, shas: &[Sha]) -> Option<()> {
+    let stream = socket::connect(to).await.ok()?;
+    let talk = Talk::new(&stream, worker);
+    talk.ask((&login.0, login.1)).await.ok()?;
+    talk.bring_scripts(shas).await.ok()
 }

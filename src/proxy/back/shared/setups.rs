@@ -16,26 +16,21 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use zeroize::Zeroizing;
 
-use super::contact::{self, RESET, refusal};
-use super::replay::{self, Failed};
 use super::wire::{Queue, Wire};
+use crate::proxy::back::talk::RESET;
+use crate::proxy::back::{Failed, Master};
 use crate::proxy::front::Guest;
-use crate::proxy::ledger::Ledger;
+use crate::proxy::ledger::{Ledger, Setup, Why};
 use crate::proxy::socket;
-use crate::proxy::worker::Worker;
 
 /// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
 const MOST: usize = 16;
 /// After this time without a reply, a connection no longer counts for that limit. A module can take seconds to check a login.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// Requests, and the number of their replies.
-pub(super) type Requests = (Zeroizing<Vec<u8>>, u32);
-
 /// The connections for this.
-pub(in crate::proxy) struct Setups {
+pub(super) struct Setups {
     turns: Semaphore,
     free: RefCell<VecDeque<Free>>,
 }
@@ -46,9 +41,9 @@ struct Free {
     /// The client that used it last.
     last: Weak<Guest>,
     /// The requests that set up its login, database and protocol version.
-    common: Requests,
+    common: Setup,
     /// The requests that remove the names that this client gave it.
-    unname: Requests,
+    unname: Setup,
 }
 
 impl Default for Setups {
@@ -60,7 +55,7 @@ impl Default for Setups {
 impl Setups {
     /// Keeps the connection of [`Guest::has_set_up`] for other clients: only this client's setup was executed on it since it was
     /// like a new one.
-    pub(in crate::proxy) fn keep(
+    pub(super) fn keep(
         &self,
         stream: TcpStream,
         generation: u64,
@@ -77,26 +72,9 @@ impl Setups {
     }
 
     /// The connection that this client used last, if no other one has used it since.
-    pub(in crate::proxy) fn take_back(
-        &self,
-        generation: u64,
-        guest: &Rc<Guest>,
-    ) -> Option<TcpStream> {
+    pub(super) fn take_back(&self, generation: u64, guest: &Rc<Guest>) -> Option<TcpStream> {
         let is_last = |free: &Free| std::ptr::eq(free.last.as_ptr(), Rc::as_ptr(guest));
         self.take(generation, |all| all.iter().position(is_last)).map(|free| free.stream)
-    }
-
-    /// A connection with the login, database and protocol version of this session, and the requests that remove the names
-    /// that another client gave it.
-    pub(super) fn take_over(
-        &self,
-        generation: u64,
-        ledger: &Ledger,
-    ) -> Option<(TcpStream, Requests)> {
-        let common = ledger.common();
-        let free =
-            self.take(generation, |all| all.iter().position(|free| free.common == common))?;
-        Some((free.stream, free.unname))
     }
 
     fn take(
@@ -111,44 +89,61 @@ impl Setups {
     }
 
     /// A connection that is as if this client alone had used it.
-    async fn connection(
-        &self,
-        worker: &Rc<Worker>,
-        generation: u64,
-        guest: &Rc<Guest>,
-    ) -> Result<TcpStream, Failed> {
-        if let Some(stream) = self.take_back(generation, guest) {
+    async fn connection(&self, master: Master<'_>, guest: &Rc<Guest>) -> Result<TcpStream, Failed> {
+        if let Some(stream) = self.take_back(master.generation, guest) {
             return Ok(stream);
         }
         let (settings, replies) = guest.settings();
-        if let Some(Free { stream, unname: (unname, count), .. }) = self.take(generation, surplus) {
+        if let Some(Free { stream, unname, .. }) = self.take(master.generation, surplus) {
             // RESET keeps the name of the library.
-            let clean = [&unname[..], RESET.0].concat();
-            let cleaned = replay::ask(&stream, worker, generation, (&clean, count + RESET.1));
-            if cleaned.await.is_ok() {
-                replay::ask(&stream, worker, generation, (&settings, replies)).await?;
+            let clean = [&unname.0[..], RESET.0].concat();
+            if master.ask(&stream, (&clean, unname.1 + RESET.1)).await.is_ok() {
+                master.ask(&stream, (&settings, replies)).await?;
                 return Ok(stream);
             }
         }
-        contact::open(worker, generation, (&settings, replies)).await
+        master.open((&settings, replies)).await
     }
 }
 
-/// Sends the client's piece, which sets up its session.
-pub(super) fn send(worker: &Rc<Worker>, generation: u64, guest: Rc<Guest>) {
-    let worker = worker.clone();
+/// A new connection for this session has failed. If Redis refuses a login that it has accepted before, the password has
+/// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
+/// are refused there, and it continues without them.
+pub(in crate::proxy::back) async fn take_over(
+    master: Master<'_>,
+    ledger: &Ledger,
+    failed: Failed,
+) -> Result<TcpStream, Failed> {
+    let is_refused = matches!(failed, Failed::Denied | Failed::Busy | Failed::Cut(Why::Refused));
+    // Without a login there may be a password by now, which the client does not know.
+    if !is_refused || !ledger.has_login() {
+        return Err(failed);
+    }
+    let (common, names) = (ledger.common(), ledger.names());
+    let same = |all: &VecDeque<Free>| all.iter().position(|free| free.common == common);
+    let Free { stream, unname, .. } =
+        master.pool().setups.take(master.generation, same).ok_or(failed)?;
+    let rename = [&unname.0[..], &names.0].concat();
+    master.talk(&stream).forgiving().ask((&rename, unname.1 + names.1)).await?;
+    Ok(stream)
+}
+
+/// Sends the client's piece, which sets up its session, on a connection that no other client uses meanwhile.
+pub(super) fn send(master: Master<'_>, guest: Rc<Guest>) {
+    let (worker, generation) = (master.worker.clone(), master.generation);
     tokio::task::spawn_local(async move {
-        let (setups, since) = (&worker.pool.setups, Instant::now());
+        let master = Master::new(&worker, generation);
+        let (setups, since) = (&master.pool().setups, Instant::now());
         // The semaphore is never closed, so this cannot fail.
         let turn = setups.turns.acquire().await;
-        let connect = async || setups.connection(&worker, generation, &guest).await;
-        let stream = match contact::insist(&worker, since, connect).await {
+        let connect = async || setups.connection(master, &guest).await;
+        let stream = match master.insist(since, connect).await {
             Ok(stream) => stream,
-            Err(failed) => return guest.is_refused(refusal(&failed)),
+            Err(failed) => return guest.is_refused(failed),
         };
         let queue = Queue::default();
         queue.send(guest.clone());
-        let mut served = pin!(Wire::new(&queue, &worker, generation, stream).run_once());
+        let mut served = pin!(Wire::new(&queue, master, stream).run_once());
         let in_time = timeout(SLOW, &mut served).await;
         drop(turn);
         // There must be no await between the last reply and the end: the session decides about the connection when it
