@@ -391,16 +391,17 @@ impl Ledger {
 /// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
 /// not be valid scripts.
 pub(super) fn texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
-    let (mut scanner, mut rest) = (Requests::default(), sent);
-    let requests = std::iter::from_fn(move || match scanner.next(rest) {
-        Request::Whole { end } => {
-            let (request, behind) = rest.split_at(end);
-            rest = behind;
-            Some(request)
-        }
-        // The beginning of a large request is released when its text is complete.
-        Request::Part { .. } => Some(std::mem::take(&mut rest)).filter(|part| !part.is_empty()),
-        Request::Lost => None,
-    });
-    requests.filter_map(requests::text)
+    // The beginning of a large request is released when its text is complete.
+    let requests = split(sent).filter(|(found, _)| *found != Request::Lost);
+    requests.filter_map(|(_, request)| requests::text(request))
+}
+
+/// The requests in these bytes. If the last one is incomplete or malformed, it has all remaining bytes.
+pub(super) fn split(mut rest: &[u8]) -> impl Iterator<Item = (Request, &[u8])> {
+    let mut scanner = Requests::default();
+    std::iter::from_fn(move || {
+        let found = (!rest.is_empty()).then(|| scanner.next(rest))?;
+        let end = if let Request::Whole { end } = found { end } else { rest.len() };
+        Some((found, rest.split_off(..end)?))
+    })
 }

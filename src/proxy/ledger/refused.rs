@@ -4,7 +4,8 @@
 use std::num::NonZeroU64;
 
 use super::super::commands::{self, Does};
-use crate::resp::{Request, Requests, args};
+use super::split;
+use crate::resp::{Request, args};
 
 /// The answer of a replica to a write, before it checks anything else. (The answer to a script that
 /// writes halfway through is longer.)
@@ -55,25 +56,20 @@ pub(super) fn are_all_refused(replies: &[u8], outstanding: u64) -> Option<bool> 
 /// The last `count` of these requests, which were sent together, if all of them may be sent again
 /// after a refusal.
 pub(super) fn last(sent: &[u8], count: u64) -> Option<&[u8]> {
-    let (mut scanner, mut rest, mut requests) = (Requests::default(), sent, Vec::new());
-    while let Request::Whole { end } = scanner.next(rest) {
-        let (request, behind) = rest.split_at_checked(end)?;
-        requests.push(request);
-        rest = behind;
-    }
+    let requests: Vec<_> = split(sent).collect();
     let (mut from, mut left) = (sent.len(), count);
-    for request in requests.iter().rev() {
+    for (found, request) in requests.iter().rev() {
         if left == 0 {
             break;
         }
-        if !may_be_sent_again(request) {
+        if !matches!(found, Request::Whole { .. }) || !may_be_sent_again(request) {
             return None;
         }
         // Empty requests get no reply.
         left -= u64::from(args(request).next().is_some());
         from -= request.len();
     }
-    sent.get(from..).filter(|_| left == 0 && rest.is_empty())
+    sent.get(from..).filter(|_| left == 0)
 }
 
 /// Whether a refused request was not executed at all, and means the same later.

@@ -1,9 +1,9 @@
 //! Which replies wait for copies: those to requests that may write and, with `--sync-reads`, all that may show data.
 
 use super::super::commands::{reads, shows_data};
-use super::Ledger;
 use super::account::{Account, What};
-use crate::resp::{Replies, Reply, Request, Requests, args};
+use super::{Ledger, split};
+use crate::resp::{Replies, Reply, Request, args};
 
 /// What a client gets instead of a reply that was not confirmed.
 const UNCONFIRMED: &[u8] =
@@ -13,19 +13,9 @@ const UNCONFIRMED: &[u8] =
 /// Whether the reply to one of these requests waits. Of the last one only the beginning need be here.
 fn any_awaits(sent: &[u8], reads_too: bool) -> bool {
     let awaits = |name: &[u8]| if reads_too { shows_data(name) } else { !reads(name) };
-    let (mut scanner, mut rest) = (Requests::default(), sent);
-    while !rest.is_empty() {
-        let (request, behind) = match scanner.next(rest) {
-            Request::Whole { end } => rest.split_at(end),
-            Request::Part { .. } => (rest, &[][..]),
-            Request::Lost => return true,
-        };
-        if args(request).next().is_some_and(|name| awaits(&name)) {
-            return true;
-        }
-        rest = behind;
-    }
-    false
+    split(sent).any(|(found, request)| {
+        found == Request::Lost || args(request).next().is_some_and(|name| awaits(&name))
+    })
 }
 
 impl Ledger {

@@ -4,6 +4,7 @@
 //! and as it was.
 
 use crate::proxy::commands::{self, Kind};
+use crate::proxy::ledger::split;
 use crate::resp::{Request, Requests, args};
 
 /// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
@@ -52,12 +53,8 @@ pub(super) fn next(input: &[u8]) -> Next {
 }
 
 /// The complete requests.
-pub(super) fn requests(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut scanner = Requests::default();
-    std::iter::from_fn(move || match scanner.next(input) {
-        Request::Whole { end } => input.split_off(..end),
-        _ => None,
-    })
+pub(super) fn requests(input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    split(input).filter_map(|(found, it)| matches!(found, Request::Whole { .. }).then_some(it))
 }
 
 /// Whether Redis may close the connection because of a request in a piece of this length.

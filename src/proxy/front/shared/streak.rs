@@ -7,8 +7,9 @@
 use super::piece::{self, PIECE_MAX};
 use crate::proxy::back::Own;
 use crate::proxy::commands::{self, Kind};
+use crate::proxy::ledger::split;
 use crate::proxy::worker::Seat;
-use crate::resp::{Request, Requests, args};
+use crate::resp::{Request, args};
 
 /// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
 const STREAK: u8 = 16;
@@ -46,21 +47,19 @@ pub(in crate::proxy::front) fn is_complete(seat: &Seat) -> bool {
 /// Why the session has to stay on its own connection.
 fn is_ordinary(sent: &[u8]) -> Result<bool, Own> {
     let is_small = sent.len() <= PIECE_MAX;
-    let (mut scanner, mut rest, mut count, mut ordinary) = (Requests::default(), sent, 0, is_small);
-    while !rest.is_empty() {
-        count += 1;
-        let (request, behind) = match scanner.next(rest) {
-            Request::Whole { end } if is_small || count <= PIPELINE => rest.split_at(end),
+    let mut ordinary = is_small;
+    for (before, (found, request)) in split(sent).enumerate() {
+        match found {
+            Request::Whole { .. } if is_small || before < PIPELINE => {}
             // Only large requests are sent in parts.
             Request::Whole { .. } | Request::Part { .. } => return Err(Own::Large),
             Request::Lost => return Err(Own::Bound),
-        };
+        }
         let mut words = args(request);
         if words.next().is_some_and(|name| commands::binds(&name, || words.next())) {
             return Err(Own::Bound);
         }
         ordinary = ordinary && matches!(piece::kind(request), Some(Kind::Read | Kind::Write));
-        rest = behind;
     }
     Ok(ordinary)
 }
