@@ -37,7 +37,7 @@ use hold::Replies;
 use listing::Lists;
 pub(super) use listing::describing;
 use relays::Relays;
-pub(super) use relays::Wait;
+pub(super) use relays::{Flag, Wait};
 pub(super) use seat::{Door, Seat};
 
 /// Buffer size: the most that one receive and one send move.
@@ -309,7 +309,7 @@ impl Worker {
         let worker = self.clone();
         tokio::task::spawn_local(async move {
             tokio::time::sleep(LAST_REPLIES).await;
-            worker.relays.borrow_mut().be_late(slot);
+            worker.relays.borrow_mut().wake_with(slot, Flag::Late, true);
         });
     }
 

@@ -24,6 +24,7 @@ use crate::election::Time;
 use crate::proxy::back::{Connection, Own};
 use crate::proxy::ledger::{Change, Why};
 use crate::proxy::socket;
+use crate::proxy::worker::Flag;
 
 /// A half-closed session ends after this many checks (every 10 s) without data.
 const IDLE_SWEEPS: u8 = 6;
@@ -206,10 +207,10 @@ impl Link {
     /// peer that vanished, or a client that never closes after its master did, would stay forever.
     fn half_closed(&mut self) -> Poll<End> {
         let worker = self.session.worker();
-        if self.up.done && worker.relays.borrow_mut().take_late(self.session.seat.slot()) {
+        if self.up.done && self.session.seat.set(Flag::Late, false) {
             socket::shutdown_write(&self.master);
         }
-        worker.relays.borrow_mut().half_closed(self.session.seat.slot());
+        self.session.seat.set(Flag::HalfClosed, true);
         if worker.sweeps() != self.sweeps {
             self.sweeps = worker.sweeps();
             let moved = self.up.take_moved() | self.down.take_moved();
@@ -251,12 +252,7 @@ impl Link {
     /// Whether this node stops, or a redirected reader is to be disconnected, and no request is
     /// outstanding or incomplete.
     fn is_drained(&self) -> bool {
-        let worker = self.session.worker();
-        let sent_home = || {
-            self.session.seat.is_visitor()
-                && worker.relays.borrow().is_sent_home(self.session.seat.slot())
-        };
-        (worker.is_draining() || sent_home())
+        self.session.seat.is_sent_away()
             && self.up.is_empty()
             && self.down.is_empty()
             && self.stuck().is_none()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Worker, reached};
+use super::{Flag, Worker, reached};
 
 /// How often waiting sessions check their time limit.
 const LOOK: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ impl Worker {
     }
 
     fn await_marker(&self, slot: u32, number: u64) {
-        if self.relays.borrow_mut().awaits(slot) {
+        if self.relays.borrow_mut().set(slot, Flag::Awaits, true) {
             self.awaiting.slots.borrow_mut().push((number, slot));
         }
         if self.awaiting.look.get().is_none() {
@@ -71,7 +71,7 @@ impl Worker {
         self.awaiting.slots.borrow_mut().retain(|(number, slot)| {
             let wakes = is_meant(*number);
             if wakes {
-                relays.wake_awaiting(*slot);
+                relays.wake_with(*slot, Flag::Awaits, false);
             }
             !wakes
         });

@@ -18,6 +18,22 @@ pub(in crate::proxy) enum Wait {
     Gate,
 }
 
+/// What else a relay waits for, and what has happened to it.
+#[derive(Clone, Copy)]
+pub(in crate::proxy) enum Flag {
+    /// It moves bytes in one direction only, and is checked regularly for progress.
+    HalfClosed,
+    /// It waits for the last replies of an old master.
+    HearsOut,
+    /// The master has had its time for the last replies. (If another relay has this slot by now and its client has closed
+    /// too, that relay waits for a shorter time.)
+    Late,
+    /// It waits for copies.
+    Awaits,
+    /// A redirected reader whose session ends with its next complete reply.
+    SentHome,
+}
+
 /// The running relays of a worker, by slot.
 #[derive(Default)]
 pub(in crate::proxy) struct Relays {
@@ -36,29 +52,17 @@ struct Slot {
     visitor: bool,
     /// The last round in which the session reported its scripts, if it runs any by their SHA-1.
     scripts: Option<u32>,
-    is: Marks,
-}
-
-/// What a relay waits for, and what has happened to it.
-#[derive(Default)]
-struct Marks {
     /// By [`Wait`].
     parked: [bool; 2],
-    half_closed: bool,
-    /// The client has closed, and the master has had its time for the last replies.
-    late: bool,
-    /// It waits for the last replies of an old master.
-    hears_out: bool,
-    /// It waits for copies.
-    awaits: bool,
-    /// A redirected reader whose session ends with its next complete reply.
-    sent_home: bool,
+    /// By [`Flag`].
+    flags: [bool; 5],
 }
 
 impl Relays {
     /// Reserves a slot for a relay, which is woken when the route changes.
     pub(super) fn enrol(&mut self, waker: Waker, visitor: bool) -> u32 {
-        let slot = Some(Slot { waker, visitor, scripts: None, is: Marks::default() });
+        let (parked, flags) = Default::default();
+        let slot = Some(Slot { waker, visitor, scripts: None, parked, flags });
         if let Some(index) = self.free.pop() {
             self.slots[index as usize] = slot;
             return index;
@@ -72,7 +76,7 @@ impl Relays {
         let old = self.slots.get_mut(slot as usize).and_then(Option::take);
         let Some(old) = old else { return false };
         self.free.push(slot);
-        for (parked, _) in self.parked.iter_mut().zip(old.is.parked).filter(|(_, is_in)| *is_in) {
+        for (parked, _) in self.parked.iter_mut().zip(old.parked).filter(|(_, is_in)| *is_in) {
             parked.retain(|&other| other != slot);
         }
         true
@@ -86,7 +90,7 @@ impl Relays {
     /// Makes the requests of this slot wait. If they wait for the end of a hold, no wake-up is lost: the route that
     /// ends the hold wakes this thread after it has seen the hold. See [`super::Worker::stall`] for the gate.
     pub(in crate::proxy) fn park(&mut self, slot: u32, wait: Wait) {
-        let is_parked = |it: &mut Slot| std::mem::replace(&mut it.is.parked[wait as usize], true);
+        let is_parked = |it: &mut Slot| std::mem::replace(&mut it.parked[wait as usize], true);
         if self.get(slot).is_some_and(|it| !is_parked(it)) {
             self.parked[wait as usize].push(slot);
         }
@@ -96,7 +100,7 @@ impl Relays {
     pub(super) fn wake_parked(&mut self, wait: Wait) {
         for slot in std::mem::take(&mut self.parked[wait as usize]) {
             if let Some(slot) = self.get(slot) {
-                slot.is.parked[wait as usize] = false;
+                slot.parked[wait as usize] = false;
                 slot.waker.wake_by_ref();
             }
         }
@@ -107,48 +111,24 @@ impl Relays {
         !self.parked[Wait::Gate as usize].is_empty()
     }
 
-    /// This slot waits for copies; `false`: it did already.
-    pub(super) fn awaits(&mut self, slot: u32) -> bool {
-        self.get(slot).is_some_and(|slot| !std::mem::replace(&mut slot.is.awaits, true))
+    /// Sets or clears a flag of this slot. Returns whether it has changed.
+    pub(super) fn set(&mut self, slot: u32, flag: Flag, to: bool) -> bool {
+        self.get(slot).is_some_and(|it| std::mem::replace(&mut it.flags[flag as usize], to) != to)
     }
 
-    /// It need not wait for copies any longer, or shall look again.
-    pub(super) fn wake_awaiting(&mut self, slot: u32) {
-        if let Some(slot) = self.get(slot) {
-            slot.is.awaits = false;
-            slot.waker.wake_by_ref();
-        }
+    /// The same, and wakes the relay.
+    pub(super) fn wake_with(&mut self, slot: u32, flag: Flag, to: bool) {
+        self.set(slot, flag, to);
+        self.peek(slot).inspect(|slot| slot.waker.wake_by_ref());
     }
 
-    /// Marks a relay that moves bytes in one direction only. It is checked regularly for progress.
-    pub(in crate::proxy) fn half_closed(&mut self, slot: u32) {
-        if let Some(slot) = self.get(slot) {
-            slot.is.half_closed = true;
-        }
-    }
-
-    /// The time for the last replies is over. (If another relay has this slot by now and its client
-    /// has closed too, that relay waits for a shorter time.)
-    pub(super) fn be_late(&mut self, slot: u32) {
-        if let Some(slot) = self.get(slot) {
-            slot.is.late = true;
-            slot.waker.wake_by_ref();
-        }
-    }
-
-    /// This slot waits for the last replies of an old master. Returns whether this is new.
-    pub(in crate::proxy) fn hears_out(&mut self, slot: u32) -> bool {
-        self.get(slot).is_some_and(|slot| !std::mem::replace(&mut slot.is.hears_out, true))
-    }
-
-    /// Whether the time for the last replies is over. True only once.
-    pub(in crate::proxy) fn take_late(&mut self, slot: u32) -> bool {
-        self.get(slot).is_some_and(|slot| std::mem::take(&mut slot.is.late))
+    pub(super) fn has(&self, slot: u32, flag: Flag) -> bool {
+        self.peek(slot).is_some_and(|slot| slot.flags[flag as usize])
     }
 
     /// Wakes the relays that move bytes in one direction only.
     pub(super) fn wake_half_closed(&self) {
-        let half = self.slots.iter().flatten().filter(|slot| slot.is.half_closed);
+        let half = self.slots.iter().flatten().filter(|slot| slot.flags[Flag::HalfClosed as usize]);
         half.for_each(|slot| slot.waker.wake_by_ref());
     }
 
@@ -180,7 +160,7 @@ impl Relays {
 
     /// Whether the requests of this slot wait for the end of a hold, or for the gate.
     pub(super) fn is_held(&self, slot: u32) -> bool {
-        self.peek(slot).is_some_and(|slot| slot.is.parked.contains(&true))
+        self.peek(slot).is_some_and(|slot| slot.parked.contains(&true))
     }
 
     /// Wakes some relays, starting at this slot. Returns the slot at which to continue.
@@ -194,21 +174,12 @@ impl Relays {
     /// Ends the sessions of 1 in `one_in` redirected readers as soon as they have no open requests.
     pub(super) fn send_home(&mut self, one_in: u32) {
         let dice = RandomState::new();
-        for (index, slot) in (0..).zip(&mut self.slots) {
-            if let Some(slot) = slot
-                && slot.visitor
-                && !slot.is.sent_home
-                && visit::is_chosen(&dice, index, one_in)
+        for slot in 0..self.slots.len() as u32 {
+            if self.peek(slot).is_some_and(|it| it.visitor) && visit::is_chosen(&dice, slot, one_in)
             {
-                slot.is.sent_home = true;
-                slot.waker.wake_by_ref();
+                self.wake_with(slot, Flag::SentHome, true);
             }
         }
-    }
-
-    /// Whether this slot belongs to a redirected reader whose session is to end.
-    pub(in crate::proxy) fn is_sent_home(&self, slot: u32) -> bool {
-        self.peek(slot).is_some_and(|slot| slot.is.sent_home)
     }
 
     fn peek(&self, slot: u32) -> Option<&Slot> {

@@ -8,7 +8,7 @@ use std::task::Waker;
 
 use tokio::net::TcpStream;
 
-use super::Worker;
+use super::{Flag, Worker};
 use crate::proxy::back::Own;
 use crate::proxy::front::meter::Meter;
 use crate::proxy::front::session;
@@ -99,6 +99,17 @@ impl Seat {
                 worker.tally().linked.take_one();
             }
         }
+    }
+
+    /// Sets or clears a flag of the session, while it has a master. Returns whether the flag has changed.
+    pub(in crate::proxy) fn set(&self, flag: Flag, to: bool) -> bool {
+        self.worker().relays.borrow_mut().set(self.slot(), flag, to)
+    }
+
+    /// Whether the session is to end as soon as it has no open requests.
+    pub(in crate::proxy) fn is_sent_away(&self) -> bool {
+        let sent_home = || self.worker().relays.borrow().has(self.slot(), Flag::SentHome);
+        self.worker().is_draining() || (self.is_visitor() && sent_home())
     }
 
     /// Whether replies are outstanding. A hold waits for them.

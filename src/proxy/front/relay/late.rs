@@ -10,6 +10,7 @@ use super::{End, Link};
 use crate::proxy::copies::Waits;
 use crate::proxy::ledger::{Change, Why};
 use crate::proxy::socket;
+use crate::proxy::worker::Flag;
 
 impl Link {
     /// Passes on the replies that wait for copies. Then what the old master still owes, if the next one has all that it had.
@@ -76,11 +77,11 @@ impl Link {
     }
 
     fn wait_for_late(&self) -> Settled {
-        let (worker, slot) = (self.session.worker(), self.session.seat.slot());
+        let seat = &self.session.seat;
         // The first call also forgets what an earlier session has left in this slot.
-        let is_over = worker.relays.borrow_mut().take_late(slot);
-        if worker.relays.borrow_mut().hears_out(slot) {
-            worker.wait_for_last_replies(slot);
+        let is_over = seat.set(Flag::Late, false);
+        if seat.set(Flag::HearsOut, true) {
+            seat.worker().wait_for_last_replies(seat.slot());
         } else if is_over {
             return Poll::Ready(Err(End::Cut(Why::Outstanding)));
         }
