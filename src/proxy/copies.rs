@@ -91,14 +91,16 @@ impl Copies {
 pub(super) struct Waits {
     pub(super) number: u64,
     pub(super) since: Time,
-    _room: Room,
+    /// They are counted there with this size.
+    held: Rc<Cell<usize>>,
+    bytes: usize,
 }
 
 impl Waits {
     /// Replies of this size, which wait for this marker.
     pub(super) fn new(number: u64, since: Time, held: &Held, bytes: usize) -> Waits {
         held.0.set(held.0.get() + bytes);
-        Waits { number, since, _room: Room { held: held.0.clone(), bytes } }
+        Waits { number, since, held: held.0.clone(), bytes }
     }
 }
 
@@ -112,13 +114,7 @@ impl Held {
     }
 }
 
-#[derive(Debug)]
-struct Room {
-    held: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl Drop for Room {
+impl Drop for Waits {
     fn drop(&mut self) {
         self.held.set(self.held.get().saturating_sub(self.bytes));
     }

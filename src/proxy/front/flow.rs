@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use tokio::net::TcpStream;
 
 use super::end::End;
-use super::pass::{Fault, Pass, Permit, Replied, Verdict, Way};
+use super::pass::{Fault, Pass, Permit, Verdict, Way};
 use super::shared::streak;
 use super::splice::{self, Pipe};
 use crate::election::Time;
@@ -224,7 +224,7 @@ impl Flow {
     fn pass_on(
         &mut self,
         input: Cow<'_, [u8]>,
-        waits: Option<Waits>,
+        mut waits: Option<Waits>,
         road: &mut Road<'_>,
     ) -> Poll<Result<usize, Fault>> {
         let permit = match road.pass.ask(road.ledger, false) {
@@ -237,14 +237,13 @@ impl Flow {
         };
         // The rest of a value was there when its beginning went out.
         if permit.awaits && input.len() as u64 > self.body {
-            match road.pass.ask_copies(road.ledger, waits, input.len(), permit.now) {
-                Replied::Confirmed => {}
-                Replied::Waits(waits) => {
-                    let (bytes, waits) = (input.into_owned(), Some(waits));
-                    self.keep(Kept { bytes, unseen: true, waits, ..Kept::default() });
+            match road.pass.ask_copies(road.ledger, &mut waits, input.len(), permit.now) {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return self.be_unconfirmed(&input, &permit, road),
+                Poll::Pending => {
+                    self.put(input.into_owned(), 0, waits);
                     return Poll::Pending;
                 }
-                Replied::TooLate => return self.be_unconfirmed(&input, &permit, road),
             }
         }
         let Verdict { mut clear, body, stop, lapsed, edit } =

@@ -41,16 +41,6 @@ pub(super) struct Permit {
     pub(super) awaits: bool,
 }
 
-/// What becomes of replies that may have to wait for copies.
-pub(super) enum Replied {
-    /// They go out.
-    Confirmed,
-    /// Not yet.
-    Waits(Waits),
-    /// They have waited for too long.
-    TooLate,
-}
-
 /// The decision of the session state about received bytes.
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -108,34 +98,32 @@ impl<'a> Pass<'a> {
 
     /// Whether replies that have just come, or wait already, may go out: the copies that `--sync-replicas`
     /// asks for have the data that they report. If not, the relay is woken when they have, and now and then before.
-    /// `now`: the time, after they came.
+    /// `false`: they have waited for too long. `now`: the time, after they came.
     pub(super) fn ask_copies(
         &self,
         ledger: &Ledger,
-        waits: Option<Waits>,
+        waits: &mut Option<Waits>,
         bytes: usize,
         now: Time,
-    ) -> Replied {
+    ) -> Poll<bool> {
         let shared = self.worker.shared();
         let awaits = self.way == Way::Replies && shared.routes.stamp().awaits_copies();
         if !awaits || !ledger.awaits(shared.settings.sync_reads) {
-            return Replied::Confirmed;
+            return Poll::Ready(true);
         }
-        let waits = waits
-            .unwrap_or_else(|| Waits::new(shared.copies.number(), now, &self.worker.held, bytes));
+        let waits = waits.get_or_insert_with(|| {
+            Waits::new(shared.copies.number(), now, &self.worker.held, bytes)
+        });
         if self.worker.has_copies(self.slot, waits.number) {
             // Otherwise those of a later master may have confirmed it.
             if shared.routes.stamp().generation() == self.generation {
-                return Replied::Confirmed;
+                return Poll::Ready(true);
             }
             self.worker.look_again(self.slot);
-            return Replied::Waits(waits);
+        } else if now.since(waits.since) >= shared.settings.hold_timeout {
+            return Poll::Ready(false);
         }
-        if now.since(waits.since) >= shared.settings.hold_timeout {
-            Replied::TooLate
-        } else {
-            Replied::Waits(waits)
-        }
+        Poll::Pending
     }
 
     /// The same for replies of an old master: they had to wait for this marker, and came before this time. After a

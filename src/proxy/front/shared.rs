@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker, ready};
 use super::end::End;
 use super::notices;
 use super::parted::{Leftover, Parted, Session};
-use super::pass::{Fault, Pass, Permit, Replied, Way};
+use super::pass::{Fault, Pass, Permit, Way};
 use crate::proxy::back::{Master, Own, Share};
 use crate::proxy::commands::Kind;
 use crate::proxy::copies::Waits;
@@ -255,14 +255,11 @@ impl Core {
     fn confirm(&mut self, permit: &Permit) -> Poll<Option<End>> {
         let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         if permit.awaits {
-            let (waits, size) = (self.waits.take(), self.replies.len());
-            match pass.ask_copies(&self.session.ledger, waits, size, permit.now) {
-                Replied::Confirmed => {}
-                Replied::Waits(waits) => {
-                    self.waits = Some(waits);
-                    return Poll::Pending;
-                }
-                Replied::TooLate => return Poll::Ready(self.deny(permit.held)),
+            let (ledger, size) = (&self.session.ledger, self.replies.len());
+            let is_confirmed = ready!(pass.ask_copies(ledger, &mut self.waits, size, permit.now));
+            self.waits = None;
+            if !is_confirmed {
+                return Poll::Ready(self.deny(permit.held));
             }
         }
         self.answer(permit)
