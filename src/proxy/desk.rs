@@ -177,23 +177,11 @@ pub(super) struct Tally {
     /// Sessions that continued on another master.
     pub(super) moved: Count,
     /// Closed sessions by reason, in the order of [`Why::ALL`].
-    cut: [Count; Why::ALL.len()],
+    pub(super) cut: [Count; Why::ALL.len()],
     pub(super) up: Count,
     pub(super) down: Count,
     pub(super) spliced: Count,
     pub(super) requests: RequestTally,
-}
-
-impl Tally {
-    /// Counts a session that is closed.
-    pub(super) fn cut(&self, why: Why) {
-        self.cut[why as usize].add(1);
-    }
-
-    /// Number of sessions that were closed for this reason.
-    pub(super) fn cut_for(&self, why: Why) -> u64 {
-        self.cut[why as usize].get()
-    }
 }
 
 /// A counter with a single writer, which needs no locked instructions.
@@ -203,6 +191,11 @@ pub(super) struct Count(AtomicU64);
 impl Count {
     pub(super) fn add(&self, more: u64) {
         self.0.store(self.get().wrapping_add(more), Ordering::Relaxed);
+    }
+
+    /// Adds the counters of one worker to those of others.
+    pub(super) fn add_all(counts: &[Count], sums: &mut [u64]) {
+        sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get());
     }
 
     pub(super) fn take_one(&self) {

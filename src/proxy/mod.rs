@@ -47,7 +47,7 @@ pub use back::Own;
 pub use clients::{Client, ClientState, Lister, Listing};
 pub use copies::Copies;
 pub use descriptors::fitting_clients;
-use desk::{CommonTally, Desk, Job, Shared};
+use desk::{CommonTally, Count, Desk, Job, Shared};
 use front::accept::{self, Acceptor};
 use front::visit;
 use gate::Gate;
@@ -214,7 +214,8 @@ fn start_with(
     for (index, inbox) in inboxes.into_iter().enumerate().rev() {
         let entry = if index == 0 { entry.take() } else { None };
         let thread = worker::spawn(proxy.shared.clone(), index, inbox, entry);
-        proxy.keep(thread.map_err(ProxyError::Thread)?);
+        let thread = thread.map_err(ProxyError::Thread)?;
+        lock(&proxy.threads).push(thread);
     }
     *lock(&proxy.acceptor) = Some(acceptor);
     Ok(proxy)
@@ -249,7 +250,7 @@ impl Proxy {
         self.shared.routes.set(id, route, keep);
         self.shared.ring();
         if self.shared.stop.is_cancelled() {
-            self.shared.routes.confirm_all();
+            self.shared.routes.confirms.confirm_all();
         }
     }
 
@@ -368,11 +369,7 @@ impl Proxy {
                 tracing::error!(event = "proxy_panicked", "a proxy thread panicked");
             }
         }
-        self.shared.routes.confirm_all();
-    }
-
-    fn keep(&self, thread: JoinHandle<()>) {
-        lock(&self.threads).push(thread);
+        self.shared.routes.confirms.confirm_all();
     }
 }
 
@@ -399,9 +396,7 @@ impl Shared {
             sum.unattached += desk.tally.own.get().saturating_sub(desk.tally.linked.get());
             sum.refused_total += desk.tally.refused.get();
             sum.moved_total += desk.tally.moved.get();
-            for (why, cut) in Why::ALL.into_iter().zip(&mut sum.cut) {
-                *cut += desk.tally.cut_for(why);
-            }
+            Count::add_all(&desk.tally.cut, &mut sum.cut);
             sum.bytes_up += desk.tally.up.get();
             sum.bytes_down += desk.tally.down.get();
             sum.bytes_spliced += desk.tally.spliced.get();

@@ -59,11 +59,8 @@ impl RequestTally {
     pub(super) fn add_to(&self, sum: &mut Counters) {
         sum.answered_total += self.answered.get();
         sum.time_micros += self.time.get();
-        let add = |sum: &mut [u64], counts: &[Count]| {
-            sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get());
-        };
-        add(&mut sum.errors, &self.errors);
-        add(&mut sum.times, &self.times);
+        Count::add_all(&self.errors, &mut sum.errors);
+        Count::add_all(&self.times, &mut sum.times);
     }
 
     /// Counts a timed request.

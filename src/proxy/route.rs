@@ -69,7 +69,7 @@ pub(super) struct Routes {
     /// to all threads at once, before they are woken.
     stamp: AtomicU64,
     newest: Mutex<Newest>,
-    confirms: Confirms,
+    pub(super) confirms: Confirms,
 }
 
 struct Newest {
@@ -177,16 +177,6 @@ impl Routes {
         let newest = lock(&self.newest);
         newest.changes.are_whole(newest.missed(from))
     }
-
-    /// Worker `index` uses the route with this count, or a newer one.
-    pub(super) fn confirm(&self, index: usize, count: u64) {
-        self.confirms.confirm(index, count);
-    }
-
-    /// Confirms all routes, because all workers have ended.
-    pub(super) fn confirm_all(&self) {
-        self.confirms.confirm_all();
-    }
 }
 
 impl Newest {
@@ -286,15 +276,15 @@ mod tests {
         let (routes, called) = routes(2);
         routes.set(10, forward(5, 1, 1), Keep::None);
         routes.set(11, forward(4, 2, 2), Keep::None);
-        routes.confirm(0, 2);
+        routes.confirms.confirm(0, 2);
         assert!(lock(&called).is_empty());
-        routes.confirm(1, 1);
+        routes.confirms.confirm(1, 1);
         assert_eq!(*lock(&called), [10]);
         routes.set(12, Route::Hold, Keep::None);
-        routes.confirm(1, 3);
+        routes.confirms.confirm(1, 3);
         assert_eq!(*lock(&called), [10, 11]);
-        routes.confirm(0, 3);
-        routes.confirm(0, 3);
+        routes.confirms.confirm(0, 3);
+        routes.confirms.confirm(0, 3);
         assert_eq!(*lock(&called), [10, 11, 12]);
     }
 }

@@ -95,9 +95,6 @@ impl<'a> Talk<'a> {
 
     /// Sends requests and returns their replies, of which there are this many.
     pub(super) async fn ask(&self, (requests, replies): Asks<'_>) -> Result<Vec<u8>, Failed> {
-        if replies == 0 {
-            return Ok(Vec::new());
-        }
         let mut rest = requests;
         while !rest.is_empty() {
             if self.master.is_some_and(|master| !master.may_ask()) {
@@ -148,7 +145,6 @@ impl<'a> Talk<'a> {
             self.stream.readable().await.map_err(|_| Failed::Closed)?;
             let mut buffer = self.worker.buffer.borrow_mut();
             match socket::recv(self.stream, &mut buffer) {
-                Ok(1..) if into.len() > MOST => return Err(Failed::Cut(Why::Refused)),
                 Ok(received @ 1..) => {
                     into.extend_from_slice(buffer.get(..received).unwrap_or_default());
                     return Ok(());

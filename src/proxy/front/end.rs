@@ -62,7 +62,7 @@ impl Session {
             }
             End::Cut(why) => {
                 tracing::debug!(?why, "a session is cut");
-                self.worker().tally().cut(why);
+                self.worker().tally().cut[why as usize].add(1);
                 socket::reset_on_close(&self.client);
             }
         }

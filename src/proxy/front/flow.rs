@@ -19,7 +19,6 @@ use crate::election::Time;
 use crate::proxy::copies::Waits;
 use crate::proxy::ledger::{Ledger, Why};
 use crate::proxy::socket;
-use crate::proxy::worker::Worker;
 
 /// Bytes moved in one direction before other sessions get their turn.
 pub(super) const TURN: usize = 512 * 1024;
@@ -366,19 +365,15 @@ impl Flow {
         let pipe = self.kept.as_mut().and_then(|kept| kept.pipe.as_mut());
         let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
         let sent = pipe.drain(road.to).map_err(|_| Fault::Sink)?;
-        if pipe.held() == 0 {
-            self.release(road.pass.worker);
+        // Nothing else is kept beside a pipe.
+        if pipe.held() == 0
+            && let Some(pipe) = self.kept.take().and_then(|kept| kept.pipe)
+        {
+            road.pass.worker.pipes.borrow_mut().give_back(pipe);
         }
         road.pass.worker.tally().spliced.add(sent as u64);
         self.count(sent, road);
         Poll::Ready(Ok(sent))
-    }
-
-    /// Returns the pipe. Nothing else is kept beside a pipe.
-    fn release(&mut self, worker: &Worker) {
-        if let Some(pipe) = self.kept.take().and_then(|kept| kept.pipe) {
-            worker.pipes.borrow_mut().give_back(pipe);
-        }
     }
 
     fn count(&mut self, sent: usize, road: &Road<'_>) {

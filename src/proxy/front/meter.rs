@@ -9,6 +9,7 @@ use crate::proxy::requests::Asked;
 use crate::proxy::users::Place;
 
 /// The times and bytes of one client, wherever its session goes.
+#[derive(Default)]
 pub(in crate::proxy) struct Meter {
     /// When it was accepted, and when data last passed, in units of [`UNIT`] since
     /// [`crate::proxy::ProxySettings::origin`].
@@ -33,17 +34,7 @@ impl Meter {
     /// A client that was accepted at this time.
     pub(in crate::proxy) fn new(now: Time) -> Meter {
         let now = units(now);
-        Meter {
-            since: now,
-            last: Cell::new(now),
-            up: Cell::new(0),
-            down: Cell::new(0),
-            told: Cell::new(false),
-            asked: Asked::default(),
-            place: Cell::new(None),
-            own: Cell::new(None),
-            streak: Cell::new(0),
-        }
+        Meter { since: now, last: Cell::new(now), ..Meter::default() }
     }
 
     /// Data passes at this time.

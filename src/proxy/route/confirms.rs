@@ -7,7 +7,7 @@ use crate::net::lock;
 use crate::proxy::Routed;
 
 /// Reports each route when all workers have confirmed it.
-pub(super) struct Confirms {
+pub(in crate::proxy) struct Confirms {
     state: Mutex<State>,
     routed: Routed,
 }
@@ -34,7 +34,7 @@ impl Confirms {
     }
 
     /// Worker `index` uses the route with this count, or a newer one.
-    pub(super) fn confirm(&self, index: usize, count: u64) {
+    pub(in crate::proxy) fn confirm(&self, index: usize, count: u64) {
         let mut state = lock(&self.state);
         if let Some(applied) = state.applied.get_mut(index) {
             *applied = count.max(*applied);
@@ -43,7 +43,7 @@ impl Confirms {
     }
 
     /// Confirms all routes, because all workers have ended.
-    pub(super) fn confirm_all(&self) {
+    pub(in crate::proxy) fn confirm_all(&self) {
         let mut state = lock(&self.state);
         state.applied.fill(u64::MAX);
         self.call(state);

@@ -59,13 +59,13 @@ impl Worker {
         }
         self.replies.settling.set(None);
         self.replies.held.set(settles);
-        self.shared.routes.confirm(self.index, count);
+        self.shared.routes.confirms.confirm(self.index, count);
     }
 
     /// Confirms the hold with this count when its replies have arrived.
     fn settle(&self, count: u64) {
         // All earlier routes are already replaced.
-        self.shared.routes.confirm(self.index, count - 1);
+        self.shared.routes.confirms.confirm(self.index, count - 1);
         let until = match self.replies.settling.get() {
             Some(settling) => settling.until,
             None => Instant::now() + SETTLING,
@@ -77,7 +77,7 @@ impl Worker {
     pub(super) fn settled(&self) {
         if let Some(settling) = self.replies.settling.take() {
             self.replies.held.set(true);
-            self.shared.routes.confirm(self.index, settling.count);
+            self.shared.routes.confirms.confirm(self.index, settling.count);
         }
     }
 

@@ -54,7 +54,7 @@ impl Worker {
         self.lists.running.set(true);
         let mut slot = Some(0);
         while let Some(from) = slot {
-            slot = self.relays.borrow().wake_few(from);
+            slot = self.relays.borrow().wake_from(from, |_| true);
             yield_now().await;
         }
         // Tasks run in the order in which they were woken, so all of them have had their turn.

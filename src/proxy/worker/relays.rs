@@ -47,7 +47,7 @@ pub(in crate::proxy) struct Relays {
     asking: Option<usize>,
 }
 
-struct Slot {
+pub(super) struct Slot {
     waker: Waker,
     visitor: bool,
     /// The last round in which the session reported its scripts, if it runs any by their SHA-1.
@@ -153,18 +153,13 @@ impl Relays {
         self.asking = self.asking.and_then(|from| self.wake_from(from, |it| it.scripts.is_some()));
     }
 
-    /// Wakes a few relays, starting at this slot. Returns the slot at which to continue.
-    pub(super) fn wake_few(&self, from: usize) -> Option<usize> {
-        self.wake_from(from, |_| true)
-    }
-
     /// Whether the requests of this slot wait for the end of a hold, or for the gate.
     pub(super) fn is_held(&self, slot: u32) -> bool {
         self.peek(slot).is_some_and(|slot| slot.parked.contains(&true))
     }
 
     /// Wakes some relays, starting at this slot. Returns the slot at which to continue.
-    fn wake_from(&self, from: usize, is_meant: impl Fn(&Slot) -> bool) -> Option<usize> {
+    pub(super) fn wake_from(&self, from: usize, is_meant: impl Fn(&Slot) -> bool) -> Option<usize> {
         let rest = self.slots.get(from..).unwrap_or_default();
         let some = rest.iter().take(BATCH).flatten().filter(|slot| is_meant(slot));
         some.for_each(|slot| slot.waker.wake_by_ref());
