@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use tokio::net::TcpStream;
 
 use super::end::End;
-use super::pass::{Fault, Pass, Permit, Verdict, Way};
+use super::pass::{Pass, Permit, Verdict, Way};
 use super::shared::streak;
 use super::splice::{self, Pipe};
 use crate::election::Time;
@@ -104,13 +104,13 @@ impl Flow {
         (kept.bytes, kept.clear - kept.sent)
     }
 
-    /// Moves available data. Ready at the end of file, when everything before it is written, or at
-    /// a fault.
+    /// Moves available data. Ready at the end of file, when everything before it is written, or when
+    /// the direction cannot continue.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         road: &mut Road<'_>,
-    ) -> Poll<Result<(), Fault>> {
+    ) -> Poll<Result<(), End>> {
         let mut turn = road.turn;
         while turn > 0 {
             if self.eof && self.kept.is_none() {
@@ -155,14 +155,14 @@ impl Flow {
         std::mem::take(&mut self.moved)
     }
 
-    fn step(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, Fault>> {
+    fn step(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
         let Some(kept) = &mut self.kept else { return self.take_in(cx, road) };
         if kept.sent < kept.clear || kept.pipe.is_some() {
             return self.write(cx, road);
         }
         if let Some(stop) = kept.stop {
             self.kept = None;
-            return Poll::Ready(Err(Fault::Stop(stop)));
+            return Poll::Ready(Err(stop));
         }
         if self.eof {
             // The rest of an incomplete request or reply, which will never be complete.
@@ -178,10 +178,10 @@ impl Flow {
         self.take_in(cx, road)
     }
 
-    fn take_in(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, Fault>> {
+    fn take_in(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
         ready!(road.pass.ask_to_read(road.ledger));
         if !self.unread {
-            ready!(road.from.poll_read_ready(cx)).map_err(|_| Fault::Source)?;
+            ready!(road.from.poll_read_ready(cx)).map_err(|_| road.pass.way.source_broke())?;
         }
         if !self.unread && self.body >= SPLICE_FROM && road.pass.worker.shared().settings.splice {
             let pipe = road.pass.worker.pipes.borrow_mut().take();
@@ -193,7 +193,7 @@ impl Flow {
     }
 
     /// Receives once, into the shared buffer. A few kept bytes are copied in front of the new ones.
-    fn read(&mut self, road: &mut Road<'_>) -> Poll<Result<usize, Fault>> {
+    fn read(&mut self, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
         let mut buffer = road.pass.worker.buffer.borrow_mut();
         let kept = self.kept.as_ref().map_or(&[][..], |kept| &kept.bytes);
         let front = if kept.len() <= buffer.len() / 2 { kept.len() } else { 0 };
@@ -214,7 +214,7 @@ impl Flow {
                 return self.pass_on(Cow::Borrowed(&buffer[..front + received]), None, road);
             }
             Err(error) if socket::is_retry(&error) => {}
-            Err(_) => return Poll::Ready(Err(Fault::Source)),
+            Err(_) => return Poll::Ready(Err(road.pass.way.source_broke())),
         }
         Poll::Ready(Ok(0))
     }
@@ -225,7 +225,7 @@ impl Flow {
         input: Cow<'_, [u8]>,
         mut waits: Option<Waits>,
         road: &mut Road<'_>,
-    ) -> Poll<Result<usize, Fault>> {
+    ) -> Poll<Result<usize, End>> {
         let permit = match road.pass.ask(road.ledger, false) {
             Poll::Ready(Ok(permit)) => permit,
             other => {
@@ -263,7 +263,7 @@ impl Flow {
             None => input,
         };
         let sent = if clear == 0 { Ok(0) } else { socket::send(road.to, &input[..clear]) };
-        let sent = sent.map_err(|_| Fault::Sink)?;
+        let sent = sent.map_err(|_| road.pass.way.sink_broke())?;
         if clear > 0 && !lapsed {
             *road.last = permit.now;
         }
@@ -278,7 +278,7 @@ impl Flow {
             // Data after a stop is discarded.
             bytes.truncate(clear);
         } else if bytes.len() - clear > KEPT_MAX {
-            return Poll::Ready(Err(Fault::Stop(End::Cut(Why::HalfRequest))));
+            return Poll::Ready(Err(End::Cut(Why::HalfRequest)));
         }
         // Data that a hold, an earlier request or an edit has stopped must be inspected again, even if nothing more
         // arrives.
@@ -295,13 +295,13 @@ impl Flow {
         input: &[u8],
         permit: &Permit,
         road: &mut Road<'_>,
-    ) -> Poll<Result<usize, Fault>> {
+    ) -> Poll<Result<usize, End>> {
         let cut = road.pass.shows_messages(road.ledger);
         let (mut bytes, taken) = road.ledger.unconfirmed(input, permit.held);
         let rest = input.get(taken..).unwrap_or_default();
         // Of what cannot be followed no reply can be told from another one.
         if road.ledger.is_tunnel() || rest.len() > KEPT_MAX || cut {
-            return Poll::Ready(Err(Fault::Stop(End::Cut(Why::Outstanding))));
+            return Poll::Ready(Err(End::Cut(Why::Outstanding)));
         }
         let clear = bytes.len();
         bytes.extend_from_slice(rest);
@@ -326,7 +326,7 @@ impl Flow {
         out
     }
 
-    fn splice(&mut self, mut pipe: Pipe, road: &mut Road<'_>) -> Poll<Result<usize, Fault>> {
+    fn splice(&mut self, mut pipe: Pipe, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
         match pipe.fill(road.from, self.body) {
             Ok(0) => self.eof = true,
             Ok(moved) => {
@@ -339,32 +339,32 @@ impl Flow {
             Err(error) if splice::is_unavailable(&error) => {
                 road.pass.worker.pipes.borrow_mut().refuse(&error);
             }
-            Err(_) => return Poll::Ready(Err(Fault::Source)),
+            Err(_) => return Poll::Ready(Err(road.pass.way.source_broke())),
         }
         road.pass.worker.pipes.borrow_mut().give_back(pipe);
         Poll::Ready(Ok(0))
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, Fault>> {
-        ready!(road.to.poll_write_ready(cx)).map_err(|_| Fault::Sink)?;
+    fn write(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
+        ready!(road.to.poll_write_ready(cx)).map_err(|_| road.pass.way.sink_broke())?;
         if self.kept.as_ref().is_some_and(|kept| kept.pipe.is_some()) {
             return self.write_pipe(road);
         }
         ready!(road.pass.ask(road.ledger, true))?;
         let Some(kept) = &mut self.kept else { return Poll::Ready(Ok(0)) };
         let rest = kept.bytes.get(kept.sent..kept.clear).unwrap_or_default();
-        let sent = socket::send(road.to, rest).map_err(|_| Fault::Sink)?;
+        let sent = socket::send(road.to, rest).map_err(|_| road.pass.way.sink_broke())?;
         kept.sent += sent;
         self.count(sent, road);
         self.tidy();
         Poll::Ready(Ok(sent))
     }
 
-    fn write_pipe(&mut self, road: &mut Road<'_>) -> Poll<Result<usize, Fault>> {
+    fn write_pipe(&mut self, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
         ready!(road.pass.ask(road.ledger, true))?;
         let pipe = self.kept.as_mut().and_then(|kept| kept.pipe.as_mut());
         let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
-        let sent = pipe.drain(road.to).map_err(|_| Fault::Sink)?;
+        let sent = pipe.drain(road.to).map_err(|_| road.pass.way.sink_broke())?;
         // Nothing else is kept beside a pipe.
         if pipe.held() == 0
             && let Some(pipe) = self.kept.take().and_then(|kept| kept.pipe)

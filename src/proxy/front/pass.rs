@@ -56,17 +56,16 @@ pub(super) struct Verdict {
     pub(super) edit: Option<Edit>,
 }
 
-/// Why a direction ends before its end of file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    /// Reading from the source socket failed.
-    Source,
-    /// Writing to the other socket failed.
-    Sink,
-    /// The route has changed.
-    Outdated,
-    /// The session state ended it.
-    Stop(End),
+impl Way {
+    /// What it means that reading fails in this direction.
+    pub(super) fn source_broke(self) -> End {
+        if self == Way::Requests { End::Client } else { End::Master }
+    }
+
+    /// What it means that writing fails.
+    pub(super) fn sink_broke(self) -> End {
+        if self == Way::Requests { End::Master } else { End::Client }
+    }
 }
 
 impl<'a> Pass<'a> {
@@ -76,12 +75,12 @@ impl<'a> Pass<'a> {
     }
 
     /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
-    /// opens, or earlier replies have come. `let_go`: the session state has already released these bytes.
-    pub(super) fn ask(&self, ledger: &Ledger, let_go: bool) -> Poll<Result<Permit, Fault>> {
+    /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has already released these bytes.
+    pub(super) fn ask(&self, ledger: &Ledger, let_go: bool) -> Poll<Result<Permit, End>> {
         let shared = self.worker.shared();
         let stamp = shared.routes.stamp();
         if stamp.generation() != self.generation {
-            return Poll::Ready(Err(Fault::Outdated));
+            return Poll::Ready(Err(End::Part(Parted::Outdated)));
         }
         let held = stamp.is_held();
         if held && self.is_stopped_by_hold(ledger, let_go) {

@@ -18,7 +18,7 @@ use super::flow::{Flow, Road, TURN};
 use super::moving;
 use super::notices;
 use super::parted::{Leftover, Parted, Session};
-use super::pass::{Fault, Pass, Way};
+use super::pass::{Pass, Way};
 use super::shared::streak;
 use crate::election::Time;
 use crate::proxy::back::{Connection, Own};
@@ -99,9 +99,17 @@ impl Drop for Relay {
 impl Link {
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.session.seat.enrol(cx.waker());
-        if self.session.worker().shared().routes.stamp().generation() != self.generation {
-            return self.outdated(cx);
+        let is_current =
+            self.session.worker().shared().routes.stamp().generation() == self.generation;
+        match if is_current { ready!(self.forward(cx)) } else { End::Part(Parted::Outdated) } {
+            End::Part(Parted::Outdated) => self.outdated(cx),
+            End::Part(Parted::Undone) => Poll::Ready(self.part(Parted::Undone)),
+            end => Poll::Ready(end),
         }
+    }
+
+    /// Moves the data of both directions, while the master is the current one.
+    fn forward(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         if !notices::follow_hold(&self.session, || self.only_waits()) {
             return Poll::Ready(End::Client);
         }
@@ -109,24 +117,16 @@ impl Link {
         // delivered.
         if !self.down.done
             && let Poll::Ready(done) = self.poll_down(cx)
+            && let Some(end) = self.after_down(done)
         {
-            if done == Err(Fault::Outdated) {
-                return self.turn(cx);
-            }
-            if let Some(end) = self.after_down(done) {
-                return Poll::Ready(end);
-            }
+            return Poll::Ready(end);
         }
         if !self.up.done
             && !self.has_had_its_turn()
             && let Poll::Ready(done) = self.poll_up(cx)
+            && let Some(end) = self.after_up(done)
         {
-            if done == Err(Fault::Outdated) {
-                return self.turn(cx);
-            }
-            if let Some(end) = self.after_up(done) {
-                return Poll::Ready(end);
-            }
+            return Poll::Ready(end);
         }
         match (self.up.done, self.down.done) {
             (true, _) if self.is_answered() => Poll::Ready(End::Complete),
@@ -138,14 +138,14 @@ impl Link {
         }
     }
 
-    fn poll_down(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
+    fn poll_down(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
         let (from, to, ledger) = (&self.master, &self.session.client, &mut self.session.ledger);
         let last = &mut self.session.last_reply;
         self.down.poll(cx, &mut Road { from, to, pass, ledger, last, turn: TURN })
     }
 
-    fn poll_up(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Fault>> {
+    fn poll_up(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         let turn = if self.takes_turns() { turns::BYTES } else { TURN };
         let pass = Pass::new(&self.session.seat, self.generation, Way::Requests);
         let (from, to, ledger) = (&self.session.client, &self.master, &mut self.session.ledger);
@@ -154,35 +154,24 @@ impl Link {
         self.up.poll(cx, &mut Road { from, to, pass, ledger, last, turn })
     }
 
-    fn after_down(&mut self, done: Result<(), Fault>) -> Option<End> {
+    fn after_down(&mut self, done: Result<(), End>) -> Option<End> {
         match done {
-            Ok(()) if self.session.ledger.has_quit() => Some(End::Complete),
-            Ok(()) | Err(Fault::Source) if self.may_outlive_master() => {
-                Some(End::Part(Parted::Lost))
+            Ok(()) if self.session.ledger.has_quit() => return Some(End::Complete),
+            Ok(()) | Err(End::Master) if self.may_outlive_master() => {
+                return Some(End::Part(Parted::Lost));
             }
-            Ok(()) => {
-                // If both directions are done, closing the socket signals the end.
-                if !self.up.done {
-                    socket::shutdown_write(&self.session.client);
-                }
-                self.down.done = true;
-                None
-            }
-            Err(Fault::Source) => Some(End::Master),
-            Err(Fault::Sink) if self.up.done => Some(End::Client),
-            Err(Fault::Sink) => {
-                // Requests that the client sent before it closed still go to the master.
-                (self.down, self.deaf) = (Flow::default(), true);
-                self.down.done = true;
-                None
-            }
-            // The next turn begins with that.
-            Err(Fault::Outdated) => None,
-            Err(Fault::Stop(end)) => Some(self.stop(end)),
+            // If both directions are done, closing the socket signals the end.
+            Ok(()) if self.up.done => {}
+            Ok(()) => socket::shutdown_write(&self.session.client),
+            // Requests that the client sent before it closed still go to the master.
+            Err(End::Client) if !self.up.done => (self.down, self.deaf) = (Flow::default(), true),
+            Err(end) => return Some(end),
         }
+        self.down.done = true;
+        None
     }
 
-    fn after_up(&mut self, done: Result<(), Fault>) -> Option<End> {
+    fn after_up(&mut self, done: Result<(), End>) -> Option<End> {
         match done {
             Ok(()) if self.deaf => return Some(End::Client),
             Ok(()) if self.is_answered() => return Some(End::Complete),
@@ -192,12 +181,9 @@ impl Link {
                 socket::shutdown_write(&self.master)
             }
             Ok(()) => self.session.worker().wait_for_last_replies(self.session.seat.slot()),
-            Err(Fault::Source) => return Some(End::Client),
             // The master may have sent a reply before that. The end of its data ends the session.
-            Err(Fault::Sink) if !self.down.done => self.up = Flow::default(),
-            Err(Fault::Sink) => return Some(End::Master),
-            Err(Fault::Outdated) => return None,
-            Err(Fault::Stop(end)) => return Some(self.stop(end)),
+            Err(End::Master) if !self.down.done => self.up = Flow::default(),
+            Err(end) => return Some(end),
         }
         self.up.done = true;
         None

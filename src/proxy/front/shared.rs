@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Waker, ready};
 use super::end::End;
 use super::notices;
 use super::parted::{Leftover, Parted, Session};
-use super::pass::{Fault, Pass, Permit, Way};
+use super::pass::{Pass, Permit, Way};
 use crate::proxy::back::{Master, Own, Share};
 use crate::proxy::commands::Kind;
 use crate::proxy::copies::Waits;
@@ -243,12 +243,10 @@ impl Core {
     /// Sends the replies to the client.
     fn deliver(&mut self) -> Poll<Option<End>> {
         let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        let permit = match ready!(pass.ask(&self.session.ledger, false)) {
-            Ok(permit) => permit,
-            Err(Fault::Outdated) => return self.outdated().map(Some),
-            Err(_) => return Poll::Ready(Some(End::Master)),
-        };
-        self.confirm(&permit)
+        match ready!(pass.ask(&self.session.ledger, false)) {
+            Ok(permit) => self.confirm(&permit),
+            Err(_) => self.outdated().map(Some),
+        }
     }
 
     /// The same with a permit, when enough copies have what the replies show.

@@ -28,11 +28,6 @@ impl Link {
         self.stuck().map_or(End::Part(parted), End::Cut)
     }
 
-    /// How the session ends if its data asks for this end.
-    pub(super) fn stop(&self, end: End) -> End {
-        if let End::Part(parted) = end { self.part(parted) } else { end }
-    }
-
     /// The route has changed. Data of the old master may have arrived without being inspected. In a
     /// switchover it can state that requests were not executed. Any other data is a reply that the
     /// client will not receive. Pending while the client still waits for replies that the next master confirms, or that the

@@ -76,6 +76,9 @@ impl Link {
         if sent < errors.len() {
             return End::Cut(Why::Outstanding);
         }
-        self.stop(self.session.after_unconfirmed(self.generation))
+        match self.session.after_unconfirmed(self.generation) {
+            End::Part(parted) => self.part(parted),
+            end => end,
+        }
     }
 }
