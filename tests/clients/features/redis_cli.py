@@ -143,5 +143,6 @@ def big():
 
 FEATURES = [pipelines, transactions, scripts, messages, streams, scan, blocking]
 if WORK["protocol"] == 3:
-    FEATURES.append(tracking)
-go_through([*FEATURES, big])
+    # Large values are the same with both.
+    FEATURES += [tracking, big]
+go_through(FEATURES)

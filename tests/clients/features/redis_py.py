@@ -157,5 +157,6 @@ def big():
 
 FEATURES = [pipelines, transactions, scripts, messages, streams, scan, blocking, tracking]
 if WORK["protocol"] == 3:
-    FEATURES.append(caching)
-go_through([*FEATURES, big])
+    # Large values are the same with both.
+    FEATURES += [caching, big]
+go_through(FEATURES)
