@@ -75,7 +75,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
-    /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has already released these bytes.
+    /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has
+    /// already released these bytes.
     pub(super) fn ask(&self, ledger: &Ledger, let_go: bool) -> Poll<Result<Permit, End>> {
         let shared = self.worker.shared();
         let stamp = shared.routes.stamp();
