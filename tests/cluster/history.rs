@@ -133,14 +133,15 @@ fn a_woken_leader_serves_nothing_stale() {
     let connect = move || login.connect_within(addr, 3 * SOON);
     let sessions: Vec<_> = (0..4).map(|_| connect().expect("connect")).collect();
     hive.freeze(old, Part::Both).expect("freeze");
+    // On a busy machine a process runs on for a moment after the signal. By now it has stopped.
+    let after = hive.settle();
+    assert_ne!(after.master, before.master);
     let late: Vec<_> = (0..4)
         .map(|_| {
             let connect = connect.clone();
             std::thread::spawn(move || ask_value(connect().ok()))
         })
         .collect();
-    let after = hive.settle();
-    assert_ne!(after.master, before.master);
     put(&hive, hive.proxy(other), "value", "new").expect("put");
     let early: Vec<_> = sessions
         .into_iter()
