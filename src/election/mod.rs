@@ -236,9 +236,9 @@ impl Core {
     }
 
     /// When the local Redis answered last, on the driver's clock. `None`: not since this process was last suspended for
-    /// long.
+    /// long. The first answer after that does not count: it may have waited in the socket.
     pub fn answered(&self) -> Option<Time> {
-        let at = self.local.read_at().filter(|at| *at >= self.clock.woke())?;
+        let at = self.local.read_since(self.clock.woke())?;
         Some(self.clock.raw(at))
     }
 

@@ -237,3 +237,18 @@ fn x116_a_detached_replica_is_not_ahead_of_its_master() {
         w.ends_with(5 * SEC, w.data(A));
     });
 }
+
+/// The read endpoint would take the copy for one that is in sync.
+#[test]
+fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
+    execution(3, plain, |w| {
+        w.settled();
+        let waiting = Input::Redis(w.look(B, w.redis_addr(B)));
+        w.freeze_hive(B, 3 * SEC);
+        w.freeze_redis(B, 4 * SEC);
+        w.input(SEC, B, w.running(B).life, waiting);
+        w.run_for(3 * SEC + 100 * MS);
+        assert_eq!(w.running(B).core.answered(), None);
+        w.expect(3 * SEC, "its Redis answers", |w| w.running(B).core.answered().is_some());
+    });
+}

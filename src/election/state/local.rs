@@ -27,6 +27,8 @@ pub struct Origin {
 pub struct Local {
     /// The latest copy state of the current Redis process, and when it was read.
     passport: Option<(Passport, Time)>,
+    /// When the reading before that one arrived. The latest one was requested afterwards.
+    read_before: Option<Time>,
     /// It answers orders now.
     answers: bool,
     /// Since when it has answered, or when it last began to.
@@ -108,6 +110,7 @@ impl Local {
         if loaded && state_of(&passport) == CopyState::Complete {
             self.root = self.sync_from.map(|origin| origin.root);
         }
+        self.read_before = self.read_at();
         self.passport = Some((passport, now));
         if !self.answers {
             self.answers_since = now;
@@ -124,6 +127,11 @@ impl Local {
     /// When that was read.
     pub fn read_at(&self) -> Option<Time> {
         self.passport.map(|(_, at)| at)
+    }
+
+    /// The same, unless that reading may have been requested before this time.
+    pub fn read_since(&self, since: Time) -> Option<Time> {
+        self.read_at().filter(|at| self.read_before.unwrap_or(*at) >= since)
     }
 
     /// Whether it answers orders now.
