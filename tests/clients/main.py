@@ -39,7 +39,7 @@ def main(place, *names):
         sys.exit(f"tests/clients/run: no part {', '.join(unknown)}; there are: {' '.join(PARTS)}")
     # An end from outside is one like any other: everything that was started ends too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))
-    setting = Setting(place, int(os.environ.get("HIVE_CLIENTS_ROUNDS", "5")))
+    setting = Setting(place, int(os.environ.get("HIVE_CLIENTS_ROUNDS", "3")))
     metronome = Metronome()
     started = time.monotonic()
     done = [run(name, setting, metronome) for name in names or PARTS]

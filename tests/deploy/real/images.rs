@@ -14,9 +14,10 @@ pub const FOLDER: &str = "image";
 const BUILDER: &str = "localhost/redis-hive-builder:local";
 /// Paths, no network, and a faster compiler: the profile of a release keeps one core busy for five minutes. `tests/run` lets whole
 /// hives run this program, so it also checks for overflows. It is larger than a release all the same.
-const SET: [&str; 6] = [
+const SET: [&str; 7] = [
     "ENV PATH=/usr/bin:/bin",
     "ENV CARGO_NET_OFFLINE=true",
+    "ENV MALLOC_CONF=thp:always,metadata_thp:always",
     "ENV CARGO_PROFILE_RELEASE_OPT_LEVEL=s",
     "ENV CARGO_PROFILE_RELEASE_LTO=off",
     "ENV CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16",
