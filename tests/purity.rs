@@ -37,15 +37,14 @@ fn compile(root: &Path, out: &Path) -> Output {
         .expect("rustc is there")
 }
 
-/// Mounts a copy of the core with a line put in front of one of its files, and compiles that.
+/// Mounts a copy of the core with these lines added to one of its files, and compiles that.
 fn compile_with(planted: &str) -> Output {
     let scratch = Scratch::new(&format!("planted-{}", planted.len()));
     let copy = scratch.0.join("election");
     copy_tree(&election(), &copy);
     let file = copy.join("types.rs");
     let text = std::fs::read_to_string(&file).expect("types.rs");
-    // Inner documentation must stay in front of everything.
-    std::fs::write(&file, format!("{text}\nmod planted {{ {planted} }}\n")).expect("a copy");
+    std::fs::write(&file, format!("{text}\nmod planted {{\n{planted}}}\n")).expect("a copy");
     let root = scratch.0.join("lib.rs");
     let mount = MOUNT.replace("../../src/election/mod.rs", "election/mod.rs");
     assert_ne!(mount, MOUNT, "the mount names the core by its path");
@@ -83,17 +82,19 @@ fn the_core_needs_no_standard_library() {
 fn nothing_impure_can_enter() {
     let harmless = compile_with("pub use core::time::Duration;");
     assert!(harmless.status.success(), "the copy itself compiles:\n{}", told(&harmless));
-    for planted in [
-        "pub use std::time::Instant;",
-        "pub use std::collections::HashMap;",
-        "pub use std::net::TcpStream as Stream;",
-        "pub use tokio::sync::mpsc::Sender;",
-        "pub use crate::proxy::Everything as Any;",
-    ] {
-        let output = compile_with(planted);
-        assert!(!output.status.success(), "`{planted}` was let in");
-        let why = told(&output);
-        let named = ["std", "tokio", "proxy"].iter().any(|word| why.contains(&format!("`{word}`")));
-        assert!(named, "`{planted}` must be the reason:\n{why}");
+    let impure = [
+        ("std", "std::time::Instant"),
+        ("std", "std::collections::HashMap"),
+        ("std", "std::net::TcpStream"),
+        ("tokio", "tokio::sync::mpsc::Sender"),
+        ("proxy", "crate::proxy::Everything"),
+    ];
+    let line = |path: &str| format!("pub use {path};\n");
+    let output = compile_with(&impure.map(|(_, path)| line(path)).concat());
+    let why = told(&output);
+    for (name, path) in impure {
+        let is_reason =
+            |error: &str| error.contains(&line(path)) && error.contains(&format!("`{name}`"));
+        assert!(why.split("error[").any(is_reason), "`{path}` was let in:\n{why}");
     }
 }
