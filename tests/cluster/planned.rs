@@ -119,13 +119,18 @@ fn switchover_is_refused_with_the_reason() {
     assert_eq!(cli(&hive, follower, &["resume"]).code, Some(0));
     wait_until("nobody is paused", SOON, || all_paused(&hive, false));
 
-    // It says so and still serves: nobody is moved there.
+    // It says so and still serves its subscriber: nobody is moved there.
+    let mut connection = hive.connect(hive.proxy(follower)).expect("a connection");
+    let mut subscriber = connection.as_pubsub();
+    subscriber.subscribe("channel").expect("subscribe");
     hive.stop(follower, Part::Hive, Duration::ZERO).expect("stop");
     wait_until("the leader knows that it stops", SOON, || {
-        let said = asked(&hive, before.leader, follower);
-        assert_eq!(said.code, Some(1), "{said:?}");
-        said.text.contains("is stopping").then_some(())
+        let status = hive.status(before.leader)?;
+        status["peers"].as_array()?.iter().any(|peer| peer["role"] == "draining").then_some(())
     });
+    let said = asked(&hive, before.leader, follower);
+    assert_eq!(said.code, Some(1), "{said:?}");
+    assert!(said.text.contains("is stopping"), "{said:?}");
     assert_eq!(hive.status(before.leader).map(|s| s["epoch"] == before.epoch), Some(true));
     let written = writer.stop();
     assert_eq!(written.errors, 0, "{:?}", written.first_error);
