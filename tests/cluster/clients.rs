@@ -19,6 +19,8 @@ mod keys;
 
 /// A client that has no answer after this long gives its connection up.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The pause of a writer after each write.
+const PAUSE: Duration = Duration::from_millis(1);
 
 /// The credentials for Redis.
 #[derive(Clone)]
@@ -190,7 +192,7 @@ impl Writer {
     /// Starts it; its keys are `prefix:N`. It has written once when this returns.
     #[track_caller]
     pub fn start(hive: &Hive, prefix: &str, addrs: &[SocketAddr]) -> Self {
-        Self::run(hive, Request::Set { prefix: prefix.to_owned() }, addrs, Duration::from_millis(1))
+        Self::run(hive, Request::Set { prefix: prefix.to_owned() }, addrs, PAUSE)
     }
 
     /// The same with a longer pause after each write, for tests that only expect no error.
@@ -203,7 +205,7 @@ impl Writer {
     /// The same for one that increments this key.
     #[track_caller]
     pub fn count(hive: &Hive, key: &str, addrs: &[SocketAddr]) -> Self {
-        Self::run(hive, Request::Incr { key: key.to_owned() }, addrs, Duration::from_millis(1))
+        Self::run(hive, Request::Incr { key: key.to_owned() }, addrs, PAUSE)
     }
 
     #[track_caller]
@@ -258,13 +260,14 @@ impl Drop for Writer {
 pub struct Crew(Vec<Writer>);
 
 impl Crew {
-    /// Starts `count` of them; their keys are `prefix:WRITER:N`.
+    /// Starts `count` of them; their keys are `prefix:WRITER:N`. Together they write as much as two single writers at most.
     #[track_caller]
     pub fn start(hive: &Hive, prefix: &str, hosts: &[u8], count: usize) -> Self {
         let writer = |id: usize| {
             let mut addrs: Vec<_> = hosts.iter().map(|host| hive.proxy(*host)).collect();
             addrs.rotate_left(id % hosts.len());
-            Writer::start(hive, &format!("{prefix}:{id}"), &addrs)
+            let request = Request::Set { prefix: format!("{prefix}:{id}") };
+            Writer::run(hive, request, &addrs, PAUSE.max(PAUSE * count as u32 / 2))
         };
         Self((0..count).map(writer).collect())
     }
