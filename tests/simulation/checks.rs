@@ -53,6 +53,8 @@ pub struct Checks {
     /// The Redis whose leader stepped down for another one with less data: more holders (5) and more
     /// reach (4.11) count before more bytes.
     pub gave_up: [Option<redis_hive::election::Id>; MAX_HOSTS],
+    /// What the master of each such leader had then.
+    pub discarded: Vec<Data>,
     /// When the Redis of each host was started.
     pub redis_born: [Micros; MAX_HOSTS],
     /// The history of a file that replaces the data of the hive.
@@ -303,6 +305,11 @@ impl World {
         // The master has gone on since the file was begun: its node knows the term of what it has now.
         let now = self.hosts[at].redis.data;
         let master = if self.all.is_prefix(theirs, now) { now } else { theirs };
+        // The term of a replica of that side may only be known from the copy of its master, which is replaced too.
+        let unknown =
+            self.hosts[host].hive.as_ref().and_then(|hive| hive.core.copy().0?.term).is_none();
+        let discarded = self.checks.discarded.iter().any(|data| self.all.is_prefix(mine, *data));
+        let gave_up = gave_up || (unknown && discarded);
         if self.ranks_first(host, (master, sync.offset)) && minded && !gave_up {
             self.violated("INV-30", host, || format!("{lost} writes given up for {who}"));
         }

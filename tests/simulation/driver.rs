@@ -32,7 +32,10 @@ impl World {
             return;
         }
         self.step(host, input);
-        self.arm(host);
+        match self.config.gathers {
+            0 => self.arm(host),
+            time => self.after(time, Event::Tick { host, life }),
+        }
     }
 
     fn wake_late(&mut self, host: usize, life: u32) {

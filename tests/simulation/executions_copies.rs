@@ -252,3 +252,21 @@ fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
         w.expect(3 * SEC, "its Redis answers", |w| w.running(B).core.answered().is_some());
     });
 }
+
+/// The last reading of its sidecar shows an empty Redis.
+#[test]
+fn x118_a_replica_hangs_as_soon_as_it_has_its_first_copy() {
+    execution(2, plain, |w| {
+        w.settled();
+        w.write_some(A, 30);
+        let kept = w.data(A);
+        w.crash_redis(B);
+        w.start_redis(B);
+        w.expect(5 * SEC, "B has the data", |w| w.data(B) == kept && w.replicates(B, A));
+        w.busy_redis(B, 4 * SEC);
+        w.crash_both(A);
+        w.moment(SEC);
+        w.start_both(A);
+        w.ends_with(10 * SEC, kept);
+    });
+}

@@ -97,6 +97,26 @@ fn x5_the_address_of_the_dead_master_goes_to_a_stranger() {
     });
 }
 
+/// C misses the vote, for which it would have detached its Redis.
+#[test]
+fn x119_also_while_a_follower_cannot_reach_the_new_master() {
+    execution(3, plain, |w| {
+        w.settled();
+        let (kept, addr) = (w.data(B), w.hosts[A].ip);
+        w.part(B, C, false, true);
+        w.power_off(A);
+        w.run_for(700 * MS);
+        w.freeze_hive(C, 900 * MS);
+        w.expect(2 * SEC, "C follows B", |w| w.routes_to(C, B));
+        w.run_for(2 * SEC);
+        w.hosts[A].ip = ip(100, A);
+        w.stranger_at(addr, Stranger::Welcomes);
+        w.run_for(5 * SEC);
+        w.mend();
+        w.ends_with(5 * SEC, kept);
+    });
+}
+
 /// The node that could say so has just started, and nobody tells it anything: no DNS, no peer.
 #[test]
 fn x5_also_while_the_other_node_starts() {

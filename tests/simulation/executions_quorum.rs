@@ -262,3 +262,29 @@ fn new_masters(w: &mut World) {
     w.run_for(4 * SEC);
     assert_eq!(w.clients.refused, 0, "writes were refused");
 }
+
+/// Nobody has detached the Redis of A: it still answers as master, and each vote request of the other node is newer than
+/// the last reading of it.
+#[test]
+fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
+    execution(3, two, |w| {
+        w.settled_together();
+        w.isolate(A, true, true);
+        w.write_some(A, 3);
+        let successor =
+            |w: &World| [B, C].into_iter().find(|it| w.role(*it) == Some(NodeRole::Leader));
+        w.expect(5 * SEC, "another node leads", |w| successor(w).is_some());
+        let (dies, stays) = if successor(w) == Some(B) { (B, C) } else { (C, B) };
+        w.run_for(SEC);
+        w.write_some(dies, 1);
+        w.expect(SEC, "the replica has it", |w| w.data(stays) == w.data(dies));
+        let kept = w.data(stays);
+        w.crash_both(dies);
+        w.run_for(SEC);
+        w.mend();
+        w.moment(SEC);
+        w.expect(3 * SEC, "the better copy leads", |w| w.agreed() == Some(stays));
+        w.start_both(dies);
+        w.ends_with(10 * SEC, kept);
+    });
+}

@@ -160,15 +160,16 @@ fn x86_a_second_follower_becomes_fit_while_the_first_one_is_ahead() {
         w.settled();
         w.start_writers();
         [B, C].into_iter().for_each(|client| w.shut_door(client, A, Path::Dropped));
-        w.expect(7 * SEC, "B leads", |w| w.agreed() == Some(B));
+        w.expect(7 * SEC, "B or C leads", |w| w.agreed().is_some_and(|host| host != A));
+        let (leader, other) = if w.agreed() == Some(B) { (B, C) } else { (C, B) };
         [B, C].into_iter().for_each(|client| w.shut_door(client, A, Path::Open));
         w.run_for(23 * SEC);
         w.moment(8 * SEC);
         w.stop_writers();
         w.run_for(100_000);
-        let kept = w.data(C);
-        [A, C].into_iter().for_each(|client| w.shut_door(client, B, Path::Dropped));
-        w.expect(7 * SEC, "another one leads", |w| w.agreed().is_some_and(|host| host != B));
+        let kept = w.data(other);
+        [A, other].into_iter().for_each(|client| w.shut_door(client, leader, Path::Dropped));
+        w.expect(7 * SEC, "another one leads", |w| w.agreed().is_some_and(|host| host != leader));
         w.ends_with(6 * SEC, kept);
     });
 }

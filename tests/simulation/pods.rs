@@ -41,7 +41,11 @@ impl World {
         hive.ends_at = Some(self.now + drain);
         let life = hive.life;
         self.tell(host, || format!("hive may end, in {} ms", drain / MS));
-        self.check_last_copy(host);
+        // It stays after all when it reads that the first key was written.
+        let copy = self.running(host).core.copy().0.map(|copy| copy.passport);
+        if !copy.is_some_and(|it| it.upstream.is_none() && it.keys == 0) {
+            self.check_last_copy(host);
+        }
         self.after(drain, Event::Ends { host, life });
     }
 

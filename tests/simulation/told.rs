@@ -14,11 +14,12 @@ impl World {
                 self.check_new_leader(host, new);
                 self.checks.moves.extend(new.has_moved().then_some((host, new.planned)));
             }
-            let run_id = self.hosts[host].redis.run_id;
+            let (run_id, data) = (self.hosts[host].redis.run_id, self.hosts[host].redis.data);
             let Some(hive) = self.hosts[host].hive.as_mut() else { return };
             match kind {
                 EventKind::SteppedDown { cause: Cause::Rivals | Cause::Reach, discards } => {
                     self.checks.gave_up[host] = Some(run_id);
+                    self.checks.discarded.push(data);
                     hive.discards = discards;
                 }
                 EventKind::BytesLost { bytes } => hive.discards = Some(bytes),

@@ -40,6 +40,9 @@ pub struct Config {
     pub load: (Micros, Micros),
     /// How long a hive that may end goes on serving: shortest and longest.
     pub drain: (Micros, Micros),
+    /// How long after an input a hive may go on reading before its turn. A real one reads all that has arrived, so it
+    /// judges a vote request together with the state that was sent after it.
+    pub gathers: Micros,
     /// Mean time between two writes of one client.
     pub write_every: Micros,
     /// Clients delete as many keys as they set.
@@ -77,6 +80,7 @@ impl Config {
             transfer: (5 * MS, 30 * MS),
             load: (5 * MS, 30 * MS),
             drain: (0, 2 * SEC),
+            gathers: seed % 2 * 600,
             write_every: 40 * MS,
             deletes: false,
             clock_stands: false,

@@ -1,15 +1,15 @@
 //! ELECTION 2.7: an empty Redis becomes master only if no node holds a copy.
 
-use super::super::types::RedisAddr;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::election::Core;
 use crate::election::facts::copies::state_of;
+use crate::election::frame::State;
 use crate::election::io::{Dialled, RedisView};
 use crate::election::state::ADDRESSES_MAX;
-use crate::election::types::{CopyState, NodeId};
+use crate::election::types::{CopyState, NodeId, RedisAddr};
 use crate::election::waits::{Wait, WaitsFor};
 
 /// What is known of one listed address.
@@ -132,8 +132,10 @@ impl Core {
             _ => None,
         };
         if let Some(peer) = self.peers.heard(node, self.now()) {
-            let known =
-                |state: &crate::election::frame::State| state.copy.is_some() || state.witness;
+            // A Redis that was attached to a master may have got its copy since it was last read.
+            let known = |state: &State| {
+                state.witness || state.copy.is_some_and(|it| !it.passport.is_attached())
+            };
             let stated = peer.state.as_ref().is_some_and(known);
             if stated || blank.is_some() || view == Some(RedisView::Gone) {
                 return Found::Nothing;

@@ -139,15 +139,14 @@ impl Core {
         })
     }
 
-    /// The best complete copy by data among this node and all reachable ones, of those reported
-    /// before `until`.
-    fn best_copy(&self, until: Option<Time>) -> Option<Copy> {
+    /// The best complete copy by data among this node and all reachable ones. Copies of the stream `without` do not count.
+    fn best_copy(&self, without: Option<Id>) -> Option<Copy> {
         let reach = self.reach();
-        let others = self.peers.reachable(self.now()).filter(|(_, peer, state)| {
-            until.is_none_or(|until| peer.received <= until) && state.redis_answers
-        });
+        let others = self.peers.reachable(self.now()).filter(|(_, _, state)| state.redis_answers);
         let copies = others.filter_map(|(_, _, state)| state.copy).chain(self.local.copy());
-        copies.filter(|copy| copy.state == CopyState::Complete).max_by(|a, b| reach.by_data(a, b))
+        let counts = |copy: &Copy| Some(copy.passport.replid) != without;
+        let complete = copies.filter(|copy| copy.state == CopyState::Complete);
+        complete.filter(counts).max_by(|a, b| reach.by_data(a, b))
     }
 
     /// Everything in reach, for ranking copies.
@@ -231,13 +230,14 @@ impl Core {
     }
 
     fn own_living(&self) -> Option<Living> {
-        let (passport, read) = (self.local.passport()?, self.local.read_at());
+        let passport = self.local.passport()?;
         // A running order may still change the copy state.
         let settled = self.orders.out().is_none() && self.local.silent_since().is_none();
         if self.local.is_overruled() || self.local.is_gone() || !settled {
             return None;
         }
-        self.living_at(self.set.redis, &passport, self.best_copy(read))
+        // A copy of the stream that this master writes can only be behind, whatever the two readings show.
+        self.living_at(self.set.redis, &passport, self.best_copy(Some(passport.replid)))
     }
 
     fn living_at(&self, addr: RedisAddr, passport: &Passport, bar: Option<Copy>) -> Option<Living> {

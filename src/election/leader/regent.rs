@@ -57,8 +57,11 @@ impl Core {
                 && state.redis_answers
                 && !state.stopping
         });
-        let Some((to, _, _)) = beside else { return false };
-        if self.dies_too_often(to) {
+        let Some((to, peer, _)) = beside else { return false };
+        // 8: its lease counts from a frame of its own that this node has confirmed.
+        let mut confirmed = self.speech.last().into_iter().flat_map(|said| &said.hears);
+        let is_confirmed = confirmed.any(|it| it.node == to && it.incarnation == peer.incarnation);
+        if !is_confirmed || self.dies_too_often(to) {
             return false;
         }
         let Some(epoch) = self.begin_epoch(to).filter(|epoch| *epoch < Epoch::MAX) else {

@@ -122,11 +122,8 @@ impl Core {
     /// never belonged to this hive answers there. Redis itself may report a working link for up to a
     /// minute.
     fn forsaken(&self) -> bool {
-        let attached = |passport: &Passport| !passport.parked() && !passport.takes_file();
-        let Some(passport) = self.local.passport().filter(attached) else {
-            return false;
-        };
-        let Some(upstream) = passport.upstream else { return false };
+        let attached = self.local.passport().filter(Passport::is_attached);
+        let Some(upstream) = attached.and_then(|passport| passport.upstream) else { return false };
         let (now, since) = match self.role.now() {
             Role::Candidate(candidate) => (self.now(), candidate.began()),
             _ => (self.now(), self.clock.woke()),
@@ -156,7 +153,7 @@ impl Core {
             return (complete && !compared).then_some(RedisOrder::Park);
         }
         if !self.is_met(master) {
-            return None;
+            return self.is_stranded(&passport).then_some(RedisOrder::Park);
         }
         if complete && !passport.parked() {
             let given_up = self.watched_run(master).map_or(0, |far| given_up(&passport, &far));
@@ -165,6 +162,16 @@ impl Core {
             return Some(if rescue { RedisOrder::Rescue } else { RedisOrder::Park });
         }
         (!self.is_held_back(master)).then_some(RedisOrder::Follow(master.addr))
+    }
+
+    /// 2.10: whether the master does not answer this node, whose Redis still replicates an address that belongs to no
+    /// heard node. It would copy whatever uses that address next.
+    fn is_stranded(&self, passport: &Passport) -> bool {
+        let watched = self.copies.watched();
+        let mut heard = self.peers.states(self.now());
+        passport.is_attached()
+            && watched.is_some_and(|watched| watched.gone || watched.silent_since.is_some())
+            && heard.all(|(_, _, state)| state.redis != passport.upstream)
     }
 
     /// What the watched connection shows of this master.

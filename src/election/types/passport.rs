@@ -46,6 +46,11 @@ impl Passport {
         matches!(self.upstream, Some(RedisAddr::PARKED | RedisAddr::HANDED_OVER))
     }
 
+    /// Whether it replicates another Redis, or tries to.
+    pub fn is_attached(&self) -> bool {
+        self.upstream.is_some() && !self.parked() && !self.takes_file()
+    }
+
     /// Whether the two have a replication id in common, so that one is a continuation of the other.
     pub fn shares_history(&self, other: &Passport) -> bool {
         let mine = [self.replid, self.replid2];
