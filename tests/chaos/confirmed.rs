@@ -12,22 +12,20 @@ use super::lab;
 use super::load::Amount;
 use super::net::Ports;
 use super::plan::FEW;
-use super::run::{Chaos, Done, Loss, SOON, Step};
+use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
 
-/// A full copy of so much takes longer than the new master lives.
-const FILL_MIB: usize = 130;
 /// What the old master takes alone, in MiB: more than the clients write elsewhere.
-const ALONE_MIB: usize = 24;
+const ALONE_MIB: usize = 4;
 const CONFIRMED: u32 = 200;
-/// All is well after two full copies of that.
-const COPIED: Duration = Duration::from_secs(20);
+/// The new master waits for so many microseconds after each key of a full copy: it dies before the copy is complete.
+const SLOW_COPY: u32 = 50_000;
 /// No large values: they would make the other side's copy the longer one.
 pub const SMALL: Amount = Amount { big_every: None, ..FEW };
 
 pub const STEPS: [Step; 1] = [Step {
     name: "a master that was cut off returns with more bytes, and its successor dies",
     loss: Loss::Tail,
-    within: COPIED,
+    within: LATER,
     run: returns_with_more,
 }];
 
@@ -35,17 +33,11 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Values that do not compress.
-fn big(c: &mut Chaos) -> Vec<u8> {
-    (0..1 << 17).flat_map(|_| c.rng.next().to_le_bytes()).collect()
-}
-
 fn returns_with_more(c: &mut Chaos) -> Done {
     let before = c.ready()?;
-    fill(c, before.master).map_err(text)?;
     let others = c.others(before.master);
     c.hive.lab.change(|net| net.cut(&[before.master], &others, Ports::All)).map_err(text)?;
-    let alone = write_alone(c, before.master);
+    let alone = write_alone(before.master);
     let (leader, other) = successor(c, &others)?;
     let mut master = c.hive.redis(leader).map_err(text)?;
     let (long, short) = (offset(c, before.master)?, offset(c, leader)?);
@@ -62,10 +54,12 @@ fn returns_with_more(c: &mut Chaos) -> Done {
             return Err(format!("{have} replicas confirm write {number}"));
         }
     }
+    let slow = ("SET", "rdb-key-save-delay", SLOW_COPY);
+    redis::cmd("CONFIG").arg(slow).exec(&mut master).map_err(text)?;
     c.hive.lab.change(|net| net.heal()).map_err(text)?;
     c.wait(150, 500);
     c.hive.kill(leader, Part::Both).map_err(text)?;
-    let settled = c.hive.settle(COPIED);
+    let settled = c.hive.settle(LATER);
     let missing = settled.and_then(|(now, _)| missing(c, now.master).map_err(text));
     c.hive.revive(leader, Part::Both).map_err(text)?;
     match missing? {
@@ -74,27 +68,13 @@ fn returns_with_more(c: &mut Chaos) -> Done {
     }
 }
 
-/// Makes the data set large, once.
-fn fill(c: &mut Chaos, master: u8) -> RedisResult<()> {
-    let mut connection = c.hive.redis(master)?;
-    if redis::cmd("EXISTS").arg("fill:0").query::<u32>(&mut connection)? > 0 {
-        return Ok(());
-    }
-    for number in 0..FILL_MIB {
-        let value = big(c);
-        redis::cmd("SET").arg(format!("fill:{number}")).arg(value).exec(&mut connection)?;
-    }
-    redis::cmd("WAIT").arg(2).arg(2500).query::<u32>(&mut connection)?;
-    Ok(())
-}
-
 /// Clients of the node that is cut off go on, as long as it lets them.
-fn write_alone(c: &mut Chaos, master: u8) -> usize {
-    let value = big(c);
+fn write_alone(master: u8) -> usize {
+    let value = vec![b'v'; 1 << 20];
     let addr = SocketAddr::from((lab::watched(master), PROXY_PORT));
     let Ok(mut connection) = connect(addr, Duration::from_secs(1)) else { return 0 };
     let mut write = |number: &usize| {
-        let key = format!("alone:{}", number % 8);
+        let key = format!("alone:{number}");
         redis::cmd("SET").arg(key).arg(&value[..]).exec(&mut connection).is_ok()
     };
     (0..ALONE_MIB).take_while(|number| write(number)).count()
