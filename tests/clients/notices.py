@@ -12,6 +12,9 @@ from redis.retry import Retry
 
 from programs import Program
 
+# Switchovers until both libraries have had a request waiting in one.
+TRIES = 5
+
 
 class Heard(logging.Handler):
     """Counts the notifications that redis-py writes to its log."""
@@ -42,7 +45,7 @@ def run(checks, hive, setting):
         node.hear()
         loads = [threads.submit(count, address, ended) for address in proxies]
         try:
-            for _ in range(setting.rounds):
+            for _ in range(TRIES):
                 hive.slow_switchover()
                 if all(told.get("FAILED_OVER") for told in (heard.counts, node.report()["told"])):
                     break
