@@ -9,7 +9,7 @@ use crate::proxy::back::Own;
 use crate::proxy::commands::{self, Kind};
 use crate::proxy::ledger::split;
 use crate::proxy::worker::Seat;
-use crate::resp::{Request, args};
+use crate::resp::{Request, Requests, args};
 
 /// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
 const STREAK: u8 = 16;
@@ -48,7 +48,11 @@ pub(in crate::proxy::front) fn is_complete(seat: &Seat) -> bool {
 fn is_ordinary(sent: &[u8]) -> Result<bool, Own> {
     let is_small = sent.len() <= PIECE_MAX;
     let mut ordinary = is_small;
-    for (before, (found, request)) in split(sent).enumerate() {
+    let (count, end) = if is_small { (0, 0) } else { repeated(sent) };
+    if count > PIPELINE {
+        return Err(Own::Large);
+    }
+    for (before, (found, request)) in (count..).zip(split(sent.get(end..).unwrap_or_default())) {
         match found {
             Request::Whole { .. } if is_small || before < PIPELINE => {}
             // Only large requests are sent in parts.
@@ -64,6 +68,15 @@ fn is_ordinary(sent: &[u8]) -> Result<bool, Own> {
     Ok(ordinary)
 }
 
+/// The number and the length of the first requests, if they repeat one command that does not bind the session. Many
+/// pipelines do, and that command is checked only once.
+fn repeated(sent: &[u8]) -> (usize, usize) {
+    let is_free = |name: &[u8]| commands::is_plain(name) && !commands::binds(name, || None);
+    let Some(first) = args(sent).next().filter(|name| is_free(name)) else { return (0, 0) };
+    let (count, end) = Requests::default().run(sent, |name| name == &*first);
+    (count as usize, end)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,7 +85,7 @@ mod tests {
     #[test]
     fn a_send_is_ordinary_needs_the_connection_or_binds_to_it() {
         let (get, value) = (request(&["GET", "a"]), "x".repeat(PIECE_MAX));
-        let large = request(&["SET", "a", &value]);
+        let (large, debug) = (request(&["SET", "a", &value]), request(&["SCRIPT", "DEBUG", "YES"]));
         for (sent, expected) in [
             ([&get[..], &request(&["INCR", "a"])].concat(), Ok(true)),
             (get.repeat(PIPELINE + 1), Ok(true)),
@@ -81,6 +94,9 @@ mod tests {
             (b"GET a\r\n".to_vec(), Ok(false)),
             (large.repeat(PIPELINE), Ok(false)),
             ([&large[..], &request(&["CLIENT", "ID"])].concat(), Err(Own::Bound)),
+            (request(&["RENAMED", &value]).repeat(2), Err(Own::Bound)),
+            ([&request(&["SCRIPT", "EXISTS", &value])[..], &debug].concat(), Err(Own::Bound)),
+            ([large.repeat(PIPELINE), get.to_vec()].concat(), Err(Own::Large)),
             (get.repeat(100), Err(Own::Large)),
             (large[..100].to_vec(), Err(Own::Large)),
         ] {
