@@ -263,7 +263,7 @@ fn new_masters(w: &mut World) {
     assert_eq!(w.clients.refused, 0, "writes were refused");
 }
 
-/// Nobody has detached the Redis of A: it still answers as master, and each vote request of the other node is newer than
+/// No node has detached the Redis of A: it still answers as master, and each vote request of the other node is newer than
 /// the last reading of it.
 #[test]
 fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
