@@ -119,7 +119,7 @@ fn switchover_is_refused_with_the_reason() {
     assert_eq!(cli(&hive, follower, &["resume"]).code, Some(0));
     wait_until("nobody is paused", SOON, || all_paused(&hive, false));
 
-    // It says so and still serves its subscriber: nobody is moved there.
+    // The subscriber keeps the stopping follower running. The master must not move there.
     let mut connection = hive.connect(hive.proxy(follower)).expect("a connection");
     let mut subscriber = connection.as_pubsub();
     subscriber.subscribe("channel").expect("subscribe");

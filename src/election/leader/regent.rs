@@ -58,7 +58,7 @@ impl Core {
                 && !state.stopping
         });
         let Some((to, peer, _)) = beside else { return false };
-        // 8: its lease counts from a frame of its own that this node has confirmed.
+        // 8: the next leader has no lease unless this node has confirmed one of its frames.
         let mut confirmed = self.speech.last().into_iter().flat_map(|said| &said.hears);
         let is_confirmed = confirmed.any(|it| it.node == to && it.incarnation == peer.incarnation);
         if !is_confirmed || self.dies_too_often(to) {

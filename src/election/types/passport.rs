@@ -46,7 +46,7 @@ impl Passport {
         matches!(self.upstream, Some(RedisAddr::PARKED | RedisAddr::HANDED_OVER))
     }
 
-    /// Whether it replicates another Redis, or tries to.
+    /// Whether this Redis is a replica of a master, even if the link is down.
     pub fn is_attached(&self) -> bool {
         self.upstream.is_some() && !self.parked() && !self.takes_file()
     }
