@@ -69,6 +69,25 @@ async fn an_order_whose_master_is_no_longer_watched_has_failed_and_is_undone() {
     send(&mut client, &["SET", "key", "value"]).expect_err("it takes no writes");
 }
 
+/// An acting leader attaches the old master to its successor, and watches the successor a moment later.
+#[tokio::test]
+async fn an_old_master_is_attached_although_it_is_no_longer_watched() {
+    let Some(binary) = system() else { return };
+    let (server, successor) = (Server::fenced(&binary), Server::master(&binary));
+    let mut room = witness();
+    let (run_id, next) = (server.passport().run_id, master_of(&successor));
+    room.redis.watch(Some(master_of(&server)));
+    room.watched("the server", is_up).await;
+    room.redis.order(1, Target::Watched, run_id, RedisOrder::Follow(successor.addr));
+    room.redis.watch(Some(next));
+    assert_eq!(room.done(1).await.expect("it follows").upstream, Some(successor.addr));
+    soon("its connection is closed", || {
+        let clients = format!("{:?}", server.ask(&["CLIENT", "LIST"]));
+        (!clients.contains("redis-hive-watch")).then_some(())
+    })
+    .await;
+}
+
 /// A promotion is not left standing because what superseded it leaves the role alone.
 #[tokio::test]
 async fn a_promotion_superseded_by_a_pause_is_undone() {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::fence;
 use super::keeper::{Charge, Command, Keeper, Stale};
-use crate::election::{Input, OrderError, RedisView};
+use crate::election::{Input, OrderError, RedisOrder, RedisView};
 use crate::redis::copies::rescue::Saving;
 use crate::redis::timing::ANSWER_TIMEOUT;
 
@@ -47,9 +47,12 @@ impl Keeper {
                 // earlier.
                 tokio::task::yield_now().await;
             };
+            let lasts = self.lasts_until.is_some_and(|end| Instant::now() < end);
+            let listens = !lasts || !self.commands.is_closed() || !self.commands.is_empty();
             tokio::select! { biased;
                 done = what.as_mut() => return Attended::Done(done),
-                command = self.commands.recv() => match command {
+                command = self.commands.recv(), if listens => match command {
+                    None if lasts => continue,
                     None => {
                         self.stop = true;
                         return Attended::Stop;
@@ -127,6 +130,9 @@ impl Keeper {
             Command::Order(job) => {
                 self.drop_saving();
                 self.job = Some(job);
+                // An acting leader sends this to the old master just before it watches the new one.
+                let follows = matches!(job.order, RedisOrder::Follow(_));
+                self.lasts_until = follows.then_some(job.limit.until);
                 true
             }
             Command::Fence { run_id, to, ordered, lifted } => {

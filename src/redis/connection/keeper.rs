@@ -90,6 +90,8 @@ pub(in crate::redis) struct Keeper {
     /// The Redis process whose run id was read on `link`.
     pub run: Option<RunId>,
     pub job: Option<Job>,
+    /// Until when the current order is continued if the connection is no longer needed.
+    pub lasts_until: Option<Instant>,
     /// New passwords and certificates.
     pub renewal: Renewal,
     /// The value that Redis has not accepted yet.
@@ -157,6 +159,7 @@ impl Keeper {
             link: None,
             run: None,
             job: None,
+            lasts_until: None,
             renewal: Renewal::default(),
             min_replicas: None,
             keep: None,
@@ -354,8 +357,14 @@ impl Keeper {
     pub async fn fail_job(&mut self, error: OrderError) {
         self.drop_saving();
         if let Some(job) = self.job.take() {
-            self.send(Input::Done { id: job.id, outcome: Err(error) }).await;
+            self.report_end(job, Err(error)).await;
         }
+    }
+
+    /// Reports the result of an order.
+    pub async fn report_end(&mut self, job: Job, outcome: Result<Passport, OrderError>) {
+        self.lasts_until = None;
+        self.send(Input::Done { id: job.id, outcome }).await;
     }
 
     /// Redis has answered, so the time limit of the order starts again, unless this process was suspended.

@@ -19,7 +19,7 @@ use super::fence::replica_of;
 use super::keeper::{Job, Keeper};
 use super::limit::Limit;
 use crate::client::{Answer, Dialer, Link};
-use crate::election::{Input, OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView};
+use crate::election::{OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView};
 use crate::redis::info::Info;
 use crate::redis::timing::{ANSWER_TIMEOUT, BACKLOG_POLL, BACKLOG_TIMEOUT, PROMOTION_UNDONE};
 
@@ -236,7 +236,7 @@ impl Keeper {
 
     async fn end(&mut self, job: Job, outcome: Result<Passport, OrderError>) -> Step {
         self.drop_saving();
-        self.send(Input::Done { id: job.id, outcome }).await;
+        self.report_end(job, outcome).await;
         Step::Ended
     }
 
