@@ -117,6 +117,51 @@ fn x119_also_while_a_follower_cannot_reach_the_new_master() {
     });
 }
 
+/// An acting leader waits for a silent master for `--redis-timeout`, and so do its followers.
+#[test]
+fn x120_also_while_an_acting_leader_waits_for_the_master() {
+    execution(3, plain, |w| {
+        w.settled();
+        let (kept, addr) = (w.data(B), w.hosts[A].ip);
+        let paused = w.rng.chance(1, 2);
+        w.crash_hive(A);
+        w.expect(SEC, "an acting leader", |w| w.leaders() == 1);
+        if paused {
+            w.ask(B, Ask::Pause { lasting: None });
+        }
+        w.moment(200 * MS);
+        w.power_off(A);
+        // Just before the replicas acknowledge their offset, and so notice that the connection is dead.
+        w.run_for(4 * SEC - w.now % SEC - 10 * MS);
+        w.hosts[A].ip = ip(100, A);
+        w.stranger_at(addr, Stranger::Welcomes);
+        w.always(3 * SEC, "both keep their copies", |w| w.data(B) == kept && w.data(C) == kept);
+        w.ask(B, Ask::Resume);
+        w.ends_with(5 * SEC, kept);
+    });
+}
+
+/// The replicas that were detached for it continue its stream.
+#[test]
+fn x120_a_master_without_a_sidecar_hangs_and_returns() {
+    execution(3, plain, |w| {
+        w.settled();
+        w.crash_hive(A);
+        w.expect(SEC, "an acting leader", |w| w.leaders() == 1);
+        if w.rng.chance(1, 2) {
+            w.ask(B, Ask::Pause { lasting: None });
+        }
+        let (kept, full_syncs) = (w.data(B), w.checks.full_syncs);
+        w.freeze_redis(A, 4 * SEC);
+        w.run_for(4 * SEC);
+        w.expect(SEC, "both replicate", |w| w.replicates(B, A) && w.replicates(C, A));
+        assert_eq!(w.checks.full_syncs, full_syncs);
+        w.ask(B, Ask::Resume);
+        w.start_hive(A);
+        w.ends_with(5 * SEC, kept);
+    });
+}
+
 /// The node that could say so has just started, and nobody tells it anything: no DNS, no peer.
 #[test]
 fn x5_also_while_the_other_node_starts() {

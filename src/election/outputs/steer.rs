@@ -38,6 +38,9 @@ impl Core {
         if self.orders.are_writes_paused() && (leads || stream) {
             return Some(RedisOrder::ResumeWrites);
         }
+        if self.is_stranded(&passport) {
+            return Some(RedisOrder::Park);
+        }
         if self.paused() {
             return self.order_in_pause(&passport);
         }
@@ -68,6 +71,7 @@ impl Core {
             passport.upstream == Some(watched.master.addr)
                 && watched.replaced.is_some_and(|at| at_once || self.local.drained_since(at))
         });
+        // Also a replica of a host name, which has no `upstream`.
         passport.role == RedisRole::Replica
             && !passport.parked()
             // Detached, it would look like a copy of the hive (2.11).
@@ -153,7 +157,7 @@ impl Core {
             return (complete && !compared).then_some(RedisOrder::Park);
         }
         if !self.is_met(master) {
-            return self.is_stranded(&passport).then_some(RedisOrder::Park);
+            return None;
         }
         if complete && !passport.parked() {
             let given_up = self.watched_run(master).map_or(0, |far| given_up(&passport, &far));
@@ -164,13 +168,20 @@ impl Core {
         (!self.is_held_back(master)).then_some(RedisOrder::Follow(master.addr))
     }
 
-    /// 2.10: whether the master does not answer this node, whose Redis still replicates an address that belongs to no
-    /// heard node. It would copy whatever uses that address next.
+    /// 2.10 for a node with a leader: the master does not answer this node, whose Redis still replicates an address that
+    /// belongs to no heard node. It would copy whatever uses that address next.
     fn is_stranded(&self, passport: &Passport) -> bool {
-        let watched = self.copies.watched();
+        let Some(watched) = self.leadership().and(self.copies.watched()) else { return false };
+        let is_lost = if passport.upstream == Some(watched.master.addr) {
+            // A first copy is not interrupted: the master may be silent because it forks for that copy.
+            state_of(passport) == CopyState::Complete
+                && watched.silent_since.is_some_and(|since| self.local.drained_since(since))
+        } else {
+            watched.gone || watched.silent_since.is_some()
+        };
         let mut heard = self.peers.states(self.now());
-        passport.is_attached()
-            && watched.is_some_and(|watched| watched.gone || watched.silent_since.is_some())
+        is_lost
+            && passport.is_attached()
             && heard.all(|(_, _, state)| state.redis != passport.upstream)
     }
 
@@ -183,8 +194,8 @@ impl Core {
     /// 2.10: whether this run of Redis answers at the master's address. An announcement may be
     /// older than a stranger that uses the address by now.
     fn is_met(&self, master: &Master) -> bool {
-        self.copies.watched().is_some_and(|watched| {
-            watched.master.run_id == master.run_id && watched.passport.is_some() && !watched.gone
+        self.copies.watched_run(master.run_id).is_some_and(|watched| {
+            watched.passport.is_some() && !watched.gone && watched.silent_since.is_none()
         })
     }
 
