@@ -14,7 +14,10 @@ use super::clients::{Auth, connect};
 use super::harness::{Hive, SOON, exe, redis_server, wait_until};
 use super::ports::free_ports;
 
-/// A running `redis-hive dev` without a terminal, in a directory for temporary files of its own.
+/// The width of the terminal.
+const COLUMNS: usize = 80;
+
+/// A running `redis-hive dev`, in a directory for temporary files of its own.
 struct Dev {
     child: Child,
     lines: Receiver<String>,
@@ -24,13 +27,33 @@ struct Dev {
 }
 
 impl Dev {
+    /// Without a terminal.
     fn start(nodes: u8) -> Self {
+        Self::run(|port| {
+            let mut dev = Command::new(exe());
+            dev.args(["dev", "--nodes", &nodes.to_string(), "--base-port", &port.to_string()]);
+            dev
+        })
+    }
+
+    /// On a terminal of `script`, which is the child. When `script` ends, `dev` receives SIGHUP.
+    fn on_a_terminal(nodes: u8) -> Self {
+        Self::run(|port| {
+            let dev = format!(
+                "stty cols {COLUMNS} rows 24 && exec \"$PROGRAM\" dev --nodes {nodes} --base-port {port}"
+            );
+            let mut script = Command::new("script");
+            script.args(["-qec", &dev, "/dev/null"]).env("SHELL", "/bin/sh").env("PROGRAM", exe());
+            script
+        })
+    }
+
+    fn run(command: impl FnOnce(u16) -> Command) -> Self {
         // The write endpoint, and the read endpoint behind it.
         let [port, _] = free_ports();
         let tmp = std::env::temp_dir().join(format!("hive-dev-test-{}-{port}", std::process::id()));
         std::fs::create_dir_all(&tmp).expect("directory");
-        let mut child = Command::new(exe())
-            .args(["dev", "--nodes", &nodes.to_string(), "--base-port", &port.to_string()])
+        let mut child = command(port)
             .env("TMPDIR", &tmp)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -76,6 +99,11 @@ impl Dev {
     fn tell(&mut self, line: &str) {
         let stdin = self.child.stdin.as_mut().expect("stdin");
         writeln!(stdin, "{line}").expect("write");
+    }
+
+    fn press(&mut self, keys: &str) {
+        let stdin = self.child.stdin.as_mut().expect("stdin");
+        stdin.write_all(keys.as_bytes()).expect("write");
     }
 
     fn signal(&self, signal: Signal) {
@@ -213,6 +241,39 @@ fn dev_ends_with_quit_and_with_sigterm() {
     assert_eq!(ended.wait(), Some(0));
     assert_gone(&children);
     assert!(empty(&ended.tmp));
+}
+
+/// A terminal sends these keys as escape sequences that contain digits.
+#[test]
+fn insert_delete_and_function_keys_do_nothing() {
+    if redis_server().is_none() {
+        return;
+    }
+    let mut dev = Dev::on_a_terminal(3);
+    dev.expect(&["keys:"]);
+    let (insert, delete, f5, f12) = ("\x1b[2~", "\x1b[3~", "\x1b[15~", "\x1b[24~");
+    // The answer to the last two keys shows that all keys before them were read.
+    dev.press(&[insert, delete, f5, f12, "f1"].concat());
+    dev.expect(&["frozen node 1"]);
+    let answers = ["killed", "no node", "press a letter"];
+    dev.said.retain(|line| answers.iter().any(|words| line.contains(words)));
+    assert_eq!(dev.said, [""; 0]);
+}
+
+/// Lines of the table are not wrapped, so the end of a longer line would overwrite the last column.
+#[test]
+fn the_table_and_the_keys_fit_80_columns() {
+    if redis_server().is_none() {
+        return;
+    }
+    let mut dev = Dev::on_a_terminal(2);
+    dev.expect(&["follower", "replica"]);
+    dev.expect(&["quit"]);
+    let unwrapped = dev.said.iter().filter_map(|line| line.split_once("\x1b[?7l"));
+    let lines: Vec<&str> = unwrapped.map(|(_, line)| line.trim_end_matches("\x1b[?7h")).collect();
+    assert!(lines.iter().any(|line| line.contains("follower")), "{:#?}", dev.said);
+    let longest = lines.iter().max_by_key(|line| line.chars().count()).expect("a line");
+    assert!(longest.chars().count() <= COLUMNS, "more than {COLUMNS} columns: {longest}");
 }
 
 #[test]
