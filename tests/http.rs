@@ -16,6 +16,8 @@ mod limits;
 mod metrics;
 #[path = "http/page.rs"]
 mod page;
+#[path = "http/page_outage.rs"]
+mod page_outage;
 #[path = "http/route.rs"]
 mod route;
 #[path = "support/sources.rs"]

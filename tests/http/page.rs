@@ -9,17 +9,17 @@ use redis_hive::problem::{Code, Problem, by_cause};
 use super::browser::Browser;
 use super::*;
 
-const SOON: Duration = Duration::from_secs(15);
+pub const SOON: Duration = Duration::from_secs(15);
 /// What must not come to life, wherever it stands.
 const HOSTILE: &str =
     "<img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>";
 
 /// The diagnosis that a node sends for these problems.
-fn told(problems: &[Problem]) -> Vec<Diagnosis> {
+pub fn told(problems: &[Problem]) -> Vec<Diagnosis> {
     by_cause(problems.to_vec()).iter().map(Diagnosis::from).collect()
 }
 
-fn url(site: &Site) -> String {
+pub fn url(site: &Site) -> String {
     format!("http://{}/", site.http.addr)
 }
 
