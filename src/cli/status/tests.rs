@@ -173,6 +173,18 @@ fn the_cause_comes_first_with_what_to_do() {
     assert!(render(&status, Detail::Brief, WIDTH, true).contains("\x1b[31m! paused"));
 }
 
+/// A reason can contain any words, for example in the name of a directory.
+#[test]
+fn words_of_another_problem_do_not_change_the_advice() {
+    let others = Code::entries().iter().map(|entry| entry.says);
+    for reason in ["/mnt/paused is full"].into_iter().chain(others) {
+        let problem = Problem::new(Code::RescueFails, &[&"10.0.0.2:6379", &reason]);
+        let page = page(&told(vec![problem]));
+        let advice = page.lines().find(|line| line.starts_with("  -> ")).expect("advice");
+        assert!(advice.contains("--rescue-dir"), "{reason}: {advice}");
+    }
+}
+
 #[test]
 fn long_and_hostile_texts_stay_in_their_lines() {
     let long = ["word ".repeat(99), "x".repeat(300), "\x1b[2Jsteers".to_owned()];
