@@ -327,8 +327,9 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::SeqCst);
-        drop(TcpStream::connect(self.addr));
-        if let Some(thread) = self.thread.take() {
+        // Without a free local port the thread cannot be woken, and a failed test would wait for ever.
+        let woken = TcpStream::connect(self.addr).is_ok();
+        if let Some(thread) = self.thread.take().filter(|_| woken) {
             let _ = thread.join();
         }
     }
