@@ -116,12 +116,12 @@ fn of_two_nodes_that_cannot_use_each_other_one_stays_of_use() {
 
 /// B would win by its address. It has a copy, and nobody could get one from it.
 #[test]
-fn x39_a_redis_that_refuses_all_other_nodes_makes_no_master() {
+fn a_redis_that_refuses_all_other_nodes_makes_no_master() {
     execution(3, plain, |w| b_is_shut(w, Path::Refused));
 }
 
 #[test]
-fn x39_a_redis_that_is_silent_to_all_other_nodes_makes_no_master() {
+fn a_redis_that_is_silent_to_all_other_nodes_makes_no_master() {
     execution(3, plain, |w| b_is_shut(w, Path::Dropped));
 }
 
