@@ -239,8 +239,10 @@ impl Core {
         let of_run = seen.chain(told).filter(|copy| copy.passport.run_id == master.run_id);
         let newest =
             of_run.max_by_key(|copy| (copy.passport.role == RedisRole::Master, copy.offset));
-        let term = self.term_of(master.run_id);
-        newest.map(|copy| Copy { root: Some(master.root), provisional: false, term, ..copy })
+        let copy = newest?;
+        // If no node reports the term, the stored one counts.
+        let term = self.term_of(master.run_id).or(copy.term);
+        Some(Copy { root: Some(master.root), provisional: false, term, ..copy })
     }
 
     /// Follows this leadership from now on.

@@ -265,6 +265,9 @@ impl World {
         let Some(addr) = watched else { return };
         let view = self.look(host, addr);
         let at = self.host_at(addr.ip).map(|at| (at, self.hosts[at].redis.life));
+        if self.running(host).watch.as_ref().is_some_and(|watch| watch.to != at) {
+            self.tell_kept(host, life, view, false);
+        }
         let Some(hive) = self.hive(host, life) else { return };
         let Some(watch) = hive.watch.as_mut() else { return };
         match view {

@@ -9,6 +9,9 @@ use crate::world::{Config, MS, SEC, World};
 /// C is 50 acknowledged writes behind B when A dies. Returns with C connected again.
 fn newest_at_b(w: &mut World, trouble: impl FnOnce(&mut World)) -> crate::history::Data {
     w.settled();
+    // Replicas get a term one after the other, and until then a longer copy may have the older one.
+    let term = |w: &World| Some(w.hosts[B].redis.kept?.copy?.term.number());
+    w.expect(SEC, "B has stored the first term", |w| term(w) == Some(1));
     w.part(A, C, false, true);
     w.part(B, C, false, true);
     w.write_some(A, 50);

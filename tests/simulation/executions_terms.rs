@@ -238,3 +238,29 @@ fn x55_two_versions_in_one_hive() {
         w.ends_whole(3 * SEC);
     });
 }
+
+/// No node reports the term of the longer copy, but its Redis has it stored.
+#[test]
+fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
+    execution(3, slow_transfers, |w| {
+        w.settled();
+        w.isolate(A, true, true);
+        let leader = w.leader_of(&[B, C]);
+        let other = B + C - leader;
+        w.write_some(A, 300);
+        w.expect(4 * SEC, "it has a replica", |w| w.replicates(other, leader));
+        w.run_for(SEC);
+        w.write_confirmed(leader, &[other], 60);
+        let kept = w.data(other);
+        w.crash_hive(other);
+        w.crash_both(leader);
+        w.mend();
+        w.part(A, other, true, false);
+        w.start_both(leader);
+        w.start_hive(other);
+        w.run_for(300 * MS);
+        // The restarted node still copies from A, so the term of A is as old as before.
+        w.mend();
+        w.ends_with(8 * SEC, kept);
+    });
+}
