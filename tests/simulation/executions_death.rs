@@ -162,6 +162,27 @@ fn x120_a_master_without_a_sidecar_hangs_and_returns() {
     });
 }
 
+/// C's sidecar misses a switchover, so its Redis still replicates the old master when the pause begins.
+#[test]
+fn x120_also_in_a_pause_behind_an_old_master() {
+    execution(3, plain, |w| {
+        w.settled();
+        let (kept, addr) = (w.data(C), w.hosts[A].ip);
+        w.crash_hive(C);
+        w.ask(A, Ask::Switchover { to: Some(w.hosts[B].ip) });
+        w.expect(3 * SEC, "B leads", |w| w.routes_to(A, B) && w.replicates(A, B));
+        w.ask(B, Ask::Pause { lasting: None });
+        w.start_hive(C);
+        w.run_for(2 * SEC);
+        w.power_off(A);
+        w.run_for(3 * SEC);
+        w.hosts[A].ip = ip(100, A);
+        w.stranger_at(addr, Stranger::Welcomes);
+        w.always(3 * SEC, "C keeps its copy", |w| w.data(C) == kept);
+        assert!(w.replicates(C, B));
+    });
+}
+
 /// The node that could say so has just started, and nobody tells it anything: no DNS, no peer.
 #[test]
 fn x5_also_while_the_other_node_starts() {

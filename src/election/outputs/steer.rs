@@ -168,8 +168,8 @@ impl Core {
         (!self.is_held_back(master)).then_some(RedisOrder::Follow(master.addr))
     }
 
-    /// 2.10 for a node with a leader: the master does not answer this node, whose Redis still replicates an address that
-    /// belongs to no heard node. It would copy whatever uses that address next.
+    /// 2.10 for a node with a leader: its Redis replicates an address that belongs to no heard node, and cannot be attached
+    /// to the master now. It would copy whatever uses that address next.
     fn is_stranded(&self, passport: &Passport) -> bool {
         let Some(watched) = self.leadership().and(self.copies.watched()) else { return false };
         let is_lost = if passport.upstream == Some(watched.master.addr) {
@@ -177,7 +177,10 @@ impl Core {
             state_of(passport) == CopyState::Complete
                 && watched.silent_since.is_some_and(|since| self.local.drained_since(since))
         } else {
-            watched.gone || watched.silent_since.is_some()
+            // In a pause a person may have chosen any address, so only that of a former node counts.
+            let mut known = self.peers.every().filter_map(|(_, peer)| peer.state.as_ref());
+            let left = self.paused() && known.any(|state| state.redis == passport.upstream);
+            left || watched.gone || watched.silent_since.is_some()
         };
         let mut heard = self.peers.states(self.now());
         is_lost
