@@ -87,8 +87,11 @@ fn talkative() -> Option<Hive> {
     let file = hive.dir().join("secret");
     std::fs::write(&file, SECRET).expect("a file");
     let flags = ["--secret-file", file.to_str().expect("a path")];
-    (1..=3).for_each(|host| hive.start_with(host, &flags, &[]).expect("start"));
-    hive.settle();
+    // One after the other: a node that starts during the first election may cause a second one.
+    for host in 1..=3 {
+        hive.start_with(host, &flags, &[]).expect("start");
+        hive.settle();
+    }
     Some(hive)
 }
 
