@@ -174,7 +174,7 @@ impl Redis {
     /// Sends an order to a Redis if it still has this run id. `Input::Done` with `id` reports the
     /// result, unless a newer order to the same Redis replaces this one. The order is repeated
     /// while Redis is busy or loading. It fails if Redis does not answer for a second, or if the
-    /// master is no longer watched. Only [`RedisOrder::Follow`] still has its second then.
+    /// master is no longer watched. [`RedisOrder::Follow`] does not fail for the second reason.
     pub fn order(&self, id: u64, at: Target, run_id: RunId, order: RedisOrder) {
         if !self.command(at, Command::Order(Job { id, run_id, order, limit: Limit::start() })) {
             let inputs = self.inputs.clone();

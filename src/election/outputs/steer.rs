@@ -177,7 +177,7 @@ impl Core {
             state_of(passport) == CopyState::Complete
                 && watched.silent_since.is_some_and(|since| self.local.drained_since(since))
         } else {
-            // In a pause a person may have chosen any address, so only that of a former node counts.
+            // In a pause a person may have chosen any master, so only the address of a former node counts.
             let mut known = self.peers.every().filter_map(|(_, peer)| peer.state.as_ref());
             let left = self.paused() && known.any(|state| state.redis == passport.upstream);
             left || watched.gone || watched.silent_since.is_some()
