@@ -39,6 +39,19 @@ impl World {
         to
     }
 
+    /// A is cut off and gets the longer copy. Returns the new leader of the others, and its replica.
+    fn a_writes_more_alone(&mut self) -> (usize, usize) {
+        self.settled();
+        self.isolate(A, true, true);
+        let leader = self.leader_of(&[B, C]);
+        let other = B + C - leader;
+        self.write_some(A, 300);
+        self.expect(4 * SEC, "it has a replica", |w| w.replicates(other, leader));
+        self.run_for(SEC);
+        self.write_confirmed(leader, &[other], 60);
+        (leader, other)
+    }
+
     /// Writes of this master that all these replicas confirm.
     fn write_confirmed(&mut self, master: usize, replicas: &[usize], writes: usize) {
         self.write_some(master, writes);
@@ -144,14 +157,7 @@ fn x53_the_smaller_part_took_more_bytes() {
 
 /// The term of a copy outlives the sidecar that knew it: else a long tail would be as new as any.
 pub fn restarted_sidecars(w: &mut World) {
-    w.settled();
-    w.isolate(A, true, true);
-    let leader = w.leader_of(&[B, C]);
-    let other = B + C - leader;
-    w.write_some(A, 300);
-    w.expect(4 * SEC, "it has a replica", |w| w.replicates(other, leader));
-    w.run_for(SEC);
-    w.write_confirmed(leader, &[other], 60);
+    let (leader, _) = w.a_writes_more_alone();
     let kept = w.data(leader);
     let side = if w.rng.chance(1, 2) { vec![A] } else { vec![B, C] };
     side.iter().for_each(|host| w.crash_hive(*host));
@@ -243,14 +249,7 @@ fn x55_two_versions_in_one_hive() {
 #[test]
 fn x121_the_leader_with_the_older_term_is_only_heard_through_a_peer() {
     execution(3, slow_transfers, |w| {
-        w.settled();
-        w.isolate(A, true, true);
-        let leader = w.leader_of(&[B, C]);
-        let other = B + C - leader;
-        w.write_some(A, 300);
-        w.expect(4 * SEC, "it has a replica", |w| w.replicates(other, leader));
-        w.run_for(SEC);
-        w.write_confirmed(leader, &[other], 60);
+        let (leader, other) = w.a_writes_more_alone();
         let kept = w.data(other);
         w.crash_hive(other);
         w.crash_both(leader);
