@@ -4,7 +4,7 @@ use super::words;
 
 words! {
     /// Why a leadership ended, as far as this node can see: a fixed set, for people and metrics.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub enum Cause {
         /// None has ended: this node has just started.
         #[default]

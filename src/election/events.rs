@@ -9,7 +9,7 @@ use super::cause::Cause;
 use super::types::{Copy, CopyState, Epoch, Leadership, Master, NodeId, RedisAddr, Wall};
 
 /// Something that happened on this node.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Event {
     /// When.
     pub at: Wall,
@@ -23,7 +23,7 @@ pub struct Event {
 
 /// The kinds of events. In a change of the master they come in this order, from the first phase to
 /// [`EventKind::ClientsServed`].
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub enum EventKind {
     /// A phase of the change began, and ended the phase before it.
     Phase(Phase),
@@ -110,7 +110,7 @@ pub enum EventKind {
 
 /// The phases of a change, in order. `Prepare` to `Handover` belong to a switchover, `Ask` to `Promote` to an election,
 /// `Open` to both.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The successor is checked.
     Prepare,
@@ -131,7 +131,7 @@ pub enum Phase {
 }
 
 /// A new leadership, compared with the one before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct NewLeader {
     /// The new one.
     pub leadership: Leadership,
@@ -153,7 +153,7 @@ impl NewLeader {
 }
 
 /// What a node brings into an election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Offer {
     /// The node.
     pub node: NodeId,

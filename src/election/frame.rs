@@ -17,7 +17,7 @@ use super::types::{
 use super::words;
 
 /// A frame: its sender, its sequence number, and its message.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Frame {
     /// The speaker.
     pub node: NodeId,
@@ -30,7 +30,7 @@ pub struct Frame {
 }
 
 /// The kinds of frames.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub enum Message {
     /// Every heartbeat, at every change, and at once in answer to a campaign.
     State(Box<State>),
@@ -57,7 +57,7 @@ pub enum Message {
 }
 
 /// The state of a node, and what it knows.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub struct State {
     /// The highest epoch it has seen.
     pub epoch: Epoch,
@@ -138,7 +138,7 @@ pub struct State {
 }
 
 /// The leadership that a node follows.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Following {
     /// Which.
     pub leadership: Leadership,
@@ -149,7 +149,7 @@ pub struct Following {
 }
 
 /// A running consent.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Promise {
     /// The epoch granted.
     pub epoch: Epoch,
@@ -158,7 +158,7 @@ pub struct Promise {
 }
 
 /// A master that answers as one while its leader is lost.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Living {
     /// The epoch it was last known to be master in; 0 if unknown.
     pub epoch: Epoch,
@@ -173,7 +173,7 @@ pub struct Living {
 }
 
 /// The end of a leadership whose leader stepped down.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Resignation {
     /// Its number.
     pub epoch: Epoch,
@@ -186,7 +186,7 @@ pub struct Resignation {
 }
 
 /// A leader that was heard of.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct LeaderNews {
     /// Its leadership.
     pub leadership: Leadership,
@@ -195,7 +195,7 @@ pub struct LeaderNews {
 }
 
 /// The frozen facts of one leader about to settle with another one (ELECTION 5).
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct FactSheet {
     /// Whose facts.
     pub leadership: Leadership,
@@ -222,7 +222,7 @@ pub struct FactSheet {
 }
 
 /// A node that is heard.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Heard {
     /// Which.
     pub node: NodeId,
@@ -233,7 +233,7 @@ pub struct Heard {
 }
 
 /// Pause mode: (counter, node), the higher wins.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Pause {
     /// Grows with every change.
     pub counter: u64,
@@ -244,7 +244,7 @@ pub struct Pause {
 }
 
 /// A candidate's request to lead.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Claim {
     /// The epoch it wants.
     pub epoch: Epoch,
@@ -262,7 +262,7 @@ pub struct Claim {
 }
 
 /// Consent.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Grant {
     /// The epoch granted.
     pub epoch: Epoch,
@@ -273,7 +273,7 @@ pub struct Grant {
 }
 
 /// Refusal.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Denial {
     /// The epoch refused.
     pub epoch: Epoch,
@@ -282,7 +282,7 @@ pub struct Denial {
 }
 
 /// Why a claim is refused.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub enum DenialReason {
     /// The denier has a leader: this one.
     HasLeader(Leadership),
@@ -317,7 +317,7 @@ impl fmt::Display for DenialReason {
 }
 
 /// A claim taken back.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Withdrawal {
     /// The epoch that was claimed.
     pub epoch: Epoch,
@@ -326,7 +326,7 @@ pub struct Withdrawal {
 }
 
 /// A leader gives its leadership to the receiver.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Order {
     /// The epoch to lead: the highest seen + 1.
     pub epoch: Epoch,
@@ -339,7 +339,7 @@ pub struct Order {
 }
 
 /// Part of the planned change (ELECTION 6).
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Hold {
     /// The leadership that holds.
     pub epoch: Epoch,
@@ -348,14 +348,14 @@ pub struct Hold {
 }
 
 /// Answer to a hold.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Held {
     /// The leadership that asked.
     pub epoch: Epoch,
 }
 
 /// Ask the leader for something (ELECTION 6).
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct Request {
     /// The epoch the asker saw.
     pub epoch: Epoch,
@@ -364,7 +364,7 @@ pub struct Request {
 }
 
 /// The answer to a [`Request`] that did not lead to a change. Since protocol 1.1.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Answer {
     /// The epoch the asker had stated.
     pub epoch: Epoch,
@@ -375,7 +375,7 @@ pub struct Answer {
 }
 
 /// The sender's copy has all that a marker followed. Since protocol 1.6.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Confirm {
     /// The run of the receiver that sent the marker.
     pub to: Incarnation,
@@ -389,7 +389,7 @@ pub struct Confirm {
 
 words! {
     /// What became of a request.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
     pub enum Verdict {
         /// It was done.
         Done = "done",

@@ -180,7 +180,7 @@ pub enum Ask {
 }
 
 /// Which Redis an order is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
     /// The local one.
     Own,
@@ -209,7 +209,7 @@ pub enum Dialled {
 }
 
 /// What a connection to a Redis says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisView {
     /// It answered `INFO`.
     Up(Passport),
@@ -225,7 +225,7 @@ pub enum RedisView {
 }
 
 /// An order to a Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisOrder {
     /// `REPLICAOF 127.0.0.1 1`. A master that has keys and no backlog gets its backlog first (2.5).
     Park,
@@ -263,7 +263,7 @@ pub enum OrderError {
 }
 
 /// What the driver must do, in order.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub enum Action {
     /// Send one message to every linked peer.
     Broadcast(Frame),

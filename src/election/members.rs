@@ -12,7 +12,7 @@ use super::frame::State;
 use super::types::{NodeId, Time};
 
 /// A node that counts.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
     /// Its `--member-name`.
     pub name: String,
@@ -21,7 +21,7 @@ pub struct Member {
 }
 
 /// The settings of a node about itself and the members.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     /// `--member-name`; empty from a node older than protocol 1.5.
     pub name: String,

@@ -9,7 +9,7 @@ use super::members::Member;
 use super::types::{Incarnation, NodeId, RedisAddr, Version};
 
 /// Where a node runs, for people. No decision depends on it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Place {
     /// `--pod-name`; may be empty.
     pub pod: String,

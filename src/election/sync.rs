@@ -13,7 +13,7 @@ use super::outputs::kept::{Kept, KeptSync};
 use super::types::{CopyState, Epoch, NodeId, RedisRole, RunId, Term};
 
 /// What a node reports for `--sync-replicas`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SyncState {
     /// The setting. 0: not set, or the node speaks a protocol older than 1.6.
     pub replicas: u32,

@@ -63,7 +63,7 @@ impl BackupNote {
 const ALL_REPLACED: u32 = 1 << 24;
 
 /// A set of problems, and of notes. Unknown bits come from a newer node and are ignored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Troubles(pub u32);
 
 impl Troubles {

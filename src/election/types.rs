@@ -202,7 +202,7 @@ impl fmt::Display for Version {
 }
 
 /// The role a Redis states.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisRole {
     /// `role:master`
     Master,
@@ -212,7 +212,7 @@ pub enum RedisRole {
 
 words! {
     /// The state of a copy (ELECTION 2.2), worst first.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum CopyState {
         /// No data that counts, whatever keys it has.
         Blank = "blank",
@@ -224,7 +224,7 @@ words! {
 }
 
 /// A copy as its node reports it: the state that Redis reports, and what only the node knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Copy {
     /// What Redis said.
     pub passport: Passport,
@@ -243,7 +243,7 @@ pub struct Copy {
 }
 
 /// The Redis that takes the writes of a leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Master {
     /// Where replicas and proxies find it.
     pub addr: RedisAddr,
@@ -256,7 +256,7 @@ pub struct Master {
 }
 
 /// Epoch, leader and master (ELECTION 1).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Leadership {
     /// Its number.
     pub epoch: Epoch,
@@ -276,7 +276,7 @@ impl Leadership {
 }
 
 /// The role that a node reports to its peers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NodeRole {
     /// Has not yet heard enough to take part.
     Starting,
@@ -289,7 +289,7 @@ pub enum NodeRole {
 }
 
 /// Where the proxies send clients.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Route {
     /// No master is known, or it must not be written to now: keep clients, read nothing from them.
     Hold,
@@ -322,7 +322,7 @@ pub enum Route {
 /// Which client connections to the previous master may continue on a new route (docs/endpoints.md,
 /// "Sessions"). A client that may have seen data which the next master does not have is
 /// disconnected. Times are on the driver's clock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Keep {
     /// None.
     #[default]

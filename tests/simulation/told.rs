@@ -7,6 +7,7 @@ use crate::world::World;
 
 impl World {
     pub fn told(&mut self, host: usize, events: Vec<Event>) {
+        self.trace.add(self.now, host, &events);
         for Event { epoch, kind, reason, .. } in events {
             self.tell(host, || format!("[{epoch}] {kind:?}: {reason}"));
             if let EventKind::Leads(new) | EventKind::LeadsOn(new) | EventKind::Follows(new) = &kind

@@ -1,37 +1,25 @@
-//! A number for everything that all nodes did in one run. Two versions of the program that give the same numbers
-//! for the same seeds decide alike.
+//! A hash of all actions and events of one run. If two versions of the program give the same hash for the same seeds,
+//! they decide alike. Names do not enter the hash, so it also checks a refactoring that renames things.
 
-use std::fmt::{self, Write};
-use std::hash::{DefaultHasher, Hasher};
-
-use redis_hive::election::Action;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::world::Micros;
 
-/// All actions so far, if they are wanted: writing them down takes longer than the run itself.
+/// The hash so far; `None` if the run is not traced.
 pub struct Trace(Option<DefaultHasher>);
 
 impl Trace {
-    pub fn new(wanted: bool) -> Trace {
-        Trace(wanted.then(DefaultHasher::new))
+    pub fn new(enabled: bool) -> Trace {
+        Trace(enabled.then(DefaultHasher::new))
     }
 
-    pub fn add(&mut self, now: Micros, host: usize, actions: &[Action]) {
-        if self.0.is_some() {
-            write!(self, "{now} {host} {actions:?}").expect("a hasher takes everything");
+    pub fn add(&mut self, now: Micros, host: usize, outputs: &[impl Hash]) {
+        if let Some(hasher) = &mut self.0 {
+            (now, host, outputs).hash(hasher);
         }
     }
 
     pub fn number(&self) -> u64 {
         self.0.as_ref().map_or(0, DefaultHasher::finish)
-    }
-}
-
-impl Write for Trace {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        if let Some(hasher) = &mut self.0 {
-            hasher.write(text.as_bytes());
-        }
-        Ok(())
     }
 }

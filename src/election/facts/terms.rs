@@ -14,7 +14,7 @@ use crate::election::{Core, Role};
 
 /// What ranks a copy before others of its lineage. Restored data ranks before everything that was there before, in
 /// whatever epochs that continues: so no election brings it back.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term {
     /// How often the data of the hive was replaced by a file, up to this copy.
     pub restores: u16,

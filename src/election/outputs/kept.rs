@@ -7,7 +7,7 @@ use crate::election::io::{Action, RedisOrder, Target};
 use crate::election::types::{CopyState, Epoch, Master, Passport, ReplId, Root, RunId, Term};
 
 /// The text that a node stores in its Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Kept {
     /// The newest epoch that the node knew.
     pub epoch: Epoch,
@@ -20,7 +20,7 @@ pub struct Kept {
 }
 
 /// What a restarted sidecar has to know of a copy, to compare it with others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KeptCopy {
     /// Its replication id, by which Redis shows that it still has this copy.
     pub replid: ReplId,
@@ -32,7 +32,7 @@ pub struct KeptCopy {
 }
 
 /// What `--sync-replicas` needs to know after a restart of the sidecar (8.3).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct KeptSync {
     /// The copy does not count.
     pub lost: bool,

@@ -18,7 +18,7 @@ struct Probe {
 }
 
 /// What was found at an address.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub struct Answer {
     pub view: RedisView,
     /// When the question was sent: everything in the answer is younger.

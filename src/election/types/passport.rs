@@ -3,7 +3,7 @@
 use super::{RedisAddr, RedisRole, ReplId, RunId, Version};
 
 /// What one `INFO` of a Redis said (ELECTION 2.1). Read on one connection, never put together from two.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Passport {
     /// `run_id`
     pub run_id: RunId,
