@@ -1,24 +1,20 @@
 //! redis-hive: one small binary beside every Redis that makes the set highly available.
+//!
+//! A Rust program can start a node. These items keep working in later versions:
+//!
+//! - [`cli::main`] and [`cli::args::parse`],
+//! - [`config::Config::from_flags`], and the fields of the `Config` that it returns, with their types,
+//! - [`node::run`].
+//!
+//! Everything else in this crate and in the `hive-*` crates is internal, and may change in any version.
 
-extern crate alloc;
-
-pub mod backup;
-pub mod beside;
 pub mod cli;
-pub mod client;
-pub mod config;
-mod dates;
-pub mod discovery;
-pub mod election;
-pub mod http;
-mod net;
 pub mod node;
-pub mod peer;
-pub mod problem;
-pub mod proxy;
-pub mod redis;
-pub mod resp;
-pub mod routes;
-pub mod secrets;
-pub mod sentinel;
-mod traffic;
+
+pub use hive_config as config;
+// The types of the fields of `Config`, at the paths where they were released.
+#[doc(hidden)]
+pub use {
+    hive_election as election, hive_redis::client, hive_redis::rdb as backup,
+    hive_secrets as secrets,
+};

@@ -8,42 +8,11 @@ mod client;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-#[path = "../../tests/chaos/history.rs"]
-#[allow(dead_code)]
-mod history;
-#[path = "../../tests/chaos/hive.rs"]
-#[allow(dead_code, unused_imports)]
-mod hive;
-#[path = "../../tests/chaos/lab.rs"]
-#[allow(dead_code)]
-mod lab;
-#[path = "../../tests/chaos/linear.rs"]
-#[allow(dead_code)]
-mod linear;
-#[path = "../../tests/chaos/load.rs"]
-#[allow(dead_code)]
-mod load;
-#[path = "../../tests/chaos/net.rs"]
-#[allow(dead_code)]
-mod net;
-#[path = "../../tests/chaos/news.rs"]
-#[allow(dead_code)]
-mod news;
-#[path = "../../tests/chaos/pods.rs"]
-#[allow(dead_code)]
-mod pods;
-#[path = "../../tests/support/program.rs"]
-mod program;
-#[path = "../../tests/chaos/questions.rs"]
-mod questions;
-#[path = "../../tests/chaos/registers.rs"]
-#[allow(dead_code)]
-mod registers;
+use hive_test_support::chaos::{hive, lab, net};
+use hive_test_support::program;
 #[path = "../proxy/load.rs"]
 #[allow(dead_code)]
 mod requests;
-#[path = "../../tests/support/rng.rs"]
-mod rng;
 #[path = "../proxy/talk.rs"]
 #[allow(dead_code)]
 mod talk;
@@ -51,9 +20,6 @@ mod thousand;
 #[path = "../support/usage.rs"]
 #[allow(dead_code)]
 mod usage;
-#[path = "../../tests/chaos/watch.rs"]
-#[allow(dead_code)]
-mod watch;
 mod ways;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -61,13 +27,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use redis_hive::cli::dev::nodes::{PROXY_PORT, Part, find_redis_server};
-use redis_hive::cli::dev::process::Process;
-
 use client::Client;
 use figures::{Budget, Figure};
 use hive::service::SERVICE;
 use hive::{Hive, Setting};
+use redis_hive::cli::dev::nodes::{PROXY_PORT, Part, find_redis_server};
+use redis_hive::cli::dev::process::Process;
 
 /// The longest wait for anything that should take a second or two.
 const SOON: Duration = Duration::from_secs(20);

@@ -4,9 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use hive_app_proxy::routes::api::{PATH, PROTOCOL};
+use hive_app_proxy::routes::{SIGN_EVERY, Sign, boot_time};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
-use redis_hive::http::route::{PATH, PROTOCOL};
-use redis_hive::routes::{SIGN_EVERY, Sign, boot_time};
 
 use crate::figures::{Budget, Figure};
 use crate::hive::Hive;

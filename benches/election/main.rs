@@ -11,11 +11,10 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use clap::Parser;
-use redis_hive::election::frame::{FactSheet, Heard, LeaderNews, Resignation};
-use redis_hive::election::{Epoch, Id, Incarnation, Leadership, Master, Message, RedisAddr, Wall};
-use redis_hive::peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
-
 use figures::{Budget, Figure};
+use hive_election::frame::{FactSheet, Heard, LeaderNews, Resignation};
+use hive_election::{Epoch, Id, Incarnation, Leadership, Master, Message, RedisAddr, Wall};
+use hive_peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
 use world::{MS, World};
 
 /// The most items of one kind of news that a state frame passes on.
@@ -149,7 +148,7 @@ fn fullest(bytes: &bytes::Bytes, hives: usize) -> bytes::Bytes {
         holders: 1,
         offset: 1,
         since: Wall(1),
-        term: Some(redis_hive::election::Term::of(1)),
+        term: Some(hive_election::Term::of(1)),
     };
     state.sheets = vec![sheet; news];
     encode(&frame)

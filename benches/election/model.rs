@@ -1,6 +1,6 @@
 //! A Redis as far as an election sees it: role, ids, offset, and whether it follows.
 
-use redis_hive::election::{Id, Passport, RedisAddr, RedisOrder, RedisRole, Version};
+use hive_election::{Id, Passport, RedisAddr, RedisOrder, RedisRole, Version};
 
 pub struct Redis {
     pub alive: bool,

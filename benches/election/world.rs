@@ -9,11 +9,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use redis_hive::election::{
+use hive_election::{
     Action, Clocks, Core, Dialled, Frame, Id, Incarnation, Input, Master, NodeId, NodeRole,
     RedisAddr, RedisOrder, RedisView, Route, Settings, Time, Version, Wall,
 };
-use redis_hive::peer::codec::{decode_frame, encode};
+use hive_peer::codec::{decode_frame, encode};
 
 use crate::model::Redis;
 

@@ -1,12 +1,7 @@
 //! What clients of a real hive see of faults, how soon it takes writes, what it costs idle.
 //! `benches/README.md` says how to run it and how to read it.
 
-#[path = "../../tests/cluster/clients.rs"]
-#[allow(dead_code)]
-mod clients;
-#[path = "../../tests/cluster/harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use hive_test_support::{clients, harness};
 
 mod client;
 mod faults;

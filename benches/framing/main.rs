@@ -2,19 +2,10 @@
 
 mod proxy;
 // Not the library's, so that the compiler optimises it together with the account, as in the program.
-#[path = "../../src/resp/mod.rs"]
-#[allow(dead_code, unused_imports)]
-mod resp;
-#[path = "../../src/election/words.rs"]
-mod words;
-
-/// What the session state uses of the election.
-mod election {
-    pub(crate) use crate::words::words;
-}
-
 use std::hint::black_box;
 use std::time::{Duration, Instant};
+
+use hive_resp as resp;
 
 /// A round is so short that most are not interrupted: then a busy machine does no harm.
 const ROUND: Duration = Duration::from_micros(50);

@@ -1,17 +1,12 @@
 //! Stands for the room that the account of a session belongs to.
 
-#[path = "../../src/proxy/commands/mod.rs"]
-#[allow(dead_code, unused_imports)]
-mod commands;
-#[path = "../../src/proxy/ledger/mod.rs"]
-#[allow(dead_code)]
-mod ledger;
-
 use std::cell::RefCell;
 use std::hint::black_box;
 
-use crate::resp::{Replies, Reply, Request, Requests};
+use hive_proxy::ledger;
 use ledger::{Change, Ledger, Why};
+
+use crate::resp::{Replies, Reply, Request, Requests};
 
 /// How many requests `input` has.
 pub fn requests(input: &[u8]) -> usize {

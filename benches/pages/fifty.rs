@@ -3,12 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-use redis_hive::election::{Cause, RedisAddr};
-use redis_hive::http::Journal;
-use redis_hive::http::journal::{Offer, Transition, Vote};
-use redis_hive::http::metrics::{About, Measured, Page, by, labelled};
-use redis_hive::http::status::{PeerStatus, Status};
-use redis_hive::sentinel::{Master, Node, Replica, Topology};
+use hive_election::{Cause, RedisAddr};
+use hive_sentinel::{Master, Node, Replica, Topology};
+use hive_status::journal::{Journal, Offer, Transition, Vote};
+use hive_status::metrics::{About, Measured, Page, by, labelled};
+use hive_status::{PeerStatus, Status};
 
 const PEERS: u8 = 50;
 /// The run of its journal.

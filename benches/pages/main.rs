@@ -1,21 +1,15 @@
 //! What it takes to be told by a hive: its pages, its events, its Sentinel port, and what the process is
 //! with all of that on. `benches/README.md` says how to run it and how to read it.
 
-#[path = "../../tests/cluster/clients.rs"]
-#[allow(dead_code)]
-mod clients;
 mod events;
 mod fifty;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-#[path = "../../tests/cluster/harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use hive_test_support::harness;
 mod pages;
 mod sentinel;
-#[path = "../../tests/support/sources.rs"]
-mod sources;
+use hive_test_support::sources;
 #[path = "../support/usage.rs"]
 #[allow(dead_code)]
 mod usage;

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
-use redis_hive::http::{self, Journal, Measured, Sources};
-use redis_hive::secrets::{Keyring, Secrets};
+use hive_secrets::{Keyring, Secrets};
+use hive_status::journal::Journal;
+use hive_status::metrics::Measured;
+use redis_hive::node::api::Sources;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::fifty;
 use crate::figures::{Budget, Figure};
-use crate::sources;
+use crate::{fifty, sources};
 
 /// The name of the thread that serves.
 pub const SERVER: &str = "bench-http";
@@ -57,7 +58,7 @@ async fn serve(
     let sources = Sources { measured, journal, ..sources::of(status) };
     let (asks, _asked) = mpsc::channel(1);
     let keyring = Keyring::fixed(Secrets::default());
-    let http = http::start(Ipv4Addr::LOCALHOST.into(), 0, sources, asks, keyring)?;
+    let http = redis_hive::node::api::start(Ipv4Addr::LOCALHOST.into(), 0, sources, asks, keyring)?;
     told.send(http.addr)?;
     // It ends when the other half is dropped.
     let _ = ended.await;

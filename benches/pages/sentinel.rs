@@ -4,8 +4,8 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-use redis_hive::secrets::{Keyring, Secrets};
-use redis_hive::sentinel::{self, Limits, RedisPassword, Sentinel, Settings};
+use hive_secrets::{Keyring, Secrets};
+use hive_sentinel::{Limits, RedisPassword, Sentinel, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -54,7 +54,7 @@ fn start() -> anyhow::Result<Sentinel> {
         redis: RedisPassword::none(),
         limits: Limits::default(),
     };
-    let port = sentinel::start(listener, settings)?;
+    let port = hive_sentinel::start(listener, settings)?;
     port.publish(fifty::topology());
     Ok(port)
 }

@@ -20,11 +20,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
 use peers::PEERS;
 use report::{Report, Sample};
 use rows::{LEASE, ROWS, Row, Scale};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use systems::{BARE, DIRECT, HIVE, LEASED, SHARED, Setup, System};
 
 /// A load of a quick run, in milliseconds, and its rounds and idle connections.

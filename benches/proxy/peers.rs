@@ -3,11 +3,10 @@
 //! parses requests, and its clients share one connection to Redis.
 
 use std::ffi::OsString;
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{fs, io};
 
 /// One of them.
 pub struct Peer {

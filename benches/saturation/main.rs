@@ -1,15 +1,10 @@
 //! All CPUs busy with clients for minutes, at the default timings: nobody may be taken for dead.
 //! `benches/README.md` says how to run it and how to read it.
 
-#[path = "../../tests/cluster/clients.rs"]
-#[allow(dead_code)]
-mod clients;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-#[path = "../../tests/cluster/harness.rs"]
-#[allow(dead_code)]
-mod harness;
+use hive_test_support::harness;
 
 mod load;
 
@@ -18,7 +13,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-
 use figures::{Budget, Figure};
 use harness::{Agreed, Hive};
 use load::{Load, Place};

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use hive_config::{BesideFlags, Flags, Outside, parse_duration};
+use hive_dataset::import::api::HOLD_MAX;
+use hive_election::PAUSE_MAX;
 
 use super::dev::DevArgs;
 use super::{examples, outside};
-use crate::config::{BesideFlags, Flags, Outside, parse_duration};
-use crate::election::PAUSE_MAX;
-use crate::http::import::HOLD_MAX;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -5,11 +5,10 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use hive_http::Outcome;
+use hive_secrets::Secrets;
+use hive_status::{Reach, Role, Status};
 use secrecy::{ExposeSecret, SecretString};
-
-use crate::http::Outcome;
-use crate::http::status::{Reach, Role, Status};
-use crate::secrets::{self, Secrets};
 
 use super::args::{AskArgs, ChangeArgs, PauseArgs, ResumeArgs, SwitchoverArgs};
 use super::fetch::{Failure, Fetched};
@@ -239,7 +238,7 @@ pub(super) fn secret(args: &AskArgs) -> Result<Option<SecretString>, Failure> {
 
 fn read_secret(file: Option<&str>) -> Result<Option<SecretString>, String> {
     let file = file.map(str::trim).filter(|path| !path.is_empty());
-    let secrets = match (file, secrets::variable("HIVE_SECRET")) {
+    let secrets = match (file, hive_secrets::variable("HIVE_SECRET")) {
         (None, None) => return Ok(None),
         (Some(_), Some(_)) => {
             return Err("HIVE_SECRET is set too: give the secret in one place only".to_owned());

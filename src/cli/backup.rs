@@ -5,14 +5,13 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hive_http::client;
+use hive_redis::rdb::{Draft, Reader};
 use secrecy::SecretString;
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
-
-use crate::backup::{Draft, Reader};
-use crate::http::client;
 
 use super::args::BackupArgs;
 use super::fetch::{Failure, Fetched};

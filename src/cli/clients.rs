@@ -2,12 +2,13 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use hive_http::clients::{Client, Clients, PATH};
+
 use super::args::ClientsArgs;
 use super::ask;
 use super::columns::{Column, Layout, column, numbers};
 use super::fetch::{self, Failure};
 use super::text::{Style, bytes, clean, colours, fit, span, terminal};
-use crate::http::clients::{Client, Clients, PATH};
 
 /// The most important columns come first, because a narrow terminal cuts the others.
 const COLUMNS: [Column; 13] = [
@@ -95,8 +96,9 @@ fn seconds(count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hive_http::clients::User;
+
     use super::*;
-    use crate::http::clients::User;
 
     fn example() -> Clients {
         let client = |port, user: &str, name: &str| Client {

@@ -6,18 +6,17 @@ mod sentences;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use changes::epochs;
+pub(super) use changes::since;
+use hive_status::Status;
+use hive_status::journal::Transition;
+pub(super) use sentences::spans;
+use sentences::{explain, unheard};
 use serde::de::DeserializeOwned;
-
-use crate::http::Status;
-use crate::http::journal::Transition;
 
 use super::args::ExplainArgs;
 use super::fetch::{self, Failure};
 use super::{EXIT_FAILED, say};
-use changes::epochs;
-pub(super) use changes::since;
-pub(super) use sentences::spans;
-use sentences::{explain, unheard};
 
 /// More than a node keeps; a limit against endless answers.
 const TRANSITIONS_MAX: usize = 1024;

@@ -4,18 +4,15 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub(super) use hive_http::client::Fetched;
+use hive_http::{Outcome, client};
+use hive_status::Status;
 use secrecy::SecretString;
 use serde::de::DeserializeOwned;
-
-use crate::http::Outcome;
-use crate::http::client;
-use crate::http::status::Status;
 
 use super::dev::launch::HTTP_PORT;
 use super::text::clean;
 use super::{EXIT_FAILED, EXIT_UNAVAILABLE};
-
-pub(super) use crate::http::client::Fetched;
 
 /// Timeout of a GET request.
 const GET_DEADLINE: Duration = Duration::from_secs(3);

@@ -4,6 +4,12 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
+use hive_dataset::import::api::{ABORT, CUTOVER, ImportStatus, PATH, Phase};
+use hive_dataset::import::source::{OldAddress, REOPEN};
+use hive_http::client;
+use hive_redis::client::Passwords;
+use hive_secrets::reading::read_bytes;
+use hive_secrets::{SecretsError, variable};
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
@@ -13,12 +19,6 @@ use super::fetch::{Failure, Fetched, normal};
 use super::progress::Progress;
 use super::text::{WIDTH, bytes, clean, wrap};
 use super::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE, ask, fetch, say};
-use crate::client::Passwords;
-use crate::http::client;
-use crate::http::import::{ABORT, CUTOVER, ImportStatus, PATH, Phase};
-use crate::redis::{OldAddress, REOPEN};
-use crate::secrets::reading::read_bytes;
-use crate::secrets::{SecretsError, variable};
 
 /// Interval between two questions for the progress.
 const POLL: Duration = Duration::from_millis(500);

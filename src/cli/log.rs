@@ -2,6 +2,8 @@
 
 mod repeats;
 
+use hive_config::LogFormat;
+pub(super) use repeats::Repeats;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
@@ -9,11 +11,8 @@ use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 
 use super::text::colours;
-use crate::config::LogFormat;
 
-pub(super) use repeats::Repeats;
-
-/// Starts the log. Lines of the DNS library are left out, because [`crate::discovery`] logs every
+/// Starts the log. Lines of the DNS library are left out, because [`hive_discovery`] logs every
 /// result.
 pub(super) fn begin(format: LogFormat, level: Level) -> Repeats {
     let quiet = [("hickory_proto", LevelFilter::OFF)];

@@ -25,14 +25,13 @@ use std::future::Future;
 use std::io::Write;
 use std::process::ExitCode;
 
-use tokio_util::task::AbortOnDropHandle;
-
-use crate::config::{BesideConfig, Config, ConfigErrors, Outside, ProcessConfig};
-use crate::{beside, node};
-
 use args::{Cli, Command};
 use fetch::Failure;
+use hive_config::{BesideConfig, Config, ConfigErrors, Outside, ProcessConfig};
 use log::Repeats;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::node;
 
 /// The command failed.
 pub const EXIT_FAILED: u8 = 1;
@@ -93,7 +92,7 @@ async fn execute(command: Command, outside: &Outside, open: &[String]) -> Result
         Command::Proxy(flags) => {
             let (config, warnings) = BesideConfig::from_flags(&flags, outside).map_err(refuse)?;
             let repeats = begin(&config.process, open, &warnings);
-            serve(beside::run(config), repeats).await
+            serve(hive_app_proxy::run(config), repeats).await
         }
         Command::Check(args) => {
             check::run(Config::from_flags(&args.flags, outside).map_err(refuse)?, args.json).await

@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory};
+use hive_config::{BesideFlags, Flags, GivenSecret, Outside, is_quoted, quoted, unknown, variable};
+use hive_redis::client::{Access, AccessSettings, Passwords, TlsFiles};
+use hive_secrets::Secrets;
 use secrecy::SecretString;
 
 use super::args::Cli;
-use crate::client::{Access, AccessSettings, Passwords, TlsFiles};
-use crate::config::{
-    BesideFlags, Flags, GivenSecret, Outside, is_quoted, quoted, unknown, variable,
-};
-use crate::secrets::{self, Secrets};
 
 /// Variables without a flag, because secrets are never arguments.
 const SECRETS: [&str; 5] = [
@@ -25,7 +23,7 @@ const SECRETS: [&str; 5] = [
 
 /// For the flags of `run`.
 pub(super) fn of_run(flags: &Flags, given: &ArgMatches) -> Outside {
-    let password = secrets::variable("HIVE_REDIS_PASSWORD");
+    let password = hive_secrets::variable("HIVE_REDIS_PASSWORD");
     let password_file = path(&flags.redis_password_file).map(|path| Passwords::read(&path));
     let odd = match (&password_file, &password) {
         (Some(Ok(found)), _) => found.odd.clone(),
@@ -74,7 +72,7 @@ fn around(given: &ArgMatches, client_secret_file: &Option<String>) -> Outside {
 
 fn secret(variable: &'static str, file: &Option<String>) -> GivenSecret {
     GivenSecret {
-        variable: secrets::variable(variable),
+        variable: hive_secrets::variable(variable),
         file: path(file).map(|path| Secrets::read(&path)),
     }
 }

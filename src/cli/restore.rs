@@ -5,16 +5,15 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::time::Duration;
 
+use hive_dataset::restore::api::PATH;
+use hive_http::client;
+use hive_redis::rdb::check;
 use secrecy::SecretString;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::interval;
-
-use crate::backup::check;
-use crate::http::client;
-use crate::http::restore::PATH;
 
 use super::args::RestoreArgs;
 use super::fetch::{Failure, Fetched};

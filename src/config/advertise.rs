@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
+use hive_net::is_local;
+
 /// The IPv4 routes of this machine, as the kernel prints them.
 const ROUTES: &str = "/proc/net/fib_trie";
 
@@ -59,11 +61,6 @@ fn own_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
     }
     own.retain(|ip| !ip.is_loopback());
     own
-}
-
-/// Only an address of this machine can be bound.
-pub(crate) fn is_local(ip: IpAddr) -> bool {
-    !ip.is_unspecified() && UdpSocket::bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
+use hive_secrets::SecretSource;
 
-use super::flags::{ForwardingFlags, ProcessFlags};
-use super::read::Reader;
-use super::{ConfigErrors, Forwarding, Outside, ProcessConfig, relations, values};
-use crate::secrets::SecretSource;
+use crate::flags::{ForwardingFlags, ProcessFlags};
+use crate::read::Reader;
+use crate::{ConfigErrors, Forwarding, Outside, ProcessConfig, relations, values};
 
 /// The flags as text, which [`BesideConfig::from_flags`] validates.
 #[derive(Args, Clone, Debug)]

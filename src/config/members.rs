@@ -1,9 +1,10 @@
 //! `--members` and `--member-name`: which nodes count for `--quorum`.
 
-use super::flags::Flags;
-use super::read::Reader;
-use super::{Config, Outside};
-use crate::election::{Member, Place};
+use hive_election::{Member, Place};
+
+use crate::flags::Flags;
+use crate::read::Reader;
+use crate::{Config, Outside};
 
 /// Nodes send each other the whole list.
 const MEMBERS_MAX: usize = 64;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use hive_secrets::{Secrets, SecretsError};
 use secrecy::SecretString;
-
-use crate::secrets::{Secrets, SecretsError};
 
 /// Everything besides the flags that affects the settings.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::Outside;
+use crate::Outside;
 
 /// An error in the settings: the flag, the value found, and how to correct it.
 #[derive(Clone, Debug, PartialEq, Eq)]

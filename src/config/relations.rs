@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::Config;
-use super::read::{Reader, show_duration};
+use crate::Config;
+use crate::read::{Reader, show_duration};
 
 /// Redis answers `-BUSY` only after this time (`busy-reply-threshold`). A busy Redis must not count
 /// as dead.

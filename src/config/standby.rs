@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::read::Reader;
-use super::{Config, Flags};
+use crate::read::Reader;
+use crate::{Config, Flags};
 
 /// The first site, whose data this hive copies until it is promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]

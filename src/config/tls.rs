@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::Outside;
-use super::flags::Flags;
-use super::read::Reader;
-use crate::client::TlsFiles;
+use hive_redis::client::TlsFiles;
+
+use crate::Outside;
+use crate::flags::Flags;
+use crate::read::Reader;
 
 pub(super) fn redis_tls(
     read: &mut Reader<'_>,

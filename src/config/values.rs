@@ -4,16 +4,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hive_election::NodeId;
+use hive_secrets::{SecretSource, Secrets};
 use secrecy::{ExposeSecret, SecretString};
 
-use super::flags::{Flags, ForwardingFlags, ProcessFlags};
-use super::read::Reader;
-use super::{
+use crate::flags::{Flags, ForwardingFlags, ProcessFlags};
+use crate::read::Reader;
+use crate::{
     Announce, BackupSettings, Forwarding, GivenSecret, LogFormat, Outside, ProcessConfig, Rescue,
     Sentinel, Timing,
 };
-use crate::election::NodeId;
-use crate::secrets::{SecretSource, Secrets};
 
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 /// Every backup makes a Redis fork.

@@ -12,9 +12,9 @@ use hickory_proto::rr::{Name, RecordType};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::Failure;
-use super::exchange::{Family, exchange};
-use super::resolv_conf::ResolvConf;
+use crate::Failure;
+use crate::exchange::{Family, exchange};
+use crate::resolv_conf::ResolvConf;
 
 /// After this time without an answer the next server is asked too.
 const NEXT_SERVER: Duration = Duration::from_millis(250);
@@ -114,7 +114,7 @@ pub(super) fn together(a: Family, aaaa: Family) -> Family {
 pub(super) fn lists_us(addresses: &[IpAddr], own: Option<IpAddr>) -> bool {
     addresses.iter().any(|ip| match own {
         Some(own) => *ip == own,
-        None => !ip.is_loopback() && crate::config::is_local(*ip),
+        None => !ip.is_loopback() && hive_net::is_local(*ip),
     })
 }
 

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use super::Failure;
+use crate::Failure;
 
 /// A datagram may be lost, so the question is sent again after this time.
 const RESEND: Duration = Duration::from_secs(1);

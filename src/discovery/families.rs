@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv6Addr};
 /// The IPv6 addresses of this machine, one a line.
 const OWN: &str = "/proc/net/if_inet6";
 
-/// Tells whether nodes with this `--bind` reach each other by IPv6: see [`super::DiscoverySettings::ipv6`].
+/// Tells whether nodes with this `--bind` reach each other by IPv6: see [`crate::DiscoverySettings::ipv6`].
 pub fn ipv6_of(bind: IpAddr) -> fn() -> bool {
     if bind.is_ipv4() { || false } else { has_ipv6 }
 }

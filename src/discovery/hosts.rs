@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::config::is_local;
+use hive_net::is_local;
 
 /// What the file has for one name.
 pub(super) struct Hosts {

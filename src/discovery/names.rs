@@ -1,6 +1,6 @@
 //! Completes short names to absolute names.
 
-use super::resolv_conf::ResolvConf;
+use crate::resolv_conf::ResolvConf;
 
 /// The rules for short names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

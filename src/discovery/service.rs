@@ -4,17 +4,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hickory_proto::rr::RecordType;
+use hive_net::Limiter;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ask::{Servers, lists_us, together};
-use super::exchange::Family;
-use super::families::usable;
-use super::hosts::Hosts;
-use super::names;
-use super::{DiscoverySettings, Failure, Outcome, Rounds, ServiceState};
-use crate::net::Limiter;
+use crate::ask::{Servers, lists_us, together};
+use crate::exchange::Family;
+use crate::families::usable;
+use crate::hosts::Hosts;
+use crate::{DiscoverySettings, Failure, Outcome, Rounds, ServiceState, names};
 
 /// Maximum duration of a lookup. An unanswered question stays open for the next lookup.
 const ROUND: Duration = Duration::from_millis(800);

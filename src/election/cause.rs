@@ -1,6 +1,6 @@
 //! What ends leaderships.
 
-use super::words;
+use crate::words;
 
 words! {
     /// Why a leadership ended, as far as this node can see: a fixed set, for people and metrics.

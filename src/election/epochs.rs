@@ -6,15 +6,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use super::Core;
-use super::frame::State;
-use super::types::{Copy, CopyState, Epoch, NodeId};
+use crate::Core;
+use crate::frame::State;
+use crate::types::{Copy, CopyState, Epoch, NodeId};
 
 /// A data member that takes part.
 struct Present {
     /// Its copy counts.
     full: bool,
-    /// As in [`super::SyncState`].
+    /// As in [`crate::SyncState`].
     spared: u32,
 }
 

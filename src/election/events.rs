@@ -5,8 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::cause::Cause;
-use super::types::{Copy, CopyState, Epoch, Leadership, Master, NodeId, RedisAddr, Wall};
+use crate::cause::Cause;
+use crate::types::{Copy, CopyState, Epoch, Leadership, Master, NodeId, RedisAddr, Wall};
 
 /// Something that happened on this node.
 #[derive(Clone, Debug, PartialEq, Hash)]

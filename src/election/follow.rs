@@ -6,18 +6,18 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use super::cause::Cause;
-use super::events::EventKind;
-use super::facts::copies::same_history;
-use super::frame::{Order, Resignation, State};
-use super::io::{Action, RedisView};
-use super::outputs::speak::age_ms;
-use super::state::{Because, Peer};
-use super::types::{
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::facts::copies::same_history;
+use crate::frame::{Order, Resignation, State};
+use crate::io::{Action, RedisView};
+use crate::outputs::speak::age_ms;
+use crate::state::{Because, Peer};
+use crate::types::{
     Copy, CopyState, Epoch, Leadership, Master, NodeId, NodeRole, RedisRole, Route, Time,
 };
-use super::waits::{Wait, WaitsFor};
-use super::{Core, Role};
+use crate::waits::{Wait, WaitsFor};
+use crate::{Core, Role};
 
 /// What stands against following a leader at once.
 enum Obstacle {

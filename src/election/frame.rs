@@ -6,15 +6,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::members::Membership;
-use super::settings::Place;
-use super::sync::SyncState;
-use super::trouble::Troubles;
-use super::types::{
+use crate::members::Membership;
+use crate::settings::Place;
+use crate::sync::SyncState;
+use crate::trouble::Troubles;
+use crate::types::{
     Copy, Epoch, Incarnation, Leadership, Master, NodeId, NodeRole, RedisAddr, Root, Term, Version,
     Wall,
 };
-use super::words;
+use crate::words;
 
 /// A frame: its sender, its sequence number, and its message.
 #[derive(Clone, Debug, PartialEq, Hash)]

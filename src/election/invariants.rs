@@ -1,8 +1,8 @@
 //! What must hold after every turn. A broken one is a bug of this core, never of a peer or a Redis:
 //! the process ends, and with it its routes, which is the fence. Numbers as in docs/invariants.md.
 
-use super::Core;
-use super::types::Route;
+use crate::Core;
+use crate::types::Route;
 
 impl Core {
     /// Checks the invariants of one node.

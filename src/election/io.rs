@@ -1,16 +1,15 @@
 //! What goes into the core and what comes out of it.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-
-use alloc::boxed::Box;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use super::frame::{Frame, Message, Verdict};
-use super::markers::Marker;
-use super::outputs::kept::Kept;
-use super::types::{
+use crate::frame::{Frame, Message, Verdict};
+use crate::markers::Marker;
+use crate::outputs::kept::Kept;
+use crate::types::{
     Epoch, Incarnation, Keep, Master, NodeId, Passport, RedisAddr, ReplId, Route, RunId, Time, Wall,
 };
 
@@ -143,7 +142,7 @@ pub enum Ask {
     },
     /// Observe, do not fail over.
     Pause {
-        /// The pause ends by itself after this time, at most [`PAUSE_MAX`](super::PAUSE_MAX).
+        /// The pause ends by itself after this time, at most [`PAUSE_MAX`](crate::PAUSE_MAX).
         lasting: Option<Duration>,
     },
     /// End a pause; refused if another hive has taken over the data of this one.
@@ -247,6 +246,18 @@ pub enum RedisOrder {
     /// first. This may take as long as the save makes progress. A failed save is reported, and
     /// Redis is detached anyway.
     Rescue,
+}
+
+impl RedisOrder {
+    /// Whether this order makes Redis a master.
+    pub fn promotes(self) -> bool {
+        matches!(self, RedisOrder::Promote { .. })
+    }
+
+    /// Whether Redis keeps its role, master or replica, after this order.
+    pub fn leaves_role(self) -> bool {
+        matches!(self, RedisOrder::PauseWrites { .. } | RedisOrder::ResumeWrites)
+    }
 }
 
 /// Why an order did not succeed. The role is read again before anything else is decided.
@@ -375,7 +386,7 @@ pub struct Clocks {
 
 impl Frame {
     /// The state this frame carries, if it is one.
-    pub fn state(&self) -> Option<&super::frame::State> {
+    pub fn state(&self) -> Option<&crate::frame::State> {
         match &self.message {
             Message::State(state) => Some(state),
             _ => None,

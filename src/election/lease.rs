@@ -7,11 +7,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::frame::{Order, State};
-use super::io::{Action, Dialled, RedisOrder, RedisView, Target};
-use super::timing::{LEASE_PAUSE_MS, LED_KNOWN};
-use super::types::{Incarnation, NodeId, NodeRole, RedisAddr, Time};
-use super::{Core, Role};
+use crate::frame::{Order, State};
+use crate::io::{Action, Dialled, RedisOrder, RedisView, Target};
+use crate::timing::{LEASE_PAUSE_MS, LED_KNOWN};
+use crate::types::{Incarnation, NodeId, NodeRole, RedisAddr, Time};
+use crate::{Core, Role};
 
 /// Number of sent frames whose times are remembered.
 const SENT: usize = 1024;
@@ -32,9 +32,9 @@ pub(super) struct Lease {
     /// The route that all threads must have first.
     after: u64,
     /// The leaders that were heard, and until when each may have a lease because of this node.
-    led: BTreeMap<NodeId, (Incarnation, super::Epoch, Time)>,
+    led: BTreeMap<NodeId, (Incarnation, crate::Epoch, Time)>,
     /// The same for the receiver of the last vote.
-    granted: Option<(NodeId, super::Epoch, Time)>,
+    granted: Option<(NodeId, crate::Epoch, Time)>,
     /// When this node started, or has recovered its state.
     born: Time,
 }
@@ -90,14 +90,14 @@ impl Core {
     }
 
     /// This node granted a vote.
-    pub(super) fn note_granted(&mut self, to: NodeId, epoch: super::Epoch) {
+    pub(super) fn note_granted(&mut self, to: NodeId, epoch: crate::Epoch) {
         let until = self.peers.state(to, self.now()).map(|state| self.bound_until(state));
         let until = until.unwrap_or_else(|| self.clock.boot() + self.set.peer_timeout);
         self.lease.granted = Some((to, epoch, until));
     }
 
     /// A consent was handed back.
-    pub(super) fn free_grant(&mut self, from: NodeId, epoch: super::Epoch) {
+    pub(super) fn free_grant(&mut self, from: NodeId, epoch: crate::Epoch) {
         self.lease.granted.take_if(|(to, granted, _)| *to == from && *granted == epoch);
     }
 
@@ -155,7 +155,7 @@ impl Core {
         &self,
         leader: NodeId,
         incarnation: Incarnation,
-        epoch: super::Epoch,
+        epoch: crate::Epoch,
     ) -> bool {
         self.resignations.all().any(|resignation| {
             resignation.leader == leader
@@ -383,12 +383,12 @@ impl Core {
     pub(super) fn master_may_write(&self, master: RedisAddr) -> bool {
         if master == self.set.redis {
             let role = self.local.passport().map(|passport| passport.role);
-            return !self.local.is_gone() && role != Some(super::RedisRole::Replica);
+            return !self.local.is_gone() && role != Some(crate::RedisRole::Replica);
         }
         self.copies.watched().is_none_or(|watched| {
             let demoted = watched
                 .passport
-                .is_some_and(|(passport, _)| passport.role == super::RedisRole::Replica);
+                .is_some_and(|(passport, _)| passport.role == crate::RedisRole::Replica);
             !watched.gone && !demoted
         })
     }

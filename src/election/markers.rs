@@ -3,10 +3,10 @@
 
 use alloc::string::String;
 
-use super::Core;
-use super::frame::{Confirm, Frame, Message};
-use super::io::Action;
-use super::types::{CopyState, Epoch, Incarnation, Leadership, NodeId, ReplId, RunId};
+use crate::Core;
+use crate::frame::{Confirm, Frame, Message};
+use crate::io::Action;
+use crate::types::{CopyState, Epoch, Incarnation, Leadership, NodeId, ReplId, RunId};
 
 /// A message in the stream of a master. A copy from which it is read has all earlier writes of that master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,9 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::Core;
-use super::frame::State;
-use super::types::{NodeId, Time};
+use crate::Core;
+use crate::frame::State;
+use crate::types::{NodeId, Time};
 
 /// A node that counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -13,12 +13,12 @@ mod handover;
 use alloc::format;
 use alloc::string::String;
 
-use super::Core;
-use super::frame::Verdict;
-use super::io::{Action, RedisOrder};
-use super::outputs::kept::KeptCopy;
-use super::types::{CopyState, Passport, RedisAddr, ReplId, Root, RunId, Term};
-use super::waits::{Wait, WaitsFor};
+use crate::Core;
+use crate::frame::Verdict;
+use crate::io::{Action, RedisOrder};
+use crate::outputs::kept::KeptCopy;
+use crate::types::{CopyState, Passport, RedisAddr, ReplId, Root, RunId, Term};
+use crate::waits::{Wait, WaitsFor};
 
 const SUSPENDED: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
@@ -33,7 +33,7 @@ pub(super) struct Restoring {
     /// Where its sidecar sends it.
     from: RedisAddr,
     /// The replication id that the data gets; `None`: the data still changes, until
-    /// [`Ask::Cutover`](super::io::Ask::Cutover) ends that.
+    /// [`Ask::Cutover`](crate::io::Ask::Cutover) ends that.
     replid: Option<ReplId>,
     root: Root,
     /// What it is for.

@@ -5,8 +5,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::members::Member;
-use super::types::{Incarnation, NodeId, RedisAddr, Version};
+use crate::members::Member;
+use crate::types::{Incarnation, NodeId, RedisAddr, Version};
 
 /// Where a node runs, for people. No decision depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

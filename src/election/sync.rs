@@ -6,11 +6,11 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Core;
-use super::facts::copies::state_of;
-use super::frame::State;
-use super::outputs::kept::{Kept, KeptSync};
-use super::types::{CopyState, Epoch, NodeId, RedisRole, RunId, Term};
+use crate::Core;
+use crate::facts::copies::state_of;
+use crate::frame::State;
+use crate::outputs::kept::{Kept, KeptSync};
+use crate::types::{CopyState, Epoch, NodeId, RedisRole, RunId, Term};
 
 /// What a node reports for `--sync-replicas`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

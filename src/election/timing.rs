@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use super::settings::Settings;
+use crate::settings::Settings;
 
 // Time and silence (3, 4.1)
 

@@ -1,6 +1,6 @@
 //! Problems that a node reports to the others, for people. No decision depends on them.
 
-use super::words;
+use crate::words;
 
 words! {
     /// A problem of a node, its Redis or its surroundings, which only that node can detect. The number of each is its

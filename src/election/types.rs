@@ -9,9 +9,10 @@ use core::net::{IpAddr, Ipv4Addr};
 use core::ops::{Add, Sub};
 use core::time::Duration;
 
-pub use super::facts::terms::Term;
-use super::words;
 pub use passport::Passport;
+
+pub use crate::facts::terms::Term;
+use crate::words;
 
 /// A time on the monotonic clock of this node, in microseconds since an arbitrary origin.
 ///

@@ -13,21 +13,21 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
-use super::serve::Visit;
+use crate::serve::Visit;
 
 /// An answer: a text, or pieces that come one after the other.
-pub(super) type Answer = Response<Either<Full<Bytes>, Pieces>>;
+pub type Answer = Response<Either<Full<Bytes>, Pieces>>;
 type Pieces = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
 /// The first value of this name in a query, decoded; other parameters are ignored.
-pub(super) fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
+pub fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
     let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
     pairs.find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
 /// Sends the client to another node. All nodes use the same port.
-pub(super) fn elsewhere(visit: &Visit, ip: IpAddr, path: &str) -> Answer {
+pub fn elsewhere(visit: &Visit, ip: IpAddr, path: &str) -> Answer {
     let at = SocketAddr::new(ip, visit.local.map_or(6391, |local| local.port()));
     let mut answer = text(StatusCode::TEMPORARY_REDIRECT, &format!("ask {at}\n"));
     if let Ok(location) = HeaderValue::from_str(&format!("http://{at}{path}")) {
@@ -36,28 +36,28 @@ pub(super) fn elsewhere(visit: &Visit, ip: IpAddr, path: &str) -> Answer {
     answer
 }
 
-pub(super) fn probe(outcome: Result<(), String>) -> Answer {
+pub fn probe(outcome: Result<(), String>) -> Answer {
     match outcome {
         Ok(()) => text(StatusCode::OK, "ok\n"),
         Err(why) => text(StatusCode::SERVICE_UNAVAILABLE, &format!("{why}\n")),
     }
 }
 
-pub(super) fn not_allowed(methods: &'static str) -> Answer {
+pub fn not_allowed(methods: &'static str) -> Answer {
     let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, &format!("only {methods}\n"));
     answer.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
     answer
 }
 
 /// JSON on one line, for programs.
-pub(super) fn compact(value: &impl serde::Serialize) -> Answer {
+pub fn compact(value: &impl serde::Serialize) -> Answer {
     match serde_json::to_vec(value) {
         Ok(body) => answer(StatusCode::OK, "application/json", body.into()),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
     }
 }
 
-pub(super) fn json(code: StatusCode, value: &impl serde::Serialize) -> Answer {
+pub fn json(code: StatusCode, value: &impl serde::Serialize) -> Answer {
     match serde_json::to_vec_pretty(value) {
         Ok(mut body) => {
             body.push(b'\n');
@@ -67,11 +67,11 @@ pub(super) fn json(code: StatusCode, value: &impl serde::Serialize) -> Answer {
     }
 }
 
-pub(super) fn text(code: StatusCode, body: &str) -> Answer {
+pub fn text(code: StatusCode, body: &str) -> Answer {
     answer(code, "text/plain; charset=utf-8", Bytes::copy_from_slice(body.as_bytes()))
 }
 
-pub(super) fn answer(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
+pub fn answer(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
     let mut answer = Response::new(Either::Left(Full::new(body)));
     *answer.status_mut() = code;
     let headers = answer.headers_mut();
@@ -82,7 +82,7 @@ pub(super) fn answer(code: StatusCode, kind: &'static str, body: Bytes) -> Answe
 }
 
 /// An answer whose pieces come as the client reads them. The connection ends with it, and early with an error.
-pub(super) fn streamed(
+pub fn streamed(
     kind: &'static str,
     pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> Answer {
@@ -96,6 +96,6 @@ pub(super) fn streamed(
     answer
 }
 
-pub(super) fn not_found() -> Answer {
+pub fn not_found() -> Answer {
     text(StatusCode::NOT_FOUND, "there is no such page\n")
 }

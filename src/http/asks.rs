@@ -6,6 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hive_election::{Ask, PAUSE_MAX, Verdict};
+use hive_status::Status;
+use hive_status::requester::Requester;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
@@ -14,11 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
-use super::requester::Requester;
-use super::serve::Visit;
-use super::status::Status;
-use super::{Answer, elsewhere, parameter};
-use crate::election::{Ask, PAUSE_MAX, Verdict};
+use crate::serve::Visit;
+use crate::{Answer, elsewhere, parameter};
 
 /// Time limit for the result.
 const DEADLINE: Duration = Duration::from_secs(15);
@@ -70,7 +70,7 @@ struct Wish {
 
 /// Forwards these requests to the control loop.
 #[derive(Clone)]
-pub(super) struct Asks(pub mpsc::Sender<Asked>);
+pub struct Asks(pub mpsc::Sender<Asked>);
 
 impl Asks {
     /// Forwards an admitted request and waits for its result.
@@ -80,7 +80,7 @@ impl Asks {
         request: Request<Incoming>,
         status: &Status,
     ) -> Answer {
-        let requester = Requester::read(request.uri().query(), visit.remote);
+        let requester = requester(request.uri().query(), visit.remote);
         let ask = match request.uri().path() {
             "/pause" => match lasting(request.uri().query()) {
                 Ok(lasting) => Ask::Pause { lasting },
@@ -150,10 +150,7 @@ fn lasting(query: Option<&str>) -> Result<Option<Duration>, String> {
 
 /// Reads a small body within the time limit. A body with a larger announced size is refused at
 /// once.
-pub(super) async fn body(
-    request: Request<Incoming>,
-    max: usize,
-) -> Result<Bytes, (StatusCode, String)> {
+pub async fn body(request: Request<Incoming>, max: usize) -> Result<Bytes, (StatusCode, String)> {
     let too_long = || {
         let why = format!("the body is longer than {max} bytes");
         Err((StatusCode::PAYLOAD_TOO_LARGE, why))
@@ -182,7 +179,7 @@ fn wish(body: &Bytes) -> Result<Wish, String> {
 }
 
 /// The answer at the end of a request to this path; `None`: the node is stopping.
-pub(super) fn served(served: Option<Served>, visit: &Visit, path: &str) -> Answer {
+pub fn served(served: Option<Served>, visit: &Visit, path: &str) -> Answer {
     match served {
         Some(Served::Here(reply)) => replied(reply),
         Some(Served::Elsewhere(ip)) => elsewhere(visit, ip, path),
@@ -201,7 +198,7 @@ fn replied(reply: Reply) -> Answer {
     outcome(code, verdict.word(), &text)
 }
 
-pub(super) fn refused(code: StatusCode, text: &str) -> Answer {
+pub fn refused(code: StatusCode, text: &str) -> Answer {
     let mut answer = outcome(code, "refused", text);
     if code == StatusCode::UNAUTHORIZED {
         answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -209,6 +206,30 @@ pub(super) fn refused(code: StatusCode, text: &str) -> Answer {
     answer
 }
 
-pub(super) fn outcome(code: StatusCode, verdict: &str, text: &str) -> Answer {
-    super::json(code, &Outcome { verdict: verdict.to_owned(), text: text.to_owned() })
+pub fn outcome(code: StatusCode, verdict: &str, text: &str) -> Answer {
+    crate::json(code, &Outcome { verdict: verdict.to_owned(), text: text.to_owned() })
+}
+
+/// The requester that the query of a request from this address names.
+pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
+    let text = |name| parameter(query, name).unwrap_or_default();
+    Requester::new(&text("by"), &text("reason"), address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_reasons_are_decoded_and_bounded() {
+        let query = "to=fd00%3A%3A1&by=Ada+L.&reason=new%20kernel%0A%1b%5B2J&x";
+        let address = "::ffff:10.0.0.9".parse().ok();
+        let who = requester(Some(query), address);
+        assert_eq!(who.to_string(), "Ada L. at 10.0.0.9 (new kernel [2J)");
+        assert_eq!(parameter(Some(query), "to").as_deref(), Some("fd00::1"));
+        let long = format!("by={}&reason={}", "a".repeat(999), "b".repeat(999));
+        let who = requester(Some(&long), None);
+        assert_eq!((who.by.len(), who.reason.len()), (64, 256));
+        assert_eq!(requester(None, None).to_string(), "somebody");
+    }
 }

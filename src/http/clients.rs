@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
-use super::{Answer, answer, parameter, text};
+use crate::{Answer, answer, parameter, text};
 
 /// The path of the request.
 pub const PATH: &str = "/clients";
@@ -107,7 +107,7 @@ pub struct Lists(pub mpsc::Sender<List>);
 
 impl Lists {
     /// Answers an allowed request to this node.
-    pub(super) async fn answer(&self, node: IpAddr, query: Option<&str>) -> Answer {
+    pub async fn answer(&self, node: IpAddr, query: Option<&str>) -> Answer {
         let limit = parameter(query, "limit").map_or(Ok(LIMIT), |limit| limit.parse());
         let Some(limit) = limit.ok().filter(|limit| *limit <= LIMIT_MAX) else {
             let why = format!("limit must be a number from 0 to {LIMIT_MAX}\n");

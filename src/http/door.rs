@@ -9,22 +9,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_net::Limiter;
+use hive_secrets::{Keyring, Secrets};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, ORIGIN};
 use tokio::time::Instant;
 
-use super::Answer;
-use super::asks::refused;
-use super::serve::Visit;
-use crate::net::Limiter;
-use crate::secrets::{Keyring, Secrets};
+use crate::Answer;
+use crate::asks::refused;
+use crate::serve::Visit;
 
 /// Minimum interval between log lines about requests without the secret.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 
 /// Checks the secrets of requests.
 #[derive(Clone)]
-pub(super) struct Door {
+pub struct Door {
     /// The secrets of the hive.
     pub keyring: Keyring,
     viewers: Keyring,
@@ -72,7 +72,7 @@ impl Door {
 }
 
 /// Whether a request that looks is allowed where there are no secrets; otherwise the answer that refuses it.
-pub(super) fn admit_without_secret(visit: &Visit, headers: &HeaderMap) -> Result<(), Box<Answer>> {
+pub fn admit_without_secret(visit: &Visit, headers: &HeaderMap) -> Result<(), Box<Answer>> {
     let none = Secrets::default();
     let admitted = admit(visit.local, headers, &none, &none);
     admitted.map_err(|(code, why)| Box::new(refused(code, &why)))
@@ -109,7 +109,7 @@ fn admit(
 }
 
 /// The bearer token, if the request has exactly one `Authorization` header.
-pub(super) fn bearer(headers: &HeaderMap) -> Option<&str> {
+pub fn bearer(headers: &HeaderMap) -> Option<&str> {
     let mut given = headers.get_all(AUTHORIZATION).into_iter();
     let (Some(only), None) = (given.next(), given.next()) else { return None };
     let (scheme, bearer) = only.to_str().ok()?.split_once(' ')?;

@@ -19,16 +19,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{StreamExt, unfold};
+use hive_status::Status;
+use hive_status::journal::Journal;
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::journal::Journal;
-use super::press::{Detail, Press};
-use super::serve::Visit;
-use super::status::Status;
-use super::{Answer, streamed, text};
+use crate::press::{Detail, Press};
+use crate::serve::Visit;
+use crate::{Answer, streamed, text};
 
 /// Maximum number of listeners, so that connections remain for probes.
 const LISTENERS_MAX: usize = 128;
@@ -48,7 +48,7 @@ const STATUS_AFTER: Duration = Duration::from_millis(250);
 
 /// The journal and its listeners.
 #[derive(Clone)]
-pub(super) struct Events {
+pub struct Events {
     journal: Journal,
     press: Press,
     seats: Arc<Semaphore>,
@@ -72,7 +72,7 @@ impl Events {
             return text(StatusCode::SERVICE_UNAVAILABLE, "too many listen already\n");
         };
         let header = headers.get("last-event-id").and_then(|id| id.to_str().ok());
-        let named = header.map(Cow::from).or_else(|| super::parameter(query, "last"));
+        let named = header.map(Cow::from).or_else(|| crate::parameter(query, "last"));
         let mut words = query.unwrap_or_default().split('&');
         let brief = words.any(|word| word.split('=').next() == Some("brief"));
         let listener = Listener {

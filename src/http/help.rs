@@ -1,13 +1,13 @@
 //! `GET /help?problem=CODE`: what the documentation says about a problem, as text. It is part of the program, so it fits
 //! its version, and people can read it where there is no internet.
 
+use hive_status::problem::{Code, Entry};
 use hyper::StatusCode;
 
-use super::{Answer, text};
-use crate::problem::{Code, Entry};
+use crate::{Answer, text};
 
 /// The path.
-pub(super) const PATH: &str = "/help";
+pub const PATH: &str = "/help";
 
 macro_rules! documents {
     ($($name:literal)+) => {
@@ -23,7 +23,7 @@ documents! {
 }
 
 /// The explanation of the problem with this code.
-pub(super) fn answer(problem: &str) -> Answer {
+pub fn answer(problem: &str) -> Answer {
     match Code::entries().iter().find(|entry| entry.word == problem) {
         Some(entry) => text(StatusCode::OK, &explain(entry)),
         None => text(StatusCode::NOT_FOUND, "there is no such problem\n"),

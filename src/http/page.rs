@@ -11,7 +11,7 @@ use hyper::header::{
     CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, REFERRER_POLICY, X_FRAME_OPTIONS,
 };
 
-use super::Answer;
+use crate::Answer;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -40,13 +40,13 @@ const FILES: [File; 11] = [
 ];
 
 /// The file at this path.
-pub(super) fn file(path: &str) -> Option<File> {
+pub fn file(path: &str) -> Option<File> {
     FILES.into_iter().find(|(name, ..)| *name == path)
 }
 
 /// The answer with the file and its security headers.
-pub(super) fn answer((_, kind, content): File) -> Answer {
-    let mut answer = super::answer(StatusCode::OK, kind, Bytes::from_static(content.as_bytes()));
+pub fn answer((_, kind, content): File) -> Answer {
+    let mut answer = crate::answer(StatusCode::OK, kind, Bytes::from_static(content.as_bytes()));
     let headers = answer.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));

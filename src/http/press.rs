@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hive_net::lock;
+use hive_status::Status;
+use hive_status::journal::Transition;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use super::journal::Transition;
-use super::status::Status;
-use crate::net::lock;
 
 /// Number of encoded events that are kept for current listeners. Older events are encoded again for
 /// each reader.

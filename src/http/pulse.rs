@@ -34,7 +34,7 @@ impl Pulse {
     }
 
     /// Whether the control loop is alive; otherwise a sentence that says why not.
-    pub(super) fn alive(&self) -> Result<(), String> {
+    pub fn alive(&self) -> Result<(), String> {
         let age = self.age();
         if age < AGE_MAX {
             return Ok(());

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hive_net::Listener;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -23,8 +24,7 @@ use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::Answer;
-use crate::net::Listener;
+use crate::Answer;
 
 /// Time limit for the head of a request, and for the next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -47,7 +47,7 @@ const HEAD_TOO_SLOW: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
 /// What answers requests.
-pub(super) trait Answers: Clone + Send + Sync + Unpin + 'static {
+pub trait Answers: Clone + Send + Sync + Unpin + 'static {
     /// Answers a request.
     fn answer(
         &self,
@@ -61,7 +61,7 @@ pub(super) trait Answers: Clone + Send + Sync + Unpin + 'static {
 
 /// The connection of a request.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Visit {
+pub struct Visit {
     /// The local address.
     pub local: Option<SocketAddr>,
     /// The IP address of the client.
@@ -96,7 +96,7 @@ impl Visit {
 }
 
 /// See [`Visit::wait`].
-pub(super) struct Waiting<'a>(&'a AtomicBool);
+pub struct Waiting<'a>(&'a AtomicBool);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {

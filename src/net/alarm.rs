@@ -21,7 +21,7 @@ const GRAIN: u64 = 1_000_000;
 const SECOND: u64 = 1_000_000_000;
 
 /// One kernel timer, which is set again and again.
-pub(crate) struct Alarm {
+pub struct Alarm {
     /// `None`: the system provides no timer, and the runtime's timers are used. It is not a pipe,
     /// but `Receiver` is the type of the runtime that waits for any descriptor without unsafe code.
     /// Nothing is read from it.
@@ -80,8 +80,9 @@ fn whole(now: u64, left: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::time::timeout;
+
+    use super::*;
 
     const MS: Duration = Duration::from_millis(1);
     const LONG: Duration = Duration::from_secs(60);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::lock;
+use crate::lock;
 
 /// Maximum number of subjects that are remembered, which limits memory and log lines.
 const SUBJECTS_MAX: usize = 256;
 
 /// Allows one log line about each subject within a time.
 #[derive(Debug)]
-pub(crate) struct Limiter<K> {
+pub struct Limiter<K> {
     every: Duration,
     lasts: Mutex<BTreeMap<K, Last>>,
 }

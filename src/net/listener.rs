@@ -12,7 +12,7 @@ const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A listener in the current runtime.
 #[derive(Debug)]
-pub(crate) struct Listener {
+pub struct Listener {
     listener: tokio::net::TcpListener,
     /// Its purpose, for the log.
     port: &'static str,
@@ -78,7 +78,7 @@ fn is_of_the_client(error: &io::Error) -> bool {
 /// # Errors
 ///
 /// The error of the system for the last address that was tried.
-pub(crate) fn open(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListener> {
+pub fn open(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListener> {
     let bind = |ip| bind(SocketAddr::new(ip, port), false);
     let bound = bind(ip);
     let socket = match bound.as_ref().err().and_then(|error| instead(ip, error)) {
@@ -90,7 +90,7 @@ pub(crate) fn open(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListene
 }
 
 /// The address to try instead of one that failed: `0.0.0.0` for `::` on a machine without IPv6.
-pub(crate) fn instead(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
+pub fn instead(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
     // The kernel reports a missing address family in several ways. But if the port is in use or not
     // allowed, listening on IPv4 only would hide the problem.
     let other = [io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied];
@@ -103,7 +103,7 @@ pub(crate) fn instead(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
 /// # Errors
 ///
 /// An error of the system.
-pub(crate) fn bind(addr: SocketAddr, only_v6: bool) -> io::Result<Socket> {
+pub fn bind(addr: SocketAddr, only_v6: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(only_v6)?;

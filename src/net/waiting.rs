@@ -5,7 +5,7 @@
 /// The event loop is the main future of its runtime. After the first `yield_now` the runtime has
 /// polled the kernel, but continues with the main future before the tasks that are ready. The
 /// second call lets these run.
-pub(crate) async fn let_others_read() {
+pub async fn let_others_read() {
     for _ in 0..2 {
         tokio::task::yield_now().await;
     }
@@ -13,12 +13,14 @@ pub(crate) async fn let_others_read() {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::Write as _;
     use std::os::unix::net::UnixStream as Std;
+
     use tokio::io::AsyncReadExt as _;
     use tokio::net::UnixStream;
     use tokio::sync::mpsc;
+
+    use super::*;
 
     /// The bytes come while the main future is busy.
     #[tokio::test(flavor = "current_thread")]

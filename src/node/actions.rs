@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use hive_election::{Action, Keep, RedisAddr, Route, Target, View};
+
 use super::Node;
 use super::reads::Reads;
-use crate::election::{Action, Keep, RedisAddr, Route, Target};
 
 impl Node {
     pub(super) fn execute(&mut self, action: Action) {
@@ -100,5 +101,21 @@ impl Node {
             *master = RedisAddr::new(leader, addr.port());
         }
         route
+    }
+}
+
+impl Node {
+    /// Sends a new route to all endpoints, or what they get instead.
+    pub(super) fn route(&mut self, id: u64, route: Route, keep: Keep) {
+        self.shown.routed(&route);
+        let ordered = self.standby.order((id, route, keep), &self.core.view());
+        self.send_route(ordered);
+    }
+
+    /// Serves clients, or refuses them, if that has changed without a new route.
+    pub(super) fn review_route(&mut self, view: &View) {
+        if let Some(ordered) = self.standby.review(view) {
+            self.send_route(ordered);
+        }
     }
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use crate::client::Access;
-use crate::config::{Announce, Config};
-use crate::election::{Incarnation, NodeId, Passport, PeerView, RedisAddr, Route, View};
-use crate::net;
-use crate::secrets::Keyring;
-use crate::sentinel::{self, Limits, Master, Node, RedisPassword, Replica, Sentinel, Topology};
+use hive_config::{Announce, Config};
+use hive_election::{Incarnation, NodeId, Passport, PeerView, RedisAddr, Route, View};
+use hive_redis::client::Access;
+use hive_secrets::Keyring;
+use hive_sentinel::{Limits, Master, Node, RedisPassword, Replica, Sentinel, Topology};
 
 use super::journal::socket;
 
@@ -48,10 +47,10 @@ impl Announcer {
         access: Access,
     ) -> anyhow::Result<Option<Announcer>> {
         let Some(wanted) = &config.sentinel else { return Ok(None) };
-        let listener = net::open(config.bind, wanted.port, BACKLOG).map_err(|error| {
+        let listener = hive_net::open(config.bind, wanted.port, BACKLOG).map_err(|error| {
             anyhow::anyhow!("--sentinel-port {}: cannot listen: {error}", wanted.port)
         })?;
-        let settings = sentinel::Settings {
+        let settings = hive_sentinel::Settings {
             name: wanted.name.clone(),
             id: id(&hive, me),
             run_id: format!("{:040x}", incarnation.0),
@@ -73,7 +72,7 @@ impl Announcer {
             read_port: config.read_port,
             ids: BTreeMap::new(),
         };
-        Ok(Some(Announcer { sentinel: sentinel::start(listener, settings)?, places }))
+        Ok(Some(Announcer { sentinel: hive_sentinel::start(listener, settings)?, places }))
     }
 
     /// Publishes the current state.
@@ -207,7 +206,8 @@ fn id(hive: &str, node: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{id_of, redis, view};
+    use hive_election::examples::{id_of, redis, view};
+
     use super::*;
 
     fn places(announce: Announce, read_port: Option<u16>) -> Places {

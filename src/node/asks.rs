@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use hive_election::{Ask, Epoch, Input, Verdict};
+use hive_http::{Asked, Reply};
+use hive_status::requester::Requester;
 use tokio::sync::oneshot;
-
-use crate::election::{Ask, Epoch, Input, Verdict};
-use crate::http::{Asked, Reply, Requester};
 
 /// Maximum number of waiting requests.
 const WAITING_MAX: usize = 64;

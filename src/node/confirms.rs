@@ -35,8 +35,9 @@ impl Confirms {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use Endpoint::{Beside, Read, Write};
+
+    use super::*;
 
     #[test]
     fn all_endpoints_have_to_confirm() {

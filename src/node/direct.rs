@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use hive_election::{RedisAddr, RedisRole, Route};
+use hive_proxy::Lister;
+use hive_redis::DirectClients;
+use hive_redis::client::WireError;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::timing::{DIRECT_AGAIN, SESSIONS_LEAVE};
-use crate::client::WireError;
-use crate::election::{RedisAddr, RedisRole, Route};
-use crate::proxy::Lister;
-use crate::redis::DirectClients;
 
 /// Disconnects the direct clients of the local Redis, once after each time as a master.
 pub(super) struct Direct {

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use hive_app_proxy::traffic::write_metrics;
+use hive_dataset::backup::Newest;
+use hive_discovery::{Rounds, ServiceState};
+use hive_peer::PeerCounts;
+use hive_proxy::Counters;
+use hive_redis::client::AccessAges;
+use hive_redis::{BootFence, Facts};
+use hive_secrets::{Keyring, Secrets};
+use hive_status::metrics::{About, Measured, PEERS_MAX, Page, by, one};
 use tokio::sync::watch;
 
-use super::backups::Newest;
 use super::journal::Counts;
 use super::show::Sources;
-use crate::client::AccessAges;
-use crate::discovery::{Rounds, ServiceState};
-use crate::http::metrics::{About, Measured, PEERS_MAX, Page, by, one};
-use crate::peer::PeerCounts;
-use crate::proxy::Counters;
-use crate::redis::{BootFence, Facts};
-use crate::secrets::{Keyring, Secrets};
-use crate::traffic::write_metrics;
 
 /// Takes all measurements at once, for later requests.
 pub(super) struct Meter {

@@ -7,16 +7,17 @@ mod lines;
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::asks::Request;
-use super::show::names;
-use crate::election::events::{Event, EventKind, NewLeader, Phase};
-use crate::election::{Ask, Cause, Epoch, RedisAddr, Time, View};
-use crate::http::journal::{Journal as Pages, Transition};
-use crate::http::names::{Directory, Names};
-use crate::http::status::{self, timestamp};
 pub use counts::Counts;
 use draft::Draft;
+use hive_election::events::{Event, EventKind, NewLeader, Phase};
+use hive_election::{Ask, Cause, Epoch, RedisAddr, Time, View};
+use hive_status::journal::{Journal as Pages, Transition};
+use hive_status::names::{Directory, Names};
+use hive_status::timestamp;
 use lines::Lines;
+
+use super::asks::Request;
+use super::show::names;
 
 /// The kinds of changes of the leader.
 const KINDS: [&str; 4] = ["leads", "follows", "failover", "switchover"];
@@ -186,7 +187,7 @@ impl Journal {
         let reason = format!("{requester} requested {what}: {result}");
         tracing::info!(event = "requested", epoch = epoch.0, reason, "answered a request");
         self.pages.push(Transition {
-            at: status::now(),
+            at: hive_status::now(),
             epoch: epoch.0,
             from: self.master,
             to: self.master,

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::election::{Copy, CopyState, RedisRole, Route, RunId};
+use hive_election::{Copy, CopyState, RedisRole, Route, RunId};
+
 use crate::node::timing::{BATCH_EVERY, READERS_RETURN, STEADY_COPY};
 
 /// The state of the local Redis, as far as it matters here.
@@ -154,8 +155,9 @@ impl Judge {
 
 #[cfg(test)]
 mod tests {
+    use hive_election::{Epoch, Id, RedisAddr};
+
     use super::*;
-    use crate::election::{Epoch, Id, RedisAddr};
 
     const S: Duration = Duration::from_secs(1);
     const RUN: Id = Id([1; 20]);

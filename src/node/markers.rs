@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use hive_election::{Epoch, Incarnation, Marker, Master, NodeId, RunId};
+use hive_proxy::Copies;
+use hive_redis::{Channel, Publisher};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::election::{Epoch, Incarnation, Marker, Master, NodeId, RunId};
 use crate::node::timing::{MARKER_AGAIN, MARKER_AGAIN_MAX, MASTER_REDIALLED};
-use crate::proxy::Copies;
-use crate::redis::{Channel, Publisher};
 
 type Awaited = Option<(Epoch, Master)>;
 

@@ -9,21 +9,22 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use super::settings::own_version;
-use super::show::{Shown, Sources};
-use super::troubles::Heard;
-use crate::election::{
-    ADDRESSES_MAX, MembersView, NodeId, Route, SyncView, Troubles, View, WaitsFor,
-};
-use crate::http::status::timestamp;
-use crate::node::timing::NEVER_HEARD;
-use crate::problem::{Code, Problem};
-use crate::redis::Facts;
 pub(super) use copies::is_stopping;
 use copies::{Holder, holders, missing, of_copies};
+use hive_election::{
+    ADDRESSES_MAX, MembersView, NodeId, Route, SyncView, Troubles, View, WaitsFor,
+};
+use hive_redis::Facts;
+use hive_status::problem::{Code, Problem};
+use hive_status::timestamp;
 use replaced::replaced;
 pub(super) use replaced::{Needed, has_seen_all_replaced};
 use standby::of_standby;
+
+use super::settings::own_version;
+use super::show::{Shown, Sources};
+use super::troubles::Heard;
+use crate::node::timing::NEVER_HEARD;
 
 /// With a larger difference between the clocks, the logs of two nodes are hard to compare. Messages
 /// take far less time.
@@ -214,10 +215,11 @@ fn of_versions(view: &View, holders: &[Holder]) -> Vec<Problem> {
 mod tests {
     use std::time::Duration;
 
-    use super::super::examples::{copy, id_of, peer, view};
+    use hive_election::examples::{copy, id_of, peer, view};
+    use hive_election::{Copy, CopyState, PeerView, Version};
+
     use super::copies::{LAG_MIB, MIB};
     use super::*;
-    use crate::election::{Copy, CopyState, PeerView, Version};
     use crate::node::timing::RETURNS_WITHIN;
 
     const ME: u8 = 1;

@@ -7,11 +7,12 @@
 
 use std::time::{Duration, Instant};
 
+use hive_election::{Epoch, Keep, RedisAddr, RedisOrder, Route, Time};
+use hive_proxy::{Counters, Proxy, ProxyError};
+
 use super::judge::{Judge, Local, Place};
 use super::room::{Present, Room, Share};
-use crate::election::{Epoch, Keep, RedisAddr, RedisOrder, Route, Time};
 use crate::node::timing::{BATCH_EVERY, READ_GRACE};
-use crate::proxy::{Counters, Proxy, ProxyError};
 
 /// The proxy of the read endpoint, and its current target.
 pub(super) struct Reads {

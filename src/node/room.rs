@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::proxy::Counters;
-use crate::redis::Crowd;
+use hive_proxy::Counters;
+use hive_redis::Crowd;
 
 /// Number of connections of a Redis that proxies leave free; half of all if `maxclients` is less
 /// than twice this number.
@@ -107,12 +107,13 @@ impl Room {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use hive_election::Id;
+    use hive_redis::Clients;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::election::Id;
-    use crate::redis::Clients;
-    use std::time::Duration;
 
     /// A reading asked for this many milliseconds after the start.
     fn share(start: Instant, asked: u64, connected: u64, max: u64, among: u64) -> Share {

@@ -4,19 +4,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hive_app_proxy::routes::Routes;
+use hive_config::Config;
+use hive_discovery::{DiscoverySettings, Search};
+use hive_election::{Incarnation, NodeId, RedisAddr, Settings, Version};
+use hive_peer::PeerSettings;
+use hive_proxy::{Proxy, ProxyError, ProxySettings};
+use hive_redis::RedisSettings;
+use hive_redis::client::{Access, AccessSettings, Password};
+use hive_secrets::Keyring;
+use hive_sentinel::Limits;
 use tokio::sync::mpsc;
-
-use crate::client::{Access, AccessSettings, Password};
-use crate::config::{self, Config};
-use crate::discovery::{self, DiscoverySettings, Search};
-use crate::election::{Incarnation, NodeId, RedisAddr, Settings, Version};
-use crate::net;
-use crate::peer::PeerSettings;
-use crate::proxy::{self, Proxy, ProxyError, ProxySettings};
-use crate::redis::RedisSettings;
-use crate::routes::Routes;
-use crate::secrets::Keyring;
-use crate::sentinel::Limits;
 
 /// File descriptors that are not for clients: links, HTTP, Redis, DNS, pipes, and clients above the
 /// limit.
@@ -32,8 +30,8 @@ const READ_THREADS: usize = 1;
 /// The name of the hive: `--name`, else the first service, else the default.
 pub(super) fn hive_name(config: &Config, search: &Search) -> String {
     config.name.clone().unwrap_or_else(|| match config.services.first() {
-        Some(service) => discovery::absolute_name(service, search),
-        None => config::DEFAULT_NAME.to_owned(),
+        Some(service) => hive_discovery::absolute_name(service, search),
+        None => hive_config::DEFAULT_NAME.to_owned(),
     })
 }
 
@@ -44,11 +42,11 @@ pub(super) async fn identity(config: &Config, search: &Search) -> anyhow::Result
         return Ok(NodeId::new(ip, config.peer_port));
     }
     let settings = discovery_settings(config, search.clone(), None);
-    let waits = config.peers.is_empty() && config::has_several_addresses();
+    let waits = config.peers.is_empty() && hive_config::has_several_addresses();
     let limit = if waits { LISTED_WITHIN } else { Duration::ZERO };
-    let mut listed = discovery::resolve_until_listed(&settings, limit).await;
+    let mut listed = hive_discovery::resolve_until_listed(&settings, limit).await;
     listed.extend(config.peers.iter().map(|peer| peer.ip));
-    match config::advertised(&listed) {
+    match hive_config::advertised(&listed) {
         Some(ip) => Ok(NodeId::new(ip, config.peer_port)),
         None => anyhow::bail!(
             "--advertise: no address of this machine is known to others; give it, or POD_IP"
@@ -66,9 +64,9 @@ pub fn discovery_settings(
         services: config.services.clone(),
         peer_port: config.peer_port,
         nameservers: config.process.dns_server.into_iter().collect(),
-        hosts: discovery::HOSTS.into(),
+        hosts: hive_discovery::HOSTS.into(),
         own,
-        ipv6: discovery::ipv6_of(config.bind),
+        ipv6: hive_discovery::ipv6_of(config.bind),
         search,
         interval: Duration::from_secs(1),
     }
@@ -111,7 +109,7 @@ pub(super) fn start_proxies(
     origin: Instant,
     routed: &mpsc::UnboundedSender<(Endpoint, u64)>,
 ) -> anyhow::Result<(Proxy, Option<Proxy>)> {
-    let confirm = |endpoint: Endpoint| -> proxy::Routed {
+    let confirm = |endpoint: Endpoint| -> hive_proxy::Routed {
         let routed = routed.clone();
         Arc::new(move |id| {
             // The receiver lives as long as the node.
@@ -123,7 +121,7 @@ pub(super) fn start_proxies(
         listen: vec![SocketAddr::new(config.bind, config.proxy_port)],
         threads: config.forwarding.threads,
         hold_timeout: config.timing.hold_timeout,
-        max_clients: proxy::fitting_clients(config.max_clients, OWN_FILES + sentinel),
+        max_clients: hive_proxy::fitting_clients(config.max_clients, OWN_FILES + sentinel),
         origin,
         max_clients_per_user: config.max_clients_per_user,
         splice: config.forwarding.splice,
@@ -133,13 +131,14 @@ pub(super) fn start_proxies(
         sync: config.sync_replicas > 0,
         sync_reads: config.sync_reads,
     };
-    let write =
-        listening(settings.clone(), |settings| proxy::start(settings, confirm(Endpoint::Write)))?;
+    let write = listening(settings.clone(), |settings| {
+        hive_proxy::start(settings, confirm(Endpoint::Write))
+    })?;
     let Some(port) = config.read_port else { return Ok((write, None)) };
     let listen = vec![SocketAddr::new(config.bind, port)];
     let settings = ProxySettings { listen, threads: READ_THREADS, sync: false, ..settings };
     let read = listening(settings, |settings| {
-        proxy::start_reads(settings, confirm(Endpoint::Read), &write)
+        hive_proxy::start_reads(settings, confirm(Endpoint::Read), &write)
     })?;
     Ok((write, Some(read)))
 }
@@ -168,7 +167,7 @@ fn listening(
 ) -> Result<Proxy, ProxyError> {
     let started = start(settings.clone());
     let instead = match (&started, &settings.listen[..]) {
-        (Err(ProxyError::Listen { source, .. }), [only]) => net::instead(only.ip(), source),
+        (Err(ProxyError::Listen { source, .. }), [only]) => hive_net::instead(only.ip(), source),
         _ => None,
     };
     let Some(ip) = instead else { return started };
@@ -240,7 +239,7 @@ pub(super) fn core_settings(config: &Config, me: NodeId, incarnation: Incarnatio
         // A witness has no copy to save.
         rescue: config.rescue.is_some() && !config.witness,
         restores: config.restore_from.is_some() && !config.witness,
-        seed: random(),
+        seed: hive_net::random(),
         ablation: Default::default(),
     }
 }
@@ -253,10 +252,4 @@ pub(super) fn own_version() -> Version {
         minor: number(env!("CARGO_PKG_VERSION_MINOR")),
         patch: number(env!("CARGO_PKG_VERSION_PATCH")),
     }
-}
-
-/// A random number.
-pub(super) fn random() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
 }

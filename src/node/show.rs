@@ -4,25 +4,26 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::backups::Report;
-use super::journal::{Journal, socket};
-use super::problems::{Needed, has_seen_all_replaced, is_stopping, problems};
-use super::troubles;
-use crate::config::Config;
-use crate::discovery::{Outcome, ServiceState};
-use crate::election::{
+use hive_config::Config;
+use hive_dataset::backup::Report;
+use hive_discovery::{Outcome, ServiceState};
+use hive_election::{
     Copy, CopyState, Incarnation, NodeId, NodeRole, PeerView, RedisRole, Route, RunId, Troubles,
     View,
 };
-use crate::http::names::{Directory, Names};
-use crate::http::status::{
-    self, Diagnosis, DnsStatus, FirstBackup, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
+use hive_proxy::Counters;
+use hive_redis::{Facts, Memory};
+use hive_status::names::{Directory, Names};
+use hive_status::problem::{Problem, by_cause};
+use hive_status::{
+    Diagnosis, DnsStatus, FirstBackup, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
     ReadStatus, Readiness, RedisStatus, Role, RouteKind, StandbyStatus, Status, SyncStatus, now,
     timestamp,
 };
-use crate::problem::{Problem, by_cause};
-use crate::proxy::Counters;
-use crate::redis::{Facts, Memory};
+
+use super::journal::{Journal, socket};
+use super::problems::{Needed, has_seen_all_replaced, is_stopping, problems};
+use super::troubles;
 
 /// Number of transitions in a status, which should stay small.
 const TRANSITIONS: usize = 32;
@@ -286,11 +287,15 @@ fn redis_status(view: &View, copy: &Copy, up: bool) -> RedisStatus {
     RedisStatus {
         addr: None,
         up,
-        role: Some(if master { status::RedisRole::Master } else { status::RedisRole::Replica }),
+        role: Some(if master {
+            hive_status::RedisRole::Master
+        } else {
+            hive_status::RedisRole::Replica
+        }),
         state: Some(match copy.state {
-            CopyState::Blank => status::CopyState::Blank,
-            CopyState::Coming => status::CopyState::Coming,
-            CopyState::Complete => status::CopyState::Complete,
+            CopyState::Blank => hive_status::CopyState::Blank,
+            CopyState::Coming => hive_status::CopyState::Coming,
+            CopyState::Complete => hive_status::CopyState::Complete,
         }),
         version: Some(passport.version.to_string()),
         run_id: Some(passport.run_id.to_string()),
@@ -371,7 +376,8 @@ fn dns_status(services: &[ServiceState]) -> DnsStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{copy, view};
+    use hive_election::examples::{copy, view};
+
     use super::*;
 
     #[test]

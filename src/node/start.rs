@@ -3,38 +3,39 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use hive_app_proxy::routes::api::Upgrades;
+use hive_app_proxy::traffic::start_lists;
+use hive_config::Config;
+use hive_dataset::backup::Backups;
+use hive_dataset::import::{Imports, Neighbours};
+use hive_dataset::replacing::Replacing;
+use hive_dataset::restore::{First, Restores};
+use hive_dataset::standby::{Copying, Standby};
+use hive_discovery::Search;
+use hive_election::{Core, Incarnation, RedisAddr};
+use hive_http::Pulse;
+use hive_net::Alarm;
+use hive_proxy::Proxy;
+use hive_secrets::{Allows, Keyring};
+use hive_status::history::History;
+use hive_status::problem::{Code, Problem};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
 use super::announce::Announcer;
+use super::api::Sources;
 use super::asks::Asks;
-use super::backups::Backups;
 use super::confirms::Confirms;
 use super::direct::Direct;
 use super::figures::Meter;
-use super::imports::{Imports, Neighbours};
 use super::journal::Journal;
 use super::markers::Markers;
 use super::reads::Reads;
-use super::replacing::Replacing;
-use super::restores::{First, Restores};
 use super::room::Room;
 use super::show::Shown;
-use super::standby::{Copying, Standby};
 use super::stopping::Stopping;
 use super::waits::Waits;
 use super::{INPUTS, Node, clocks, settings};
-use crate::config::Config;
-use crate::discovery::{self, Search};
-use crate::election::{Core, Incarnation, RedisAddr};
-use crate::http::{self, History, Pulse, Sources, Upgrades};
-use crate::net::Alarm;
-use crate::peer;
-use crate::problem::{Code, Problem};
-use crate::proxy::Proxy;
-use crate::redis;
-use crate::secrets::{Allows, Keyring};
-use crate::traffic::start_lists;
 
 /// Length of the queue of requests from the HTTP server.
 const ASKED: usize = 16;
@@ -53,13 +54,13 @@ impl Node {
             _ = terminate.recv() => return Ok(None),
             _ = interrupt.recv() => return Ok(None),
         };
-        let incarnation = Incarnation(settings::random());
+        let incarnation = Incarnation(hive_net::random());
         let name = settings::hive_name(&config, &search);
         let (sender, inputs) = mpsc::channel(INPUTS);
         let keyring = Keyring::start(config.secrets.clone(), Allows::Everything);
         let links =
             settings::peer_settings(&config, me, incarnation, name.clone(), keyring.clone());
-        let peers = peer::start(links, sender.clone()).await?;
+        let peers = hive_peer::start(links, sender.clone()).await?;
         let (routed_in, routed) = mpsc::unbounded_channel();
         let origin = Instant::now();
         let (proxy, reads) = settings::start_proxies(&config, origin, &routed_in)?;
@@ -69,21 +70,21 @@ impl Node {
         let reads = reads.map(|read| Reads::new(read, local, config.timing.peer_timeout));
         let reached = settings::redis_settings(&config, me)?;
         if config.sync_replicas > 0
-            && let Some(why) = redis::refusal(&reached).await
+            && let Some(why) = hive_redis::refusal(&reached).await
         {
             anyhow::bail!("--sync-replicas: {why}");
         }
-        let redis = redis::start(reached, sender.clone());
+        let redis = hive_redis::start(reached, sender.clone());
         let markers = (config.sync_replicas > 0)
             .then(|| Markers::start(me, incarnation, proxy.copies(), redis.publisher()));
         let resolved = settings::discovery_settings(&config, search, Some(me.ip));
-        let discovery = discovery::start(resolved, sender);
+        let discovery = hive_discovery::start(resolved, sender);
         let core = Core::new(settings::core_settings(&config, me, incarnation), clocks(origin));
         let shown = Shown::new(me, incarnation, name.clone(), &config);
         let pulse = Arc::new(Pulse::default());
         let (status, shown_now) = watch::channel(Arc::new(shown.first()));
         let (asked_in, asked) = mpsc::channel(ASKED);
-        let pages = http::Journal::new(format!("{:016x}", incarnation.0));
+        let pages = hive_status::journal::Journal::new(format!("{:016x}", incarnation.0));
         let (meter, measured) = Meter::new(keyring.clone());
         let history = History::default();
         let (upgraded, beside) = mpsc::channel(BESIDE);
@@ -115,14 +116,17 @@ impl Node {
             history: history.clone(),
             pulse: pulse.clone(),
             upgrades: Upgrades { to: upgraded, secrets },
-            backups: http::Backups::new(wanted),
-            restores: http::Restores::new(uploads),
-            imports: http::Imports { wanted: wishes, shown: imported.subscribe() },
+            backups: hive_dataset::backup::api::Backups::new(wanted),
+            restores: hive_dataset::restore::api::Restores::new(uploads),
+            imports: hive_dataset::import::api::Imports {
+                wanted: wishes,
+                shown: imported.subscribe(),
+            },
             clients: lists,
             viewers,
         };
         let (bind, port) = (config.bind, config.http_port);
-        let http = http::start(bind, port, sources, asked_in, keyring.clone())?;
+        let http = super::api::start(bind, port, sources, asked_in, keyring.clone())?;
         if config.is_open() {
             let problem = Problem::new(Code::NoSecret, &[&me.ip]);
             tracing::warn!(

@@ -1,7 +1,8 @@
 //! The shutdown, from the first SIGTERM to the end of the process (ELECTION 6, Stopping).
 
-use crate::node::timing::{SAY_EVERY, STILL_ACCEPTING};
 use std::time::{Duration, Instant};
+
+use crate::node::timing::{SAY_EVERY, STILL_ACCEPTING};
 
 /// The progress of the shutdown.
 pub(super) struct Stopping {

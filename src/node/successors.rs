@@ -1,7 +1,7 @@
 //! The Redis servers that may become the next master. The proxy uses them to load scripts in
 //! advance.
 
-use crate::election::{Copy, PeerView, RedisAddr, RedisRole, RunId, View};
+use hive_election::{Copy, PeerView, RedisAddr, RedisRole, RunId, View};
 
 /// Maximum number of servers. If there are more, the ones with the lowest addresses are used.
 const MOST: usize = 8;
@@ -26,7 +26,8 @@ pub(super) fn of(view: &View, local: RedisAddr) -> Vec<(RedisAddr, RunId)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{copy, peer, redis, view};
+    use hive_election::examples::{copy, peer, redis, view};
+
     use super::*;
 
     #[test]

@@ -3,11 +3,12 @@
 
 use std::net::IpAddr;
 
+use hive_discovery::{Outcome, ServiceState};
+use hive_election::{Trouble, Troubles, View};
+use hive_redis::{BootFence, Facts, Memory};
+use hive_status::problem::{Code, Level, Problem};
+
 use super::show::Sources;
-use crate::discovery::{Outcome, ServiceState};
-use crate::election::{Trouble, Troubles, View};
-use crate::problem::{Code, Level, Problem};
-use crate::redis::{BootFence, Facts, Memory};
 
 /// Maximum number of nodes that a sentence names.
 const NAMED: usize = 3;
@@ -117,9 +118,10 @@ fn code(trouble: Trouble) -> Code {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{id_of, peer, view};
+    use hive_election::PeerView;
+    use hive_election::examples::{id_of, peer, view};
+
     use super::*;
-    use crate::election::PeerView;
 
     const ME: u8 = 1;
 

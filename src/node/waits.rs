@@ -1,7 +1,7 @@
 //! When writes last waited for copies (`--sync-replicas`), and why.
 
-use crate::http::status::{CopyWait, Status};
-use crate::problem::Code;
+use hive_status::problem::Code;
+use hive_status::{CopyWait, Status};
 
 /// The last time in which too few copies confirmed writes.
 #[derive(Default)]
@@ -32,9 +32,10 @@ impl Waits {
 
 #[cfg(test)]
 mod tests {
+    use hive_status::problem::{Problem, by_cause};
+    use hive_status::{Diagnosis, SyncStatus};
+
     use super::*;
-    use crate::http::status::{Diagnosis, SyncStatus};
-    use crate::problem::{Problem, by_cause};
 
     fn noted(waits: &mut Waits, at: &str, problems: Vec<Problem>) -> Option<CopyWait> {
         let json = include_str!("../../tests/support/status.json");

@@ -4,17 +4,17 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use hive_election::NodeId;
+use hive_net::Listener;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::PeerError;
-use super::codec::{CodecError, MAJOR};
-use super::handshake::{self, Greeting, Refused};
-use super::hub::{Hub, Peer};
-use super::link::{self, Greeted};
-use crate::election::NodeId;
-use crate::net::{self, Listener};
-use crate::peer::timing::HANDSHAKE;
+use crate::codec::{CodecError, MAJOR};
+use crate::handshake::{Greeting, Refused};
+use crate::hub::{Hub, Peer};
+use crate::link::Greeted;
+use crate::timing::HANDSHAKE;
+use crate::{PeerError, handshake, link};
 
 /// Length of the accept queue.
 const BACKLOG: i32 = 512;
@@ -22,7 +22,7 @@ const BACKLOG: i32 = 512;
 /// Opens the peer port. `::` also accepts IPv4, and becomes `0.0.0.0` on a machine without IPv6.
 pub(super) fn listen(bind: IpAddr, port: u16) -> Result<Listener, PeerError> {
     let addr = SocketAddr::new(bind, port);
-    let opened = net::open(bind, port, BACKLOG).and_then(|it| Listener::new(it, "peer"));
+    let opened = hive_net::open(bind, port, BACKLOG).and_then(|it| Listener::new(it, "peer"));
     opened.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => PeerError::Taken { addr },
         _ => PeerError::Listen { addr, source },

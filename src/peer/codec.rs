@@ -9,15 +9,14 @@ use bincode::config::{BigEndian, Configuration, Fixint, Limit};
 use bincode::enc::write::Writer;
 use bincode::error::{DecodeError, EncodeError};
 use bytes::Bytes;
+pub use hello::{Hello, decode_hello, encode_hello};
+use hive_election::frame::{Frame, Message};
+use hive_election::types::{Incarnation, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::form::Wire;
-use super::wire::*;
-use crate::election::frame::{Frame, Message};
-use crate::election::types::{Incarnation, NodeId};
-
-pub use hello::{Hello, decode_hello, encode_hello};
+use crate::form::Wire;
+use crate::wire::*;
 
 /// The first two bytes of every frame: "RH".
 pub const MAGIC: u16 = 0x5248;
@@ -104,7 +103,7 @@ pub enum CodecError {
         /// The value.
         tag: u8,
     },
-    /// An epoch above [`crate::election::Epoch::MAX`].
+    /// An epoch above [`hive_election::Epoch::MAX`].
     #[error("epoch {0} is out of range")]
     EpochTooHigh(u64),
     /// The frame breaks another rule of the format.

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hive_election::NodeId;
+use hive_net::Limiter;
 use tokio::time::Instant;
 
-use crate::election::NodeId;
-use crate::net::Limiter;
-use crate::peer::timing::COMPLAIN_EVERY;
+use crate::timing::COMPLAIN_EVERY;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {

@@ -5,19 +5,20 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use hive_election::{Dialled, Input, NodeId};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::accept::turn_away;
-use super::handshake::{self, Refused};
-use super::hub::{Hub, Peer};
-use super::link::{self, Greeted};
-use super::table::{MAX_WANTED, Wanted};
-use crate::election::{Dialled, Input, NodeId};
-use crate::peer::timing::{
+use crate::accept::turn_away;
+use crate::handshake::Refused;
+use crate::hub::{Hub, Peer};
+use crate::link::Greeted;
+use crate::table::{MAX_WANTED, Wanted};
+use crate::timing::{
     FIRST_PAUSE, HANDSHAKE, LONGEST_FOREIGN_PAUSE, LONGEST_PAUSE, RENEW_PAUSE, STEADY_LINK,
 };
+use crate::{handshake, link};
 
 /// The result of an attempt.
 enum Attempt {

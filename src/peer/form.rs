@@ -8,12 +8,12 @@ use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
+use hive_election::Troubles;
+use hive_election::types::{Epoch, Id, Incarnation, NodeId, RedisAddr, Term, Wall};
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::codec::CodecError;
-use crate::election::Troubles;
-use crate::election::types::{Epoch, Id, Incarnation, NodeId, RedisAddr, Term, Wall};
+use crate::codec::CodecError;
 
 /// A type of the election that is encoded as `F`.
 pub(super) trait Wire<F>: Sized {

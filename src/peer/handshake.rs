@@ -4,15 +4,14 @@
 use std::io;
 
 use bytes::BytesMut;
+use hive_secrets::{Secret, Secrets};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::codec::{
-    self, CodecError, HEADER_LEN, Header, Hello, MAX_HELLO, SEAL_LEN, encode_seal, kind,
-};
-use super::hub::Hub;
-use super::seal::{self, LENGTH_LEN, Sealed, TAG_LEN};
-use crate::secrets::{Secret, Secrets};
+use crate::codec::{CodecError, HEADER_LEN, Header, Hello, MAX_HELLO, SEAL_LEN, encode_seal, kind};
+use crate::hub::Hub;
+use crate::seal::{LENGTH_LEN, Sealed, TAG_LEN};
+use crate::{codec, seal};
 
 /// Maximum length of the record of a hello, in bytes.
 const MAX_HELLO_RECORD: usize = HEADER_LEN + MAX_HELLO + TAG_LEN;

@@ -5,6 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use hive_election::{Dialled, Incarnation, Input, NodeId};
+use hive_net::lock;
+use hive_secrets::Secrets;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -12,15 +15,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::PeerSettings;
-use super::codec::{self, Hello};
-use super::counters::{Complaints, Counters};
-use super::link::{Greeted, Link, Posted};
-use super::refusals::Refusals;
-use super::table::{Adopted, Table};
-use crate::election::{Dialled, Incarnation, Input, NodeId};
-use crate::net::lock;
-use crate::secrets::Secrets;
+use crate::codec::Hello;
+use crate::counters::{Complaints, Counters};
+use crate::link::{Greeted, Link, Posted};
+use crate::refusals::Refusals;
+use crate::table::{Adopted, Table};
+use crate::{PeerSettings, codec};
 
 /// One run of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

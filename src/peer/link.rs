@@ -8,20 +8,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use hive_election::{Frame, Input};
+use hive_net::lock;
+use hive_secrets::Secret;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::codec::{CodecError, HEADER_LEN, Header, Hello, decode_body};
-use super::hub::{Hub, Peer};
-use super::pipe::{Ended, Receiver, Sender};
-use super::seal::Sealed;
-use super::{accept, dial};
-use crate::election::{Frame, Input};
-use crate::net::lock;
-use crate::peer::timing::{RETIRE_GRACE, RETIRE_LIMIT};
-use crate::secrets::Secret;
+use crate::codec::{CodecError, HEADER_LEN, Header, Hello, decode_body};
+use crate::hub::{Hub, Peer};
+use crate::pipe::{Ended, Receiver, Sender};
+use crate::seal::Sealed;
+use crate::timing::{RETIRE_GRACE, RETIRE_LIMIT};
+use crate::{accept, dial};
 
 /// Maximum number of waiting frames, in addition to the newest state.
 const MAX_QUEUE: usize = 64;
@@ -300,8 +300,9 @@ fn note(hub: &Hub, link: &Link, end: &End) {
 
 #[cfg(test)]
 mod tests {
+    use hive_election::{Incarnation, NodeId};
+
     use super::*;
-    use crate::election::{Incarnation, NodeId};
 
     fn peer(n: u8) -> Peer {
         Peer { node: NodeId::new([10, 0, 0, n].into(), 6390), incarnation: Incarnation(n.into()) }

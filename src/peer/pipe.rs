@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
-use super::seal::{Seal, SealError};
+use crate::seal::{Seal, SealError};
 
 /// A buffer that is larger than this is not kept.
 const KEEP_BUFFER: usize = 16 * 1024;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Mutex;
 
-use crate::net::lock;
-use crate::peer::timing::REFUSAL_SHOWN;
+use hive_net::lock;
 use tokio::time::Instant;
+
+use crate::timing::REFUSAL_SHOWN;
 
 /// Maximum number of addresses, which limits the memory.
 const MAX: usize = 256;

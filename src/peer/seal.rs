@@ -9,11 +9,11 @@
 use std::sync::Mutex;
 
 use bytes::{Buf, BytesMut};
+use hive_net::lock;
+use hive_secrets::{Secret, Secrets};
 use snow::{Builder, HandshakeState, TransportState};
 
-use super::codec::{MAJOR, SEAL_LEN};
-use crate::net::lock;
-use crate::secrets::{Secret, Secrets};
+use crate::codec::{MAJOR, SEAL_LEN};
 
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
 const PROLOGUE: &[u8] = b"redis-hive peer";

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::NodeId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::hub::Peer;
-use super::link::Link;
-use crate::election::NodeId;
+use crate::hub::Peer;
+use crate::link::Link;
 
 /// Maximum number of links.
 pub(super) const MAX_LINKS: usize = 256;

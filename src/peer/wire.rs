@@ -1,13 +1,13 @@
 //! The shapes of the bodies on the wire: every struct lists its fields in wire order, and the
 //! list is all there is. `proto/peer.md` says the same for other implementations.
 
+use hive_election::frame::*;
+use hive_election::types::*;
+use hive_election::{Member, Membership, Place, SyncState};
 use serde::{Deserialize, Serialize};
 
-use super::codec::CodecError;
-use super::form::{Bounded, Wire, WireAddr, WireId};
-use crate::election::frame::*;
-use crate::election::types::*;
-use crate::election::{Member, Membership, Place, SyncState};
+use crate::codec::CodecError;
+use crate::form::{Bounded, Wire, WireAddr, WireId};
 
 /// The most entries of `hears` and `usable`: as many as a hive keeps links.
 pub(super) const MAX_NODES: usize = 256;

@@ -1,7 +1,7 @@
 //! The list of clients, for people.
 //!
 //! Sessions belong to the tasks of the workers. To make a list, a worker wakes them a few at a time, and each
-//! describes itself ([`super::worker`], listing). Data is forwarded in between, and nothing is stored without a
+//! describes itself ([`crate::worker`], listing). Data is forwarded in between, and nothing is stored without a
 //! request.
 
 use std::collections::BTreeMap;
@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
-use super::Counters;
-use super::back::Own;
-use super::desk::{Job, Shared};
-use super::front::Session;
-pub use super::ledger::about::ClientState;
+use crate::Counters;
+use crate::back::Own;
+use crate::desk::{Job, Shared};
+use crate::front::Session;
+pub use crate::ledger::about::ClientState;
 
 /// Maximum length of a text that the client has chosen, in bytes.
 const TEXT_MAX: usize = 64;
@@ -84,7 +84,7 @@ impl Lister {
     /// The first `limit` clients by address, and the numbers of all. Sessions that are being opened or closed
     /// may be missing in the list. This takes as long as the workers need to give every session a turn.
     pub async fn list(&self, limit: usize) -> Listing {
-        let ask = |desk: &super::desk::Desk| {
+        let ask = |desk: &crate::desk::Desk| {
             let (to, listed) = oneshot::channel();
             desk.inbox.send(Job::List(Ask { limit, to })).ok().map(|()| listed)
         };

@@ -8,9 +8,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use hive_election::Time;
 use tokio::sync::Notify;
-
-use crate::election::Time;
 
 /// Replies that wait, in bytes: beyond it a worker leaves further ones to its masters' sockets.
 const HELD_MAX: usize = 32 * 1024 * 1024;

@@ -3,21 +3,21 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use hive_election::{RedisAddr, RunId};
+use hive_net::lock;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::ProxySettings;
-use super::back::Scripts;
-use super::clients::Ask;
-use super::copies::Copies;
-use super::front::accept::Entry;
-use super::gate::Gate;
-use super::ledger::Why;
-use super::requests::RequestTally;
-use super::route::Routes;
-use super::users::Users;
-use crate::election::{RedisAddr, RunId};
-use crate::net::lock;
+use crate::ProxySettings;
+use crate::back::Scripts;
+use crate::clients::Ask;
+use crate::copies::Copies;
+use crate::front::accept::Entry;
+use crate::gate::Gate;
+use crate::ledger::Why;
+use crate::requests::RequestTally;
+use crate::route::Routes;
+use crate::users::Users;
 
 /// A Redis that may become the next master: its address and run id.
 pub(super) type Successor = (RedisAddr, RunId);

@@ -9,8 +9,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use crate::election::Time;
-use crate::net::boot_time;
+use hive_election::Time;
+use hive_net::boot_time;
 
 /// Value of a lease that never ends.
 const NO_LEASE: u64 = u64::MAX;

@@ -3,10 +3,11 @@
 
 use std::cell::Cell;
 
-use super::Counters;
-use super::desk::Count;
-use crate::election::Time;
-use crate::resp::{Replies, Reply};
+use hive_election::Time;
+use hive_resp::{Replies, Reply};
+
+use crate::Counters;
+use crate::desk::Count;
 
 /// One in this many pieces of requests is timed. It is a prime, so that clients that take turns are all timed.
 const TIMED: u32 = 61;

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use super::Routed;
-use super::ledger::{Change, Why};
-use crate::election::{Epoch, Keep, Route, Time};
-use crate::net::lock;
 use changes::Changes;
 use confirms::Confirms;
+use hive_election::{Epoch, Keep, Route, Time};
+use hive_net::lock;
+
+use crate::Routed;
+use crate::ledger::{Change, Why};
 
 /// A route as the worker threads use it.
 #[derive(Debug)]
@@ -200,9 +201,11 @@ fn continues(old: &Route, new: &Route) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::election::{Id, RedisAddr};
     use std::net::Ipv4Addr;
+
+    use hive_election::{Id, RedisAddr};
+
+    use super::*;
 
     pub fn forward(epoch: u64, port: u16, run: u8) -> Route {
         Route::Forward {

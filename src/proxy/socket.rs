@@ -8,13 +8,11 @@ use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use hive_election::RedisAddr;
 use rustix::net::{RecvFlags, SendFlags};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::Interest;
 use tokio::net::{TcpSocket, TcpStream};
-
-use crate::election::RedisAddr;
-use crate::net;
 
 /// Connect timeout for a master.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +29,7 @@ const BACKLOG: i32 = 4096;
 
 /// A nonblocking listener. Accepted sockets inherit all its options, which saves system calls.
 pub(super) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
-    let socket = net::bind(addr, only_v6)?;
+    let socket = hive_net::bind(addr, only_v6)?;
     tune(&socket)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::net::lock;
+use hive_net::lock;
 
 /// Above this number of names, those without clients are removed.
 const NAMES_KEPT: usize = 1024;

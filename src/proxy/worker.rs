@@ -15,30 +15,31 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-use tokio::runtime::{self, LocalOptions};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior};
-
-use super::back::{self, Back};
-use super::copies::Held;
-use super::desk::{Desk, Job, Shared, Tally};
-use super::front::accept::Entry;
-use super::front::dismiss;
-use super::front::recent::Recent;
-use super::front::splice::Pipes;
-use super::ledger::{self, Ledger};
-use super::requests::Timer;
-use super::route::Current;
-use crate::election::Route;
-use crate::net::Listener;
 use confirm::Awaiting;
+use hive_election::Route;
+use hive_net::Listener;
 use hold::Replies;
 use listing::Lists;
 pub(super) use listing::describing;
 use relays::Relays;
 pub(super) use relays::{Flag, Wait};
 pub(super) use seat::{Door, Seat};
+use tokio::net::TcpStream;
+use tokio::runtime::{self, LocalOptions};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use crate::back::Back;
+use crate::copies::Held;
+use crate::desk::{Desk, Job, Shared, Tally};
+use crate::front::accept::Entry;
+use crate::front::dismiss;
+use crate::front::recent::Recent;
+use crate::front::splice::Pipes;
+use crate::ledger::Ledger;
+use crate::requests::Timer;
+use crate::route::Current;
+use crate::{back, ledger};
 
 /// Buffer size: the most that one receive and one send move.
 const BUFFER: usize = 64 * 1024;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
 
-use super::facts::{Crowd, Facts};
-use super::info::Info;
-use crate::problem::{Code, Problem};
-use crate::redis::timing::STARTS_WITHIN;
+use crate::facts::{Crowd, Facts};
+use crate::info::Info;
+use crate::timing::STARTS_WITHIN;
 
 /// Maximum number of sentences of one kind. The newest are kept.
 const SENTENCES: usize = 32;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use crate::client::{Dialer, Wire, WireError};
-use crate::redis::timing::ANSWER_TIMEOUT;
+use crate::timing::ANSWER_TIMEOUT;
 
 /// The names of all connections of a hive begin with this.
 const OF_THE_HIVE: &str = "redis-hive";
@@ -14,10 +14,10 @@ const LINE: usize = 1 << 10;
 
 /// Lists and closes such connections.
 #[derive(Clone)]
-pub(crate) struct DirectClients(pub(super) Dialer);
+pub struct DirectClients(pub(super) Dialer);
 
 /// Connections to the local Redis. The sessions of this node's proxies may be among them.
-pub(crate) struct Connected {
+pub struct Connected {
     wire: Wire,
     found: Vec<Client>,
 }

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::info::{Clients, Memory, Syncs};
-use crate::election::{RunId, Version};
-use crate::problem::{Code, Problem};
+use hive_election::{RunId, Version};
+use hive_status::problem::{Code, Problem};
+
+use crate::info::{Clients, Memory, Syncs};
 
 /// Facts about the local Redis, for `check`, `/status` and the log. Sentences never contain a secret, and their number and
 /// length are limited.

@@ -9,10 +9,9 @@ mod fields;
 
 use std::time::Duration;
 
-use thiserror::Error;
-
-use crate::election::{Passport, RedisRole, Version};
 use fields::{Fields, version};
+use hive_election::{Passport, RedisRole, Version};
+use thiserror::Error;
 
 /// The oldest version that is of use: `CLIENT PAUSE … WRITE`, `repl-diskless-load` and
 /// `rdb-del-sync-files` are all there.
@@ -155,7 +154,7 @@ impl Info {
     }
 
     /// As [`Info::parse`], for servers of this version and newer ones.
-    pub(super) fn parse_since(oldest: Version, text: &str) -> Result<Info, InfoError> {
+    pub fn parse_since(oldest: Version, text: &str) -> Result<Info, InfoError> {
         let fields = Fields::of(text);
         let valkey = fields.find("valkey_version");
         let version = match valkey.and_then(|text| version(text).ok()) {

@@ -7,20 +7,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::{
+    Epoch, Id, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisView, Version,
+};
+use hive_net::boot_time;
+use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use super::RedisSettings;
-use super::board::Board;
-use super::dialer;
-use super::probes::contact::view_of;
+use crate::board::Board;
 use crate::client::{Answer, Dialer, Link, Wire, WireError};
-use crate::election::{
-    Epoch, Id, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisView, Version,
-};
-use crate::net::boot_time;
-use crate::problem::{Code, Problem};
-use crate::redis::timing::{MARKER_DEADLINE, MARKER_FRESH, MARKERS_SILENT, SUBSCRIBED_AGAIN};
+use crate::probes::contact::view_of;
+use crate::timing::{MARKER_DEADLINE, MARKER_FRESH, MARKERS_SILENT, SUBSCRIBED_AGAIN};
+use crate::{RedisSettings, dialer};
 
 /// The channel of the markers.
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";
@@ -85,7 +84,7 @@ fn parse(line: &str) -> Option<Marker> {
 }
 
 /// Reads the markers that the local Redis passes on, for ever.
-pub(super) async fn read(dialer: Dialer, board: Board, inputs: mpsc::Sender<Input>) {
+pub async fn read(dialer: Dialer, board: Board, inputs: mpsc::Sender<Input>) {
     while !inputs.is_closed() {
         match follow(&dialer, &board, &inputs).await {
             Err(WireError::Refused(why)) => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use crate::election::LATE;
+pub use hive_election::LATE;
 
 // Connections
 

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::pieces;
-use super::quotes::is_blank;
+use crate::pieces;
+use crate::quotes::is_blank;
 
 /// The arguments of a complete request, in either form (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n` or
 /// `GET k\r\n`).
 ///
-/// The request must have been found complete by [`super::Requests`]. An empty request (`\r\n`,
+/// The request must have been found complete by [`crate::Requests`]. An empty request (`\r\n`,
 /// `*0\r\n`) has no arguments.
 pub fn args(request: &[u8]) -> Args<'_> {
     match request.first() {

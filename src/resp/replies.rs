@@ -1,7 +1,8 @@
 //! Finds the ends of replies.
 
-use super::lead::Lead;
-use super::pieces::{self, Before, Integer, Pushed};
+use crate::lead::Lead;
+use crate::pieces;
+use crate::pieces::{Before, Integer, Pushed};
 
 /// Maximum length of a line without its line end. Lines of Redis itself are far shorter, but
 /// scripts and modules may answer anything.

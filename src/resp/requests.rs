@@ -1,7 +1,8 @@
 //! Finds the ends of requests.
 
-use super::pieces::{self, Integer, Pushed, Words};
-use super::quotes::Quotes;
+use crate::pieces;
+use crate::pieces::{Integer, Pushed, Words};
+use crate::quotes::Quotes;
 
 /// Maximum length of an inline request without its line feed: Redis's `PROTO_INLINE_MAX_SIZE`.
 const LINE_MAX: u32 = 64 * 1024;
@@ -11,7 +12,7 @@ const WORDS_MAX: u64 = i32::MAX as u64;
 /// Finds the ends of requests: arrays of bulk strings, and inline requests.
 ///
 /// Input that Redis skips without a reply also counts as a request: an empty or blank line, and an
-/// array without elements (`*0`, `*-1`). [`super::args`] finds no argument in it.
+/// array without elements (`*0`, `*-1`). [`crate::args`] finds no argument in it.
 ///
 /// It follows Redis's own `processMultibulkBuffer` and `processInlineBuffer` (networking.c), but is
 /// stricter where they do not check: every carriage return must be followed by a line feed, every

@@ -19,7 +19,7 @@ const HEADER_MAX_BYTES: usize = 32;
 #[error("Protocol error: {0}")]
 pub struct Malformed(&'static str);
 
-/// Received bytes, and the request that is being read. [`super::Requests`] has no limits, and copies
+/// Received bytes, and the request that is being read. [`crate::Requests`] has no limits, and copies
 /// nothing.
 #[derive(Debug, Default)]
 pub struct SmallRequests {

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
 
-use super::reading::{READ_EVERY, keep_reading};
-use super::{SecretSource, Secrets, SecretsError};
-use crate::problem::{Code, Problem};
+use crate::reading::{READ_EVERY, keep_reading};
+use crate::{SecretSource, Secrets, SecretsError};
 
 /// What a secret allows.
 #[derive(Clone, Copy, Debug)]

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::SecretsError;
+use crate::SecretsError;
 
 /// Interval between two reads. Kubernetes itself takes up to a minute to update a file.
 pub const READ_EVERY: Duration = Duration::from_secs(2);

@@ -1,10 +1,12 @@
 //! `SENTINEL` and its subcommands.
 
-use super::commands::Command;
-use super::fields::{self, Fields};
-use super::session::Session;
-use super::topology::Master;
-use crate::resp::Answer;
+use hive_resp::Answer;
+
+use crate::commands::Command;
+use crate::fields;
+use crate::fields::Fields;
+use crate::session::Session;
+use crate::topology::Master;
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 

@@ -1,11 +1,10 @@
 //! All commands except `SENTINEL`.
 
-use super::COMPATIBLE;
-use super::asks;
-use super::info;
-use super::session::{Session, quoted};
-use super::subscriptions::{Kind, Subscriptions};
-use crate::resp::{Answer, Protocol};
+use hive_resp::{Answer, Protocol};
+
+use crate::session::{Session, quoted};
+use crate::subscriptions::{Kind, Subscriptions};
+use crate::{COMPATIBLE, asks, info};
 
 /// Maximum length of the name of a connection.
 const NAME_MAX_BYTES: usize = 256;

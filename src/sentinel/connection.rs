@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use hive_net::Listener;
+use hive_resp::{Answer, Protocol, SmallRequests};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -13,11 +15,9 @@ use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::events::{self, Event};
-use super::session::Session;
-use super::{Counters, Site, Topology};
-use crate::net::Listener;
-use crate::resp::{Answer, Protocol, SmallRequests};
+use crate::events::Event;
+use crate::session::Session;
+use crate::{Counters, Site, Topology, events};
 
 /// Size of a read.
 const READ_BYTES: usize = 4 * 1024;

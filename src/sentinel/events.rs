@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use super::Settings;
-use super::topology::{Master, Node, Topology};
+use crate::Settings;
+use crate::topology::{Master, Node, Topology};
 
 /// A message and its channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Story<'_> {
         false
     }
 
-    fn replicas(&mut self, old: &[super::Replica], new: &[super::Replica]) {
+    fn replicas(&mut self, old: &[crate::Replica], new: &[crate::Replica]) {
         for replica in new {
             let then = old.iter().find(|then| then.node.addr == replica.node.addr);
             let done = then.is_some_and(|then| !then.link_up) && replica.link_up;
@@ -115,9 +115,9 @@ fn place(addr: SocketAddr) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::settings;
-    use super::super::topology::examples::three;
     use super::*;
+    use crate::examples::settings;
+    use crate::topology::examples::three;
 
     fn told(old: &Topology, new: &Topology) -> Vec<String> {
         let events = between(&settings(), old, new);

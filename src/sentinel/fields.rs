@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::Settings;
-use super::topology::{Master, Node, Replica, Topology};
+use crate::Settings;
+use crate::topology::{Master, Node, Replica, Topology};
 
 /// Names and values, in the order of Sentinel.
 pub(super) type Fields = Vec<(&'static str, String)>;
@@ -123,9 +123,9 @@ fn span(span: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::settings;
-    use super::super::topology::examples::{node, three};
     use super::*;
+    use crate::examples::settings;
+    use crate::topology::examples::{node, three};
 
     fn value<'a>(fields: &'a Fields, name: &str) -> &'a str {
         let found = fields.iter().find(|(field, _)| *field == name);

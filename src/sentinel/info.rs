@@ -3,9 +3,10 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 
-use super::session::Session;
-use super::{COMPATIBLE, Site, fields};
-use crate::resp::Answer;
+use hive_resp::Answer;
+
+use crate::session::Session;
+use crate::{COMPATIBLE, Site, fields};
 
 /// Names and values.
 type Lines = Vec<(&'static str, String)>;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::commands::{self, Command};
-use super::events::Event;
-use super::subscriptions::Subscriptions;
-use super::{Counters, Site, Topology};
-use crate::resp::{Answer, Protocol};
+use hive_resp::{Answer, Protocol};
+
+use crate::commands::Command;
+use crate::events::Event;
+use crate::subscriptions::Subscriptions;
+use crate::{Counters, Site, Topology, commands};
 
 /// Maximum size of text from a client in an error.
 const QUOTED_BYTES: usize = 128;

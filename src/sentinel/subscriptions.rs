@@ -1,8 +1,9 @@
 //! The subscriptions of a client.
 
-use super::events::Event;
-use super::glob;
-use crate::resp::Answer;
+use hive_resp::Answer;
+
+use crate::events::Event;
+use crate::glob;
 
 /// Maximum number of channels and patterns together.
 const MAX: usize = 64;

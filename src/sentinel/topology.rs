@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use crate::election::RedisAddr;
+use hive_election::RedisAddr;
 
 /// The servers and nodes at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -4,13 +4,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hive_test_support::chaos::hive::{Part, connect};
+use hive_test_support::chaos::lab;
+use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::net::Ports;
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::launch::PROXY_PORT;
 
-use super::hive::{Part, connect};
-use super::lab;
-use super::load::Amount;
-use super::net::Ports;
 use super::plan::FEW;
 use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
 

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::hive::Part;
+use hive_test_support::chaos::hive::Part;
+use hive_test_support::chaos::watch;
+
 use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
-use super::watch;
 
 /// Each once in every run.
 pub const STEPS: [Step; 10] = [
@@ -235,7 +236,7 @@ fn stranger(c: &mut Chaos) -> Done {
     let server = c.hive.server().to_owned();
     let args = ["--port", "6379", "--bind", "0.0.0.0", "--protected-mode", "no", "--save", ""];
     let args = args.iter().map(std::ffi::OsString::from).collect();
-    let stranger = io(super::hive::launch(host, Path::new(&server), args, log))?;
+    let stranger = io(hive_test_support::chaos::hive::launch(host, Path::new(&server), args, log))?;
     let start = Instant::now();
     let set = |c: &Chaos| -> redis::RedisResult<()> {
         let mut redis = c.hive.redis(host)?;

@@ -1,7 +1,8 @@
 //! `--sync-replicas 1`: while one copy at a time is missing, nothing that was acknowledged is lost.
 
-use super::history::now;
-use super::load::Amount;
+use hive_test_support::chaos::history::now;
+use hive_test_support::chaos::load::Amount;
+
 use super::mix::{break_node, mend};
 use super::plan::{DRAIN, FEW, Means, Plan};
 use super::run::{Chaos, Done, LATER, Loss, Step};

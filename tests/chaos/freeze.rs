@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use hive_test_support::chaos::hive::{Part, connect};
+use hive_test_support::chaos::lab;
 use redis_hive::cli::dev::launch::REDIS_PORT;
 
-use super::hive::{Part, connect};
-use super::lab;
 use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
 
 /// Each once in every run.
@@ -161,7 +161,7 @@ fn block(host: u8, seconds: u64) -> Done {
 }
 
 /// There was no failover.
-fn same(c: &mut Chaos, before: super::hive::Agreed) -> Done {
+fn same(c: &mut Chaos, before: hive_test_support::chaos::hive::Agreed) -> Done {
     let after = c.ready()?;
     if after.master == before.master {
         Ok(())

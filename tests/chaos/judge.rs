@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use hive_test_support::chaos::history::{Ack, Seen, now};
+use hive_test_support::chaos::hive::{Agreed, Hive, connect};
+use hive_test_support::chaos::registers::REGISTERS;
+use hive_test_support::chaos::watch::Usage;
+use hive_test_support::chaos::{history, lab, registers};
 use redis_hive::cli::dev::launch::PROXY_PORT;
 
-use super::history::{self, Ack, Seen, now};
-use super::hive::{Agreed, Hive, connect};
-use super::lab;
-use super::registers::{self, REGISTERS};
 use super::run::{Chaos, LATER, Loss, SOON, Step, Verdict};
 use super::score::Tally;
-use super::watch::Usage;
 
 /// A replica has everything within this time. TCP tries a cut connection again only after about as
 /// long as it was cut.

@@ -9,33 +9,20 @@
 //! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, instead of one for every second node.
 //! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in PATH.
 
+use hive_test_support::chaos::lab;
 mod confirmed;
 mod crash;
 mod durable;
 mod freeze;
-mod history;
-mod hive;
 mod judge;
-mod lab;
-mod linear;
-mod load;
 mod mix;
-mod net;
-mod news;
 mod plan;
 mod planned;
-mod pods;
-#[path = "../support/program.rs"]
-mod program;
-mod questions;
 mod quorum;
-mod registers;
 mod relay;
-#[path = "../support/rng.rs"]
-mod rng;
+use hive_test_support::rng;
 mod run;
 mod score;
-mod watch;
 mod wires;
 
 use std::io::{BufRead as _, BufReader};

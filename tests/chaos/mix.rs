@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::hive::Part;
-use super::hive::service::Fault;
-use super::load::Amount;
-use super::net::Ports;
+use hive_test_support::chaos::hive::Part;
+use hive_test_support::chaos::hive::service::Fault;
+use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::net::Ports;
+
 use super::plan::{DRAIN, FEW, Means, Plan};
 use super::planned;
 use super::rng::Rng;
@@ -67,8 +68,8 @@ pub enum Broken {
 /// At most two things are broken at once, and one node stays untouched: what no set could survive
 /// has its own steps.
 fn round(c: &mut Chaos) -> Done {
-    let begin = super::history::now();
-    let elapsed_ms = || (super::history::now() - begin) / 1000;
+    let begin = hive_test_support::chaos::history::now();
+    let elapsed_ms = || (hive_test_support::chaos::history::now() - begin) / 1000;
     c.ready()?;
     let mut broken: Vec<(usize, u64, Broken)> = Vec::new();
     while elapsed_ms() < ROUND_MS || !broken.is_empty() {

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::hive::Setting;
-use super::load::Amount;
-use super::mix;
+use hive_test_support::chaos::hive::Setting;
+use hive_test_support::chaos::load::Amount;
+
 use super::rng::Rng;
 use super::run::{Chaos, Step, Verdict};
 use super::score::Score;
-use super::{confirmed, crash, durable, freeze, planned, quorum, wires};
+use super::{confirmed, crash, durable, freeze, mix, planned, quorum, wires};
 
 /// The clients of the short run.
 pub const FEW: Amount = Amount {
@@ -70,7 +70,9 @@ pub fn run(server: &Path, dir: &Path, lane: u64, seed: u64) -> Score {
         score: Score::default(),
         hives: 0,
     };
-    if let Err(why) = super::history::self_check().and_then(|()| super::news::self_check()) {
+    if let Err(why) = hive_test_support::chaos::history::self_check()
+        .and_then(|()| hive_test_support::chaos::news::self_check())
+    {
         plan.count("the history's own check", seed, &[why]);
     }
     let args = ["--drain-timeout".to_owned(), DRAIN.to_owned()];

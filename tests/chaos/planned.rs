@@ -120,7 +120,7 @@ pub fn rolling(c: &mut Chaos) -> Done {
 fn restart(c: &mut Chaos) -> Done {
     for host in c.hive.hosts() {
         stop(c, host)?;
-        io(c.hive.revive(host, super::hive::Part::Both))?;
+        io(c.hive.revive(host, hive_test_support::chaos::hive::Part::Both))?;
         c.hive.service.add(host);
         ready(c, host)?;
     }

@@ -1,10 +1,11 @@
 //! `--quorum 2`: never two masters, asserted on what clients were told and when. Every write tells
 //! which promotion of which Redis executed it; the times of two promotions may not overlap.
 
+use hive_test_support::chaos::hive::Part;
+use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::net::Ports;
+
 use super::confirmed;
-use super::hive::Part;
-use super::load::Amount;
-use super::net::Ports;
 use super::plan::{DRAIN, FEW, Plan};
 use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
 

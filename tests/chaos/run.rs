@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::history::{Fault, now};
-use super::hive::{Agreed, Hive, Part, Setting};
+use hive_test_support::chaos::history::{Fault, now};
+use hive_test_support::chaos::hive::{Agreed, Hive, Part, Setting};
+use hive_test_support::chaos::load::{Amount, Load};
+use hive_test_support::chaos::watch::{CANARY, Usage};
+
 use super::judge::largest;
-use super::load::{Amount, Load};
 use super::rng::Rng;
 use super::score::Tally;
-use super::watch::{CANARY, Usage};
 
 /// What a step may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,14 +3,15 @@
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
+use hive_test_support::chaos::history::now;
+use hive_test_support::chaos::hive::Part;
+use hive_test_support::chaos::hive::service::Fault;
+use hive_test_support::chaos::lab;
+use hive_test_support::chaos::lab::nft;
+use hive_test_support::chaos::load::shares;
+use hive_test_support::chaos::net::Ports;
 use redis_hive::cli::dev::process::Process;
 
-use super::history::now;
-use super::hive::Part;
-use super::hive::service::Fault;
-use super::lab::{self, nft};
-use super::load::shares;
-use super::net::Ports;
 use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
 
 /// A master that nobody reaches is another one after 5 s and the time it takes.
@@ -224,7 +225,7 @@ pub fn delayed(c: &mut Chaos, host: u8, ms: u64) -> Result<Process, String> {
     let args: Vec<OsString> =
         ["--relay", &ms.to_string(), &lab::ip(host).to_string()].map(OsString::from).into();
     let log = c.hive.dir().join("relay.log");
-    let relay = io(super::hive::launch(host, &exe, args, log))?;
+    let relay = io(hive_test_support::chaos::hive::launch(host, &exe, args, log))?;
     io(nft(&format!("n{host}"), &super::relay::rules()))?;
     Ok(relay)
 }

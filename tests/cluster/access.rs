@@ -6,14 +6,16 @@ use std::path::Path;
 use std::process::Command;
 use std::thread::JoinHandle;
 
+use hive_test_support::clients::{
+    Crew, assert_kept, assert_kept_everywhere, connect, fill, put_soon,
+};
+use hive_test_support::harness::{Agreed, Hive, SOON, redis_server, wait_until};
 use redis::{ClientTlsConfig, RedisResult, TlsCertificates};
 use redis_hive::cli::dev::nodes::{Part, REDIS_PORT};
 use serde_json::Value;
 
 use super::asks::switch_over;
 use super::certs::{Authority, Files, Identity, contents};
-use super::clients::{Crew, assert_kept, assert_kept_everywhere, connect, fill, put_soon};
-use super::harness::{Agreed, Hive, SOON, redis_server, wait_until};
 use super::mount::Mount;
 
 /// The rights that docs/security.md names.

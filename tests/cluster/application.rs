@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
+use hive_test_support::harness::{Hive, SOON, exe, http, wait_until};
 use serde_json::Value;
 
 use super::beside::Beside;
-use super::harness::{Hive, SOON, exe, http, wait_until};
 
 /// The clients as `redis-hive clients` lists them.
 fn listed(http: &str) -> Vec<Value> {

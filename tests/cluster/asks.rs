@@ -5,10 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::harness::{Agreed, Hive, SOON, exe, wait_until};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 use serde_json::Value;
-
-use super::harness::{Agreed, Hive, SOON, exe, wait_until};
 
 /// Longer than any answer may take.
 const PATIENCE: Duration = Duration::from_secs(25);

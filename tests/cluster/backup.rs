@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, fill, missing};
+use hive_test_support::harness::{Hive, SOON, exe, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
 use serde_json::Value;
-
-use super::clients::{Writer, fill, missing};
-use super::harness::{Hive, SOON, exe, wait_until};
 
 const SECRET: &str = "a-secret-for-backups";
 

@@ -7,11 +7,10 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Writer, missing};
+use hive_test_support::harness::{Hive, SOON, exe, http_code, wait_until};
 use redis_hive::cli::dev::nodes::{LocalHive, PROXY_PORT, Part, REDIS_PORT};
 use redis_hive::cli::dev::process::Process;
-
-use super::clients::{Writer, missing};
-use super::harness::{Hive, SOON, exe, http_code, wait_until};
 
 /// Runs the binary to its end: the exit code and all it said.
 fn run(args: &[&str]) -> (Option<i32>, String) {
@@ -155,7 +154,7 @@ fn beside_a_bad_redis(word: &str, bad: impl FnOnce(&LocalHive, Ipv4Addr) -> Bad)
     // It still takes clients for the others.
     let through = std::net::SocketAddr::from((ip, PROXY_PORT));
     wait_until("its proxy reaches the master", SOON, || {
-        super::clients::put(&hive, through, "through:4", "yes").ok()
+        hive_test_support::clients::put(&hive, through, "through:4", "yes").ok()
     });
     hive.settle_as(before);
     let written = writer.stop();

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{
+use hive_test_support::clients::{
     Auth, Writer, assert_kept, assert_kept_everywhere, fill, get, missing, put, put_soon,
 };
-use super::harness::{Hive, PAUSE, SOON, http_code, wait_until};
+use hive_test_support::harness::{Hive, PAUSE, SOON, http_code, wait_until};
+use redis_hive::cli::dev::nodes::Part;
 
 /// Every proxy takes a write that every Redis then has, and probes say what is true.
 #[track_caller]

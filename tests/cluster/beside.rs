@@ -6,14 +6,16 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_app_proxy::routes::api::{PATH, PROTOCOL};
+use hive_test_support::clients::{Crew, Writer, assert_kept_everywhere, get, put};
+use hive_test_support::harness::service::SERVICE;
+use hive_test_support::harness::{
+    Hive, SOON, choose_pool_mode, exe, holds_for, http_code, wait_until,
+};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
 use redis_hive::cli::dev::process::Process;
-use redis_hive::http::route::{PATH, PROTOCOL};
 
 use super::asks::{cli, switch_over};
-use super::clients::{Crew, Writer, assert_kept_everywhere, get, put};
-use super::harness::service::SERVICE;
-use super::harness::{Hive, SOON, choose_pool_mode, exe, holds_for, http_code, wait_until};
 use super::versions::released;
 
 /// A failover of nodes that were killed takes tens of milliseconds: this only has to tell it from a
@@ -210,7 +212,7 @@ fn a_sidecar_that_dies_costs_nothing() {
 /// With a quorum a node that is cut off serves nobody; a proxy beside an application must not either.
 #[test]
 fn without_a_lease_clients_wait() {
-    let quorum = |options: &mut super::harness::Options| {
+    let quorum = |options: &mut hive_test_support::harness::Options| {
         options.hive_args.extend(["--quorum", "2"].map(String::from));
     };
     let Some(mut hive) = Hive::with(3, quorum) else { return };
@@ -289,7 +291,7 @@ fn a_service_that_does_not_exist_is_named() {
 /// They send fewer lines, which must not look like silence.
 #[test]
 fn nodes_with_a_longer_timeout_are_not_taken_for_silent() {
-    let slow = |options: &mut super::harness::Options| {
+    let slow = |options: &mut hive_test_support::harness::Options| {
         let args = ["--peer-timeout", "5s", "--bootstrap-timeout", "10s"];
         options.hive_args.extend(args.map(String::from));
     };

@@ -4,9 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until, within};
+
 use super::asks::switch_over;
 use super::beside::Beside;
-use super::harness::{Hive, SOON, holds_for, wait_until, within};
 
 /// What every Redis here takes.
 const MAX: usize = 400;

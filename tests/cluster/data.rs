@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use hive_test_support::clients::{Auth, assert_kept, connect, fill, get, put};
+use hive_test_support::harness::{Hive, SILENT_LOAD, SOON, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::access::ask;
-use super::clients::{Auth, assert_kept, connect, fill, get, put};
-use super::harness::{Hive, SILENT_LOAD, SOON, wait_until};
 
 /// The leader's Redis is killed and is back, empty, before anybody can notice by silence. Behind
 /// the boot fence it cannot give its emptiness to the replicas.

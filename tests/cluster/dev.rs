@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Auth, connect};
+use hive_test_support::harness::{Hive, SOON, exe, redis_server, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::clients::{Auth, connect};
-use super::harness::{Hive, SOON, exe, redis_server, wait_until};
 use super::ports::free_ports;
 
 /// The width of the terminal.

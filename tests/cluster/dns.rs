@@ -3,11 +3,11 @@
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Writer, assert_kept_everywhere, fill};
+use hive_test_support::harness::service::Fault;
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
-use super::clients::{Writer, assert_kept_everywhere, fill};
-use super::harness::service::Fault;
-use super::harness::{Hive, SOON, holds_for, wait_until};
 use super::health::await_cause;
 
 /// The time to the first leader. It is shorter than the five seconds for which glibc waits for a missing answer.

@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, assert_kept, fill, missing};
+use hive_test_support::harness::{Agreed, Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{Writer, assert_kept, fill, missing};
-use super::harness::{Agreed, Hive, SOON, holds_for, wait_until};
 
 /// The leader's hive hangs while its Redis lives: it is replaced, the master stays, and when it
 /// wakes it does not lead in its old epoch. (It may be handed the leadership again, in a new one.)

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 use serde_json::Value;
 
 use super::asks::cli;
 use super::basics::works;
-use super::harness::{Hive, SOON, holds_for, wait_until};
 
 /// Waits until every one of these nodes reports no problem.
 #[track_caller]
 pub fn await_healthy(hive: &Hive, hosts: &[u8]) {
     for host in hosts {
         let mut last = String::new();
-        let healthy = super::harness::within(SOON, || {
+        let healthy = hive_test_support::harness::within(SOON, || {
             let said = cli(hive, *host, &["status"]);
             last = said.text;
             (said.code == Some(0)).then_some(())

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use hive_test_support::clients::{Crew, assert_kept, fill, put};
+use hive_test_support::harness::{Hive, PAUSE, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{Crew, assert_kept, fill, put};
-use super::harness::{Hive, PAUSE, SOON, holds_for, wait_until};
 
 /// The leader's hive dies and stays away: its regent moves the master to a living pair, as a
 /// planned change.

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Auth, Writer, assert_kept, connect, fill, missing};
+use hive_test_support::harness::{SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::{Part, REDIS_PORT};
 use redis_hive::cli::dev::process::Process;
 
 use super::access::speaks_tls;
 use super::certs::{Authority, contents};
-use super::clients::{Auth, Writer, assert_kept, connect, fill, missing};
-use super::harness::{SOON, holds_for, wait_until};
 use super::old_server::{Moving, OLD, Old, import, importer, refused};
 use super::restore::{command, said, saving, succeeds};
 use super::servers::binary;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, assert_kept, missing};
+use hive_test_support::harness::{SILENT_LOAD, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
-use super::clients::{Writer, assert_kept, missing};
-use super::harness::{SILENT_LOAD, SOON, holds_for, wait_until};
 use super::old_server::{OLD, Old, import, importer, refused};
 use super::restore::{command, load_slowly, loading, said, saving, succeeds};
 

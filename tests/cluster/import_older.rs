@@ -1,9 +1,9 @@
 //! Importing from a Redis that is older than those of a hive may be: Redis 6.0.
 
+use hive_test_support::clients::{Writer, assert_kept, fill};
+use hive_test_support::harness::SOON;
 use redis_hive::cli::dev::nodes::Part;
 
-use super::clients::{Writer, assert_kept, fill};
-use super::harness::SOON;
 use super::import::{dies_in_the_cutover, loses_a_right};
 use super::old_server::{OLD, Old, import, importer, refused};
 use super::restore::{saving, succeeds};

@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use super::harness::{Hive, SOON, wait_until};
+use hive_test_support::harness::{Hive, SOON, wait_until};
+
 use super::old_server::{Old, import, refused};
 use super::restore::{said, start_saving, succeeds};
 

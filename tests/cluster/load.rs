@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Writer, assert_kept};
+use hive_test_support::harness::{Hive, PAUSE, SOON, wait_until};
 use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{Writer, assert_kept};
-use super::harness::{Hive, PAUSE, SOON, wait_until};
 
 /// The hive is back before its regent moves the master, which it does after two seconds.
 const SOON_ENOUGH: Duration = Duration::from_secs(2);

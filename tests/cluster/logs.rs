@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use hive_test_support::clients::{Auth, connect, fill};
+use hive_test_support::harness::{Agreed, Hive, SOON, password, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 use serde_json::{Map, Value};
 
 use super::asks::cli;
 use super::basics::assert_secret_kept;
-use super::clients::{Auth, connect, fill};
-use super::harness::{Agreed, Hive, SOON, password, wait_until};
 use super::log_table;
 
 const SECRET: &str = "battery-staple-of-these-hives";

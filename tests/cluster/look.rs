@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use hive_status::Status;
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
-use redis_hive::http::Status;
 
 use super::asks::cli;
-use super::harness::{Hive, SOON, holds_for, wait_until};
 use super::health::await_healthy;
 
 /// A hive that is gone is told of after five seconds of silence.

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, assert_kept, fill};
+use hive_test_support::harness::{Agreed, Hive};
 use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{Writer, assert_kept, fill};
-use super::harness::{Agreed, Hive};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Who {

@@ -11,19 +11,13 @@ mod backup;
 mod bad_input;
 mod basics;
 mod beside;
-#[path = "../support/browser.rs"]
-mod browser;
-#[path = "../support/certs.rs"]
-mod certs;
-mod clients;
+use hive_test_support::{browser, certs};
 mod crowd;
 mod data;
 mod dev;
 mod dns;
-#[path = "../support/files.rs"]
-mod files;
+use hive_test_support::files;
 mod frozen;
-mod harness;
 mod health;
 mod history;
 mod import;
@@ -31,14 +25,12 @@ mod import_breaks;
 mod import_older;
 mod import_size;
 mod load;
-#[path = "../support/logs.rs"]
-mod log_table;
+use hive_test_support::logs as log_table;
 mod logs;
 mod look;
 mod loss;
 mod members;
-#[path = "../support/mount.rs"]
-mod mount;
+use hive_test_support::mount;
 mod names;
 mod namespace;
 mod old_server;
@@ -46,8 +38,7 @@ mod outside;
 mod page;
 mod pause;
 mod planned;
-#[path = "../support/ports.rs"]
-mod ports;
+use hive_test_support::ports;
 mod quorum;
 mod reads;
 mod repair;
@@ -59,8 +50,7 @@ mod rolling;
 mod secret;
 mod secured;
 mod sentinel;
-#[path = "../support/servers.rs"]
-mod servers;
+use hive_test_support::servers;
 mod sessions;
 mod settings;
 mod standby;
@@ -69,7 +59,6 @@ mod story;
 mod strangers;
 mod sync;
 mod sync_changes;
-#[path = "../deploy/tools.rs"]
-mod tools;
+use hive_test_support::tools;
 mod users;
 mod versions;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use hive_test_support::clients::{Crew, assert_kept, put_soon};
+use hive_test_support::harness::{Hive, exe, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::cli;
-use super::clients::{Crew, assert_kept, put_soon};
-use super::harness::{Hive, exe, wait_until};
 use super::health::await_healthy;
 use super::versions::released;
 

@@ -2,10 +2,10 @@
 
 use std::process::{Command, Stdio};
 
+use hive_test_support::harness::{Hive, SOON, exe, wait_until};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use super::asks::cli;
-use super::harness::{Hive, SOON, exe, wait_until};
 
 #[test]
 fn nodes_are_seen_and_addressed_by_their_names() {

@@ -6,12 +6,12 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use hive_test_support::clients::{Auth, connect};
+use hive_test_support::harness::{Hive, SOON, wait_until};
 use redis::Connection;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::Process;
 
-use super::clients::{Auth, connect};
-use super::harness::{Hive, SOON, wait_until};
 use super::restore::{command, said};
 
 /// The last byte of its address.

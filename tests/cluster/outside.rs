@@ -5,11 +5,11 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::harness::{Hive, SOON, exe, holds_for, http_code, password, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::access::ask;
 use super::asks::cli;
-use super::harness::{Hive, SOON, exe, holds_for, http_code, password, wait_until};
 use super::health::{await_cause, await_healthy};
 use super::mount::Mount;
 use super::namespace::inside;

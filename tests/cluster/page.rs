@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use hive_test_support::clients::Login;
+use hive_test_support::harness::{Agreed, Hive, SOON, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
 
 use super::browser::Browser;
-use super::clients::Login;
-use super::harness::{Agreed, Hive, SOON, wait_until};
 
 /// Writes until it is dropped, as well as it can.
 struct Writer(Arc<AtomicBool>, Option<JoinHandle<()>>);

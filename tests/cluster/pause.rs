@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Writer, assert_kept, fill, put_soon};
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::cli;
-use super::clients::{Writer, assert_kept, fill, put_soon};
-use super::harness::{Hive, SOON, holds_for, wait_until};
 
 #[track_caller]
 fn wait_for_pause(hive: &mut Hive, paused: bool) {

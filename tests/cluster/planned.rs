@@ -4,11 +4,11 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use hive_test_support::clients::{Crew, Writer, assert_kept, fill, put, put_soon};
+use hive_test_support::harness::{Agreed, Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
 
 use super::asks::{cli, post, post_to};
-use super::clients::{Crew, Writer, assert_kept, fill, put, put_soon};
-use super::harness::{Agreed, Hive, SOON, holds_for, wait_until};
 
 /// A switchover takes milliseconds, and longer on a busy machine. The pause of the master's writes ends by itself after two
 /// seconds, if the hive does not end it.

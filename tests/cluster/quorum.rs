@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Writer, assert_kept, put, put_soon};
+use hive_test_support::harness::{Hive, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::{cli, switch_over};
-use super::clients::{Writer, assert_kept, put, put_soon};
-use super::harness::{Hive, holds_for, wait_until};
 
 /// The lease is 0.6 s; whatever was on its way had its time too.
 const LEASE_ENDS: Duration = Duration::from_secs(2);

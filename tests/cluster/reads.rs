@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{fill, put};
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::switch_over;
-use super::clients::{fill, put};
-use super::harness::{Hive, SOON, holds_for, wait_until};
 
 /// A client's own wait for an answer.
 const PATIENCE: Duration = Duration::from_secs(3);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::clients::{Crew, Writer, assert_kept, fill};
-use super::harness::{Hive, holds_for};
+use hive_test_support::clients::{Crew, Writer, assert_kept, fill};
+use hive_test_support::harness::{Hive, holds_for};
 
 /// A follower's Redis is pointed elsewhere by hand, and is made a master.
 #[test]
@@ -38,9 +38,11 @@ fn a_standby_hands_over() {
     hive.start(2).expect("start");
     let mut after = hive.settle();
     if after.master != 2 {
-        after = super::harness::wait_until("it hands over", super::harness::SOON, || {
-            hive.agreed(&[1, 2]).filter(|now| now.master == 2)
-        });
+        after = hive_test_support::harness::wait_until(
+            "it hands over",
+            hive_test_support::harness::SOON,
+            || hive.agreed(&[1, 2]).filter(|now| now.master == 2),
+        );
     }
     assert_eq!((after.leader, after.master), (2, 2));
     crew.wait_for(20);

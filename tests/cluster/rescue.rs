@@ -2,11 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use hive_test_support::clients::{assert_kept, fill, missing};
+use hive_test_support::harness::service::Fault;
+use hive_test_support::harness::{Hive, SOON, wait_until};
 use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{assert_kept, fill, missing};
-use super::harness::service::Fault;
-use super::harness::{Hive, SOON, wait_until};
 
 /// Two nodes that do not know of each other, so that both lead, and the folder in which they save copies.
 fn two_leaders() -> Option<(Hive, PathBuf)> {

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Command;
 
+use hive_test_support::harness::exe;
+use hive_test_support::harness::service::{DnsServer, SERVICE};
 use serde_json::Value;
 
-use super::harness::exe;
-use super::harness::service::{DnsServer, SERVICE};
 use super::mount::Mount;
 use super::namespace::inside;
 

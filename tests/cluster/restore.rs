@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, assert_kept, fill, missing};
+use hive_test_support::harness::{Agreed, Hive, SILENT_LOAD, SOON, exe, wait_until};
 use redis_hive::cli::dev::nodes::Part;
-
-use super::clients::{Writer, assert_kept, fill, missing};
-use super::harness::{Agreed, Hive, SILENT_LOAD, SOON, exe, wait_until};
 
 const SECRET: &str = "a-secret-for-restores";
 

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use hive_test_support::clients::{assert_kept, fill};
+use hive_test_support::harness::{Hive, SOON, wait_until};
 use redis_hive::cli::dev::nodes::{Part, REDIS_PORT};
 use redis_hive::cli::dev::process::Process;
 
-use super::clients::{assert_kept, fill};
-use super::harness::{Hive, SOON, wait_until};
 use super::health::await_cause;
 use super::restore::{command, succeeds};
 

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Crew, Writer, assert_kept, fill, put};
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::basics::works;
-use super::clients::{Crew, Writer, assert_kept, fill, put};
-use super::harness::{Hive, SOON, holds_for, wait_until};
 
 /// A stopping hive without clients to wait for ends within the drain timeout of these tests.
 const ENDS: Duration = Duration::from_secs(15);

@@ -4,9 +4,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hive_test_support::clients::{Crew, assert_kept_everywhere, fill};
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
+
 use super::basics::{assert_secret_kept, failover_works};
-use super::clients::{Crew, assert_kept_everywhere, fill};
-use super::harness::{Hive, SOON, holds_for, wait_until};
 use super::health::await_cause;
 
 const OLD: &str = "old-correct-horse-battery-staple";

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
+use hive_test_support::clients::{assert_kept, fill};
+use hive_test_support::harness::{SOON, wait_until};
+
 use super::access::{Secured, ask, shown};
 use super::certs::{Authority, Files, contents};
-use super::clients::{assert_kept, fill};
-use super::harness::{SOON, wait_until};
 use super::old_server::{Old, import};
 use super::restore::{command, said, succeeds};
 

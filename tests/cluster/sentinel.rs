@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_test_support::clients::{Auth, connect};
+use hive_test_support::harness::{Agreed, Hive, IDLE, SOON, password, wait_until};
 use redis_hive::cli::dev::nodes::{PROXY_PORT, Part, READ_PORT, REDIS_PORT};
 
 use super::asks::switch_over;
 use super::beside::Beside;
-use super::clients::{Auth, connect};
-use super::harness::{Agreed, Hive, IDLE, SOON, password, wait_until};
 use super::mount::Mount;
 
 const PORT: u16 = 26379;

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use hive_test_support::clients::{Auth, connect};
+use hive_test_support::harness::{Hive, IDLE, SOON, wait_until};
 use redis::Connection;
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::{cli, switch_over};
-use super::clients::{Auth, connect};
-use super::harness::{Hive, IDLE, SOON, wait_until};
 
 const HOSTS: [u8; 3] = [1, 2, 3];
 /// Changes that nobody has to notice, and how many there may be until there were so many: on a

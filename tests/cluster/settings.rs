@@ -1,11 +1,11 @@
 //! What clients set at run time on the master is at the next one before that takes clients.
 
+use hive_test_support::clients::put_soon;
+use hive_test_support::harness::{Hive, SOON, wait_until};
 use redis::RedisResult;
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::switch_over;
-use super::clients::put_soon;
-use super::harness::{Hive, SOON, wait_until};
 
 const EVENTS: &str = "notify-keyspace-events";
 

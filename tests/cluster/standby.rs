@@ -4,10 +4,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, assert_kept, fill};
+use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
-use super::clients::{Writer, assert_kept, fill};
-use super::harness::{Hive, SOON, holds_for, wait_until};
 use super::health::{await_cause, await_healthy};
 use super::old_server::{OLD, import, importer, refused};
 use super::restore::{command, said, saving, start_saving, succeeds};

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use hive_test_support::clients::{Crew, assert_kept, fill};
+use hive_test_support::harness::{Hive, SOON, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
-use super::clients::{Crew, assert_kept, fill};
-use super::harness::{Hive, SOON, wait_until};
 use super::tools::write_script;
 
 /// Sends its arguments to the test and prints what the test answers.

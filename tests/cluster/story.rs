@@ -4,18 +4,14 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use hive_status::problem::{Code, Entry};
+use hive_test_support::clients::fill;
+use hive_test_support::harness::{Agreed, Hive, SOON, http, wait_until};
+use hive_test_support::{metrics as documented, queries};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
-use redis_hive::problem::{Code, Entry};
 
 use super::asks::cli;
-use super::clients::fill;
-use super::harness::{Agreed, Hive, SOON, http, wait_until};
 use super::tools;
-
-#[path = "../support/metrics.rs"]
-mod documented;
-#[path = "../support/queries.rs"]
-mod queries;
 
 /// Every hive names the old and the new master, the kind, how long it took and what was lost; the one
 /// that led the way also what there was to choose from and who consented.

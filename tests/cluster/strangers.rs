@@ -4,11 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use hive_test_support::clients::{Writer, assert_kept_everywhere, missing};
+use hive_test_support::harness::{Agreed, Hive, SOON, holds_for, http_code, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, PEER_PORT, PROXY_PORT, READ_PORT};
 
-use super::clients::{Writer, assert_kept_everywhere, missing};
 use super::files;
-use super::harness::{Agreed, Hive, SOON, holds_for, http_code, wait_until};
 
 /// What happens to a hive of three while somebody misbehaves: nothing.
 #[track_caller]
@@ -82,7 +82,7 @@ fn a_peer_of_another_protocol_version() {
 fn ten_megabytes_of_random_bytes_on_every_port() {
     let Some(mut hive) = Hive::of(3) else { return };
     let before = hive.settle();
-    let keys = super::clients::fill(&hive, 1, "kept", 100, 2);
+    let keys = hive_test_support::clients::fill(&hive, 1, "kept", 100, 2);
     undisturbed(&mut hive, before, |hive| {
         for port in [PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
             make_noise(SocketAddr::from((hive.ip(before.leader), port)));

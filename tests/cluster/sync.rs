@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, Written, assert_kept, fill, get, missing, put_soon};
+use hive_test_support::harness::{Agreed, Hive, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::switch_over;
 use super::beside::Beside;
-use super::clients::{Writer, Written, assert_kept, fill, get, missing, put_soon};
-use super::harness::{Agreed, Hive, wait_until};
 use super::old_server::{Old, import};
 use super::restore::{command, succeeds};
 

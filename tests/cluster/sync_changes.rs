@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hive_test_support::clients::{Writer, assert_kept};
+use hive_test_support::harness::{Agreed, Hive, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::cli;
-use super::clients::{Writer, assert_kept};
-use super::harness::{Agreed, Hive, wait_until};
 
 /// Without a hurry: an election under quorum waits for leases and silence.
 const LONG: Duration = Duration::from_secs(40);

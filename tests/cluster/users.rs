@@ -3,12 +3,12 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use hive_test_support::clients::{Auth, connect};
+use hive_test_support::harness::{Hive, IDLE, SOON, wait_until};
 use redis::Connection;
 use serde_json::Value;
 
 use super::asks::{cli, switch_over};
-use super::clients::{Auth, connect};
-use super::harness::{Hive, IDLE, SOON, wait_until};
 
 /// Three nodes whose Redis servers know these users; without a login clients are `default`.
 fn with_users(hive_args: &[&str]) -> Option<Hive> {

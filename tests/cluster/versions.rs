@@ -6,11 +6,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hive_test_support::clients::{Crew, assert_kept, assert_kept_everywhere, fill};
+use hive_test_support::harness::{Hive, SOON, exe, wait_until};
 use redis_hive::cli::dev::nodes::Part;
 
 use super::asks::cli;
-use super::clients::{Crew, assert_kept, assert_kept_everywhere, fill};
-use super::harness::{Hive, SOON, exe, wait_until};
 
 /// A stopping node without clients ends within the drain timeout of this test.
 const ENDS: Duration = Duration::from_secs(15);
@@ -32,7 +32,7 @@ pub fn released() -> Option<PathBuf> {
 #[test]
 fn the_released_version_and_this_one_form_one_hive() {
     let Some(released) = released() else { return };
-    let options = |o: &mut super::harness::Options| {
+    let options = |o: &mut hive_test_support::harness::Options| {
         o.exe = released.clone();
         o.hive_args = ["--drain-timeout", "1s"].map(String::from).into();
     };

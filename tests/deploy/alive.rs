@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use hive_test_support::tools::write_script;
+
 use super::render::{self, containers, workloads};
 use super::support::certs::{Authority, Files, contents};
 use super::support::servers::{Server, binary, eventually};
-use super::tools::write_script;
 
 /// The kubelet waits longer than this; an answer comes at once.
 const SILENCE: Duration = Duration::from_secs(3);

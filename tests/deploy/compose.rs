@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use hive_test_support::tools::{root, run, stdout, write_script};
 use serde_json::Value;
 
 use super::render::parse_yaml;
 use super::settings::judge;
-use super::tools::{root, run, stdout, write_script};
 
 fn read(name: &str) -> Option<Value> {
     let text = std::fs::read_to_string(root().join("deploy/compose").join(name)).expect("the file");

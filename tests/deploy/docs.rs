@@ -5,10 +5,11 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hive_test_support::tools::{root, run, stdout, tool};
+
 use super::markdown::{Block, Document, blocks, documents};
 use super::scripts::files;
 use super::support::servers::{Server, binary};
-use super::tools::{root, run, stdout, tool};
 
 /// What a block of commands may say behind `sh`: it is run by this test, needs a cluster, or starts or
 /// changes something on the reader's machine.

@@ -4,14 +4,11 @@ mod alive;
 mod clone;
 mod compose;
 mod docs;
-#[path = "../support/metrics.rs"]
-mod documented;
+use hive_test_support::metrics as documented;
 mod helm;
-#[path = "../support/markdown.rs"]
-mod markdown;
+use hive_test_support::markdown;
 mod monitoring;
-#[path = "../support/ports.rs"]
-mod ports;
+use hive_test_support::ports;
 mod real;
 mod release;
 mod render;
@@ -24,6 +21,4 @@ mod settings;
 mod start;
 mod statefulset;
 mod stop;
-#[path = "../support/mod.rs"]
-mod support;
-mod tools;
+use hive_test_support as support;

@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
+use hive_test_support::tools::{root, run, stdout};
+
 use super::helm::chart;
-use super::tools::{root, run, stdout};
 
 #[test]
 fn a_tag_that_is_not_the_version_is_refused() {

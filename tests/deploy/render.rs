@@ -6,10 +6,10 @@ use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
 use clap::Args as _;
+use hive_test_support::tools::{root, stdout, tool};
 use serde_json::{Value, json};
 
 use super::schemas::{VERSIONS, validate};
-use super::tools::{root, stdout, tool};
 
 /// What one kustomization makes.
 #[derive(Clone)]
@@ -244,7 +244,7 @@ fn an_application_gets_its_proxy_first() {
     assert_eq!(names, ["redis-hive-proxy", "migrate", "shop"]);
     let proxy = containers(shop).next().expect("the first one");
     assert_eq!(proxy["restartPolicy"], "Always");
-    let known = redis_hive::config::BesideFlags::augment_args(clap::Command::new("proxy"));
+    let known = hive_config::BesideFlags::augment_args(clap::Command::new("proxy"));
     let known: Vec<_> = known.get_arguments().filter_map(|flag| flag.get_env()).collect();
     for variable in proxy["env"].as_array().expect("variables") {
         let name = variable["name"].as_str().expect("a name");

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hive_test_support::tools::{stdout, write_script};
+
 use super::markdown::{blocks, documents};
 use super::support::certs::{Authority, Files, contents};
 use super::support::servers::{Server, binary};
-use super::tools::{stdout, write_script};
 
 const OLD: &str = r#"the "old" \n one"#;
 const NEW: &str = r#"a \\ "new" $one 'too'"#;

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
+use hive_test_support::tools::{root, run, tool};
+
 use super::markdown::blocks;
 use super::render;
-use super::tools::{root, run, tool};
 
 /// The first with native sidecars, one of the middle, the newest there is a schema of.
 pub const VERSIONS: [&str; 3] = ["1.29", "1.33", "1.37"];

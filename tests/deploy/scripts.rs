@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use hive_test_support::tools::{root, run, tool};
+
 use super::render;
-use super::tools::{root, run, tool};
 
 /// Functions that are called by a name put together are no dead code.
 const EXCLUDED: &str = "--exclude=SC2317,SC2329";

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args as _;
+use hive_config::{Config, Flags, Outside};
+use hive_test_support::tools::root;
 use redis_hive::cli::args::{self, Command};
-use redis_hive::config::{Config, Flags, Outside};
 use secrecy::SecretString;
 use serde_json::{Value, json};
 
 use super::render::{self, Rendered, config_map, containers, workloads};
-use super::tools::root;
 
 /// Settings about files of the pod: their names are checked, what the files hold is not known here.
 const FILES: [&str; 9] = [

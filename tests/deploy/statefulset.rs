@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use super::tools::{root, run, write_script};
+use hive_test_support::tools::{root, run, write_script};
 
 /// Keeps replicas in files and writes down its arguments. `sleep` is the time in which others act.
 const KUBECTL: &str = r#"#!/bin/sh

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use hive_test_support::tools::{root, write_script};
+
 use super::markdown::{blocks, documents};
 use super::ports::free_ports;
 use super::support::servers::eventually;
-use super::tools::{root, write_script};
 
 /// Ended when dropped.
 struct Running(Child);

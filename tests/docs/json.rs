@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use redis_hive::http::clients::{Client, Clients, User};
-use redis_hive::http::status::{
-    CopyWait, Diagnosis, FirstBackup, MembersStatus, StandbyStatus, SyncStatus,
-};
-use redis_hive::problem::{Code, Problem, by_cause};
+use hive_http::clients::{Client, Clients, User};
+use hive_status::problem::{Code, Problem, by_cause};
+use hive_status::{CopyWait, Diagnosis, FirstBackup, MembersStatus, StandbyStatus, SyncStatus};
 use serde_json::Value;
 
 use crate::markdown::root;
@@ -50,7 +48,7 @@ fn told_elsewhere(path: &str) -> bool {
 #[test]
 fn every_field_of_a_status_is_listed_and_no_other() {
     let example = include_str!("../support/status.json");
-    let mut status: redis_hive::http::Status = serde_json::from_str(example).expect("a status");
+    let mut status: hive_status::Status = serde_json::from_str(example).expect("a status");
     let problem = Problem::new(Code::NoLeader, &[]);
     status.diagnosis = by_cause(vec![problem]).iter().map(Diagnosis::from).collect();
     let name = "redis-0".to_owned();
@@ -67,7 +65,7 @@ fn every_field_of_a_status_is_listed_and_no_other() {
 
 #[test]
 fn every_word_of_a_trouble_is_listed_and_no_other() {
-    let words = redis_hive::election::Trouble::ALL.into_iter().map(|it| it.word().to_owned());
+    let words = hive_election::Trouble::ALL.into_iter().map(|it| it.word().to_owned());
     assert_eq!(listed(&document(), "### Troubles"), words.collect());
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use redis_hive::problem::{Code, Entry, Level};
+use hive_status::problem::{Code, Entry, Level};
 
 use crate::markdown::root;
 

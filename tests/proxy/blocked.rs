@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::fake::{Client, request};
 use crate::pair::{Column, Pair};
-use crate::servers::{self, on_every_server};
+use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(nobody_who_waits_is_told_of_a_change, nobody_is_redirected_by_a_replica);

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use redis_hive::election::Route;
-use redis_hive::proxy::{Client as Listed, ClientState, Listing, Proxy};
+use hive_election::Route;
+use hive_proxy::{Client as Listed, ClientState, Listing, Proxy};
 
 use crate::fake::*;
 use crate::support::*;

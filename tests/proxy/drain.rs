@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::time::Duration;
 
-use redis_hive::election::Route;
+use hive_election::Route;
 
 use crate::fake::*;
 use crate::support::*;
@@ -96,7 +96,7 @@ fn who_waits_for_a_master_is_closed() {
     let mut detached: Vec<_> = (0..2).map(|_| Client::new(hive.client())).collect();
     detached.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), "PONG"));
     let before = hive.now();
-    hive.route_keeping(Route::Hold, redis_hive::election::Keep::Crash { before });
+    hive.route_keeping(Route::Hold, hive_election::Keep::Crash { before });
     detached[0].send(&["PING"]);
     hive.wait_for("it is held", |c| c.held == 1);
     hive.proxy.drain();

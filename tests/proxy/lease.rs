@@ -38,7 +38,7 @@ fn nothing_passes_in_either_direction_after_its_end() {
     hive.proxy.lease(Some(boot_time()));
     let before = hive.proxy.counters().bytes_up;
     clients.iter_mut().for_each(|client| client.write_all(b"stale").unwrap());
-    hive.route(redis_hive::election::Route::Hold);
+    hive.route(hive_election::Route::Hold);
     clients.iter().for_each(expect_reset);
     assert_eq!(hive.proxy.counters().bytes_up, before);
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use redis_hive::election::Route;
-use redis_hive::proxy::{self, ProxySettings};
+use hive_election::Route;
+use hive_proxy::ProxySettings;
 
 use crate::support::*;
 
@@ -118,7 +118,7 @@ fn settings(listen: Vec<SocketAddr>) -> ProxySettings {
 fn a_taken_port_is_named() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = taken.local_addr().unwrap();
-    let error = proxy::start(settings(vec![addr]), Arc::new(|_| {})).err().expect("an error");
+    let error = hive_proxy::start(settings(vec![addr]), Arc::new(|_| {})).err().expect("an error");
     let text = error.to_string();
     assert!(text.contains(&addr.to_string()) && text.contains("--proxy-port"), "{text}");
 }

@@ -4,6 +4,7 @@ mod blocked;
 mod bytes;
 mod checker;
 mod clients;
+pub(crate) mod commands;
 mod drain;
 mod fake;
 mod held;
@@ -16,12 +17,11 @@ mod planned;
 mod real;
 mod refused;
 mod resp;
-#[path = "../support/rng.rs"]
-mod rng;
+pub(crate) mod session_state;
+use hive_test_support::rng;
 mod routes;
 mod rows;
-#[path = "../support/servers.rs"]
-mod servers;
+use hive_test_support::servers;
 mod shared;
 mod short;
 mod splice;

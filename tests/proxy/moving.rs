@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use redis_hive::election::{Keep, Route};
-use redis_hive::proxy::Why;
+use hive_election::{Keep, Route};
+use hive_proxy::Why;
 
 use crate::fake::*;
 use crate::pair::cut;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redis_hive::election::Route;
+use hive_election::Route;
 
 use crate::fake::*;
 use crate::support::*;

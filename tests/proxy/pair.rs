@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use redis_hive::election::{Keep, Route, Time};
-use redis_hive::proxy::{Counters, ProxySettings, Why};
+use hive_election::{Keep, Route, Time};
+use hive_proxy::{Counters, ProxySettings, Why};
 
 use crate::fake::Client;
 use crate::servers::{Server, eventually};

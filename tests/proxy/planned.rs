@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use redis_hive::election::Keep;
-use redis_hive::proxy::Why;
+use hive_election::Keep;
+use hive_proxy::Why;
 
 use crate::fake::*;
 use crate::pair::cut;

@@ -3,13 +3,13 @@
 use std::io::Write;
 use std::path::Path;
 
-use redis_hive::election::Keep;
-use redis_hive::proxy::Why;
+use hive_election::Keep;
+use hive_proxy::Why;
 
 use crate::fake::{Client, planned, request};
 use crate::pair::{Pair, cut};
 use crate::rows::{SCRIPT, ping, planned_only, row};
-use crate::servers::{self, on_every_server};
+use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use redis_hive::election::{Keep, Route};
+use hive_election::{Keep, Route};
 
 use crate::support::*;
 
@@ -286,7 +286,7 @@ fn nothing_passes_in_either_direction_without_a_sign_of_life() {
 #[test]
 fn superseded_routes_are_confirmed_too() {
     let (tell, confirmed) = std::sync::mpsc::channel();
-    let settings = redis_hive::proxy::ProxySettings {
+    let settings = hive_proxy::ProxySettings {
         listen: vec![(Ipv4Addr::LOCALHOST, 0).into()],
         threads: 2,
         hold_timeout: PATIENCE,
@@ -301,7 +301,7 @@ fn superseded_routes_are_confirmed_too() {
         sync_reads: false,
     };
     let routed = Arc::new(move |id| tell.send(id).unwrap_or(()));
-    let proxy = redis_hive::proxy::start(settings, routed).unwrap();
+    let proxy = hive_proxy::start(settings, routed).unwrap();
     let server = Server::echo();
     for id in 0..1_000 {
         proxy.route(

@@ -4,11 +4,11 @@
 use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
-use redis_hive::proxy::Why;
+use hive_proxy::Why;
 
 use crate::fake::Client;
 use crate::pair::{Column, Death, Pair, cut};
-use crate::servers::{self, on_every_server};
+use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

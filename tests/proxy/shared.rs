@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use redis_hive::proxy::{Own, ProxySettings};
+use hive_proxy::{Own, ProxySettings};
 
 use crate::fake::{Act, Client, Data, Fake, request, served_with, timed};
 use crate::rng::Rng;
-use crate::servers::{self, Server, on_every_server};
+use crate::servers::{Server, on_every_server};
 use crate::support::*;
 
 on_every_server!(

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use redis_hive::election::Route;
+use hive_election::Route;
 
 use crate::resp::*;
 use crate::support::*;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use redis_hive::election::{Id, RedisAddr};
-use redis_hive::proxy::Why;
+use hive_election::{Id, RedisAddr};
+use hive_proxy::Why;
 
 use crate::fake::*;
 use crate::pair::{Column, Pair, cut};
 use crate::rows::SCRIPT;
-use crate::servers::{self, on_every_server};
+use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use redis_hive::election::{Epoch, Id, Keep, RedisAddr, Route, Time};
-use redis_hive::proxy::{self, Counters, Proxy, ProxySettings};
+use hive_election::{Epoch, Id, Keep, RedisAddr, Route, Time};
+use hive_proxy::{Counters, Proxy, ProxySettings};
 use rustix::time::{ClockId, clock_gettime};
 use socket2::SockRef;
 
@@ -150,7 +150,7 @@ impl Hive {
         let origin = settings.origin;
         let (tell, confirmed) = mpsc::channel();
         let routed = Arc::new(move |id| tell.send(id).unwrap_or(()));
-        let proxy = proxy::start(settings, routed).expect("the proxy starts");
+        let proxy = hive_proxy::start(settings, routed).expect("the proxy starts");
         Hive { proxy, origin, confirmed, ids: AtomicUsize::new(1) }
     }
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use redis_hive::proxy::{ERRORS, TIMES};
+use hive_proxy::{ERRORS, TIMES};
 
 use crate::fake::*;
 use crate::support::*;

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use redis_hive::election::{Keep, Route};
-use redis_hive::proxy::{self, Counters, Proxy, ProxySettings};
+use hive_election::{Keep, Route};
+use hive_proxy::{Counters, Proxy, ProxySettings};
 
 use crate::support::*;
 
@@ -42,7 +42,8 @@ impl Pair {
             sync: false,
             sync_reads: false,
         };
-        let read = proxy::start_reads(settings, Arc::new(|_| {}), &write.proxy).expect("it starts");
+        let read =
+            hive_proxy::start_reads(settings, Arc::new(|_| {}), &write.proxy).expect("it starts");
         Pair { write, read, master: named(b"+master\r\n"), copy: named(b"+copy\r\n") }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A test first shows that the same seeds pass with the rule in place, or lose far less.
 
-use redis_hive::election::{Ablation, NodeRole};
+use hive_election::{Ablation, NodeRole};
 
 use crate::executions_sync as sync;
 use crate::executions_time::{eight_to_ten, nine_before_ten};
@@ -243,7 +243,7 @@ fn ablation_no_order_epoch_check() {
         w.crash_hive(0);
         w.expect(3 * SEC, "a regent leads", |w| w.leaders() == 1);
         w.start_hive(0);
-        let follower = Some(redis_hive::election::NodeRole::Follower);
+        let follower = Some(hive_election::NodeRole::Follower);
         w.expect(3 * SEC, "A follows it", |w| w.role(0) == follower && w.leaders() == 1);
         let regent = if w.role(1) == follower { 2 } else { 1 };
         w.stale_order(regent, 0);

@@ -1,6 +1,6 @@
 //! After the faults: everything heals, all agree, all copies are equal, every host takes writes.
 
-use redis_hive::election::{Epoch, Id, NodeRole, Route};
+use hive_election::{Epoch, Id, NodeRole, Route};
 
 use crate::checks::Checks;
 use crate::dns::Mode;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use redis_hive::election::{
+use hive_election::{
     Epoch, Frame, Incarnation, Message, NodeId, NodeRole, RedisAddr, RedisOrder, Route, Term,
 };
 
@@ -45,14 +45,14 @@ pub struct Checks {
     /// Every hive there ever was: host, life, node, incarnation.
     born: Vec<(usize, u32, NodeId, Incarnation)>,
     /// Every leadership announced: epoch, host, life, when, run of the master.
-    pub announced: Vec<(Epoch, usize, u32, Micros, redis_hive::election::Id)>,
+    pub announced: Vec<(Epoch, usize, u32, Micros, hive_election::Id)>,
     /// Those of them that are not the same leader and master in a later epoch.
     pub began: usize,
     /// Every grant sent: host, life, epoch, to whom.
     grants: Vec<(usize, u32, Epoch, NodeId)>,
     /// The Redis whose leader stepped down for another one with less data: more holders (5) and more
     /// reach (4.11) count before more bytes.
-    pub gave_up: [Option<redis_hive::election::Id>; MAX_HOSTS],
+    pub gave_up: [Option<hive_election::Id>; MAX_HOSTS],
     /// What the master of each such leader had then.
     pub discarded: Vec<Data>,
     /// When the Redis of each host was started.
@@ -126,13 +126,7 @@ impl World {
         self.check_announcement(host, life, leadership.epoch, leadership.master.run_id);
     }
 
-    fn check_announcement(
-        &mut self,
-        host: usize,
-        life: u32,
-        epoch: Epoch,
-        run: redis_hive::election::Id,
-    ) {
+    fn check_announcement(&mut self, host: usize, life: u32, epoch: Epoch, run: hive_election::Id) {
         let now = self.now;
         let other = self.checks.announced.iter().rev().find(|one| {
             let same = (one.1, one.2) == (host, life);
@@ -330,7 +324,7 @@ impl World {
 
     fn check_two_masters(&mut self) {
         let masters = |world: &World| {
-            let mut routes: Vec<(usize, redis_hive::election::Id)> = Vec::new();
+            let mut routes: Vec<(usize, hive_election::Id)> = Vec::new();
             for (host, there) in world.hosts.iter().enumerate() {
                 let Some(hive) = there.hive.as_ref().filter(|hive| !hive.frozen) else { continue };
                 if let Route::Forward { run_id, .. } = hive.route {

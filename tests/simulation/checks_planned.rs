@@ -1,7 +1,7 @@
 //! What must hold in planned changes and under `--quorum`: INV-37 to INV-42 of `docs/invariants.md`.
 
-use redis_hive::election::frame::Verdict;
-use redis_hive::election::{Epoch, Frame, Id, Message, NodeId, RedisAddr, Route};
+use hive_election::frame::Verdict;
+use hive_election::{Epoch, Frame, Id, Message, NodeId, RedisAddr, Route};
 
 use crate::history::WriteId;
 use crate::redis::Link;

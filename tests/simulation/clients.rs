@@ -4,7 +4,7 @@
 //! travels back. The proxies judge both ways: nothing passes while their hive sleeps, when its loop gave
 //! no sign of life, or after the end of its lease.
 
-use redis_hive::election::Route;
+use hive_election::Route;
 
 use crate::history::WriteId;
 use crate::redis::{Asks, Request, Waiting};
@@ -200,7 +200,7 @@ impl World {
         &mut self,
         request: Request,
         from: usize,
-        run: redis_hive::election::Id,
+        run: hive_election::Id,
         write: WriteId,
     ) {
         let again = Event::Ack { request, from, run, write };
@@ -232,7 +232,7 @@ impl World {
     }
 
     /// A reply that waited for copies goes out, unless the client's connection was cut meanwhile.
-    pub fn release(&mut self, request: Request, run: redis_hive::election::Id, write: WriteId) {
+    pub fn release(&mut self, request: Request, run: hive_election::Id, write: WriteId) {
         match self.gate(request) {
             Gate::Cut => {}
             Gate::Open => {
@@ -245,7 +245,7 @@ impl World {
         }
     }
 
-    pub fn acknowledge(&mut self, host: usize, run: redis_hive::election::Id, write: WriteId) {
+    pub fn acknowledge(&mut self, host: usize, run: hive_election::Id, write: WriteId) {
         self.check_ack(host, run, write);
         self.session_saw(host, run, write);
         self.all.ack(write);

@@ -1,6 +1,6 @@
 //! The headless Service: what it lists, and how its answers lie.
 
-use redis_hive::election::{Input, NodeId};
+use hive_election::{Input, NodeId};
 
 use crate::world::Micros;
 

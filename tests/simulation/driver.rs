@@ -1,8 +1,6 @@
 //! The duties of the driver: hand inputs in, execute actions, poll Redis, tick.
 
-use redis_hive::election::{
-    Action, Dialled, Input, NodeId, RedisAddr, RedisRole, RedisView, Route,
-};
+use hive_election::{Action, Dialled, Input, NodeId, RedisAddr, RedisRole, RedisView, Route};
 
 use crate::clients::FRESH;
 use crate::hive::{Fence, Hive, Watch};
@@ -201,7 +199,7 @@ impl World {
         }
     }
 
-    fn fence(&mut self, host: usize, master: redis_hive::election::Master, to: RedisAddr) {
+    fn fence(&mut self, host: usize, master: hive_election::Master, to: RedisAddr) {
         let Some(hive) = self.hosts[host].hive.as_mut() else { return };
         let watch = hive.watch.as_ref().filter(|watch| watch.master.run_id == master.run_id);
         let Some(at) = watch.and_then(|watch| watch.to) else { return };
@@ -375,7 +373,7 @@ impl World {
 pub const ONCE: u32 = 1 << 31;
 
 /// The run a route leads to.
-fn destination(route: &Route) -> Option<redis_hive::election::RunId> {
+fn destination(route: &Route) -> Option<hive_election::RunId> {
     match route {
         Route::Forward { run_id, .. } | Route::Held { run_id, .. } => Some(*run_id),
         Route::Hold | Route::Refuse { .. } => None,

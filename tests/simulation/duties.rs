@@ -1,7 +1,7 @@
 //! More duties of the driver: leases, small wishes and questions to a Redis, what people ask for.
 
-use redis_hive::election::frame::Verdict;
-use redis_hive::election::{Ask, Input, NodeId, RedisAddr, Target, Time};
+use hive_election::frame::Verdict;
+use hive_election::{Ask, Input, NodeId, RedisAddr, Target, Time};
 
 use crate::checks_planned::Asked;
 use crate::world::World;

@@ -1,6 +1,6 @@
 //! Executions about copies that nobody could read, or compare, when a leader was elected.
 
-use redis_hive::election::{Input, NodeRole, RedisOrder};
+use hive_election::{Input, NodeRole, RedisOrder};
 
 use crate::redis::Link;
 use crate::scenario::{A, B, C, execution, plain};

@@ -1,11 +1,12 @@
 //! Executions of ELECTION 9 in which a process, a host or a copy dies.
 
+use hive_election::{Ask, RedisAddr, RedisOrder};
+
 use crate::dns::Mode;
 use crate::hosts::{Stranger, ip};
 use crate::redis::Link;
 use crate::scenario::{A, B, C, D, execution, plain};
 use crate::world::{MS, SEC};
-use redis_hive::election::{Ask, RedisAddr, RedisOrder};
 
 #[test]
 fn x2_hive_of_the_only_copy_dies_and_returns() {

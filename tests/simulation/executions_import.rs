@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redis_hive::election::{Ask, RedisAddr, RedisOrder, Verdict};
+use hive_election::{Ask, RedisAddr, RedisOrder, Verdict};
 
 use crate::executions_sync::{one_copy, two_copies};
 use crate::history::Data;

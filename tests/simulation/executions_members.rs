@@ -1,6 +1,6 @@
 //! Executions of ELECTION 9 with `--members`: names count, whatever addresses there are.
 
-use redis_hive::election::{MembersView, NodeRole};
+use hive_election::{MembersView, NodeRole};
 
 use crate::scenario::{A, B, C, D, execution};
 use crate::world::{Config, MS, SEC, World};

@@ -1,11 +1,12 @@
 //! Executions of ELECTION 9 about partitions, one-way links, DNS and addresses.
 
+use hive_election::NodeRole;
+
 use crate::dns::Mode;
 use crate::history::Data;
 use crate::network::Path;
 use crate::scenario::{A, B, C, D, execution, plain};
 use crate::world::{MS, SEC, World};
-use redis_hive::election::NodeRole;
 
 fn alone_behind_a_partition(w: &mut World, leaderless: bool) {
     let kept = two_histories(w, leaderless);

@@ -1,7 +1,7 @@
 //! Executions about numbers that only grow: one frame with a huge one must not use them up.
 
-use redis_hive::election::frame::{Claim, Pause, Promise, State, Verdict};
-use redis_hive::election::{
+use hive_election::frame::{Claim, Pause, Promise, State, Verdict};
+use hive_election::{
     Ask, Epoch, Frame, Incarnation, Input, Message, NodeId, NodeRole, Troubles, Version, Wall,
 };
 

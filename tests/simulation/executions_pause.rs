@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redis_hive::election::frame::Verdict;
-use redis_hive::election::{Ask, NodeRole};
+use hive_election::frame::Verdict;
+use hive_election::{Ask, NodeRole};
 
 use crate::scenario::{A, B, C, execution, plain};
 use crate::world::{Config, MS, SEC, World};

@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use redis_hive::election::frame::Verdict;
-use redis_hive::election::{Ask, Keep, RedisOrder, Route};
+use hive_election::frame::Verdict;
+use hive_election::{Ask, Keep, RedisOrder, Route};
 
 use crate::hosts::ip;
 use crate::network::Path;
@@ -351,7 +351,7 @@ fn x32_the_regents_move_is_interrupted_at_every_step() {
         w.moment(SEC);
         w.crash_hive(A);
         w.expect(3 * SEC, "a regent leads", |w| w.leaders() == 1);
-        let regent = if w.role(B) == Some(redis_hive::election::NodeRole::Leader) { B } else { C };
+        let regent = if w.role(B) == Some(hive_election::NodeRole::Leader) { B } else { C };
         match w.rng.below(4) {
             0 => w.expect(8 * SEC, "clients are held", |w| w.holds()),
             1 => w.expect(8 * SEC, "writes wait", |w| w.hosts[A].redis.paused_until > w.now),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redis_hive::election::{Ask, NodeRole};
+use hive_election::{Ask, NodeRole};
 
 use crate::scenario::{A, B, C, D, execution};
 use crate::world::{Config, MS, SEC, World};

@@ -1,7 +1,7 @@
 //! Executions of ELECTION 9 about reach: who is better placed leads.
 
-use redis_hive::election::frame::Verdict;
-use redis_hive::election::{Ask, Input, NodeRole};
+use hive_election::frame::Verdict;
+use hive_election::{Ask, Input, NodeRole};
 
 use crate::network::Path;
 use crate::scenario::{A, B, C, D, execution, plain};

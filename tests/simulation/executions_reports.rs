@@ -1,7 +1,7 @@
 //! Executions about what nodes report of a change of the master. The alert for flapping counts failovers.
 
-use redis_hive::election::Ask;
-use redis_hive::election::frame::Verdict;
+use hive_election::Ask;
+use hive_election::frame::Verdict;
 
 use crate::executions_planned::busy;
 use crate::scenario::{A, B, C, D, execution, plain};

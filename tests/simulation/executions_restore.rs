@@ -1,7 +1,7 @@
 //! Executions about data that a file replaces (ELECTION 2.11): everybody takes it, and no election brings the old
 //! data back.
 
-use redis_hive::election::{Ask, FirstData, RedisAddr, Verdict};
+use hive_election::{Ask, FirstData, RedisAddr, Verdict};
 
 use crate::executions_sync::one_copy;
 use crate::history::Data;

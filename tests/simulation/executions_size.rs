@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use redis_hive::election::NodeRole;
+use hive_election::NodeRole;
 
 use crate::network::Path;
 use crate::scenario::{A, B, C, attempt, execution, plain};

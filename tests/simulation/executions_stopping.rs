@@ -1,6 +1,6 @@
 //! Executions of ELECTION 9 about pods that stop, and others that take their place.
 
-use redis_hive::election::NodeRole;
+use hive_election::NodeRole;
 
 use crate::executions_planned::busy;
 use crate::scenario::{A, B, C, execution, plain};

@@ -1,7 +1,7 @@
 //! Executions with `--sync-replicas`: what was acknowledged is in enough copies, and no election forgets it.
 
-use redis_hive::election::frame::Confirm;
-use redis_hive::election::{Ask, Epoch, Frame, Input, Marker, Message, NodeRole, SyncView};
+use hive_election::frame::Confirm;
+use hive_election::{Ask, Epoch, Frame, Input, Marker, Message, NodeRole, SyncView};
 
 use crate::network::Weather;
 use crate::scenario::{A, B, C, execution};

@@ -1,6 +1,6 @@
 //! Executions about parts of a hive that took writes apart: a term counts before an offset.
 
-use redis_hive::election::{Ask, NodeRole, Verdict};
+use hive_election::{Ask, NodeRole, Verdict};
 
 use crate::scenario::{A, B, C, D, execution, plain};
 use crate::world::{Config, MS, SEC, World};

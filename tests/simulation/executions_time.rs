@@ -1,9 +1,10 @@
 //! Executions of ELECTION 9 about sleep, hung servers, restarts and equal candidates.
 
+use hive_election::{RedisAddr, RedisOrder};
+
 use crate::redis::Link;
 use crate::scenario::{A, B, C, execution, plain};
 use crate::world::{MS, SEC, World};
-use redis_hive::election::{RedisAddr, RedisOrder};
 
 #[test]
 fn x12_a_follower_sleeps_and_wakes() {

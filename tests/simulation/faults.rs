@@ -2,7 +2,7 @@
 //!
 //! [`Mix`]: crate::mix::Mix
 
-use redis_hive::election::{RedisAddr, RedisOrder};
+use hive_election::{RedisAddr, RedisOrder};
 
 use crate::dns::Mode;
 use crate::hosts::{Stranger, ip};

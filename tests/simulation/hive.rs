@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use redis_hive::election::{
+use hive_election::{
     Core, Epoch, Incarnation, Input, Kept, Leadership, Master, NodeId, NodeRole, RedisAddr,
     RedisOrder, Route, RunId, Target,
 };

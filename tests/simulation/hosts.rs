@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use redis_hive::election::{
+use hive_election::{
     Clocks, Core, Epoch, Incarnation, Member, NodeId, RedisAddr, Route, Settings, Time, Troubles,
     Version, Wall,
 };

@@ -1,7 +1,7 @@
 //! `--sync-replicas` beside the core: replies wait in the proxies, markers go to the master and down its
 //! stream.
 
-use redis_hive::election::{Epoch, Input, Marker, Master};
+use hive_election::{Epoch, Input, Marker, Master};
 
 use crate::history::{Data, WriteId};
 use crate::redis::{Link, Request};
@@ -26,7 +26,7 @@ pub struct Waits {
     due: bool,
 }
 
-type Reply = (Request, redis_hive::election::Id, WriteId);
+type Reply = (Request, hive_election::Id, WriteId);
 
 /// A marker on its way down the stream of a master.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +45,7 @@ pub struct Passing {
 
 impl World {
     /// A reply has come from the master.
-    pub fn replied(&mut self, request: Request, run: redis_hive::election::Id, write: WriteId) {
+    pub fn replied(&mut self, request: Request, run: hive_election::Id, write: WriteId) {
         let host = request.host;
         let Some(hive) = self.hosts[host].hive.as_mut() else { return };
         if self.config.sync == 0 || hive.waits.master == Some(None) {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use redis_hive::election::RedisOrder;
+use hive_election::RedisOrder;
 
 use crate::hosts::Stranger;
 use crate::redis::{Link, Redis, Sync};

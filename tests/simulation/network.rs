@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use redis_hive::election::Frame;
-use redis_hive::peer::codec::{decode_frame, encode};
+use hive_election::Frame;
+use hive_peer::codec::{decode_frame, encode};
 
 use crate::rng::Rng;
 use crate::world::{MS, Micros};

@@ -1,6 +1,6 @@
 //! Orders to a Redis: on their way, waiting inside a Redis that hangs, executed, answered or reset.
 
-use redis_hive::election::{Input, OrderError, Passport, RedisAddr, RedisOrder, RunId, Target};
+use hive_election::{Input, OrderError, Passport, RedisAddr, RedisOrder, RunId, Target};
 
 use crate::hive::Outstanding;
 use crate::redis::Waiting;

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use redis_hive::election::{Dialled, Frame, Input, Message, NodeId};
+use hive_election::{Dialled, Frame, Input, Message, NodeId};
 
 use crate::driver::ONCE;
 use crate::hosts::PEER_PORT;

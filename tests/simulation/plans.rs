@@ -1,6 +1,6 @@
 //! Random runs: from a seed to a set of hosts, a mix of faults and the times at which they strike.
 
-use redis_hive::election::{Ablation, Ask};
+use hive_election::{Ablation, Ask};
 
 use crate::audit::{CONVERGED_WITHIN, Outcome};
 use crate::hosts::ip;

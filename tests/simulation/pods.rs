@@ -1,6 +1,6 @@
 //! Planned ends: a hive that is told to stop, a pod that is deleted, a pod that replaces another one.
 
-use redis_hive::election::Input;
+use hive_election::Input;
 
 use crate::world::{Event, MS, Micros, World};
 

@@ -1,6 +1,6 @@
 //! `--sync-reads`: clients read too, and what they have seen must last (INV-47).
 
-use redis_hive::election::Id;
+use hive_election::Id;
 
 use crate::history::WriteId;
 use crate::redis::{Asks, Request};

@@ -3,7 +3,7 @@
 //! It knows no network and no clock: `world` and `replication` carry its messages. What it does is what
 //! `replication.c` does (7.0): ids, offsets, the backlog, the cached master, `-NOMASTERLINK`.
 
-use redis_hive::election::{Id, Kept, Passport, RedisAddr, RedisRole, Version};
+use hive_election::{Id, Kept, Passport, RedisAddr, RedisRole, Version};
 
 use crate::history::Data;
 use crate::rng::Rng;

@@ -1,6 +1,6 @@
 //! The model Redis behaves as real ones were seen to (LIBRARIES, ELECTION 2).
 
-use redis_hive::election::RedisAddr;
+use hive_election::RedisAddr;
 
 use crate::history::Histories;
 use crate::redis::{Answer, BACKLOG_BYTES, Link, Redis, Sync};

@@ -1,6 +1,6 @@
 //! Replication between Redis processes: connecting, full syncs, the stream.
 
-use redis_hive::election::RedisAddr;
+use hive_election::RedisAddr;
 
 use crate::hosts::Stranger;
 use crate::redis::{Answer, Link, Sync};

@@ -1,7 +1,7 @@
 //! The words in which executions are written: build a hive, let things happen, say what must hold.
 
-use redis_hive::election::frame::Order;
-use redis_hive::election::{Frame, Input, Master, Message, NodeRole};
+use hive_election::frame::Order;
+use hive_election::{Frame, Input, Master, Message, NodeRole};
 
 use crate::history::Data;
 use crate::world::{Config, MS, Micros, SEC, World};
@@ -190,7 +190,7 @@ impl World {
     pub fn routes_to(&self, host: usize, master: usize) -> bool {
         let run = self.hosts[master].redis.run_id;
         let route = self.hosts[host].hive.as_ref().map(|hive| &hive.route);
-        matches!(route, Some(redis_hive::election::Route::Forward { run_id, .. }) if *run_id == run)
+        matches!(route, Some(hive_election::Route::Forward { run_id, .. }) if *run_id == run)
     }
 
     /// The runs that were ever announced as masters.

@@ -1,6 +1,6 @@
 //! What the sessions of a hive's proxies have seen, and whether a route that keeps them may (INV-45).
 
-use redis_hive::election::{Keep, Route, RunId};
+use hive_election::{Keep, Route, RunId};
 
 use crate::history::WriteId;
 use crate::world::World;

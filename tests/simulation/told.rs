@@ -1,7 +1,7 @@
 //! What nodes report to people: it becomes a part of the story of the run, and must be complete (INV-49).
 
-use redis_hive::election::Cause;
-use redis_hive::election::events::{Event, EventKind, NewLeader};
+use hive_election::Cause;
+use hive_election::events::{Event, EventKind, NewLeader};
 
 use crate::world::World;
 

@@ -6,9 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use redis_hive::election::{
-    Action, Id, Input, Marker, NodeId, OrderError, Passport, RedisAddr, Route,
-};
+use hive_election::{Action, Id, Input, Marker, NodeId, OrderError, Passport, RedisAddr, Route};
 
 use crate::checks::Checks;
 use crate::clients::Clients;
@@ -68,7 +66,7 @@ pub struct Config {
     pub fixed: bool,
     /// `--restore-from`
     pub restores: bool,
-    pub ablation: redis_hive::election::Ablation,
+    pub ablation: hive_election::Ablation,
 }
 
 impl Config {

@@ -1,8 +1,5 @@
 //! A private CA and what it signs.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

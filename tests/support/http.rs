@@ -1,7 +1,5 @@
 //! A minimal HTTP client that blocks.
 
-#![allow(dead_code)] // Every test crate uses another part.
-
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};

@@ -1,8 +1,5 @@
 //! Looking for keys in a server.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 use redis::{Connection, RedisResult};
 
 /// As many are asked for at once.

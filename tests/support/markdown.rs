@@ -1,8 +1,5 @@
 //! Reads Markdown as far as the checks of the documents need it.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -26,7 +23,7 @@ pub struct Block<'a> {
 
 /// The root of the project.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    crate::root()
 }
 
 /// Every Markdown file of the project.

@@ -1,9 +1,6 @@
 //! A folder as Kubernetes mounts a Secret: every file is a link through `..data`, which is swapped in
 //! one step.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};

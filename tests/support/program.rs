@@ -4,5 +4,11 @@ use std::path::PathBuf;
 
 /// `HIVE_BIN`, or the program that was built with this test.
 pub fn exe() -> PathBuf {
-    std::env::var_os("HIVE_BIN").unwrap_or(env!("CARGO_BIN_EXE_redis-hive").into()).into()
+    std::env::var_os("HIVE_BIN").map_or_else(built_exe, PathBuf::from)
+}
+
+/// The program that was built with this test. Cargo puts it one folder above the test programs.
+pub fn built_exe() -> PathBuf {
+    let test = std::env::current_exe().expect("the path of this test");
+    test.ancestors().nth(2).expect("a folder of cargo").join("redis-hive")
 }

@@ -1,8 +1,5 @@
 //! The queries in `deploy/monitoring`: which metrics and labels they name.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::collections::BTreeSet;
 
 use serde_json::Value;

@@ -1,8 +1,5 @@
 //! The only source of chance: one stream of numbers per seed.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 /// SplitMix64: small, fast, and every seed gives a good stream.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
@@ -41,11 +38,11 @@ impl Rng {
     }
 
     /// Forty random hexadecimal digits, as Redis makes its ids.
-    pub fn id(&mut self) -> redis_hive::election::Id {
+    pub fn id(&mut self) -> hive_election::Id {
         let mut id = [0; 20];
         for bytes in id.chunks_mut(8) {
             bytes.copy_from_slice(&self.next().to_be_bytes()[..bytes.len()]);
         }
-        redis_hive::election::Id(id)
+        hive_election::Id(id)
     }
 }

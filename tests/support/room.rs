@@ -1,15 +1,12 @@
 //! A Redis room under test, and what may stand between it and a server.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code)]
-
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use redis_hive::client::{Access, Endpoint};
-use redis_hive::election::{Input, Master, OrderError, Passport, RedisAddr, RedisRole, RedisView};
-use redis_hive::redis::{Crowd, Facts, Redis, RedisSettings, start};
+use hive_election::{Input, Master, OrderError, Passport, RedisAddr, RedisRole, RedisView};
+use hive_redis::client::{Access, Endpoint};
+use hive_redis::{Crowd, Facts, Redis, RedisSettings, start};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

@@ -1,19 +1,16 @@
 //! Starts and stops real Redis and Valkey servers, each on a loopback address of its own, so that an
 //! address that refuses stays that way and no test can meet another one's server.
 
-// Every test binary uses its own part of this.
-#![allow(dead_code, unused_imports, unused_macros)]
-
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_election::{Passport, RedisAddr};
+use hive_redis::Info;
 /// The flags with which every Redis of a hive starts.
 pub use redis_hive::cli::dev::launch::BOOT_FENCE as BOOT_FLAGS;
-use redis_hive::election::{Passport, RedisAddr};
-use redis_hive::redis::Info;
 
 /// The port of every test server.
 pub const PORT: u16 = 6379;
@@ -41,7 +38,7 @@ pub fn all() -> impl Iterator<Item = (&'static str, PathBuf)> {
 /// The server binary of this name, or `None` after saying loudly that the test is skipped. Where
 /// `CI` is `true`, a missing one fails the test, unless `tests/servers` wrote why it cannot be there.
 pub fn binary(name: &str) -> Option<PathBuf> {
-    let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/servers");
+    let target = crate::root().join("target/servers");
     let dir = std::env::var_os("HIVE_SERVERS_DIR").map_or(target, PathBuf::from);
     let path = match name {
         "redis-system" => PathBuf::from("/usr/bin/redis-server"),
@@ -64,21 +61,21 @@ pub fn binary(name: &str) -> Option<PathBuf> {
     None
 }
 
-/// Makes one test of each of these functions for each server; they take the path of its binary. This
-/// module has to be in scope.
+/// Makes one test of each of these functions for each server; they take the path of its binary.
+#[macro_export]
 macro_rules! on_every_server {
     ($($claim:ident),* $(,)?) => {
-        on_every_server!(@server redis_6_2, "redis-6.2", $($claim),*);
-        on_every_server!(@server redis_system, "redis-system", $($claim),*);
-        on_every_server!(@server redis_8_8, "redis-8.8", $($claim),*);
-        on_every_server!(@server valkey_9_1, "valkey-9.1", $($claim),*);
+        $crate::on_every_server!(@server redis_6_2, "redis-6.2", $($claim),*);
+        $crate::on_every_server!(@server redis_system, "redis-system", $($claim),*);
+        $crate::on_every_server!(@server redis_8_8, "redis-8.8", $($claim),*);
+        $crate::on_every_server!(@server valkey_9_1, "valkey-9.1", $($claim),*);
     };
     (@server $module:ident, $name:literal, $($claim:ident),*) => {
         mod $module {
             $(
                 #[test]
                 fn $claim() {
-                    if let Some(binary) = super::servers::binary($name) {
+                    if let Some(binary) = $crate::servers::binary($name) {
                         super::$claim(&binary);
                     }
                 }
@@ -86,7 +83,7 @@ macro_rules! on_every_server {
         }
     };
 }
-pub(crate) use on_every_server;
+pub use on_every_server;
 
 /// A running server. Killed, and its folder removed, when dropped.
 pub struct Server {

@@ -1,10 +1,5 @@
 //! The DNS of a headless Service, for tests that use threads: one name with a changing set of addresses, and faults.
 
-#![allow(dead_code)] // Every test crate uses another part.
-
-#[path = "dns.rs"]
-mod dns;
-
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -12,9 +7,10 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dns::{Dns, Reply, Zone};
 use tokio::sync::oneshot;
 
-use dns::{Dns, Reply, Zone};
+use crate::dns;
 
 /// The name of the Service in tests that have one hive.
 pub const SERVICE: &str = "redis-peers.dev.svc.cluster.local.";

@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
-use redis_hive::http::clients::Lists;
-use redis_hive::http::import::ImportStatus;
-use redis_hive::http::{
-    Backups, History, Imports, Journal, Measured, Restores, Sources, Status, Upgrades,
-};
-use redis_hive::secrets::Keyring;
+use hive_app_proxy::routes::api::Upgrades;
+use hive_dataset::backup::api::Backups;
+use hive_dataset::import::api::{ImportStatus, Imports};
+use hive_dataset::restore::api::Restores;
+use hive_http::clients::Lists;
+use hive_secrets::Keyring;
+use hive_status::Status;
+use hive_status::history::History;
+use hive_status::journal::Journal;
+use hive_status::metrics::Measured;
+use redis_hive::node::api::Sources;
 use tokio::sync::{mpsc, watch};
 
 /// Only a status. Requests for other things are answered as if the node were stopping.

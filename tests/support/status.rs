@@ -1,6 +1,6 @@
 //! A status as a healthy follower would have it, for tests to bend.
 
-use redis_hive::http::status::Status;
+use hive_status::Status;
 
 /// A follower of 10.0.0.1 with a current copy.
 pub fn follower() -> Status {

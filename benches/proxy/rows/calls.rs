@@ -1,7 +1,6 @@
 //! System calls, counted by strace; of Redis itself where nothing stands before it.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use super::bulk::{self, VALUES};
 use super::small::MANY;

@@ -1,10 +1,9 @@
 //! Instructions of a sidecar's proxy thread outside the kernel, counted by callgrind. Other programs on the machine hardly change them.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::{fs, io};
 
 use super::small::MANY;
 use super::{Scale, Sheet};

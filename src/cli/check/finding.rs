@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
+use hive_status::problem::Problem;
 use serde::Serialize;
 
 use crate::cli::text::{Style, WIDTH, hang};
-use crate::problem::Problem;
 
 /// Where the text of a finding begins.
 const INDENT: usize = 15;

@@ -10,15 +10,15 @@ use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::{Checked, Config, advertised};
-use crate::discovery::{self, Outcome, ResolvConf, Search, ServiceState};
-use crate::http::status::{Status, timestamp};
-use crate::{net, node};
+use finding::{Finding, Level};
+use hive_config::{Checked, Config, advertised};
+use hive_discovery::{Outcome, ResolvConf, Search, ServiceState};
+use hive_status::{Status, timestamp};
 
 use super::EXIT_FAILED;
 use super::fetch::{self, Failure};
 use super::text::colours;
-use finding::{Finding, Level};
+use crate::node;
 
 /// 2024-01-01: a clock before this was never set.
 const CLOCK_MIN_MS: u64 = 1_704_067_200_000;
@@ -91,7 +91,7 @@ async fn dns(config: &Config) -> (Vec<Finding>, Vec<IpAddr>) {
         return (vec![Finding::good("dns", seen)], listed);
     }
     let settings = node::discovery_settings(config, Search::system(), config.advertise);
-    let states = discovery::resolve_once(&settings).await;
+    let states = hive_discovery::resolve_once(&settings).await;
     let mut findings = Vec::new();
     if settings.nameservers.is_empty() {
         let found = |state: &ServiceState| !state.addresses.is_empty();
@@ -99,7 +99,7 @@ async fn dns(config: &Config) -> (Vec<Finding>, Vec<IpAddr>) {
     }
     for state in states {
         let service = &state.service;
-        let name = discovery::absolute_name(service, &settings.search);
+        let name = hive_discovery::absolute_name(service, &settings.search);
         let name = state.name.as_ref().unwrap_or(&name);
         let shown: Vec<String> = state.addresses.iter().map(IpAddr::to_string).collect();
         let shown = shown.join(", ");
@@ -234,7 +234,7 @@ async fn ports(config: &Config) -> Vec<Finding> {
     let taken: Vec<(&str, u16, std::io::Error)> = config
         .ports()
         .into_iter()
-        .filter_map(|(flag, port)| Some((flag, port, net::open(config.bind, port, 1).err()?)))
+        .filter_map(|(flag, port)| Some((flag, port, hive_net::open(config.bind, port, 1).err()?)))
         .collect();
     if taken.is_empty() {
         return vec![Finding::good("ports", "all ports are free")];
@@ -263,8 +263,9 @@ async fn hive_here(config: &Config) -> Option<Status> {
 
 #[cfg(test)]
 mod tests {
+    use hive_election::Member;
+
     use super::*;
-    use crate::election::Member;
 
     #[test]
     fn a_quorum_must_be_more_than_half_and_reachable() {

@@ -3,16 +3,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use tokio::time::timeout;
-
-use crate::client::{Access, Answer, Link};
-use crate::config::{Config, is_local};
-use crate::election::{RedisAddr, RedisRole, Version};
-use crate::problem::{Code, Problem};
-use crate::redis::{
+use hive_config::Config;
+use hive_election::{RedisAddr, RedisRole, Version};
+use hive_net::is_local;
+use hive_redis::client::{Access, Answer, Link};
+use hive_redis::{
     CHECK_NAME, Info, LIVE, MARKER_CHANNEL, READ, Values, ask_local, copy_problem, oddities,
     read_settings, refused_copy, usable_at,
 };
+use hive_status::problem::{Code, Problem};
+use tokio::time::timeout;
 
 use super::finding::{Finding, Level};
 use super::tls;

@@ -2,12 +2,12 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use hive_config::Config;
+use hive_secrets::Secret;
+use hive_status::problem::{Code, Problem};
 use secrecy::ExposeSecret;
 
 use super::finding::{Finding, Level};
-use crate::config::Config;
-use crate::problem::{Code, Problem};
-use crate::secrets::Secret;
 
 /// 32 characters of base64 or 48 of hexadecimal digits are 192 bits; what is shorter was hardly
 /// made by a machine.
@@ -70,9 +70,10 @@ mod tests {
     use std::path::PathBuf;
     use std::sync::Arc;
 
+    use hive_config::Outside;
+    use hive_secrets::{SecretSource, Secrets};
+
     use super::*;
-    use crate::config::Outside;
-    use crate::secrets::{SecretSource, Secrets};
 
     fn judge(bind: &str, secrets: Secrets, file: Option<PathBuf>) -> Vec<(Level, String)> {
         let bind = format!("--bind={bind}");

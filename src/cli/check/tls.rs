@@ -2,10 +2,10 @@
 
 use std::time::SystemTime;
 
-use crate::client::Access;
-use crate::config::Config;
-use crate::problem::{Code, Problem};
-use crate::redis::Values;
+use hive_config::Config;
+use hive_redis::Values;
+use hive_redis::client::Access;
+use hive_status::problem::{Code, Problem};
 
 use super::finding::{Finding, Level};
 

@@ -1,12 +1,11 @@
 //! What starting a node needs: free addresses, a server program, arguments, and a directory.
 
 use std::ffi::OsString;
-use std::fs;
 use std::hash::{BuildHasher as _, Hasher as _};
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::nodes::Node;
 use super::process::Process;

@@ -5,12 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hive_net::lock;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-
-use crate::net::lock;
 
 /// A node on this machine that does not take a connection within this time is hung.
 const CONNECT: Duration = Duration::from_millis(300);
@@ -100,8 +99,9 @@ async fn pass_on(mut client: TcpStream, targets: &[SocketAddr]) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
 
     #[tokio::test]
     async fn the_first_target_that_lives_is_taken() {

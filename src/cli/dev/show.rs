@@ -6,6 +6,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use hive_net::lock;
+use hive_status::Status;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
@@ -17,8 +19,6 @@ use super::relay::{Endpoint, Targets};
 use super::view::{self, Row};
 use crate::cli::fetch;
 use crate::cli::text::terminal;
-use crate::http::Status;
-use crate::net::lock;
 
 /// Interval between two status requests to a node, and between two tables.
 const PACE: Duration = Duration::from_millis(250);

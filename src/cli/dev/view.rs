@@ -2,8 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use hive_status::{CopyState, RedisRole, Status};
+
 use crate::cli::columns::{Column, Layout, column};
-use crate::http::status::{CopyState, RedisRole, Status};
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -92,8 +93,9 @@ fn row_cells(row: &Row) -> [String; 9] {
 
 #[cfg(test)]
 mod tests {
+    use hive_status::Role;
+
     use super::*;
-    use crate::http::status::Role;
 
     fn row(status: Option<Status>) -> Row {
         let ip = Ipv4Addr::new(127, 0, 0, 2);

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::http::journal::Transition;
+use hive_status::journal::Transition;
 
 /// The kinds of entries that begin an epoch.
 const LEADERSHIPS: [&str; 4] = ["failover", "switchover", "leads", "follows"];

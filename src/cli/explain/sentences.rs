@@ -4,13 +4,13 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use hive_status::journal::{Offer, Transition, Vote};
+use hive_status::{CopyWait, Status, SyncStatus};
+
 use super::REQUESTED;
 use super::changes::{chosen, since};
 use crate::cli::status::first_cause;
 use crate::cli::text::{WIDTH, clean, wrap};
-use crate::http::Status;
-use crate::http::journal::{Offer, Transition, Vote};
-use crate::http::status::{CopyWait, SyncStatus};
 
 /// `None` if the journal has no such change.
 pub fn explain(status: &Status, transitions: &[Transition], epoch: Option<u64>) -> Option<String> {

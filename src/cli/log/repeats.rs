@@ -11,11 +11,10 @@ use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use hive_net::lock;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
-
-use crate::net::lock;
 
 /// How long lines count as repetitions of the first one.
 const WINDOW: Duration = Duration::from_secs(60);

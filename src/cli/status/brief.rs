@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use crate::cli::explain::since;
-use crate::cli::text::{Style, bytes};
-use crate::http::status::{RedisRole, RedisStatus, Status};
+use hive_status::{RedisRole, RedisStatus, Status};
 
 use super::{Line, table};
+use crate::cli::explain::since;
+use crate::cli::text::{Style, bytes};
 
 /// Column of the values.
 const INDENT: usize = 10;

@@ -10,7 +10,7 @@ mod watch;
 
 use std::io::{IsTerminal, Write};
 
-use crate::http::status::{Diagnosis, Status};
+use hive_status::{Diagnosis, Status};
 
 use super::args::StatusArgs;
 use super::fetch::{self, Failure};

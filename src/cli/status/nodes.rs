@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use crate::cli::columns::{Column, Layout, column, numbers};
-use crate::cli::text::{Style, bytes};
-use crate::http::names::{Directory, Names};
-use crate::http::status::{CopyState, Reach, RedisRole, RedisStatus, Role, Status};
+use hive_status::names::{Directory, Names};
+use hive_status::{CopyState, Reach, RedisRole, RedisStatus, Role, Status};
 
 use super::Line;
+use crate::cli::columns::{Column, Layout, column, numbers};
+use crate::cli::text::{Style, bytes};
 
 /// Columns before the first cell, for the mark of the leader.
 const MARK: usize = 2;

@@ -1,9 +1,10 @@
 //! The problems for people: each cause with its consequences and advice.
 
+use hive_status::problem::{Code, Found, Problem, by_cause};
+use hive_status::{Diagnosis, RouteKind, Status};
+
 use super::Line;
 use crate::cli::text::{Style, hang};
-use crate::http::status::{Diagnosis, RouteKind, Status};
-use crate::problem::{Code, Found, Problem, by_cause};
 
 /// Maximum number of causes shown; `--json` has all.
 const CAUSES: usize = 8;

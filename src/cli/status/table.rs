@@ -1,10 +1,10 @@
 //! A status as a page: problems first, then all nodes by address, then the details of the node that answered.
 
-use crate::cli::explain::since;
-use crate::cli::text::{Style, bytes, clean, fit, hang, span, wrap};
-use crate::http::status::{Role, RouteKind, Status};
+use hive_status::{Role, RouteKind, Status};
 
 use super::{Detail, Line, brief, nodes, problems};
+use crate::cli::explain::since;
+use crate::cli::text::{Style, bytes, clean, fit, hang, span, wrap};
 
 /// Number of transitions shown.
 const TRANSITIONS: usize = 5;

@@ -1,14 +1,15 @@
 //! The table from fixed documents.
 
-use super::problems::groups;
-use super::*;
-use crate::cli::text::{Style, WIDTH};
-use crate::http::names::Names;
-use crate::http::status::{
+use hive_status::names::Names;
+use hive_status::problem::{Code, Problem, by_cause};
+use hive_status::{
     CopyState, Diagnosis, MembersStatus, PeerStatus, RedisStatus, Role, RouteKind, StandbyStatus,
     SyncStatus,
 };
-use crate::problem::{Code, Problem, by_cause};
+
+use super::problems::groups;
+use super::*;
+use crate::cli::text::{Style, WIDTH};
 
 /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
 fn example() -> Status {

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_status::now;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
@@ -12,7 +13,6 @@ use super::super::args::StatusArgs;
 use super::super::fetch::{self, Failure};
 use super::super::text::{Style, clean, colours, terminal, wrap};
 use super::{Detail, Line, Seen, ask, table, width};
-use crate::http::status::now;
 
 const EVERY: Duration = Duration::from_secs(1);
 

@@ -4,13 +4,13 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::election::Core;
-use crate::election::facts::copies::state_of;
-use crate::election::frame::State;
-use crate::election::io::{Dialled, RedisView};
-use crate::election::state::ADDRESSES_MAX;
-use crate::election::types::{CopyState, NodeId, RedisAddr};
-use crate::election::waits::{Wait, WaitsFor};
+use crate::Core;
+use crate::facts::copies::state_of;
+use crate::frame::State;
+use crate::io::{Dialled, RedisView};
+use crate::state::ADDRESSES_MAX;
+use crate::types::{CopyState, NodeId, RedisAddr};
+use crate::waits::{Wait, WaitsFor};
 
 /// What is known of one listed address.
 enum Found {
@@ -26,7 +26,7 @@ enum Found {
 
 impl Core {
     /// Whether this empty node may make the first master; otherwise the reason.
-    pub(in crate::election) fn may_bootstrap(&self) -> Result<(), Wait> {
+    pub(crate) fn may_bootstrap(&self) -> Result<(), Wait> {
         if self.set.ablation.blank_bootstraps_at_once {
             return Ok(());
         }
@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Whether no node and no Redis in reach has data, as far as it can be known; otherwise the reason.
-    pub(in crate::election) fn holds_nobody(&self) -> Result<(), Wait> {
+    pub(crate) fn holds_nobody(&self) -> Result<(), Wait> {
         self.waits_for_file()?;
         if !self.roster.is_answered() {
             return Err(
@@ -82,7 +82,7 @@ impl Core {
     }
 
     /// Hearing one way is enough.
-    pub(in crate::election) fn nobody_heard_holds(&self) -> Result<(), Wait> {
+    pub(crate) fn nobody_heard_holds(&self) -> Result<(), Wait> {
         for (node, peer) in self.peers.all_heard(self.now()) {
             let Some(state) = &peer.state else {
                 return Err(WaitsFor::Node.because(format!("{node} has not reported its copy yet")));

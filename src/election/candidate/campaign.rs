@@ -1,7 +1,5 @@
 //! ELECTION 4.2 and 4.4: finds out whether there is a leader, and otherwise which node ranks first.
 
-use super::super::types::NodeRole;
-use crate::election::state::{Because, Candidate};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -10,23 +8,19 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::election::cause::Cause;
-use crate::election::events::{EventKind, Phase};
-use crate::election::facts::standing::{Standing, rank};
-use crate::election::frame::{Promise, State};
-use crate::election::timing::LOAD_STALLED;
-use crate::election::types::{CopyState, NodeId, Route, Time};
-use crate::election::waits::{Wait, WaitsFor};
-use crate::election::{Core, Role};
+use crate::cause::Cause;
+use crate::events::{EventKind, Phase};
+use crate::facts::standing::{Standing, rank};
+use crate::frame::{Promise, State};
+use crate::state::{Because, Candidate};
+use crate::timing::LOAD_STALLED;
+use crate::types::{CopyState, NodeId, NodeRole, Route, Time};
+use crate::waits::{Wait, WaitsFor};
+use crate::{Core, Role};
 
 impl Core {
     /// Enters the campaign. Routes and copies stay as they are.
-    pub(in crate::election) fn become_candidate(
-        &mut self,
-        because: Because,
-        cause: Cause,
-        why: String,
-    ) {
+    pub(crate) fn become_candidate(&mut self, because: Because, cause: Cause, why: String) {
         let now = self.now();
         // A leader that steps down has said why.
         if because != Because::StepsDown {
@@ -54,7 +48,7 @@ impl Core {
     /// 6.4: the node that was ordered to lead gets some time before any other node requests votes
     /// or receives one. It is either the successor for which this node holds its clients, or a node
     /// that reports the order itself.
-    pub(in crate::election) fn awaited_successor(&self, now: Time) -> Option<NodeId> {
+    pub(crate) fn awaited_successor(&self, now: Time) -> Option<NodeId> {
         let candidate = self.role.candidate()?;
         if now.since(candidate.began()) >= self.set.vote_lives() {
             return None;
@@ -79,18 +73,18 @@ impl Core {
     }
 
     /// The claim that stands on an order, as it is stated to others.
-    pub(in crate::election) fn ordered_claim(&self) -> Option<Promise> {
+    pub(crate) fn ordered_claim(&self) -> Option<Promise> {
         let claiming = self.role.claiming().filter(|claiming| claiming.sent.is_none())?;
         Some(Promise { epoch: claiming.claim.epoch, to: self.set.me })
     }
 
     /// The frame number that has to be heard for an answer to be one to this campaign.
-    pub(in crate::election) fn asked_number(&self) -> u64 {
+    pub(crate) fn asked_number(&self) -> u64 {
         self.role.candidate().map_or(0, |candidate| candidate.asked())
     }
 
     /// Whether the search for a living master has given what it can.
-    pub(in crate::election) fn look_is_ready(&self) -> bool {
+    pub(crate) fn look_is_ready(&self) -> bool {
         match self.role.now() {
             Role::Candidate(candidate) => candidate.has_looked(),
             Role::Starting => {
@@ -102,7 +96,7 @@ impl Core {
     }
 
     /// One turn of a candidate.
-    pub(in crate::election) fn candidate_turn(&mut self, gap: Duration) {
+    pub(crate) fn candidate_turn(&mut self, gap: Duration) {
         if gap >= self.set.peer_timeout {
             self.withdraw(None);
             return self.start_anew();
@@ -213,7 +207,7 @@ impl Core {
     }
 
     /// When a candidate has something to do next.
-    pub(in crate::election) fn next_of_candidate(&self) -> Option<Time> {
+    pub(crate) fn next_of_candidate(&self) -> Option<Time> {
         let candidate = self.role.candidate()?;
         let now = self.now();
         let timeout = self.set.election_timeout;
@@ -233,13 +227,13 @@ impl Core {
 
     /// 4.7: whether a candidate with a better copy has waited long enough for the leader to step
     /// down.
-    pub(in crate::election) fn waited_to_be_chosen(&self) -> bool {
+    pub(crate) fn waited_to_be_chosen(&self) -> bool {
         let (now, limit) = (self.now(), self.set.vote_lives());
         self.role.candidate().is_some_and(|candidate| now.since(candidate.began()) >= limit)
     }
 
     /// 4.4: these are not asked and not waited for until they answer again.
-    pub(in crate::election) fn leave_out(&mut self, nodes: Vec<NodeId>) {
+    pub(crate) fn leave_out(&mut self, nodes: Vec<NodeId>) {
         let number = self.speech.number();
         if let Some(candidate) = self.role.candidate_mut() {
             nodes.into_iter().for_each(|node| candidate.leave_out(node, number));
@@ -312,7 +306,7 @@ impl Core {
     }
 
     /// What this node offers in the election.
-    pub(in crate::election) fn standing(&self) -> Standing {
+    pub(crate) fn standing(&self) -> Standing {
         let since = self.role.candidate().map_or(self.clock.wall(), |candidate| candidate.since());
         Standing {
             node: self.set.me,

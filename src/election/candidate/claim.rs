@@ -4,20 +4,20 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use crate::election::Core;
-use crate::election::candidate::succession::Claiming;
-use crate::election::events::{EventKind, Phase};
-use crate::election::frame::{Claim, Denial, DenialReason, Message, Withdrawal};
-use crate::election::io::Action;
-use crate::election::state::{Candidate, Veto};
-use crate::election::timing::PROMOTION_AGAIN;
-use crate::election::types::{CopyState, Epoch, Leadership, NodeId, Time};
-use crate::election::waits::{Wait, WaitsFor};
+use crate::Core;
+use crate::candidate::succession::Claiming;
+use crate::events::{EventKind, Phase};
+use crate::frame::{Claim, Denial, DenialReason, Message, Withdrawal};
+use crate::io::Action;
+use crate::state::{Candidate, Veto};
+use crate::timing::PROMOTION_AGAIN;
+use crate::types::{CopyState, Epoch, Leadership, NodeId, Time};
+use crate::waits::{Wait, WaitsFor};
 
 impl Core {
     /// Whether this node can lead at all: as acting leader, with a complete copy, or with the first
     /// one (2.7).
-    pub(in crate::election) fn may_claim(&self) -> Result<(), Wait> {
+    pub(crate) fn may_claim(&self) -> Result<(), Wait> {
         if let Some(why) = self.quorum_out_of_reach() {
             return Err(WaitsFor::Quorum.because(why));
         }
@@ -55,7 +55,7 @@ impl Core {
     }
 
     /// 4.4: requests votes from all reachable nodes, for the highest known epoch + 1.
-    pub(in crate::election) fn claim(&mut self) {
+    pub(crate) fn claim(&mut self) {
         let now = self.now();
         let epoch = self.next_epoch(self.set.me);
         if epoch >= Epoch::MAX {
@@ -91,7 +91,7 @@ impl Core {
     }
 
     /// Takes the running claim back, if there is one.
-    pub(in crate::election) fn withdraw(&mut self, in_favour: Option<NodeId>) {
+    pub(crate) fn withdraw(&mut self, in_favour: Option<NodeId>) {
         let ended = self.role.candidate_mut().and_then(Candidate::end);
         let Some(claiming) = ended else { return };
         if claiming.may_have_fenced() {
@@ -104,7 +104,7 @@ impl Core {
     }
 
     /// Takes the claim back for a reason, and tries again a little later.
-    pub(in crate::election) fn give_up_claim(&mut self, reason: String, in_favour: Option<NodeId>) {
+    pub(crate) fn give_up_claim(&mut self, reason: String, in_favour: Option<NodeId>) {
         let epoch = self.epochs.joined();
         self.withdraw(in_favour);
         self.report(EventKind::RequestWithdrawn, epoch, reason);
@@ -123,7 +123,7 @@ impl Core {
     }
 
     /// A claim was refused.
-    pub(in crate::election) fn record_denial(&mut self, from: NodeId, denial: Denial) {
+    pub(crate) fn record_denial(&mut self, from: NodeId, denial: Denial) {
         match denial.reason {
             DenialReason::Epoch(epoch) => self.epochs.mentioned(epoch),
             DenialReason::HasLeader(leadership) => self.epochs.mentioned(leadership.epoch),
@@ -154,7 +154,7 @@ impl Core {
     }
 
     /// 4.2: whether a peer that refused a claim for its leader's sake still says that it has it.
-    pub(in crate::election) fn vetoed(&mut self, now: Time) -> bool {
+    pub(crate) fn vetoed(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate_mut() else { return false };
         let peers = &self.peers;
         candidate.is_vetoed(|veto| {

@@ -3,19 +3,17 @@
 use alloc::format;
 use core::cmp::Ordering;
 
-use crate::election::Core;
-use crate::election::events::{EventKind, Phase};
-use crate::election::facts::standing::{Standing, rank};
-use crate::election::frame::{
-    Claim, Denial, DenialReason, Grant, Living, Message, Promise, Withdrawal,
-};
-use crate::election::io::RedisOrder;
-use crate::election::state::{Vote, VoteStep};
-use crate::election::types::{Copy, CopyState, Leadership, NodeId, NodeRole, Passport, Route};
+use crate::Core;
+use crate::events::{EventKind, Phase};
+use crate::facts::standing::{Standing, rank};
+use crate::frame::{Claim, Denial, DenialReason, Grant, Living, Message, Promise, Withdrawal};
+use crate::io::RedisOrder;
+use crate::state::{Vote, VoteStep};
+use crate::types::{Copy, CopyState, Leadership, NodeId, NodeRole, Passport, Route};
 
 impl Core {
     /// Answers vote requests that can be judged now.
-    pub(in crate::election) fn answer_claims(&mut self) {
+    pub(crate) fn answer_claims(&mut self) {
         let now = self.now();
         for (from, claim, at) in self.inbox.take_claims() {
             if now.since(at) >= self.set.vote_lives() {
@@ -177,7 +175,7 @@ impl Core {
     }
 
     /// Moves a consent on, and ends it when its time has come.
-    pub(in crate::election) fn keep_promise(&mut self) {
+    pub(crate) fn keep_promise(&mut self) {
         let now = self.now();
         let Some(promise) = self.role.vote() else { return };
         let ended = now >= promise.until && !self.set.ablation.no_promise_expiry;
@@ -237,7 +235,7 @@ impl Core {
     }
 
     /// A withdrawal releases the vote. The node that it names may request votes at once.
-    pub(in crate::election) fn record_withdrawal(&mut self, from: NodeId, withdrawal: Withdrawal) {
+    pub(crate) fn record_withdrawal(&mut self, from: NodeId, withdrawal: Withdrawal) {
         self.inbox.withdraw(from, withdrawal.epoch);
         self.free_grant(from, withdrawal.epoch);
         if self.role.vote().is_some_and(|vote| vote.is_for(from, withdrawal.epoch)) {
@@ -246,7 +244,7 @@ impl Core {
     }
 
     /// The current vote request of this node.
-    pub(in crate::election) fn own_claim(&self) -> Option<Claim> {
+    pub(crate) fn own_claim(&self) -> Option<Claim> {
         self.role.claiming().map(|claiming| claiming.claim)
     }
 }

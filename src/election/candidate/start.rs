@@ -3,18 +3,18 @@
 
 use alloc::string::String;
 
-use crate::election::cause::Cause;
-use crate::election::frame::State;
-use crate::election::io::{Action, RedisView};
-use crate::election::state::{Because, Peer};
-use crate::election::types::{NodeRole, Route};
-use crate::election::waits::WaitsFor;
-use crate::election::{Core, Role};
+use crate::cause::Cause;
+use crate::frame::State;
+use crate::io::{Action, RedisView};
+use crate::state::{Because, Peer};
+use crate::types::{NodeRole, Route};
+use crate::waits::WaitsFor;
+use crate::{Core, Role};
 
 impl Core {
     /// 4.9: a node that has just started does not change its Redis, and holds its clients, until it
     /// knows the other nodes.
-    pub(in crate::election) fn starting_turn(&mut self) {
+    pub(crate) fn starting_turn(&mut self) {
         if self.follow_somebody() {
             return;
         }
@@ -46,7 +46,7 @@ impl Core {
 
     /// Whether a peer was heard since the process continued. Messages that had piled up do not
     /// count, only an answer or a message that arrived later.
-    pub(in crate::election) fn heard_awake(&self, peer: &Peer) -> bool {
+    pub(crate) fn heard_awake(&self, peer: &Peer) -> bool {
         let Some(state) = &peer.state else { return false };
         let answers = self.peers.echo(state).is_some_and(|echo| echo >= self.speech.first_awake());
         let slept = self.clock.has_slept();
@@ -56,7 +56,7 @@ impl Core {
 
     /// 3, 4.9: after a stop of more than the peer timeout, a node knows as little as after its
     /// start.
-    pub(in crate::election) fn start_anew(&mut self) {
+    pub(crate) fn start_anew(&mut self) {
         self.clock.wake();
         self.speech.wake();
         self.roster.woke(self.clock.woke());

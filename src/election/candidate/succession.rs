@@ -1,27 +1,25 @@
 //! ELECTION 4.6: from the grants to the announcement.
 
-use super::super::io::RedisView;
-use super::super::types::Epoch;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::Phase;
-use crate::election::facts::copies::state_of;
-use crate::election::frame::{Claim, DenialReason, Grant, Order};
-use crate::election::io::{Action, OrderError, RedisOrder, Target};
-use crate::election::state::Because;
-use crate::election::types::{
-    Copy, CopyState, Master, NodeId, Passport, RedisAddr, RedisRole, Route, Time, Wall,
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::Phase;
+use crate::facts::copies::state_of;
+use crate::frame::{Claim, DenialReason, Grant, Order};
+use crate::io::{Action, OrderError, RedisOrder, RedisView, Target};
+use crate::state::Because;
+use crate::types::{
+    Copy, CopyState, Epoch, Master, NodeId, Passport, RedisAddr, RedisRole, Route, Time, Wall,
 };
 
 /// A claim that is out.
 #[derive(Debug)]
-pub(in crate::election) struct Claiming {
+pub(crate) struct Claiming {
     pub claim: Claim,
     /// Those whose grants count.
     pub asked: BTreeSet<NodeId>,
@@ -94,7 +92,7 @@ impl Claiming {
 
 impl Core {
     /// Takes the running claim one or more steps further.
-    pub(in crate::election) fn pursue_claim(&mut self) {
+    pub(crate) fn pursue_claim(&mut self) {
         loop {
             let Some(claiming) = self.role.claiming() else { return };
             if let Some((from, reason)) = claiming.denied {
@@ -142,7 +140,7 @@ impl Core {
     }
 
     /// A grant came in.
-    pub(in crate::election) fn record_grant(&mut self, from: NodeId, grant: Grant) {
+    pub(crate) fn record_grant(&mut self, from: NodeId, grant: Grant) {
         if let Some(claiming) = self.role.claiming_mut()
             && claiming.claim.epoch == grant.epoch
             && claiming.asked.contains(&from)
@@ -295,7 +293,7 @@ impl Core {
     }
 
     /// c. Checks what the promotion made: the same run, a master, and the continuation of its copy.
-    pub(in crate::election) fn record_promotion(&mut self, outcome: Result<Passport, OrderError>) {
+    pub(crate) fn record_promotion(&mut self, outcome: Result<Passport, OrderError>) {
         let Some(claiming) = self.role.claiming_mut() else { return };
         let Step::Promoting(frozen) = &claiming.step else { return };
         let blank = state_of(frozen) == CopyState::Blank;
@@ -332,7 +330,7 @@ impl Core {
     }
 
     /// 6.4: promotes the own Redis at the word of the leader, whose every byte it has.
-    pub(in crate::election) fn promote_by(&mut self, order: Order) {
+    pub(crate) fn promote_by(&mut self, order: Order) {
         let Some(frozen) = self.local.passport() else { return };
         let now = self.now();
         if self.role.candidate().is_none() {

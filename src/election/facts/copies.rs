@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use super::released;
-use crate::election::types::{Copy, CopyState, Id, Passport, RedisRole, Term};
+use crate::types::{Copy, CopyState, Id, Passport, RedisRole, Term};
 
 /// 2.2: the state of the copy that `INFO` shows.
 ///
@@ -250,7 +250,7 @@ fn weight(copies: &[Copy], copy: &Copy) -> Weight {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::types::{Epoch, RedisAddr};
+    use crate::types::{Epoch, RedisAddr};
 
     /// Few values each, so that copies have much in common.
     fn random(seed: &mut u64, run: u8) -> Copy {

@@ -4,15 +4,15 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use crate::election::facts::copies::{Reach, state_of};
-use crate::election::frame::Living;
-use crate::election::io::RedisView;
-use crate::election::state::Targets;
-use crate::election::timing::ANSWER_STALE;
-use crate::election::types::{
+use crate::facts::copies::{Reach, state_of};
+use crate::frame::Living;
+use crate::io::RedisView;
+use crate::state::Targets;
+use crate::timing::ANSWER_STALE;
+use crate::types::{
     Copy, CopyState, Epoch, Id, Master, NodeId, Passport, RedisAddr, RedisRole, Time, Version,
 };
-use crate::election::{Core, Role};
+use crate::{Core, Role};
 
 /// Number of Redis addresses that are probed at the same time. All are probed eventually: the most
 /// important ones first, the others in turn. The limit leaves room for single probes.
@@ -21,7 +21,7 @@ const AT_ONCE: usize = 56;
 impl Core {
     /// 4.3: where a master might be: the last one known, what the own Redis replicates and so on up
     /// the chain, what others see, and every listed address.
-    pub(in crate::election) fn targets(&self) -> Targets {
+    pub(crate) fn targets(&self) -> Targets {
         let now = self.now();
         let mut named = BTreeSet::new();
         named.extend(self.role.last().map(|last| last.master.addr));
@@ -46,7 +46,7 @@ impl Core {
 
     /// The address of the Redis of a node: as the node reports it, otherwise its IP address with
     /// the port of the local Redis.
-    pub(in crate::election) fn redis_at(&self, addr: NodeId) -> RedisAddr {
+    pub(crate) fn redis_at(&self, addr: NodeId) -> RedisAddr {
         let node = self.roster.node_behind(addr);
         let state = self.peers.state(node, self.now());
         let stated = state.and_then(|state| state.redis);
@@ -54,7 +54,7 @@ impl Core {
     }
 
     /// Asks every target that has no answer younger than `after`.
-    pub(in crate::election) fn probe_all(&mut self, after: Time) {
+    pub(crate) fn probe_all(&mut self, after: Time) {
         self.probe_each(|_, _| after);
     }
 
@@ -80,7 +80,7 @@ impl Core {
     }
 
     /// Answers to older questions say nothing about whether a master lives.
-    pub(in crate::election) fn looks_since(&self) -> Time {
+    pub(crate) fn looks_since(&self) -> Time {
         match self.role.now() {
             Role::Starting => self.clock.woke().max(self.now() - self.set.heartbeat * 3),
             Role::Candidate(candidate) => candidate.began(),
@@ -91,7 +91,7 @@ impl Core {
     /// Probes the addresses that were not probed since the election began. An earlier probe without
     /// an answer also counts if the leader was already silent then, because waiting for silence
     /// takes the whole election timeout.
-    pub(in crate::election) fn probe_for_campaign(&mut self, began: Time) {
+    pub(crate) fn probe_for_campaign(&mut self, began: Time) {
         let again = self.now() - self.set.heartbeat * 2;
         let after = |core: &Core, addr| {
             if core.was_silent(addr, began) { core.early(began) } else { began }.max(again)
@@ -100,7 +100,7 @@ impl Core {
     }
 
     /// Whether the search of a campaign that began then has given what it can.
-    pub(in crate::election) fn looked_for_campaign(&self, began: Time) -> bool {
+    pub(crate) fn looked_for_campaign(&self, began: Time) -> bool {
         let lately = began - self.set.heartbeat * 2;
         let replicas: BTreeSet<RedisAddr> = self
             .peers
@@ -131,7 +131,7 @@ impl Core {
 
     /// Whether all targets answered a probe that is at least as recent as `after`. With
     /// `not_silent`, targets that did not answer the last time are not waited for.
-    pub(in crate::election) fn looked(&self, after: Time, not_silent: bool) -> bool {
+    pub(crate) fn looked(&self, after: Time, not_silent: bool) -> bool {
         self.targets().all.into_iter().all(|addr| {
             let silent =
                 || self.look.at(addr, self.now()).is_some_and(|a| a.view == RedisView::Silent);
@@ -150,12 +150,12 @@ impl Core {
     }
 
     /// Everything in reach, for ranking copies.
-    pub(in crate::election) fn reach(&self) -> Reach {
+    pub(crate) fn reach(&self) -> Reach {
         self.reach_by(self.ranks_by_term())
     }
 
     /// 4.3: the living master that this node sees: the one with the highest epoch, then by data.
-    pub(in crate::election) fn living(&self) -> Option<Living> {
+    pub(crate) fn living(&self) -> Option<Living> {
         if self.set.ablation.no_living_master {
             return None;
         }
@@ -181,7 +181,7 @@ impl Core {
     }
 
     /// The copy of a living master: as its node states it or this one read it, else as much as others state.
-    pub(in crate::election) fn copy_of_living(&self, living: &Living) -> Copy {
+    pub(crate) fn copy_of_living(&self, living: &Living) -> Copy {
         let (now, run_id) = (self.now(), living.master.run_id);
         let same = |copy: &Copy| copy.passport.run_id == run_id;
         let copies = self.peers.states(now).filter_map(|(_, _, state)| state.copy);
@@ -216,7 +216,7 @@ impl Core {
     }
 
     /// The copy of a master that was asked, and not stated by its node.
-    pub(in crate::election) fn copy_of_run(&self, passport: Passport, root: Option<Id>) -> Copy {
+    pub(crate) fn copy_of_run(&self, passport: Passport, root: Option<Id>) -> Copy {
         let kept = self.kept_copy(&passport).map(|copy| copy.term);
         Copy {
             passport,
@@ -262,7 +262,7 @@ impl Core {
     /// 2.10 and 7: a Redis belongs to this hive if its run was known as a master, if a reachable
     /// node reports it as its own, or if it continues a known history. An address alone proves
     /// nothing.
-    pub(in crate::election) fn is_ours(&self, addr: RedisAddr, passport: &Passport) -> bool {
+    pub(crate) fn is_ours(&self, addr: RedisAddr, passport: &Passport) -> bool {
         if addr == self.set.redis {
             return true;
         }

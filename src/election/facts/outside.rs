@@ -3,11 +3,11 @@
 //! its password was changed, or replicas lack a right. So this node also probes it at the address
 //! that the others use, and reads their reports.
 
-use crate::election::Core;
-use crate::election::frame::State;
-use crate::election::io::{Action, RedisView};
-use crate::election::timing::{OWN_PORT_AGAIN, OWN_PORT_EVERY, SHUT_LASTING};
-use crate::election::types::{Copy, CopyState, NodeId, Passport, RedisAddr, RunId, Time};
+use crate::Core;
+use crate::frame::State;
+use crate::io::{Action, RedisView};
+use crate::timing::{OWN_PORT_AGAIN, OWN_PORT_EVERY, SHUT_LASTING};
+use crate::types::{Copy, CopyState, NodeId, Passport, RedisAddr, RunId, Time};
 
 /// In a larger hive the other nodes are probed too rarely to report that one of them cannot be
 /// used.
@@ -25,7 +25,7 @@ enum Door {
 
 /// What is known of the current process of the local Redis.
 #[derive(Debug, Default)]
-pub(in crate::election) struct Outside {
+pub(crate) struct Outside {
     run: Option<RunId>,
     /// When it was last asked.
     asked: Option<Time>,
@@ -80,13 +80,13 @@ impl Outside {
 }
 
 /// Whether a node reports that its Redis answers, but that other nodes cannot use it.
-pub(in crate::election) fn says_shut(node: NodeId, state: &State) -> bool {
+pub(crate) fn says_shut(node: NodeId, state: &State) -> bool {
     state.redis.is_some() && state.redis_answers && !state.usable.contains(&node)
 }
 
 impl Core {
     /// Probes the local Redis at intervals, and evaluates what is known.
-    pub(in crate::election) fn mind_outside(&mut self) {
+    pub(crate) fn mind_outside(&mut self) {
         let now = self.now();
         let run = self.local.run_id();
         if run != self.outside.run {
@@ -125,7 +125,7 @@ impl Core {
 
     /// The copy state of the local Redis, asked for at this time or later. Without one, asks at once: the next regular
     /// reading may take a heartbeat.
-    pub(in crate::election) fn read_own_since(&mut self, since: Time) -> Option<Passport> {
+    pub(crate) fn read_own_since(&mut self, since: Time) -> Option<Passport> {
         if self.outside.open.is_none() && self.outside.asked.is_none_or(|asked| asked < since) {
             self.try_own_port();
         }
@@ -175,7 +175,7 @@ impl Core {
 
     /// Whether its Redis can only be used within this pod: at the first probe, or for some time.
     /// A Redis that refuses replicas counts too, if another one can take its place.
-    pub(in crate::election) fn is_shut(&self) -> bool {
+    pub(crate) fn is_shut(&self) -> bool {
         let outside = &self.outside;
         let lasts = outside.shut_since.is_some_and(|since| {
             let refused = matches!(outside.door, Some(Door::Closed | Door::Locked));
@@ -197,14 +197,14 @@ impl Core {
     }
 
     /// Whether clients could not reach a master here. Then it must not become the first master.
-    pub(in crate::election) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.outside.door == Some(Door::Closed) && self.is_shut()
     }
 
     /// Whether this node counts as usable. If no Redis can be used by others, the ones that could
     /// be used before continue to serve. So does a single node that does not know the password of
     /// its Redis.
-    pub(in crate::election) fn is_of_use(&self) -> bool {
+    pub(crate) fn is_of_use(&self) -> bool {
         if self.set.witness {
             return true;
         }

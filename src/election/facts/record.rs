@@ -2,15 +2,15 @@
 
 use alloc::collections::BTreeSet;
 
-use crate::election::Core;
-use crate::election::events::EventKind;
-use crate::election::frame::{Frame, Message};
-use crate::election::io::{Dialled, Input, OrderError, RedisOrder, RedisView};
-use crate::election::state::ADDRESSES_MAX;
-use crate::election::types::{NodeId, Passport, RedisAddr, Route, Time};
+use crate::Core;
+use crate::events::EventKind;
+use crate::frame::{Frame, Message};
+use crate::io::{Dialled, Input, OrderError, RedisOrder, RedisView};
+use crate::state::ADDRESSES_MAX;
+use crate::types::{NodeId, Passport, RedisAddr, Route, Time};
 
 impl Core {
-    pub(in crate::election) fn record(&mut self, input: Input) {
+    pub(crate) fn record(&mut self, input: Input) {
         let now = self.now();
         match input {
             Input::Tick => {}

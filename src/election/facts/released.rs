@@ -3,8 +3,8 @@
 
 use core::cmp::Ordering;
 
-use crate::election::facts::copies::same_history;
-use crate::election::types::{Copy, CopyState, Passport};
+use crate::facts::copies::same_history;
+use crate::types::{Copy, CopyState, Passport};
 
 /// The weight of a history: MiB of data, then keys.
 type Weight = (u64, u64);
@@ -27,7 +27,7 @@ fn weight(copies: &[Copy], copy: &Copy) -> Weight {
 
 /// The greater copy ranks first. Copies of the same history are compared by offset, others by
 /// weight.
-pub(in crate::election) fn by_data(copies: &[Copy], a: &Copy, b: &Copy) -> Ordering {
+pub(crate) fn by_data(copies: &[Copy], a: &Copy, b: &Copy) -> Ordering {
     let unread = |copy: &Copy| copy.state == CopyState::Coming && copy.root.is_none();
     if unread(a) || unread(b) {
         return unread(a).cmp(&unread(b));

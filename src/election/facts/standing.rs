@@ -4,8 +4,8 @@ use alloc::string::ToString;
 use core::cmp::Ordering;
 
 use super::copies::Reach;
-use crate::election::settings::Ablation;
-use crate::election::types::{Copy, CopyState, NodeId, Wall};
+use crate::settings::Ablation;
+use crate::types::{Copy, CopyState, NodeId, Wall};
 
 /// What a node offers in an election.
 #[derive(Clone, Debug)]

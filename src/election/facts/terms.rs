@@ -6,11 +6,11 @@
 
 use alloc::vec::Vec;
 
-use crate::election::facts::copies::{Reach, state_of};
-use crate::election::frame::{Message, State};
-use crate::election::timing::PARTNER_AWAITED;
-use crate::election::types::{Copy, CopyState, Epoch, Leadership, NodeId, NodeRole, RunId, Time};
-use crate::election::{Core, Role};
+use crate::facts::copies::{Reach, state_of};
+use crate::frame::{Message, State};
+use crate::timing::PARTNER_AWAITED;
+use crate::types::{Copy, CopyState, Epoch, Leadership, NodeId, NodeRole, RunId, Time};
+use crate::{Core, Role};
 
 /// What ranks a copy before others of its lineage. Restored data ranks before everything that was there before, in
 /// whatever epochs that continues: so no election brings it back.
@@ -39,7 +39,7 @@ impl Term {
     }
 
     /// The same data, in sync with another copy in this epoch.
-    pub(in crate::election) fn joined(self, epoch: Epoch) -> Term {
+    pub(crate) fn joined(self, epoch: Epoch) -> Term {
         Term { epoch: self.epoch.max(epoch), ..self }
     }
 }
@@ -48,26 +48,26 @@ impl Core {
     /// Whether this node ranks copies by terms now. It does not while it, or a node that it hears,
     /// hears a node that reports no terms: with two rankings at the same time no node could win an
     /// election.
-    pub(in crate::election) fn ranks_by_term(&self) -> bool {
+    pub(crate) fn ranks_by_term(&self) -> bool {
         !self.set.ablation.no_terms
             && self.peers.states(self.now()).all(|(_, _, state)| state.hears_terms)
     }
 
     /// Whether all nodes that are heard report terms.
-    pub(in crate::election) fn hears_terms(&self) -> bool {
+    pub(crate) fn hears_terms(&self) -> bool {
         let mut states = self.peers.states(self.now());
         !self.set.ablation.no_terms && states.all(|(_, _, state)| state.states_terms)
     }
 
     /// All reachable copies, ranked by terms or not.
-    pub(in crate::election) fn reach_by(&self, by_term: bool) -> Reach {
+    pub(crate) fn reach_by(&self, by_term: bool) -> Reach {
         let others = self.peers.states(self.now()).filter_map(|(_, _, state)| state.copy);
         Reach::new(others.chain(self.local.copy()).collect(), by_term)
     }
 
     /// The known term of the copy in this Redis: as its node reports it, else as a leader reports
     /// it for its master, else the last one reported.
-    pub(in crate::election) fn term_of(&self, run_id: RunId) -> Option<Term> {
+    pub(crate) fn term_of(&self, run_id: RunId) -> Option<Term> {
         if self.local.run_id() == Some(run_id) {
             return self.local.term();
         }
@@ -87,7 +87,7 @@ impl Core {
     }
 
     /// The term of the copy of the master that this node leads.
-    pub(in crate::election) fn master_term(&self) -> Option<Term> {
+    pub(crate) fn master_term(&self) -> Option<Term> {
         let leader = self.role.leader()?;
         self.term_of(leader.leadership.master.run_id)
     }
@@ -95,7 +95,7 @@ impl Core {
     /// Updates the term of the local copy. A master takes part in an epoch once a replica is in
     /// sync under that leader, and the replica once it has what its master had at that time. So no
     /// replica has a newer term than its master. An acting leader does this for its master.
-    pub(in crate::election) fn refresh_term(&mut self, now: Time) {
+    pub(crate) fn refresh_term(&mut self, now: Time) {
         if self.set.ablation.no_terms {
             self.local.set_term(None);
             return;
@@ -144,7 +144,7 @@ impl Core {
 
     /// 4.8: whether a follower will soon take part in the epoch of this leader. Until then the copy
     /// of the master has an older term, and is not compared with others.
-    pub(in crate::election) fn awaits_partner(&self) -> bool {
+    pub(crate) fn awaits_partner(&self) -> bool {
         let Some(leader) = self.role.leader() else { return false };
         let (now, led) = (self.now(), leader.leadership);
         let fresh = now.since(self.role.known_since()) < PARTNER_AWAITED && self.ranks_by_term();
@@ -158,7 +158,7 @@ impl Core {
 
     /// A node that took part in this epoch and is no longer heard. It may lead alone and accept
     /// writes, so later writes here need a later epoch.
-    pub(in crate::election) fn lost_partner(&mut self) -> Option<NodeId> {
+    pub(crate) fn lost_partner(&mut self) -> Option<NodeId> {
         let now = self.now();
         let leader = self.role.leader()?;
         let led = leader.leadership;
@@ -219,7 +219,7 @@ fn follows(state: &State, led: &Leadership) -> bool {
 impl Message {
     /// Terms are sent after all fields that older nodes read, not within the copies to which they
     /// belong.
-    pub(in crate::election) fn part_terms(&mut self) {
+    pub(crate) fn part_terms(&mut self) {
         match self {
             Message::State(state) => {
                 state.term = state.copy.as_mut().and_then(|copy| copy.term.take());
@@ -237,7 +237,7 @@ impl Message {
     }
 
     /// Puts received terms back into their copies.
-    pub(in crate::election) fn join_terms(&mut self) {
+    pub(crate) fn join_terms(&mut self) {
         let join = |copy: &mut Option<Copy>, term| {
             if let Some(copy) = copy {
                 copy.term = term;

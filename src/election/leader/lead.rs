@@ -1,6 +1,5 @@
 //! ELECTION 4.8: leading, and when a leader resigns.
 
-use super::super::state::Rivals;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -8,22 +7,22 @@ use alloc::string::String;
 use core::cmp::Ordering;
 use core::time::Duration;
 
-use crate::election::cause::Cause;
-use crate::election::events::EventKind;
-use crate::election::facts::copies::state_of;
-use crate::election::leader::regent::Tended;
-use crate::election::state::{Because, Origin};
-use crate::election::switchover::change::Change;
-use crate::election::types::{
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::facts::copies::state_of;
+use crate::leader::regent::Tended;
+use crate::state::{Because, Origin, Rivals};
+use crate::switchover::change::Change;
+use crate::types::{
     Copy, CopyState, Epoch, Leadership, Master, NodeId, NodeRole, Passport, RedisRole, Term, Time,
     Wall,
 };
-use crate::election::waits::Wait;
-use crate::election::{Core, Role};
+use crate::waits::Wait;
+use crate::{Core, Role};
 
 /// A node that leads.
 #[derive(Debug)]
-pub(in crate::election) struct Leader {
+pub(crate) struct Leader {
     pub leadership: Leadership,
     /// The election timestamp it was elected with.
     pub since: Wall,
@@ -45,7 +44,7 @@ pub(in crate::election) struct Leader {
 
 impl Core {
     /// Announces that this node leads.
-    pub(in crate::election) fn lead(
+    pub(crate) fn lead(
         &mut self,
         epoch: Epoch,
         master: Master,
@@ -86,7 +85,7 @@ impl Core {
     }
 
     /// One turn of a leader.
-    pub(in crate::election) fn leading_turn(&mut self, gap: Duration) {
+    pub(crate) fn leading_turn(&mut self, gap: Duration) {
         if gap >= self.set.peer_timeout {
             let why = String::from("this node was suspended for longer than --peer-timeout");
             self.resign(Cause::Slept, why, None, true);
@@ -200,7 +199,7 @@ impl Core {
     }
 
     /// The copy of the master that this node leads or follows, as far as it is known.
-    pub(in crate::election) fn master_copy(&self) -> Option<Copy> {
+    pub(crate) fn master_copy(&self) -> Option<Copy> {
         let leadership = self.leadership()?;
         let own = self.local.copy();
         match own.filter(|own| own.passport.run_id == leadership.master.run_id) {
@@ -210,7 +209,7 @@ impl Core {
     }
 
     /// When the master's copy was last read.
-    pub(in crate::election) fn master_read(&self) -> Option<Time> {
+    pub(crate) fn master_read(&self) -> Option<Time> {
         let leadership = self.leadership()?;
         if leadership.master.addr == self.set.redis {
             return self.local.read_at();
@@ -261,7 +260,7 @@ impl Core {
 
     /// What is derived from copies: roots (2.4), whether the own copy is current (2.3), and the last
     /// moment a copy was known anywhere (2.7).
-    pub(in crate::election) fn refresh_copy(&mut self, now: Time) {
+    pub(crate) fn refresh_copy(&mut self, now: Time) {
         self.find_root();
         let run_id = self.local.run_id();
         let last = self.role.last();
@@ -322,7 +321,7 @@ impl Core {
     }
 
     /// The newest reported offset of the master that this node follows, and when it arrived.
-    pub(in crate::election) fn stated_offset(&self) -> Option<(u64, Time)> {
+    pub(crate) fn stated_offset(&self) -> Option<(u64, Time)> {
         let leadership = self.leadership()?;
         if let Some((passport, at)) = self.copies.watched_passport()
             && passport.run_id == leadership.master.run_id
@@ -335,7 +334,7 @@ impl Core {
     }
 
     /// A sync begins: the copy that comes will be worth what its leader states now (2.2).
-    pub(in crate::election) fn note_sync(&mut self) {
+    pub(crate) fn note_sync(&mut self) {
         let master = self.role.last().map(|last| last.master);
         if let Some(master) = master {
             let offset = self.stated_offset().map_or(0, |(offset, _)| offset);

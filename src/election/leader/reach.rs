@@ -5,23 +5,23 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::EventKind;
-use crate::election::frame::{State, Verdict};
-use crate::election::io::RedisView;
-use crate::election::switchover::change::Asker;
-use crate::election::timing::{
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::frame::{State, Verdict};
+use crate::io::RedisView;
+use crate::switchover::change::Asker;
+use crate::timing::{
     FED_LATELY, IN_SYNC_LATELY, PORT_USABLE, PORTS_EVERY, REACH_AHEAD, REACH_SELDOM,
 };
-use crate::election::types::{Copy, CopyState, NodeId, RedisAddr, Time};
+use crate::types::{Copy, CopyState, NodeId, RedisAddr, Time};
 
 /// Redis servers that are tried at one time, or this part of them, whichever is more.
 const AT_ONCE: usize = 8;
 
 /// What is remembered for it.
 #[derive(Debug, Default)]
-pub(in crate::election) struct ReachTimer {
+pub(crate) struct ReachTimer {
     /// The follower that is ahead of this leader, and since when.
     ahead: Option<(NodeId, Time)>,
     /// The offset of that one's copy, and since when it has not grown.
@@ -35,7 +35,7 @@ pub(in crate::election) struct ReachTimer {
 
 impl Core {
     /// Tries, now and then, whether the Redis ports of the others can be used.
-    pub(in crate::election) fn try_ports(&mut self) {
+    pub(crate) fn try_ports(&mut self) {
         let now = self.now();
         let settled = self.leadership().is_some();
         let since = self.reach_timer.tried.map_or(PORTS_EVERY, |tried| now.since(tried));
@@ -74,7 +74,7 @@ impl Core {
     }
 
     /// The nodes whose Redis this one can use, including itself.
-    pub(in crate::election) fn usable(&self) -> Vec<NodeId> {
+    pub(crate) fn usable(&self) -> Vec<NodeId> {
         let now = self.now();
         let all = self.peers.reachable(now).count();
         let rounds = u32::try_from(all.div_ceil(at_once(all))).unwrap_or(u32::MAX);
@@ -101,7 +101,7 @@ impl Core {
     }
 
     /// 4.11: hands over to a follower that has been in reach of more for a while.
-    pub(in crate::election) fn mind_reach(&mut self) {
+    pub(crate) fn mind_reach(&mut self) {
         let now = self.now();
         if self.paused() || self.stop.is_asked() || self.change().is_some() {
             return;
@@ -136,7 +136,7 @@ impl Core {
 
     /// Whether the follower that is or was ahead has lately received bytes of this master. That its
     /// copy is current says less: a link whose packets are lost looks well for a while.
-    pub(in crate::election) fn is_fed(&self, node: NodeId) -> bool {
+    pub(crate) fn is_fed(&self, node: NodeId) -> bool {
         let (_, grew) = self.reach_timer.received;
         self.copy_of(node).is_some_and(|copy| copy.current) && self.now().since(grew) < FED_LATELY
     }
@@ -148,7 +148,7 @@ impl Core {
     /// If other nodes cannot reach a Redis, they cannot replicate from it. So a copy that they can
     /// reach is preferred, and this node does not stand for election for a while, even if it has
     /// more bytes.
-    pub(in crate::election) fn resign_for_reach(&mut self, to: NodeId, why: String) {
+    pub(crate) fn resign_for_reach(&mut self, to: NodeId, why: String) {
         // 8.3: what this copy has and no other one may have been acknowledged.
         if self.sync.is_on() {
             return;
@@ -198,7 +198,7 @@ impl Core {
 
     /// Number of nodes that could follow this one: those that it reaches, directly or through
     /// another node.
-    pub(in crate::election) fn own_reach(&self) -> usize {
+    pub(crate) fn own_reach(&self) -> usize {
         let now = self.now();
         let mut all: Vec<NodeId> = self.peers.reachable(now).map(|(node, ..)| node).collect();
         // They are in order, and most nodes hear the same ones.
@@ -220,7 +220,7 @@ impl Core {
     }
 
     /// When a follower will have been ahead for long enough.
-    pub(in crate::election) fn next_of_reach(&self) -> Option<Time> {
+    pub(crate) fn next_of_reach(&self) -> Option<Time> {
         let ahead = self.reach_timer.ahead.map(|(_, since)| since + REACH_AHEAD);
         ahead.filter(|at| *at > self.now())
     }

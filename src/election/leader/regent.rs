@@ -4,20 +4,20 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::frame::{Message, Order};
-use crate::election::io::Action;
-use crate::election::switchover::change::Asker;
-use crate::election::timing::{DEATHS_COUNTED, SIDECAR_ASKED, SIDECAR_DEAD};
-use crate::election::types::{Epoch, NodeId, RedisAddr, RedisRole, RunId, Time};
+use crate::Core;
+use crate::cause::Cause;
+use crate::frame::{Message, Order};
+use crate::io::Action;
+use crate::switchover::change::Asker;
+use crate::timing::{DEATHS_COUNTED, SIDECAR_ASKED, SIDECAR_DEAD};
+use crate::types::{Epoch, NodeId, RedisAddr, RedisRole, RunId, Time};
 
 /// This many deaths within that time are too many.
 const DEATHS: usize = 3;
 
 /// What the master reports about its sidecar.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::election) struct Tended {
+pub(crate) struct Tended {
     asked: Option<Time>,
     /// Since when the sidecar is known to have no connection to the master.
     dead: Option<Time>,
@@ -25,7 +25,7 @@ pub(in crate::election) struct Tended {
 
 impl Core {
     /// One turn of an acting leader. Returns `true` if it is no longer the leader, or is about to transfer the leadership.
-    pub(in crate::election) fn regent_turn(&mut self) -> bool {
+    pub(crate) fn regent_turn(&mut self) -> bool {
         if !self.is_regent() || self.change().is_some() {
             return false;
         }
@@ -111,12 +111,7 @@ impl Core {
     }
 
     /// The master reports whether its sidecar is connected.
-    pub(in crate::election) fn note_tended(
-        &mut self,
-        addr: RedisAddr,
-        run_id: RunId,
-        tended: bool,
-    ) {
+    pub(crate) fn note_tended(&mut self, addr: RedisAddr, run_id: RunId, tended: bool) {
         let now = self.now();
         if let Some(leader) = self.role.leader_mut()
             && leader.leadership.master.addr == addr
@@ -128,7 +123,7 @@ impl Core {
     }
 
     /// The node whose Redis has this address.
-    pub(in crate::election) fn node_beside(&self, addr: RedisAddr) -> NodeId {
+    pub(crate) fn node_beside(&self, addr: RedisAddr) -> NodeId {
         let known = self
             .peers
             .every()
@@ -141,7 +136,7 @@ impl Core {
     }
 
     /// When the state of the sidecar beside the master has to be checked again.
-    pub(in crate::election) fn next_of_regent(&self) -> Option<Time> {
+    pub(crate) fn next_of_regent(&self) -> Option<Time> {
         let leader = self.role.leader()?;
         if !self.is_regent() {
             return None;
@@ -150,7 +145,7 @@ impl Core {
     }
 
     /// Why this node leads with the Redis of another one, for people.
-    pub(in crate::election) fn regent_text(&self) -> String {
+    pub(crate) fn regent_text(&self) -> String {
         match self.leadership() {
             Some(led) if self.is_regent() => format!("acting leader for {}", led.master.addr),
             _ => String::new(),

@@ -4,11 +4,11 @@
 use alloc::format;
 use alloc::vec::Vec;
 
-use crate::election::Core;
-use crate::election::events::EventKind;
-use crate::election::io::{Action, Target};
-use crate::election::timing::REPLICA_COUNTED;
-use crate::election::types::{Copy, CopyState, Leadership, Master, RedisRole, RunId};
+use crate::Core;
+use crate::events::EventKind;
+use crate::io::{Action, Target};
+use crate::timing::REPLICA_COUNTED;
+use crate::types::{Copy, CopyState, Leadership, Master, RedisRole, RunId};
 
 impl Core {
     /// The number of replicas that a write needs however few are there: with a quorum the others must be able to have it.
@@ -17,7 +17,7 @@ impl Core {
     }
 
     /// Whether clients wait because this master is new and would refuse their writes: replicas are about to connect to it.
-    pub(in crate::election) fn awaits_replicas(&mut self, led: &Leadership) -> bool {
+    pub(crate) fn awaits_replicas(&mut self, led: &Leadership) -> bool {
         let (now, needed, master) = (self.now(), self.least_replicas() as usize, led.master);
         if needed == 0 {
             return false;
@@ -36,7 +36,7 @@ impl Core {
     }
 
     /// Tells the master how many replicas a write needs now, when that changes.
-    pub(in crate::election) fn steer_min_replicas(&mut self) {
+    pub(crate) fn steer_min_replicas(&mut self) {
         // 8.3: Redis refuses a write that would not be confirmed.
         let sync = if self.sync.is_on() { self.writes_need() } else { 0 };
         let told = self.orders.min_replicas().is_some_and(|(_, replicas)| replicas > 0);

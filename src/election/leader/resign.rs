@@ -2,17 +2,17 @@
 
 use alloc::string::String;
 
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::EventKind;
-use crate::election::frame::Resignation;
-use crate::election::io::{Action, RedisOrder};
-use crate::election::state::Because;
-use crate::election::types::{NodeId, RedisRole, Route, RunId};
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::frame::Resignation;
+use crate::io::{Action, RedisOrder};
+use crate::state::Because;
+use crate::types::{NodeId, RedisRole, Route, RunId};
 
 impl Core {
     /// 4.8: steps down, and continues as a candidate.
-    pub(in crate::election) fn resign(
+    pub(crate) fn resign(
         &mut self,
         cause: Cause,
         why: String,
@@ -61,7 +61,7 @@ impl Core {
 
     /// 4.8, 5: steps down in favour of another copy. The local Redis is detached, and no node may
     /// treat it as a living master.
-    pub(in crate::election) fn step_down(&mut self, cause: Cause, why: String, to: NodeId) {
+    pub(crate) fn step_down(&mut self, cause: Cause, why: String, to: NodeId) {
         let own = self.leadership().is_some_and(|l| l.master.addr == self.set.redis);
         self.resign(cause, why, Some(to), true);
         let master = self.local.passport().is_some_and(|p| p.role == RedisRole::Master);

@@ -1,24 +1,23 @@
 //! ELECTION 5: two leaders settle it between themselves. Only the loser acts.
 
-use super::super::state::is_against;
-use super::super::types::Epoch;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
 use core::time::Duration;
 
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::EventKind;
-use crate::election::facts::copies::{Worth, given_up, weigh};
-use crate::election::frame::FactSheet;
-use crate::election::io::RedisView;
-use crate::election::types::{Copy, CopyState, Leadership, NodeId, Passport, Time};
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::facts::copies::{Worth, given_up, weigh};
+use crate::frame::FactSheet;
+use crate::io::RedisView;
+use crate::state::is_against;
+use crate::types::{Copy, CopyState, Epoch, Leadership, NodeId, Passport, Time};
 
 impl Core {
     /// Looks for other leaders, and settles with them.
-    pub(in crate::election) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         self.note_shared();
         self.report_discarded();
         let rivals = self.rivals();
@@ -232,7 +231,7 @@ impl Core {
     /// Whether this leader compares itself with another one, and holds its clients for that.
     /// Sessions stay: those of the winner continue, and those of the loser are closed when it steps
     /// down.
-    pub(in crate::election) fn compares(&self) -> bool {
+    pub(crate) fn compares(&self) -> bool {
         self.role.leader().is_some_and(|leader| leader.rivals.hold_clients(self.now()))
     }
 
@@ -305,7 +304,7 @@ impl Core {
     }
 
     /// When this leader has something to do about another one next.
-    pub(in crate::election) fn next_settling(&self) -> Option<Time> {
+    pub(crate) fn next_settling(&self) -> Option<Time> {
         self.role.leader()?.rivals.next(self.set.peer_timeout, self.now())
     }
 }

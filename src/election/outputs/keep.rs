@@ -5,13 +5,13 @@
 //! old master reported in answer to a later question is an upper bound, and the new master reports
 //! the offset up to which it continues that stream.
 
-use crate::election::Core;
-use crate::election::timing::SESSIONS_KNOWN;
-use crate::election::types::{Id, Keep, Passport, RedisRole, Route, Time};
+use crate::Core;
+use crate::timing::SESSIONS_KNOWN;
+use crate::types::{Id, Keep, Passport, RedisRole, Route, Time};
 
 impl Core {
     /// Which of the present sessions live on under this route, which is about to be set.
-    pub(in crate::election) fn keep_under(&mut self, route: &Route) -> Keep {
+    pub(crate) fn keep_under(&mut self, route: &Route) -> Keep {
         let keep = match (route, route.run_id()) {
             (Route::Refuse { .. }, _) => Keep::None,
             (_, None) => self.sessions.kept(None, &self.clock),
@@ -37,7 +37,7 @@ impl Core {
     }
 
     /// All threads hold the clients: what the master states from now on is all they will have seen.
-    pub(in crate::election) fn sessions_settled(&mut self) {
+    pub(crate) fn sessions_settled(&mut self) {
         if self.route.held().is_some() {
             let now = self.now();
             self.sessions.settle(now);
@@ -45,7 +45,7 @@ impl Core {
     }
 
     /// As [`Core::sessions_settled`], and asks the master; `true` when it has answered or had its time.
-    pub(in crate::election) fn sessions_are_known(&mut self) -> bool {
+    pub(crate) fn sessions_are_known(&mut self) -> bool {
         self.sessions_settled();
         let (Some(master), Some(settled)) = (self.route.held(), self.sessions.settled()) else {
             return true;
@@ -56,7 +56,7 @@ impl Core {
     }
 
     /// When the master is not waited for any longer.
-    pub(in crate::election) fn next_of_sessions(&self) -> Option<Time> {
+    pub(crate) fn next_of_sessions(&self) -> Option<Time> {
         self.sessions.settled().map(|settled| settled + SESSIONS_KNOWN)
     }
 }

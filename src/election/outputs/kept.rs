@@ -1,10 +1,10 @@
 //! ELECTION 2.6: a text about the copy that the node stores in its Redis. A restarted sidecar reads it again, and if
 //! Redis restarts empty, the text is gone together with the copy.
 
-use crate::election::Core;
-use crate::election::facts::copies::state_of;
-use crate::election::io::{Action, RedisOrder, Target};
-use crate::election::types::{CopyState, Epoch, Master, Passport, ReplId, Root, RunId, Term};
+use crate::Core;
+use crate::facts::copies::state_of;
+use crate::io::{Action, RedisOrder, Target};
+use crate::types::{CopyState, Epoch, Master, Passport, ReplId, Root, RunId, Term};
 
 /// The text that a node stores in its Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -38,9 +38,9 @@ pub struct KeptSync {
     pub lost: bool,
     /// No other copy counts: all other nodes with a Redis have stopped.
     pub alone: bool,
-    /// As in [`crate::election::SyncState`].
+    /// As in [`crate::SyncState`].
     pub spared: u32,
-    /// As in [`crate::election::SyncState`].
+    /// As in [`crate::SyncState`].
     pub needed: u32,
 }
 
@@ -55,12 +55,7 @@ impl Kept {
 
 impl Core {
     /// The text in a Redis was read.
-    pub(in crate::election) fn record_kept(
-        &mut self,
-        run_id: RunId,
-        kept: Option<Kept>,
-        own: bool,
-    ) {
+    pub(crate) fn record_kept(&mut self, run_id: RunId, kept: Option<Kept>, own: bool) {
         if self.set.ablation.no_terms || self.set.ablation.forget_terms {
             return;
         }
@@ -79,12 +74,12 @@ impl Core {
     }
 
     /// What is stored in this Redis about its copy.
-    pub(in crate::election) fn kept_copy(&self, passport: &Passport) -> Option<KeptCopy> {
+    pub(crate) fn kept_copy(&self, passport: &Passport) -> Option<KeptCopy> {
         self.kept.of(passport.run_id)??.copy_of(passport)
     }
 
     /// The lineage of its copy that is stored in this Redis.
-    pub(in crate::election) fn kept_root(&self, passport: &Passport) -> Option<Root> {
+    pub(crate) fn kept_root(&self, passport: &Passport) -> Option<Root> {
         let kept = self.kept.of(passport.run_id)??;
         // While no sidecar ran, a replica may have followed its master through more streams than it remembers. All of them
         // are of one lineage. Once there was a leader, the copy may be another one.
@@ -95,7 +90,7 @@ impl Core {
 
     /// Stores the present knowledge in the local Redis. An acting leader does this for its master while no sidecar
     /// runs beside it.
-    pub(in crate::election) fn keep(&mut self) {
+    pub(crate) fn keep(&mut self) {
         if self.set.ablation.no_terms {
             return;
         }

@@ -3,13 +3,13 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::{Event, EventKind, NewLeader, Offer, Phase};
-use crate::election::frame::DenialReason;
-use crate::election::state::Candidate;
-use crate::election::types::{Copy, Epoch, Leadership, NodeId, RedisRole};
-use crate::election::waits::Wait;
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::{Event, EventKind, NewLeader, Offer, Phase};
+use crate::frame::DenialReason;
+use crate::state::Candidate;
+use crate::types::{Copy, Epoch, Leadership, NodeId, RedisRole};
+use crate::waits::Wait;
 
 impl Core {
     /// The events since the last call, oldest first. To be called after [`Core::handle`].
@@ -18,22 +18,17 @@ impl Core {
     }
 
     /// Adds an event.
-    pub(in crate::election) fn report(
-        &mut self,
-        kind: EventKind,
-        epoch: Epoch,
-        reason: impl Into<String>,
-    ) {
+    pub(crate) fn report(&mut self, kind: EventKind, epoch: Epoch, reason: impl Into<String>) {
         self.story.add(Event { at: self.clock.wall(), epoch, kind, reason: reason.into() });
     }
 
     /// A phase of a change begins.
-    pub(in crate::election) fn phase(&mut self, phase: Phase) {
+    pub(crate) fn phase(&mut self, phase: Phase) {
         self.report(EventKind::Phase(phase), self.epochs.highest(), "");
     }
 
     /// Warns once per reason.
-    pub(in crate::election) fn warn(&mut self, reason: Wait) {
+    pub(crate) fn warn(&mut self, reason: Wait) {
         let text = reason.text.clone();
         if self.speech.wait_for(reason) && !text.is_empty() {
             let waits = self.leadership().is_none() && !self.stop.is_asked();
@@ -44,7 +39,7 @@ impl Core {
 
     /// Reports a new leadership, before the role changes. The last leadership may have ended unnoticed, while this
     /// process was stopped.
-    pub(in crate::election) fn report_leader(
+    pub(crate) fn report_leader(
         &mut self,
         kind: fn(NewLeader) -> EventKind,
         leadership: Leadership,
@@ -73,7 +68,7 @@ impl Core {
     }
 
     /// Reports the answer to a vote request.
-    pub(in crate::election) fn report_answer(
+    pub(crate) fn report_answer(
         &mut self,
         by: NodeId,
         to: NodeId,
@@ -89,7 +84,7 @@ impl Core {
     }
 
     /// What all candidates bring into the election, this node first.
-    pub(in crate::election) fn offers(&self) -> Vec<Offer> {
+    pub(crate) fn offers(&self) -> Vec<Offer> {
         let own = Offer::new(self.set.me, self.local.copy(), self.set.priority);
         let others = self.peers.reachable(self.now());
         let others = others.map(|(node, _, state)| Offer::new(node, state.copy, state.priority));
@@ -97,7 +92,7 @@ impl Core {
     }
 
     /// Notes what the master reports about its data. If it is a new one, reports what it lacks.
-    pub(in crate::election) fn report_loss(&mut self) {
+    pub(crate) fn report_loss(&mut self) {
         let Some(last) = self.role.last() else { return };
         let told = self.peers.state(last.leader, self.now()).and_then(|leader| leader.copy);
         let told = told.map(|copy| copy.passport);
@@ -114,7 +109,7 @@ impl Core {
     }
 
     /// Reports that there is no leader, if that lasts.
-    pub(in crate::election) fn report_leaderless(&mut self) {
+    pub(crate) fn report_leaderless(&mut self) {
         let (now, since) = (self.now(), self.role.lost_at());
         let starts = self.role.last().is_none();
         if self.leadership().is_none() && self.story.is_leaderless(since, starts, now) {

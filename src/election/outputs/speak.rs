@@ -3,22 +3,20 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::election::frame::{
-    FactSheet, Following, Frame, LeaderNews, Message, Promise, Resignation, State,
-};
-use crate::election::io::Action;
-use crate::election::state::Candidate;
-use crate::election::timing::{PROMOTION_FAILED, RESIGNATION_TOLD};
-use crate::election::trouble::Troubles;
-use crate::election::types::{Leadership, NodeId, NodeRole, Time, Wall};
-use crate::election::{Core, Role};
+use crate::frame::{FactSheet, Following, Frame, LeaderNews, Message, Promise, Resignation, State};
+use crate::io::Action;
+use crate::state::Candidate;
+use crate::timing::{PROMOTION_FAILED, RESIGNATION_TOLD};
+use crate::trouble::Troubles;
+use crate::types::{Leadership, NodeId, NodeRole, Time, Wall};
+use crate::{Core, Role};
 
 /// Maximum number of items of one kind that are passed on.
 const NEWS_MAX: usize = 32;
 
 impl Core {
     /// Sends a state message if a heartbeat is due, something has changed, or a node has asked.
-    pub(in crate::election) fn speak(&mut self) {
+    pub(crate) fn speak(&mut self) {
         let now = self.now();
         let state = self.state();
         let steady = steady(&state);
@@ -31,7 +29,7 @@ impl Core {
     }
 
     /// Creates a frame of this node.
-    pub(in crate::election) fn frame(&mut self, mut message: Message) -> Frame {
+    pub(crate) fn frame(&mut self, mut message: Message) -> Frame {
         message.part_terms();
         let number = self.speech.count();
         self.note_sent(number);
@@ -39,7 +37,7 @@ impl Core {
     }
 
     /// Sends a message to one node.
-    pub(in crate::election) fn send(&mut self, to: NodeId, message: Message) {
+    pub(crate) fn send(&mut self, to: NodeId, message: Message) {
         let frame = self.frame(message);
         self.out.push(Action::Send { to, frame });
     }
@@ -108,12 +106,12 @@ impl Core {
     }
 
     /// Whether this node recently failed to promote its Redis (2.6).
-    pub(in crate::election) fn failed_lately(&self) -> bool {
+    pub(crate) fn failed_lately(&self) -> bool {
         self.orders.promotion_failed_within(PROMOTION_FAILED, self.now())
     }
 
     /// Whether its Redis should be no master while there is another one.
-    pub(in crate::election) fn is_unfit(&self) -> bool {
+    pub(crate) fn is_unfit(&self) -> bool {
         self.failed_lately() || self.is_shut()
     }
 
@@ -156,7 +154,7 @@ impl Core {
     }
 
     /// Remembers that a leadership ended.
-    pub(in crate::election) fn note_resignation(&mut self, resignation: Resignation, now: Time) {
+    pub(crate) fn note_resignation(&mut self, resignation: Resignation, now: Time) {
         // 4.5: the node that received the vote has led and stepped down.
         let fulfilled = self.role.vote().is_some_and(|promise| {
             promise.to == resignation.leader && promise.epoch <= resignation.epoch
@@ -169,7 +167,7 @@ impl Core {
 }
 
 /// Milliseconds from `at` to `now`.
-pub(in crate::election) fn age_ms(now: Time, at: Time) -> u32 {
+pub(crate) fn age_ms(now: Time, at: Time) -> u32 {
     u32::try_from(now.since(at).as_millis()).unwrap_or(u32::MAX)
 }
 

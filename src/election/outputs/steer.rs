@@ -3,15 +3,15 @@
 
 use core::cmp::Ordering;
 
-use crate::election::events::EventKind;
-use crate::election::facts::copies::{given_up, same_history, state_of};
-use crate::election::io::{Action, RedisOrder, RedisView, Target};
-use crate::election::types::{CopyState, Master, NodeRole, Passport, RedisRole, Route, Time};
-use crate::election::{Core, Role};
+use crate::events::EventKind;
+use crate::facts::copies::{given_up, same_history, state_of};
+use crate::io::{Action, RedisOrder, RedisView, Target};
+use crate::types::{CopyState, Master, NodeRole, Passport, RedisRole, Route, Time};
+use crate::{Core, Role};
 
 impl Core {
     /// Brings the own Redis and the watched connection to where the role wants them.
-    pub(in crate::election) fn steer(&mut self) {
+    pub(crate) fn steer(&mut self) {
         self.steer_watch();
         self.steer_min_replicas();
         let now = self.now();
@@ -223,7 +223,7 @@ impl Core {
     }
 
     /// Gives the own Redis an order.
-    pub(in crate::election) fn order_redis(&mut self, order: RedisOrder) {
+    pub(crate) fn order_redis(&mut self, order: RedisOrder) {
         let Some(run_id) = self.local.run_id() else { return };
         let id = self.orders.send(order, self.now());
         if let RedisOrder::Follow(_) = order {
@@ -237,7 +237,7 @@ impl Core {
     }
 
     /// Sets the route of all proxies, if it is another one.
-    pub(in crate::election) fn set_route(&mut self, route: Route) {
+    pub(crate) fn set_route(&mut self, route: Route) {
         if !self.route.is_news(&route) {
             return;
         }
@@ -273,7 +273,7 @@ impl Core {
     }
 
     /// When a tick is wanted next, in time awake.
-    pub(in crate::election) fn next_turn(&self) -> Time {
+    pub(crate) fn next_turn(&self) -> Time {
         let now = self.now();
         if self.clock.is_turn_wanted() {
             return now;

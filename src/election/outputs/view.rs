@@ -7,16 +7,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::election::Core;
-use crate::election::markers::SyncView;
-use crate::election::members::{MembersView, Membership};
-use crate::election::settings::Place;
-use crate::election::state::Peer;
-use crate::election::trouble::Troubles;
-use crate::election::types::{
-    Copy, Epoch, Leadership, NodeId, NodeRole, RedisAddr, Route, Version, Wall,
-};
-use crate::election::waits::Wait;
+use crate::Core;
+use crate::markers::SyncView;
+use crate::members::{MembersView, Membership};
+use crate::settings::Place;
+use crate::state::Peer;
+use crate::trouble::Troubles;
+use crate::types::{Copy, Epoch, Leadership, NodeId, NodeRole, RedisAddr, Route, Version, Wall};
+use crate::waits::Wait;
 
 /// What a driver shows of the core.
 #[derive(Clone, Debug)]

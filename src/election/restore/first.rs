@@ -7,22 +7,22 @@ use alloc::format;
 use alloc::string::String;
 
 use super::{Of, Restoring};
-use crate::election::Core;
-use crate::election::frame::{State, Verdict};
-use crate::election::io::{Action, FirstData, RedisOrder};
-use crate::election::members::Member;
-use crate::election::state::Role;
-use crate::election::types::{CopyState, Passport, Term};
-use crate::election::waits::{Wait, WaitsFor};
+use crate::Core;
+use crate::frame::{State, Verdict};
+use crate::io::{Action, FirstData, RedisOrder};
+use crate::members::Member;
+use crate::state::Role;
+use crate::types::{CopyState, Passport, Term};
+use crate::waits::{Wait, WaitsFor};
 
 impl Core {
     /// Whether this node still waits for the choice of a backup.
-    pub(in crate::election) fn wants_backup(&self) -> bool {
+    pub(crate) fn wants_backup(&self) -> bool {
         self.set.restores && !self.begins_empty
     }
 
     /// An empty Redis does not become master before that.
-    pub(in crate::election) fn waits_for_backup(&self) -> Result<(), Wait> {
+    pub(crate) fn waits_for_backup(&self) -> Result<(), Wait> {
         match self.wants_backup() {
             true => Err(WaitsFor::Itself
                 .because("the hive is empty, and begins with a backup (--restore-from)")),
@@ -31,7 +31,7 @@ impl Core {
     }
 
     /// With `--restore-from` every member must have answered: one that comes late may have newer data.
-    pub(in crate::election) fn missing_member(&self) -> Result<(), Wait> {
+    pub(crate) fn missing_member(&self) -> Result<(), Wait> {
         let heard = |member: &Member| {
             let is_it = |state: &State| state.membership.name == member.name;
             member.name == self.set.member_name
@@ -48,7 +48,7 @@ impl Core {
     }
 
     /// The hive, which has no copy, begins with this data.
-    pub(in crate::election) fn begin_first(&mut self, token: u64, first: FirstData) {
+    pub(crate) fn begin_first(&mut self, token: u64, first: FirstData) {
         let (verdict, text) = match (self.may_begin(), first) {
             (Err(why), _) => (Verdict::Conflict, why),
             (Ok(empty), FirstData::Backup { from, replid }) => {

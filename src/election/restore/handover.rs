@@ -3,14 +3,14 @@
 //! The importing node of that hive cannot talk to the nodes of this one. So it lets the master replicate from an address that
 //! has only this meaning. Without a pause the nodes would elect another master, whose writes the other hive does not get.
 
-use crate::election::Core;
-use crate::election::frame::Verdict;
-use crate::election::io::Action;
+use crate::Core;
+use crate::frame::Verdict;
+use crate::io::Action;
 
 impl Core {
     /// Begins a pause if the master was handed over. It lasts until people end it. Only what was read in the present epoch
     /// counts, because the last state of the next leader's Redis may be from before the end of the pause.
-    pub(in crate::election) fn heed_handover(&mut self) {
+    pub(crate) fn heed_handover(&mut self) {
         let Some(master) = self.leadership().map(|leadership| leadership.master) else { return };
         let since = self.role.led_since(self.now());
         let own = self.local.passport().zip(self.local.read_at());
@@ -22,7 +22,7 @@ impl Core {
     }
 
     /// Remembers the handover until the pause ends. Nodes that restart learn of it from the others, like the pause.
-    pub(in crate::election) fn note_handover(&mut self) {
+    pub(crate) fn note_handover(&mut self) {
         let pause = self.pause.newest();
         let mut others = self.peers.states(self.now());
         let told = others.any(|(_, _, state)| state.handed_over && state.pause == pause);
@@ -34,7 +34,7 @@ impl Core {
 
     /// Refuses to end the pause, or to give it an end: the other hive accepts writes now, so this one must not do so by
     /// mistake.
-    pub(in crate::election) fn keep_pause(&mut self, token: u64) {
+    pub(crate) fn keep_pause(&mut self, token: u64) {
         let text = "another hive has taken over the data of this one, and serves the clients. If that hive has failed, run \
                     `redis-hive resume --take-back`: this hive then continues with its data from before";
         self.out.push(Action::Answer { token, verdict: Verdict::Conflict, text: text.into() });

@@ -3,8 +3,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::election::candidate::succession::Claiming;
-use crate::election::types::{Incarnation, NodeId, Time, Wall};
+use crate::candidate::succession::Claiming;
+use crate::types::{Incarnation, NodeId, Time, Wall};
 
 /// Maximum number of remembered refusals.
 const VETOES_MAX: usize = 256;
@@ -174,8 +174,8 @@ impl Candidate {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{LED, ONE, TWO};
     use super::*;
+    use crate::state::examples::{LED, ONE, TWO};
 
     fn candidate() -> Candidate {
         Candidate::new(Wall(1), Time(0), 5, None)

@@ -3,9 +3,9 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use crate::election::io::Clocks;
-use crate::election::timing::LATE;
-use crate::election::types::{Time, Wall};
+use crate::io::Clocks;
+use crate::timing::LATE;
+use crate::types::{Time, Wall};
 
 /// Gaps that are remembered.
 const GAPS: usize = 8;

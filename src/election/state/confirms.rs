@@ -4,8 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::election::frame::Confirm;
-use crate::election::types::{Epoch, RunId};
+use crate::frame::Confirm;
+use crate::types::{Epoch, RunId};
 
 /// The newest marker that a member has confirmed.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ impl Confirms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::types::Incarnation;
+    use crate::types::Incarnation;
 
     #[test]
     fn a_marker_counts_when_the_master_and_enough_copies_have_it() {

@@ -3,8 +3,8 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::election::io::RedisView;
-use crate::election::types::{Master, NodeId, Passport, RedisAddr, ReplId, RunId, Time};
+use crate::io::RedisView;
+use crate::types::{Master, NodeId, Passport, RedisAddr, ReplId, RunId, Time};
 
 /// The master that is watched over an identified connection.
 #[derive(Debug)]
@@ -133,9 +133,9 @@ impl Copies {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::MASTER;
     use super::*;
-    use crate::election::types::Id;
+    use crate::state::examples::MASTER;
+    use crate::types::Id;
 
     #[test]
     fn another_run_at_its_address_is_not_the_master() {

@@ -6,7 +6,7 @@
 //! far as nodes can have counted. What a node does with a number, again and again, is believed at any height:
 //! it leads with that epoch, or asks for votes.
 
-use crate::election::types::{Epoch, NodeId};
+use crate::types::{Epoch, NodeId};
 
 /// Nobody counts to the middle of the numbers: that is 25 elections a second for 178,000 years.
 const MIDDLE: u64 = 1 << 47;
@@ -89,8 +89,8 @@ impl Epochs {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{ONE, TWO};
     use super::*;
+    use crate::state::examples::{ONE, TWO};
 
     #[test]
     fn what_is_mentioned_is_believed_as_far_as_nodes_can_count() {

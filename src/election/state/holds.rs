@@ -1,7 +1,7 @@
 //! How long this node holds its clients for a switchover (ELECTION 6.2), and when the next one may begin.
 
-use crate::election::timing::{HOLD_LONGEST, SWITCHOVER_AGAIN};
-use crate::election::types::{Epoch, Incarnation, Leadership, NodeId, Time};
+use crate::timing::{HOLD_LONGEST, SWITCHOVER_AGAIN};
+use crate::types::{Epoch, Incarnation, Leadership, NodeId, Time};
 
 /// A hold at a leader's word.
 #[derive(Clone, Copy, Debug)]
@@ -94,8 +94,8 @@ impl Holds {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{LED, ONE};
     use super::*;
+    use crate::state::examples::{LED, ONE};
 
     #[test]
     fn a_hold_is_for_one_leadership_and_ends_by_itself() {

@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 use core::mem::take;
 use core::time::Duration;
 
-use crate::election::frame::{Claim, Hold, Order, Request};
-use crate::election::io::Ask;
-use crate::election::types::{Epoch, NodeId, Time};
+use crate::frame::{Claim, Hold, Order, Request};
+use crate::io::Ask;
+use crate::types::{Epoch, NodeId, Time};
 
 /// A vote request, its sender, and when it came.
 pub type ClaimIn = (NodeId, Claim, Time);
@@ -94,8 +94,8 @@ impl Inbox {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{ONE, TWO};
     use super::*;
+    use crate::state::examples::{ONE, TWO};
 
     fn claim(epoch: u64) -> Claim {
         let since = Default::default();

@@ -1,10 +1,8 @@
 //! ELECTION 2.1 to 2.4: the local Redis and its copy.
 
-use crate::election::facts::copies::state_of;
-use crate::election::timing::FED_WITHIN;
-use crate::election::types::{
-    Copy, CopyState, Passport, RedisAddr, RedisRole, Root, RunId, Term, Time,
-};
+use crate::facts::copies::state_of;
+use crate::timing::FED_WITHIN;
+use crate::types::{Copy, CopyState, Passport, RedisAddr, RedisRole, Root, RunId, Term, Time};
 
 /// Whether a replica continued its stream, so that it receives data at once. After loading a copy
 /// it does not.
@@ -337,8 +335,8 @@ impl Local {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{MASTER, PASSPORT};
     use super::*;
+    use crate::state::examples::{MASTER, PASSPORT};
 
     fn replica(offset: u64, link_up: bool) -> Passport {
         let (role, upstream) = (RedisRole::Replica, Some(MASTER.addr));
@@ -369,7 +367,7 @@ mod tests {
         local.see(PASSPORT, Time(1));
         local.raise_term(Some(Term::of(3)));
         local.overrule(true);
-        local.see(Passport { run_id: crate::election::types::Id([7; 20]), ..PASSPORT }, Time(2));
+        local.see(Passport { run_id: crate::types::Id([7; 20]), ..PASSPORT }, Time(2));
         assert_eq!((local.term(), local.is_overruled()), (None, false));
         local.lost();
         assert!(local.is_gone() && local.copy().is_none() && !local.answers());

@@ -4,9 +4,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::election::io::{Action, RedisView};
-use crate::election::timing::{ANSWER_STALE, PROBE_LOST};
-use crate::election::types::{Copy, RedisAddr, Time};
+use crate::io::{Action, RedisView};
+use crate::timing::{ANSWER_STALE, PROBE_LOST};
+use crate::types::{Copy, RedisAddr, Time};
 
 /// One address that was asked.
 #[derive(Debug, Default)]
@@ -120,8 +120,8 @@ pub struct Targets {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::MASTER;
     use super::*;
+    use crate::state::examples::MASTER;
 
     #[test]
     fn an_address_is_asked_once_until_it_answers() {

@@ -2,7 +2,7 @@
 
 use alloc::sync::Arc;
 
-use crate::election::members::Membership;
+use crate::members::Membership;
 
 /// The own settings, and settings of other nodes that outvote them.
 #[derive(Debug)]

@@ -60,7 +60,7 @@ pub use vote::{Vote, VoteStep};
 mod examples {
     use core::net::{IpAddr, Ipv4Addr};
 
-    use crate::election::types::*;
+    use crate::types::*;
 
     pub const ONE: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
     pub const TWO: NodeId = NodeId { port: 2, ..ONE };

@@ -2,9 +2,9 @@
 
 use core::time::Duration;
 
-use crate::election::io::RedisOrder;
-use crate::election::timing::{ORDER_AGAIN, ORDER_LOST, SAVE_LOST};
-use crate::election::types::{Passport, RunId, Time};
+use crate::io::RedisOrder;
+use crate::timing::{ORDER_AGAIN, ORDER_LOST, SAVE_LOST};
+use crate::types::{Passport, RunId, Time};
 
 /// An order that has not ended.
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,8 @@
 //! Pause mode (ELECTION 6): what this node knows of it. It lasts as long as one node is running.
 
 use super::believable;
-use crate::election::frame::Pause;
-use crate::election::types::{NodeId, Time, Wall};
+use crate::frame::Pause;
+use crate::types::{NodeId, Time, Wall};
 
 /// By how much the counter grows. If somebody prolongs a pause while it ends on other nodes, the request counts.
 const BY_REQUEST: u64 = 2;
@@ -115,8 +115,8 @@ impl Pausing {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::ONE;
     use super::*;
+    use crate::state::examples::ONE;
 
     #[test]
     fn the_newest_change_counts() {

@@ -4,8 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::election::frame::{Frame, Heard, Message, State};
-use crate::election::types::{Incarnation, Leadership, NodeId, NodeRole, Time};
+use crate::frame::{Frame, Heard, Message, State};
+use crate::types::{Incarnation, Leadership, NodeId, NodeRole, Time};
 
 /// Number of replaced incarnations that are remembered, so that late frames of them are ignored.
 const GHOSTS: usize = 256;
@@ -261,9 +261,9 @@ impl Peers {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{LED, ONE, TWO};
     use super::*;
-    use crate::election::frame::Held;
+    use crate::frame::Held;
+    use crate::state::examples::{LED, ONE, TWO};
 
     const TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -4,9 +4,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::election::frame::Verdict;
-use crate::election::timing::REQUEST_LIMIT;
-use crate::election::types::{Epoch, Leadership, NodeId, Time};
+use crate::frame::Verdict;
+use crate::timing::REQUEST_LIMIT;
+use crate::types::{Epoch, Leadership, NodeId, Time};
 
 /// More people are not served at once.
 const REQUESTS_MAX: usize = 64;
@@ -100,8 +100,8 @@ impl Waiting {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{LED, MASTER, ONE, TWO};
     use super::*;
+    use crate::state::examples::{LED, MASTER, ONE, TWO};
 
     fn results(requests: &mut Requests, led: Leadership, now: Time) -> Vec<(u64, Verdict)> {
         let results = requests.take_results(Some(led), now);
@@ -114,9 +114,8 @@ mod tests {
         requests.add(1, LED, Some(TWO), Time(0));
         requests.add(2, LED, Some(ONE), Time(0));
         assert_eq!(results(&mut requests, LED, Time(1)), []);
-        let run_id = crate::election::types::Id([9; 20]);
-        let (epoch, master) =
-            (LED.epoch.next(), super::super::super::types::Master { run_id, ..MASTER });
+        let run_id = crate::types::Id([9; 20]);
+        let (epoch, master) = (LED.epoch.next(), crate::types::Master { run_id, ..MASTER });
         let next = Leadership { epoch, leader: TWO, master, ..LED };
         let expected = [(1, Verdict::Done), (2, Verdict::Conflict)];
         assert_eq!(results(&mut requests, next, Time(1)), expected);

@@ -4,9 +4,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::election::frame::Resignation;
-use crate::election::timing::{RESIGNATION_KNOWN, STEP_DOWN_AGAIN};
-use crate::election::types::{Leadership, NodeId, RunId, Time};
+use crate::frame::Resignation;
+use crate::timing::{RESIGNATION_KNOWN, STEP_DOWN_AGAIN};
+use crate::types::{Leadership, NodeId, RunId, Time};
 
 /// Resignations that are remembered: twice as many as one message passes on.
 const KNOWN_MAX: usize = 64;
@@ -117,10 +117,10 @@ impl Resignations {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{ONE, TWO};
     use super::*;
-    use crate::election::timing::RESIGNATION_TOLD;
-    use crate::election::types::{Epoch, Id, Incarnation};
+    use crate::state::examples::{ONE, TWO};
+    use crate::timing::RESIGNATION_TOLD;
+    use crate::types::{Epoch, Id, Incarnation};
 
     fn resigns(epoch: u64, successor: Option<NodeId>) -> Resignation {
         Resignation { epoch: Epoch(epoch), leader: ONE, incarnation: Incarnation(1), successor }

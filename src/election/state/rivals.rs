@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::election::frame::{FactSheet, Resignation};
-use crate::election::timing::COMPARE_HOLD;
-use crate::election::types::{Epoch, Incarnation, Leadership, NodeId, Time};
+use crate::frame::{FactSheet, Resignation};
+use crate::timing::COMPARE_HOLD;
+use crate::types::{Epoch, Incarnation, Leadership, NodeId, Time};
 
 /// The other leaders that this one has met.
 #[derive(Debug, Default)]
@@ -113,8 +113,8 @@ pub fn is_against(sheet: &FactSheet, leadership: &Leadership) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{LED, TWO};
     use super::*;
+    use crate::state::examples::{LED, TWO};
 
     #[test]
     fn clients_are_held_for_a_moment_when_a_leader_is_met() {

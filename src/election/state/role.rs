@@ -5,9 +5,9 @@ use core::time::Duration;
 
 use super::candidate::Candidate;
 use super::vote::{Vote, VoteStep};
-use crate::election::candidate::succession::Claiming;
-use crate::election::leader::lead::Leader;
-use crate::election::types::{Epoch, Leadership, NodeRole, Time, Wall};
+use crate::candidate::succession::Claiming;
+use crate::leader::lead::Leader;
+use crate::types::{Epoch, Leadership, NodeRole, Time, Wall};
 
 /// The role of a node, with its timers: leaving the role drops them.
 #[derive(Debug)]
@@ -254,8 +254,8 @@ impl RoleState {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::LED;
     use super::*;
+    use crate::state::examples::LED;
 
     /// The table of the manual has the same rows.
     #[test]

@@ -6,9 +6,9 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use crate::election::io::Dialled;
-use crate::election::timing::{NAME_DENIED, ROSTER_EVERY};
-use crate::election::types::{NodeId, Time};
+use crate::io::Dialled;
+use crate::timing::{NAME_DENIED, ROSTER_EVERY};
+use crate::types::{NodeId, Time};
 
 /// Further addresses are ignored. No hive has as many nodes.
 pub const ADDRESSES_MAX: usize = 256;

@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use crate::election::timing::REPLICAS_AWAITED;
-use crate::election::types::{Epoch, RedisAddr, Route, RunId, Time};
+use crate::timing::REPLICAS_AWAITED;
+use crate::types::{Epoch, RedisAddr, Route, RunId, Time};
 
 /// The route of the proxies, and how many of its changes all their threads have.
 #[derive(Debug)]
@@ -124,7 +124,7 @@ impl Routing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::types::Id;
+    use crate::types::Id;
 
     #[test]
     fn the_first_route_is_news_even_if_it_holds() {

@@ -3,9 +3,9 @@
 use alloc::collections::VecDeque;
 
 use super::clock::Clock;
-use crate::election::facts::copies::given_up;
-use crate::election::timing::ANSWER_MARGIN;
-use crate::election::types::{Keep, Passport, RedisRole, Route, RunId, Time};
+use crate::facts::copies::given_up;
+use crate::timing::ANSWER_MARGIN;
+use crate::types::{Keep, Passport, RedisRole, Route, RunId, Time};
 
 /// Offsets kept: the last ones may be beyond what a successor has.
 const READINGS: usize = 4;
@@ -117,10 +117,10 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::{LED, MASTER, PASSPORT};
     use super::*;
-    use crate::election::io::Clocks;
-    use crate::election::types::{Id, Wall};
+    use crate::io::Clocks;
+    use crate::state::examples::{LED, MASTER, PASSPORT};
+    use crate::types::{Id, Wall};
 
     /// The next master continues the stream of the old one from this offset.
     fn next(offset: u64) -> Passport {

@@ -2,10 +2,10 @@
 
 use core::time::Duration;
 
-use crate::election::frame::State;
-use crate::election::trouble::Troubles;
-use crate::election::types::Time;
-use crate::election::waits::Wait;
+use crate::frame::State;
+use crate::trouble::Troubles;
+use crate::types::Time;
+use crate::waits::Wait;
 
 /// What was said, when, and what is due.
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl Speech {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::waits::WaitsFor;
+    use crate::waits::WaitsFor;
 
     #[test]
     fn after_a_sleep_only_new_frames_count() {

@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use crate::election::types::Time;
+use crate::types::Time;
 
 /// How far a shutdown is, and why it waits.
 #[derive(Debug, Default)]

@@ -2,9 +2,9 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::election::io::Target;
-use crate::election::outputs::kept::Kept;
-use crate::election::types::RunId;
+use crate::io::Target;
+use crate::outputs::kept::Kept;
+use crate::types::RunId;
 
 /// Maximum number of runs whose texts are remembered. A hive has a few dozen.
 const RUNS: usize = 256;
@@ -56,7 +56,7 @@ impl Stored {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::election::types::{Epoch, Id};
+    use crate::types::{Epoch, Id};
 
     const RUN: RunId = Id([1; 20]);
 

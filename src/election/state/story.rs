@@ -2,11 +2,11 @@
 
 use alloc::vec::Vec;
 
-use crate::election::cause::Cause;
-use crate::election::events::{Event, EventKind};
-use crate::election::facts::copies::given_up;
-use crate::election::timing::{LEADERLESS, LEADERLESS_AGAIN, LEADERLESS_AT_START};
-use crate::election::types::{Epoch, Leadership, NodeId, Passport, Time};
+use crate::cause::Cause;
+use crate::events::{Event, EventKind};
+use crate::facts::copies::given_up;
+use crate::timing::{LEADERLESS, LEADERLESS_AGAIN, LEADERLESS_AT_START};
+use crate::types::{Epoch, Leadership, NodeId, Passport, Time};
 
 /// The story of the present change.
 #[derive(Debug, Default)]
@@ -97,9 +97,9 @@ impl Story {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::PASSPORT;
     use super::*;
-    use crate::election::types::{Id, ReplId};
+    use crate::state::examples::PASSPORT;
+    use crate::types::{Id, ReplId};
 
     fn master(run: u8, offset: u64, continues: Option<(ReplId, u64)>) -> Passport {
         let (replid2, second_offset) = continues.unwrap_or_default();

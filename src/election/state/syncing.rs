@@ -4,8 +4,8 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
-use crate::election::outputs::kept::KeptSync;
-use crate::election::types::{Epoch, ReplId, RunId, Time};
+use crate::outputs::kept::KeptSync;
+use crate::types::{Epoch, ReplId, RunId, Time};
 
 /// A larger K that is not in force for elections yet.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ struct Out {
     ended: bool,
 }
 
-/// The copies that count. `lost`, `spared` and `needed` are as in [`SyncState`](crate::election::SyncState).
+/// The copies that count. `lost`, `spared` and `needed` are as in [`SyncState`](crate::SyncState).
 #[derive(Debug)]
 pub struct Syncing {
     on: bool,
@@ -189,8 +189,8 @@ impl Syncing {
 
 #[cfg(test)]
 mod tests {
-    use super::super::examples::MASTER;
     use super::*;
+    use crate::state::examples::MASTER;
 
     #[test]
     fn a_lost_copy_counts_again_in_the_epoch_that_knows_it() {

@@ -1,6 +1,6 @@
 //! A vote that this node gives, or has given.
 
-use crate::election::types::{Epoch, NodeId, Time};
+use crate::types::{Epoch, NodeId, Time};
 
 /// A vote. It is given once an epoch, with the own copy frozen first (4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,15 +4,15 @@ use alloc::format;
 use alloc::string::String;
 use core::net::IpAddr;
 
-use crate::election::Core;
-use crate::election::frame::{Answer, Message, Request, Verdict};
-use crate::election::io::{Action, Ask};
-use crate::election::switchover::change::Asker;
-use crate::election::types::NodeId;
+use crate::Core;
+use crate::frame::{Answer, Message, Request, Verdict};
+use crate::io::{Action, Ask};
+use crate::switchover::change::Asker;
+use crate::types::NodeId;
 
 impl Core {
     /// Processes requests, and reports their results.
-    pub(in crate::election) fn serve_asks(&mut self) {
+    pub(crate) fn serve_asks(&mut self) {
         for (token, ask) in self.inbox.take_asks() {
             match ask {
                 Ask::Pause { lasting: Some(_) } | Ask::Resume if self.pause.is_handed_over() => {
@@ -92,7 +92,7 @@ impl Core {
     }
 
     /// Reports the result of the switchover that people requested from this node.
-    pub(in crate::election) fn settle_asks(&mut self, verdict: Verdict, reason: &str) {
+    pub(crate) fn settle_asks(&mut self, verdict: Verdict, reason: &str) {
         self.requests.ended(self.set.me, None, verdict, reason);
     }
 

@@ -10,23 +10,24 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use crate::election::Core;
-use crate::election::events::{EventKind, Phase};
-use crate::election::frame::{Answer, Message, Verdict};
-use crate::election::io::{OrderError, RedisOrder};
-use crate::election::timing::{
+use undo::Undoing;
+
+use crate::Core;
+use crate::events::{EventKind, Phase};
+use crate::frame::{Answer, Message, Verdict};
+use crate::io::{OrderError, RedisOrder};
+use crate::timing::{
     CATCH_UP, HOLD_ANSWERS, SUCCESSOR_ANSWERS, SUCCESSOR_ASKED, SUCCESSOR_IN_SYNC,
     SWITCHOVER_WHOLE, UNDO_AGAIN, UNDO_WITHIN,
 };
-use crate::election::types::{Epoch, NodeId, Passport, RedisAddr, RedisRole, RunId, Time};
-use undo::Undoing;
+use crate::types::{Epoch, NodeId, Passport, RedisAddr, RedisRole, RunId, Time};
 
 /// How many bytes the successor may be behind when the other nodes are asked to hold their clients.
 const LAG: u64 = 1 << 20;
 
 /// On whose behalf the master is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::election) enum Asker {
+pub(crate) enum Asker {
     /// This node started it by itself.
     Nobody,
     /// A person asked this node. The answer depends on the new leadership.
@@ -40,7 +41,7 @@ pub(in crate::election) enum Asker {
 
 /// A change under way.
 #[derive(Debug)]
-pub(in crate::election) struct Change {
+pub(crate) struct Change {
     pub to: NodeId,
     /// The successor's Redis.
     redis: RedisAddr,
@@ -121,7 +122,7 @@ impl Core {
     /// # Errors
     ///
     /// Why not, for people.
-    pub(in crate::election) fn begin_change(
+    pub(crate) fn begin_change(
         &mut self,
         to: Option<NodeId>,
         asker: Asker,
@@ -162,7 +163,7 @@ impl Core {
     }
 
     /// Whether the master takes orders now.
-    pub(in crate::election) fn master_answers(&self) -> bool {
+    pub(crate) fn master_answers(&self) -> bool {
         if !self.is_regent() {
             return self.local.answers();
         }
@@ -181,7 +182,7 @@ impl Core {
     }
 
     /// The change under way.
-    pub(in crate::election) fn change(&self) -> Option<&Change> {
+    pub(crate) fn change(&self) -> Option<&Change> {
         self.role.leader()?.change.as_ref()
     }
 
@@ -190,12 +191,12 @@ impl Core {
     }
 
     /// When the change under way began to hold clients.
-    pub(in crate::election) fn change_began(&self) -> Option<Time> {
+    pub(crate) fn change_began(&self) -> Option<Time> {
         self.change().filter(|change| change.step != Step::Asking).map(|change| change.began)
     }
 
     /// Whether the old master has been, or may have been, ordered to be no longer a master.
-    pub(in crate::election) fn change_demotes(&self) -> bool {
+    pub(crate) fn change_demotes(&self) -> bool {
         self.change().is_some_and(|change| match &change.step {
             Step::Demoting | Step::Catching(..) => true,
             Step::Undoing(undoing, _) => undoing.promote,
@@ -204,7 +205,7 @@ impl Core {
     }
 
     /// Another node holds its clients.
-    pub(in crate::election) fn note_held(&mut self, from: NodeId, epoch: Epoch) {
+    pub(crate) fn note_held(&mut self, from: NodeId, epoch: Epoch) {
         let bound = self.epochs.joined();
         if let Some(Change { step: Step::Holding(missing), .. }) = self.change_mut()
             && epoch == bound
@@ -214,7 +215,7 @@ impl Core {
     }
 
     /// An order has ended; `true`: it was one of the change.
-    pub(in crate::election) fn note_change_done(
+    pub(crate) fn note_change_done(
         &mut self,
         id: u64,
         outcome: &Result<Passport, OrderError>,
@@ -228,7 +229,7 @@ impl Core {
 
     /// Continues the current switchover as far as possible. Returns `true` if this node is no
     /// longer the leader.
-    pub(in crate::election) fn pursue_change(&mut self) -> bool {
+    pub(crate) fn pursue_change(&mut self) -> bool {
         loop {
             let now = self.now();
             let Some(change) = self.change() else {
@@ -318,12 +319,7 @@ impl Core {
 
     /// Sends the result of a switchover to the node that asked for it, if the new leadership does
     /// not show it.
-    pub(in crate::election) fn answer_asker(
-        &mut self,
-        asker: Asker,
-        verdict: Verdict,
-        reason: String,
-    ) {
+    pub(crate) fn answer_asker(&mut self, asker: Asker, verdict: Verdict, reason: String) {
         match asker {
             Asker::Nobody | Asker::Reach => {}
             Asker::Person => self.settle_asks(verdict, &reason),
@@ -335,7 +331,7 @@ impl Core {
     }
 
     /// When the change has something to do next.
-    pub(in crate::election) fn next_of_change(&self) -> Option<Time> {
+    pub(crate) fn next_of_change(&self) -> Option<Time> {
         let change = self.change()?;
         Some(match &change.step {
             Step::Asking => self.now() + SUCCESSOR_ASKED,

@@ -1,14 +1,14 @@
 //! ELECTION 6.2: a node holds its clients when its leader asks for it, for at most a second.
 
-use crate::election::Core;
-use crate::election::events::{EventKind, Phase};
-use crate::election::frame::{Held, Hold, Message};
-use crate::election::timing::HOLD_LONGEST;
-use crate::election::types::{Leadership, NodeId, Route, Time};
+use crate::Core;
+use crate::events::{EventKind, Phase};
+use crate::frame::{Held, Hold, Message};
+use crate::timing::HOLD_LONGEST;
+use crate::types::{Leadership, NodeId, Route, Time};
 
 impl Core {
     /// Does what leaders said about holding.
-    pub(in crate::election) fn obey_holds(&mut self) {
+    pub(crate) fn obey_holds(&mut self) {
         let now = self.now();
         for (from, hold) in self.inbox.take_holds() {
             self.obey_hold(from, hold, now);
@@ -66,13 +66,13 @@ impl Core {
     }
 
     /// Whether clients of this leadership are held.
-    pub(in crate::election) fn holds_for(&self, leadership: &Leadership) -> bool {
+    pub(crate) fn holds_for(&self, leadership: &Leadership) -> bool {
         let told = self.holds.are_for(leadership, self.now());
         told || self.change_began().is_some_and(|began| self.now() < began + HOLD_LONGEST)
     }
 
     /// When a hold ends.
-    pub(in crate::election) fn next_of_hold(&self) -> Option<Time> {
+    pub(crate) fn next_of_hold(&self) -> Option<Time> {
         let own = self.change_began().map(|began| began + HOLD_LONGEST);
         let told = self.holds.until();
         let asked = self.holds.asker().and_then(|_| self.next_of_sessions());

@@ -5,23 +5,23 @@ use alloc::format;
 use alloc::string::String;
 use core::time::Duration;
 
-use crate::election::Core;
-use crate::election::events::EventKind;
-use crate::election::frame::{Living, State, Verdict};
-use crate::election::io::Action;
-use crate::election::state::PauseEnd;
-use crate::election::timing::PAUSE_MAX;
-use crate::election::types::{Leadership, NodeId, RedisAddr, Wall};
-use crate::election::waits::{Wait, WaitsFor};
+use crate::Core;
+use crate::events::EventKind;
+use crate::frame::{Living, State, Verdict};
+use crate::io::Action;
+use crate::state::PauseEnd;
+use crate::timing::PAUSE_MAX;
+use crate::types::{Leadership, NodeId, RedisAddr, Wall};
+use crate::waits::{Wait, WaitsFor};
 
 impl Core {
     /// Whether pause mode is on.
-    pub(in crate::election) fn paused(&self) -> bool {
+    pub(crate) fn paused(&self) -> bool {
         self.pause.is_on()
     }
 
     /// Begins a pause, or changes its end.
-    pub(in crate::election) fn begin_pause(&mut self, token: u64, lasting: Option<Duration>) {
+    pub(crate) fn begin_pause(&mut self, token: u64, lasting: Option<Duration>) {
         let lasting = lasting.map(|lasting| lasting.min(PAUSE_MAX));
         let ends = lasting.map(|lasting| self.pause_end(lasting.as_millis() as u32));
         let changed = self.pause.begin(ends, self.set.me);
@@ -37,7 +37,7 @@ impl Core {
     }
 
     /// Ends a pause.
-    pub(in crate::election) fn end_pause(&mut self, token: u64) {
+    pub(crate) fn end_pause(&mut self, token: u64) {
         let text = match self.pause.end(self.set.me) {
             true => "pause mode is off",
             false => "failovers were not paused",
@@ -46,7 +46,7 @@ impl Core {
     }
 
     /// The time so many milliseconds from now.
-    pub(in crate::election) fn pause_end(&self, ms: u32) -> PauseEnd {
+    pub(crate) fn pause_end(&self, ms: u32) -> PauseEnd {
         let left = u64::from(ms);
         PauseEnd {
             at: self.clock.boot() + Duration::from_millis(left),
@@ -55,7 +55,7 @@ impl Core {
     }
 
     /// Ends a pause whose time is over. Reports once that a pause began or ended, whichever node changed it.
-    pub(in crate::election) fn tell_pause(&mut self) {
+    pub(crate) fn tell_pause(&mut self) {
         self.pause.expire(self.clock.boot(), self.set.me);
         if let Some(on) = self.pause.take_news() {
             self.speech.answer_soon();
@@ -69,7 +69,7 @@ impl Core {
 
     /// Whether a candidate may request votes. During a pause, it may only lead with the master that there is. Reports
     /// what would have happened otherwise.
-    pub(in crate::election) fn pause_lets_claim(&mut self) -> bool {
+    pub(crate) fn pause_lets_claim(&mut self) -> bool {
         if !self.paused() {
             return true;
         }
@@ -84,24 +84,20 @@ impl Core {
 
     /// Whether the pause keeps this node from leading. Such a node does not refuse votes to one
     /// that may lead. Otherwise no node would lead, although the master works.
-    pub(in crate::election) fn pause_bars_claim(&self) -> bool {
+    pub(crate) fn pause_bars_claim(&self) -> bool {
         let allowed = |living: Living| self.pause_allows(&living, Some(self.set.redis));
         self.pause_bars_masters() && !self.living().is_some_and(allowed)
     }
 
     /// The same of another node, by what it says of itself.
-    pub(in crate::election) fn pause_bars(&self, state: &State) -> bool {
+    pub(crate) fn pause_bars(&self, state: &State) -> bool {
         let allowed = |living: Living| self.pause_allows(&living, state.redis);
         self.pause_bars_masters() && !state.living.is_some_and(allowed)
     }
 
     /// Whether a node with this Redis may lead with this living master in a pause: nothing moves. Nodes of the first
     /// release only allow it to the node beside the master, so the others do so too while there is one of them.
-    pub(in crate::election) fn pause_allows(
-        &self,
-        living: &Living,
-        redis: Option<RedisAddr>,
-    ) -> bool {
+    pub(crate) fn pause_allows(&self, living: &Living, redis: Option<RedisAddr>) -> bool {
         // A leader of a later epoch may have moved the master before this node noticed.
         let stays = |last: Leadership| {
             last.master.run_id == living.master.run_id || last.epoch < living.epoch
@@ -112,7 +108,7 @@ impl Core {
 
     /// Whether the pause keeps nodes from electing a new master. If a switchover had begun, the old master is detached,
     /// and the order to its successor may be lost: then an election completes it.
-    pub(in crate::election) fn pause_bars_masters(&self) -> bool {
+    pub(crate) fn pause_bars_masters(&self) -> bool {
         let leaderless = |node: NodeId| {
             let state = self.peers.state(node, self.now());
             node == self.set.me || state.is_some_and(Core::leaderless)

@@ -1,20 +1,19 @@
 //! ELECTION 6, Stopping: a leader hands over first, and the holder of the only copy stays.
 
-use super::super::types::NodeRole;
 use alloc::format;
 use alloc::string::String;
 use core::cmp::Ordering;
 
-use crate::election::Core;
-use crate::election::events::EventKind;
-use crate::election::io::Action;
-use crate::election::switchover::change::Asker;
-use crate::election::timing::COPY_GIVEN_UP;
-use crate::election::types::{Copy, CopyState, Time};
+use crate::Core;
+use crate::events::EventKind;
+use crate::io::Action;
+use crate::switchover::change::Asker;
+use crate::timing::COPY_GIVEN_UP;
+use crate::types::{Copy, CopyState, NodeRole, Time};
 
 impl Core {
     /// One turn of a stopping node.
-    pub(in crate::election) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         let now = self.now();
         if self.stop.begin(now) {
             self.speech.answer_soon();

@@ -5,11 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use crate::election::Core;
-use crate::election::facts::outside::says_shut;
-use crate::election::frame::State;
-use crate::election::switchover::change::Asker;
-use crate::election::types::{CopyState, NodeId, Version};
+use crate::Core;
+use crate::facts::outside::says_shut;
+use crate::frame::State;
+use crate::switchover::change::Asker;
+use crate::types::{CopyState, NodeId, Version};
 
 /// A node that could take over.
 struct Fit {
@@ -30,11 +30,7 @@ impl Core {
     /// # Errors
     ///
     /// Why no node, or not the requested one, can take over.
-    pub(in crate::election) fn successor(
-        &self,
-        to: Option<NodeId>,
-        asker: Asker,
-    ) -> Result<NodeId, String> {
+    pub(crate) fn successor(&self, to: Option<NodeId>, asker: Asker) -> Result<NodeId, String> {
         if let Some(to) = to {
             return self.fitness(to).map(|fit| (fit.node, fit.caretaker)).and_then(
                 |(node, caretaker)| {
@@ -102,7 +98,7 @@ impl Core {
     }
 
     /// Why a node cannot take over, whatever its copy is.
-    pub(in crate::election) fn bars(&self, node: NodeId, state: &State) -> Option<String> {
+    pub(crate) fn bars(&self, node: NodeId, state: &State) -> Option<String> {
         if !self.peers.reaches(node, self.now()) {
             return Some(format!("{node} does not hear this node"));
         }
@@ -155,7 +151,7 @@ impl Core {
     }
 
     /// What is to be said of the version of a master that is chosen; nothing where all are the same.
-    pub(in crate::election) fn version_note(&self, chosen: NodeId) -> String {
+    pub(crate) fn version_note(&self, chosen: NodeId) -> String {
         let own = self.local.copy().map(|copy| (self.set.me, copy));
         let states = self.peers.states(self.now());
         let told = states.filter_map(|(node, _, state)| Some((node, state.copy?)));
@@ -179,12 +175,12 @@ impl Core {
     }
 
     /// Whether this node is an acting leader.
-    pub(in crate::election) fn is_regent(&self) -> bool {
+    pub(crate) fn is_regent(&self) -> bool {
         self.role.leader().is_some_and(|leader| leader.leadership.master.addr != self.set.redis)
     }
 
     /// 2.6: a standby that leads hands over as soon as another fit one is current.
-    pub(in crate::election) fn relieve_caretaker(&mut self) {
+    pub(crate) fn relieve_caretaker(&mut self) {
         let own = self.leadership().is_some_and(|led| led.master.addr == self.set.redis);
         if self.set.priority != 0 || !own || self.change_waits() {
             return;
@@ -197,7 +193,7 @@ impl Core {
     }
 
     /// Whether an automatic switchover has to wait because the last one was undone.
-    pub(in crate::election) fn change_waits(&self) -> bool {
+    pub(crate) fn change_waits(&self) -> bool {
         self.paused()
             || self.change().is_some()
             || self.holds.retry().is_some_and(|at| self.now() < at)

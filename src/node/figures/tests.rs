@@ -1,10 +1,9 @@
-use super::*;
-use crate::http::metrics::text_of;
-use crate::http::status::{Diagnosis, StandbyStatus, Status, SyncStatus};
-use crate::redis::Syncs;
+use hive_redis::Syncs;
+use hive_status::metrics::text_of;
+use hive_status::{Diagnosis, StandbyStatus, Status, SyncStatus};
+use hive_test_support::metrics as documented;
 
-#[path = "../../../tests/support/metrics.rs"]
-mod documented;
+use super::*;
 
 fn second(count: u64) -> Option<Duration> {
     Some(Duration::from_secs(count))
@@ -13,7 +12,7 @@ fn second(count: u64) -> Option<Duration> {
 /// Something in every family, so that every label shows.
 fn measurements() -> Measurements {
     let mut elections = Counts::default();
-    elections.changed("failover", crate::election::Cause::Redis);
+    elections.changed("failover", hive_election::Cause::Redis);
     elections.failovers.observe(Duration::from_millis(80));
     let acknowledged = vec![("10.0.0.3:6379".to_owned(), Duration::from_secs(2))];
     let mut write = Counters { answered_total: 6, time_micros: 500_000, ..Counters::default() };

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use hive_election::Cause;
+use hive_status::metrics::{About, Buckets, Page, by, labelled, one};
+
 use super::KINDS;
-use crate::election::Cause;
-use crate::http::metrics::{About, Buckets, Page, by, labelled, one};
 
 /// The phases of a change, in order: `prepare` to `handover` belong to a switchover, `ask` to
 /// `promote` to an election, `open` to both.

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::election::events::{Offer as Brought, Phase as Step};
-use crate::election::{Epoch, Time};
-use crate::http::journal::{Offer, Phase, Vote};
+use hive_election::events::{Offer as Brought, Phase as Step};
+use hive_election::{Epoch, Time};
+use hive_status::journal::{Offer, Phase, Vote};
 
 use super::counts::{Histogram, PHASE_NAMES};
 

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
+use hive_election::Cause;
+use hive_election::events::{Event, EventKind};
+use hive_status::names::Directory;
+
 use super::kind;
-use crate::election::Cause;
-use crate::election::events::{Event, EventKind};
-use crate::http::names::Directory;
 
 /// Writes the lines.
 #[derive(Default)]
@@ -149,13 +150,13 @@ fn millis(span: Duration) -> u64 {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use hive_election::examples::redis;
     use tracing::field::{Field, Visit};
     use tracing_subscriber::layer::{Context, Layer};
     use tracing_subscriber::prelude::*;
 
     use super::super::tests::{event, new};
     use super::*;
-    use crate::node::examples::redis;
 
     /// Keeps lines at `info` and above: the level and the message.
     #[derive(Clone, Default)]

@@ -1,9 +1,10 @@
 use std::time::Duration;
 
+use hive_election::events::Offer;
+use hive_election::examples::{id_of, redis, view};
+use hive_election::{CopyState, Id, Incarnation, Leadership, Master, Wall};
+
 use super::*;
-use crate::election::events::Offer;
-use crate::election::{CopyState, Id, Incarnation, Leadership, Master, Wall};
-use crate::node::examples::{id_of, redis, view};
 
 fn master(host: u8) -> Master {
     Master { addr: redis(host), run_id: Id([host; 20]), replid: Id::NONE, root: Id::NONE }

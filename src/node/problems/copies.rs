@@ -3,9 +3,10 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
-use crate::election::{Copy, CopyState, NodeId, PeerView, View};
+use hive_election::{Copy, CopyState, NodeId, PeerView, View};
+use hive_status::problem::{Code, Problem};
+
 use crate::node::timing::RETURNS_WITHIN;
-use crate::problem::{Code, Problem};
 
 /// A copy that is further behind its master would lose much in a failover. This much is written in
 /// some seconds of heavy load.

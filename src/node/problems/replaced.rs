@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use hive_election::{NodeId, PeerView, View};
+
 use super::copies::missing;
-use crate::election::{NodeId, PeerView, View};
 
 /// With fewer copies in sync a silent node is always reported.
 const COPIES: usize = 3;
@@ -65,9 +66,10 @@ fn seen_replaced(view: &View, needed: Needed) -> Vec<NodeId> {
 
 #[cfg(test)]
 mod tests {
+    use hive_election::examples::{copy, id_of, peer, view};
+    use hive_election::{MembersView, Troubles};
+
     use super::*;
-    use crate::election::{MembersView, Troubles};
-    use crate::node::examples::{copy, id_of, peer, view};
 
     const FREE: Needed = Needed { quorum: 1, members: 0 };
     const MINUTE: Duration = Duration::from_secs(60);

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
+use hive_status::StandbyStatus;
+use hive_status::problem::{Code, Problem};
+
 use super::copies::{Holder, LAG_MIB, MIB};
-use crate::http::status::StandbyStatus;
-use crate::problem::{Code, Problem};
 
 /// Why it does not. `reason`: what only this node knows about it.
 pub(super) fn of_standby(
@@ -33,10 +34,11 @@ pub(super) fn of_standby(
 
 #[cfg(test)]
 mod tests {
+    use hive_election::examples::{copy, id_of, view};
+    use hive_election::{CopyState, RedisAddr, View};
+
     use super::super::copies::{holders, of_copies};
     use super::*;
-    use crate::election::{CopyState, RedisAddr, View};
-    use crate::node::examples::{copy, id_of, view};
 
     /// 10.0.0.1 leads and follows nothing; 10.0.0.2 copies the first site.
     fn site(linked: bool) -> View {

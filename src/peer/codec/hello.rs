@@ -1,11 +1,11 @@
 //! The hello, with which both sides of a connection begin.
 
 use bytes::Bytes;
+use hive_election::types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{CodecError, MAX_HELLO, MAX_NAME, MINOR, kind, read, write};
-use crate::election::types::{Incarnation, NodeId};
-use crate::peer::form::{Wire, WireAddr};
+use crate::form::{Wire, WireAddr};
 
 /// Identifies the sender: the first frame in both directions.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,14 +19,14 @@ mod talk;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-
-use crate::election::{RedisAddr, Time, words};
-use crate::proxy::ledger::{Ledger, Why};
-use crate::proxy::worker::Worker;
+use hive_election::{RedisAddr, Time, words};
 pub(super) use scripts::Scripts;
 pub(super) use shared::Share;
 pub(super) use supply::{follow_successors, report_scripts};
+use tokio::net::TcpStream;
+
+use crate::ledger::{Ledger, Why};
+use crate::worker::Worker;
 
 /// How the requests of a session reach the master.
 pub(super) enum Connection {

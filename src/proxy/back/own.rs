@@ -1,13 +1,13 @@
 //! The connection of one session: how it is opened, and prepared for a session that has used another one.
 
+use hive_election::{RedisAddr, Route};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use super::{Failed, Master};
-use crate::election::{RedisAddr, Route};
-use crate::proxy::ledger::Ledger;
-use crate::proxy::socket;
-use crate::proxy::worker::View;
+use crate::ledger::Ledger;
+use crate::socket;
+use crate::worker::View;
 
 /// Maximum number of connections that a worker opens to a master at the same time. If all waiting
 /// clients were connected at once, the accept queue of the master would overflow.

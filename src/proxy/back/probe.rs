@@ -5,12 +5,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hive_election::{RedisAddr, Route};
 use tokio::sync::OnceCell;
 
 use super::Master;
-use crate::election::{RedisAddr, Route};
-use crate::proxy::socket;
-use crate::proxy::worker::Worker;
+use crate::socket;
+use crate::worker::Worker;
 
 /// First and longest pause between two probes.
 const PROBE_FIRST: Duration = Duration::from_millis(50);
@@ -59,7 +59,7 @@ impl Master<'_> {
     }
 
     /// Whether this master, which closed a connection, is alive. If not, all clients wait until it accepts connections.
-    pub(in crate::proxy) async fn is_alive(self, addr: RedisAddr) -> bool {
+    pub(crate) async fn is_alive(self, addr: RedisAddr) -> bool {
         let question = self.worker.back.probes.question(self.generation);
         let ask = || async {
             let answered = tokio::time::timeout(ANSWER, answers(addr)).await;

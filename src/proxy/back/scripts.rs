@@ -6,9 +6,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use hive_net::lock;
 use sha1_smol::Sha1;
-
-use crate::net::lock;
 
 /// Memory limit for texts and their index.
 const MOST: usize = 1024 * 1024;
@@ -20,11 +19,11 @@ const BESIDE: usize = 250;
 const WANTED: usize = 1024;
 
 /// A script's SHA-1 as Redis writes it: 40 lower-case hex digits.
-pub(in crate::proxy) type Sha = [u8; 40];
+pub(crate) type Sha = [u8; 40];
 
 /// Shared by all threads. The least recently used scripts are removed first.
 #[derive(Default)]
-pub(in crate::proxy) struct Scripts {
+pub(crate) struct Scripts {
     /// Most texts are already known. They are recognised by this hash, which costs a fifth of
     /// SHA-1. It has random keys, so that nobody can construct two texts with the same hash.
     hasher: RandomState,
@@ -53,7 +52,7 @@ struct Script {
 
 impl Scripts {
     /// Keeps a text, in the form in which it was sent to a master. Returns its SHA-1, unless it is too long.
-    pub(in crate::proxy) fn offer(&self, text: &[u8]) -> Option<Sha> {
+    pub(crate) fn offer(&self, text: &[u8]) -> Option<Sha> {
         if text.len() > LONGEST {
             return None;
         }
@@ -72,14 +71,14 @@ impl Scripts {
     }
 
     /// The text with this SHA-1.
-    pub(in crate::proxy) fn get(&self, sha: &Sha) -> Option<Arc<[u8]>> {
+    pub(crate) fn get(&self, sha: &Sha) -> Option<Arc<[u8]>> {
         let mut store = lock(&self.store);
         let key = store.by_sha.get(sha).copied()?;
         store.touch(key).map(|script| script.text.clone())
     }
 
     /// Whether all of these scripts are known.
-    pub(in crate::proxy) fn have(&self, shas: &[Sha]) -> bool {
+    pub(crate) fn have(&self, shas: &[Sha]) -> bool {
         if shas.is_empty() {
             return true;
         }
@@ -88,10 +87,7 @@ impl Scripts {
     }
 
     /// The known ones of these scripts. The missing ones are looked for.
-    pub(in crate::proxy) fn known_of<'a>(
-        &self,
-        shas: impl IntoIterator<Item = &'a Sha>,
-    ) -> Vec<Sha> {
+    pub(crate) fn known_of<'a>(&self, shas: impl IntoIterator<Item = &'a Sha>) -> Vec<Sha> {
         let mut store = lock(&self.store);
         let (known, wanted): (Vec<Sha>, Vec<Sha>) =
             shas.into_iter().copied().partition(|sha| store.by_sha.contains_key(sha));
@@ -105,7 +101,7 @@ impl Scripts {
     }
 
     /// Changes when a text arrives that was missing in [`Scripts::known_of`].
-    pub(in crate::proxy) fn learned(&self) -> u32 {
+    pub(crate) fn learned(&self) -> u32 {
         self.learned.load(Ordering::Relaxed)
     }
 }

@@ -12,13 +12,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::RedisAddr;
+
 use super::scripts::{Scripts, Sha};
 use super::talk::Talk;
-use crate::election::RedisAddr;
-use crate::proxy::desk::Successor;
-use crate::proxy::ledger::{Ledger, Setup};
-use crate::proxy::socket;
-use crate::proxy::worker::Worker;
+use crate::desk::Successor;
+use crate::ledger::{Ledger, Setup};
+use crate::socket;
+use crate::worker::Worker;
 
 /// Scripts that sessions report within this time are loaded together.
 const GATHER: Duration = Duration::from_millis(20);
@@ -127,12 +128,7 @@ fn remember<T: Ord>(known: &RefCell<BTreeSet<T>>, more: impl ExactSizeIterator<I
 }
 
 /// Called after each turn of the session in `slot`, if it runs scripts by their SHA-1. `is_news`: it has new ones.
-pub(in crate::proxy) fn report_scripts(
-    worker: &Rc<Worker>,
-    slot: u32,
-    ledger: &Ledger,
-    is_news: bool,
-) {
+pub(crate) fn report_scripts(worker: &Rc<Worker>, slot: u32, ledger: &Ledger, is_news: bool) {
     let (supply, texts) = (&worker.back.supply, &worker.shared().scripts);
     // Sessions report again in each round: for other servers, or because this worker has learned the text of a script.
     let round = supply.asked.get().wrapping_add(texts.learned());
@@ -144,7 +140,7 @@ pub(in crate::proxy) fn report_scripts(
 
 /// Reads the possible next masters. If there are new ones, forgets which scripts the previous ones had, and sessions
 /// have to report their scripts again.
-pub(in crate::proxy) fn follow_successors(worker: &Worker) {
+pub(crate) fn follow_successors(worker: &Worker) {
     let (supply, to) = (&worker.back.supply, worker.shared().successors());
     if !Arc::ptr_eq(&to, &supply.to.borrow()) {
         supply.brought.borrow_mut().clear();

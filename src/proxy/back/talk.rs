@@ -1,13 +1,13 @@
 //! Requests of the proxy itself, which prepare a connection: settings, and the scripts of a session.
 
+use hive_resp::{Replies, Reply, request};
 use tokio::net::TcpStream;
 
 use super::scripts::Sha;
 use super::{Failed, Master};
-use crate::proxy::ledger::Why;
-use crate::proxy::socket;
-use crate::proxy::worker::Worker;
-use crate::resp::{Replies, Reply, request};
+use crate::ledger::Why;
+use crate::socket;
+use crate::worker::Worker;
 
 /// Requests, and the number of their replies.
 pub(super) type Asks<'a> = (&'a [u8], u32);

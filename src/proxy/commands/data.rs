@@ -7,7 +7,7 @@ use super::{Does, SIZE, SLOTS, does, key, slot};
 
 /// Requests that do not need a connection of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Kind {
+pub enum Kind {
     /// Changes nothing, so it can be asked again on another connection.
     Read,
     /// Changes data. Its reply is small.
@@ -19,7 +19,7 @@ pub(in super::super) enum Kind {
 
 /// Commands that change no data, sorted. Some of them change the session.
 #[rustfmt::skip]
-pub(in super::super) const READS: &[&str] = &[
+pub(crate) const READS: &[&str] = &[
     "ARCOUNT", "ARGET", "ARGETRANGE", "ARGREP", "ARINFO", "ARLASTITEMS", "ARLEN", "ARMGET", "ARNEXT", "AROP",
     "ARSCAN", "AUTH", "BITCOUNT", "BITFIELD_RO", "BITPOS", "CLIENT", "COMMAND", "DBSIZE", "DIGEST", "DISCARD",
     "DUMP", "ECHO", "EVALSHA_RO", "EVAL_RO", "EXISTS", "EXPIRETIME", "FCALL_RO", "GEODIST", "GEOHASH", "GEOPOS",
@@ -114,21 +114,18 @@ fn listed(name: &[u8]) -> Listed {
 }
 
 /// Whether this command changes no data. One that is not known may.
-pub(in super::super) fn reads(name: &[u8]) -> bool {
+pub fn reads(name: &[u8]) -> bool {
     listed(name).reads
 }
 
 /// Whether the reply to this command may show data.
-pub(in super::super) fn shows_data(name: &[u8]) -> bool {
+pub fn shows_data(name: &[u8]) -> bool {
     !listed(name).dataless
 }
 
 /// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
 /// called if it matters.
-pub(in super::super) fn kind<'a>(
-    name: &[u8],
-    second: impl FnOnce() -> Option<Cow<'a, [u8]>>,
-) -> Option<Kind> {
+pub fn kind<'a>(name: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> Option<Kind> {
     match (does(name, second), listed(name)) {
         (Does::Sets(_) | Does::SetsInfo | Does::Notifies | Does::Hello, _) => Some(Kind::Setup),
         (Does::Nothing, Listed { writes: true, .. }) => Some(Kind::Write),
@@ -139,10 +136,7 @@ pub(in super::super) fn kind<'a>(
 
 /// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
 /// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
-pub(in super::super) fn binds<'a>(
-    name: &[u8],
-    second: impl FnOnce() -> Option<Cow<'a, [u8]>>,
-) -> bool {
+pub fn binds<'a>(name: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> bool {
     match does(name, second) {
         Does::Nothing => {
             let Listed { reads, writes, other, .. } = listed(name);

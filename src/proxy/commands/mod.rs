@@ -7,11 +7,11 @@ mod data;
 
 use std::borrow::Cow;
 
-pub(super) use data::{Kind, binds, kind, reads, shows_data};
+pub use data::{Kind, binds, kind, reads, shows_data};
 
 /// The effect of a request on its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Does {
+pub enum Does {
     /// No effect after its reply.
     Nothing,
     /// Changes a setting. Its value follows the words of [`Setting::prefix`].
@@ -71,7 +71,7 @@ pub(super) enum Does {
 
 /// Settings that can be repeated on a new connection, in the order in which that has to happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Setting {
+pub enum Setting {
     /// The user and its password.
     Auth,
     /// RESP3.
@@ -92,7 +92,7 @@ pub(super) enum Setting {
 
 /// Kinds of channels, which are counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Channels {
+pub enum Channels {
     /// By name.
     Plain,
     /// By a pattern.
@@ -103,7 +103,7 @@ pub(super) enum Channels {
 
 /// Where a blocking command has its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Timeout {
+pub enum Timeout {
     /// The argument at this position, where 0 is the name of the command; in seconds.
     Word(usize),
     /// The last argument, in seconds.
@@ -114,7 +114,7 @@ pub(super) enum Timeout {
 
 /// When a request refers to something of this server only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Thing {
+pub enum Thing {
     /// Always.
     Always,
     /// If it contains one of these words.
@@ -127,7 +127,7 @@ use Does::*;
 
 /// By name. The entry of a command with subcommands applies to all subcommands without an entry.
 #[rustfmt::skip]
-pub(super) const LINES: &[(&str, Does)] = &[
+pub const LINES: &[(&str, Does)] = &[
     ("AUTH", Sets(Setting::Auth)),
     ("BLMOVE", Blocks(Timeout::Last)),
     ("BLMOVEM", Blocks(Timeout::Word(5))), // Since 8.10.
@@ -206,7 +206,7 @@ pub(super) const LINES: &[(&str, Does)] = &[
 
 impl Setting {
     /// All, in their order.
-    pub(super) const ALL: [Setting; 8] = [
+    pub const ALL: [Setting; 8] = [
         Setting::Auth,
         Setting::Protocol,
         Setting::Db,
@@ -218,7 +218,7 @@ impl Setting {
     ];
 
     /// The words of the request that changes it, without the value.
-    pub(super) fn prefix(self) -> &'static [&'static [u8]] {
+    pub fn prefix(self) -> &'static [&'static [u8]] {
         match self {
             Setting::Auth => &[b"AUTH"],
             Setting::Protocol => &[b"HELLO"],
@@ -253,7 +253,7 @@ pub(super) fn is_plain(first: &[u8]) -> bool {
 }
 
 /// The effect of a request with these first two words. `second` is only called if it matters.
-pub(super) fn does<'a>(first: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> Does {
+pub fn does<'a>(first: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> Does {
     let slot = SLOTS.indices[slot(key(first), SLOTS.multiplier)];
     let Some((name, does)) = LINES.get(usize::from(slot)) else { return Nothing };
     if !first.eq_ignore_ascii_case(name.as_bytes()) {

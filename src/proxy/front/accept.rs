@@ -11,14 +11,13 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
+use hive_net::Listener;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::net::Listener;
-use crate::proxy::ProxyError;
-use crate::proxy::desk::{Desk, Job, Shared};
-use crate::proxy::socket;
-use crate::proxy::worker::Door;
+use crate::desk::{Desk, Job, Shared};
+use crate::worker::Door;
+use crate::{ProxyError, socket};
 
 /// Maximum number of clients above the limit that receive an error at the same time. Further ones
 /// are closed without one.
@@ -32,9 +31,7 @@ const LAST_CALL: usize = 4096;
 /// # Errors
 ///
 /// [`ProxyError::Listen`] with the first address that failed.
-pub(in crate::proxy) fn listen(
-    addresses: &[SocketAddr],
-) -> Result<Vec<std::net::TcpListener>, ProxyError> {
+pub(crate) fn listen(addresses: &[SocketAddr]) -> Result<Vec<std::net::TcpListener>, ProxyError> {
     // IPv6 sockets also accept IPv4, unless IPv4 has its own listener.
     let only_v6 = addresses.iter().any(SocketAddr::is_ipv4);
     let open =
@@ -43,7 +40,7 @@ pub(in crate::proxy) fn listen(
 }
 
 /// The listeners: those of the system, and later those in the runtime of the accepting worker.
-pub(in crate::proxy) struct Entry<L = std::net::TcpListener> {
+pub(crate) struct Entry<L = std::net::TcpListener> {
     listeners: Vec<L>,
     stop: CancellationToken,
     /// Nothing is sent on this channel: it closes when the last listener is dropped.
@@ -51,13 +48,13 @@ pub(in crate::proxy) struct Entry<L = std::net::TcpListener> {
 }
 
 /// Stops the accepting.
-pub(in crate::proxy) struct Acceptor {
+pub(crate) struct Acceptor {
     stop: CancellationToken,
     closed: mpsc::Receiver<()>,
 }
 
 /// Creates the two halves: the listeners for the worker, and the handle that stops them.
-pub(in crate::proxy) fn entry(listeners: Vec<std::net::TcpListener>) -> (Entry, Acceptor) {
+pub(crate) fn entry(listeners: Vec<std::net::TcpListener>) -> (Entry, Acceptor) {
     let stop = CancellationToken::new();
     let (closed, all_closed) = mpsc::channel();
     (Entry { listeners, stop: stop.clone(), closed }, Acceptor { stop, closed: all_closed })
@@ -65,7 +62,7 @@ pub(in crate::proxy) fn entry(listeners: Vec<std::net::TcpListener>) -> (Entry, 
 
 impl Acceptor {
     /// Closes the listeners, and waits until they are closed.
-    pub(in crate::proxy) fn stop(self) {
+    pub(crate) fn stop(self) {
         self.stop.cancel();
         // An error means that all senders are dropped.
         while self.closed.recv().is_ok() {}
@@ -78,7 +75,7 @@ impl Entry {
     /// # Errors
     ///
     /// An error of the system.
-    pub(in crate::proxy) fn watched(self) -> io::Result<Entry<Listener>> {
+    pub(crate) fn watched(self) -> io::Result<Entry<Listener>> {
         let listeners = self.listeners.into_iter().map(|it| Listener::new(it, "proxy"));
         let listeners = listeners.collect::<io::Result<_>>()?;
         Ok(Entry { listeners, stop: self.stop, closed: self.closed })
@@ -87,7 +84,7 @@ impl Entry {
 
 impl Entry<Listener> {
     /// Accepts clients from now on. `door` belongs to the worker of this thread.
-    pub(in crate::proxy) fn open(self, door: &Rc<Door>) {
+    pub(crate) fn open(self, door: &Rc<Door>) {
         for listener in self.listeners {
             let (door, stop, closed) = (door.clone(), self.stop.clone(), self.closed.clone());
             tokio::task::spawn_local(async move {
@@ -117,7 +114,7 @@ async fn accept(mut listener: Listener, door: &Rc<Door>, stop: &CancellationToke
 }
 
 /// Gives a client to the least loaded worker, or sends an error if there are too many.
-pub(in crate::proxy) fn place(client: std::net::TcpStream, shared: &Shared, visitor: bool) {
+pub(crate) fn place(client: std::net::TcpStream, shared: &Shared, visitor: bool) {
     let Some(desk) = least_loaded(shared) else { return };
     if seat(shared, desk, visitor) {
         // This only fails while the worker stops, which closes the socket.
@@ -128,12 +125,12 @@ pub(in crate::proxy) fn place(client: std::net::TcpStream, shared: &Shared, visi
 }
 
 /// The worker with the fewest clients.
-pub(in crate::proxy) fn least_loaded(shared: &Shared) -> Option<&Desk> {
+pub(crate) fn least_loaded(shared: &Shared) -> Option<&Desk> {
     shared.desks.iter().min_by_key(|desk| desk.load.load(Ordering::Relaxed))
 }
 
 /// Counts a client in at this worker; false if there are too many.
-pub(in crate::proxy) fn seat(shared: &Shared, desk: &Desk, visitor: bool) -> bool {
+pub(crate) fn seat(shared: &Shared, desk: &Desk, visitor: bool) -> bool {
     let tally = &shared.tally;
     let here = tally.clients.fetch_add(1, Ordering::Relaxed);
     let seats = shared.seats.fetch_add(1, Ordering::Relaxed);
@@ -149,7 +146,7 @@ pub(in crate::proxy) fn seat(shared: &Shared, desk: &Desk, visitor: bool) -> boo
 }
 
 /// Sends an error to a client above the limit, unless too many of them are being served already.
-pub(in crate::proxy) fn turn_away(client: std::net::TcpStream, shared: &Shared, desk: &Desk) {
+pub(crate) fn turn_away(client: std::net::TcpStream, shared: &Shared, desk: &Desk) {
     let told = &shared.tally.turned_away;
     if told.fetch_add(1, Ordering::Relaxed) < MAX_TURNED_AWAY {
         let _ = desk.inbox.send(Job::TurnAway(client));

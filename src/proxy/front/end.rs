@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use super::parted::{Parted, Session};
-use crate::proxy::ledger::{Change, Why};
-use crate::proxy::socket;
-use crate::proxy::worker::{Seat, Worker};
+use crate::ledger::{Change, Why};
+use crate::socket;
+use crate::worker::{Seat, Worker};
 
 /// How long a client that received an error may take to close. Until then its data is read and
 /// discarded: closing a socket with unread data causes a reset, which may arrive before the error.
@@ -103,7 +103,7 @@ pub(super) fn finish(master: TcpStream, seat: Seat) {
 }
 
 /// Sends these errors to a client, and waits until it has closed its side.
-pub(in crate::proxy) async fn dismiss(client: &TcpStream, worker: &Worker, errors: &str) {
+pub(crate) async fn dismiss(client: &TcpStream, worker: &Worker, errors: &str) {
     let farewell = async {
         client.writable().await?;
         // The buffer of a new socket always has room for one line.

@@ -9,16 +9,17 @@ use std::borrow::Cow;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
+use hive_election::Time;
 use tokio::net::TcpStream;
 
 use super::end::End;
 use super::pass::{Pass, Permit, Verdict, Way};
 use super::shared::streak;
-use super::splice::{self, Pipe};
-use crate::election::Time;
-use crate::proxy::copies::Waits;
-use crate::proxy::ledger::{Ledger, Why};
-use crate::proxy::socket;
+use super::splice;
+use super::splice::Pipe;
+use crate::copies::Waits;
+use crate::ledger::{Ledger, Why};
+use crate::socket;
 
 /// Bytes moved in one direction before other sessions get their turn.
 pub(super) const TURN: usize = 512 * 1024;

@@ -3,16 +3,11 @@
 
 use super::end::End;
 use super::pass::{Pass, Permit, Verdict, Way};
-use crate::proxy::ledger::Ledger;
+use crate::ledger::Ledger;
 
 impl Pass<'_> {
     /// Lets the session state inspect bytes that may be forwarded, and measures the session.
-    pub(in crate::proxy) fn judge(
-        &self,
-        ledger: &mut Ledger,
-        input: &[u8],
-        permit: &Permit,
-    ) -> Verdict {
+    pub(crate) fn judge(&self, ledger: &mut Ledger, input: &[u8], permit: &Permit) -> Verdict {
         let (meter, requests) = (self.seat.meter(), &self.worker.tally().requests);
         meter.touch(permit.now);
         let is_reply = self.way == Way::Replies;

@@ -2,44 +2,45 @@
 
 use std::cell::Cell;
 
+use hive_election::Time;
+
 use super::pass::Way;
-use crate::election::Time;
-use crate::proxy::back::Own;
-use crate::proxy::requests::Asked;
-use crate::proxy::users::Place;
+use crate::back::Own;
+use crate::requests::Asked;
+use crate::users::Place;
 
 /// The times and bytes of one client, wherever its session goes.
 #[derive(Default)]
-pub(in crate::proxy) struct Meter {
+pub(crate) struct Meter {
     /// When it was accepted, and when data last passed, in units of [`UNIT`] since
-    /// [`crate::proxy::ProxySettings::origin`].
+    /// [`crate::ProxySettings::origin`].
     since: u32,
     last: Cell<u32>,
     /// Bytes from the client, and to it.
     up: Cell<u64>,
     down: Cell<u64>,
     /// It was told that its request waits for a master.
-    pub(in crate::proxy) told: Cell<bool>,
+    pub(crate) told: Cell<bool>,
     /// Its timed request.
-    pub(in crate::proxy) asked: Asked,
+    pub(crate) asked: Asked,
     /// Its place among the clients of its user, if those are limited.
-    pub(in crate::proxy) place: Cell<Option<Place>>,
+    pub(crate) place: Cell<Option<Place>>,
     /// Why it has its own connection to the master; `None` while it needs none.
-    pub(in crate::proxy) own: Cell<Option<Own>>,
+    pub(crate) own: Cell<Option<Own>>,
     /// How many of its last sends on that connection could have been shared.
-    pub(in crate::proxy) streak: Cell<u8>,
+    pub(crate) streak: Cell<u8>,
 }
 
 impl Meter {
     /// A client that was accepted at this time.
-    pub(in crate::proxy) fn new(now: Time) -> Meter {
+    pub(crate) fn new(now: Time) -> Meter {
         let now = units(now);
         Meter { since: now, last: Cell::new(now), ..Meter::default() }
     }
 
     /// Data passes at this time.
     #[inline]
-    pub(in crate::proxy) fn touch(&self, now: Time) {
+    pub(crate) fn touch(&self, now: Time) {
         self.last.set(units(now));
     }
 
@@ -53,12 +54,12 @@ impl Meter {
     }
 
     /// Bytes from the client, and to it.
-    pub(in crate::proxy) fn bytes(&self) -> [u64; 2] {
+    pub(crate) fn bytes(&self) -> [u64; 2] {
         [self.up.get(), self.down.get()]
     }
 
     /// Seconds since it was accepted, and since data last passed.
-    pub(in crate::proxy) fn ages(&self, now: Time) -> [u32; 2] {
+    pub(crate) fn ages(&self, now: Time) -> [u32; 2] {
         let seconds = |age: u32| (u64::from(age) << UNIT) / 1_000_000;
         let ages = [self.since, self.last.get()].map(|then| units(now).saturating_sub(then));
         ages.map(|age| u32::try_from(seconds(age)).unwrap_or(u32::MAX))

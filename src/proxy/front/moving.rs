@@ -11,19 +11,19 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
+use hive_election::Route;
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::end::End;
-use super::notices;
 use super::parted::{Leftover, Parted};
-use super::session::{self, GONE, Miss, NoMaster, Waited};
-use crate::election::Route;
-use crate::proxy::back::{Connection, Failed, Master};
-use crate::proxy::ledger::{Again, Change, Why};
-use crate::proxy::socket;
-use crate::proxy::worker::{View, Worker, describing};
+use super::session::{GONE, Miss, NoMaster, Waited};
+use super::{notices, session};
+use crate::back::{Connection, Failed, Master};
+use crate::ledger::{Again, Change, Why};
+use crate::socket;
+use crate::worker::{View, Worker, describing};
 
 /// How long the route may take to change after a master closed an idle connection and still
 /// answers. Then it has not crashed (CLIENT KILL, `timeout`, too many clients), and the client is

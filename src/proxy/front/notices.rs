@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::parted::Session;
-use crate::proxy::socket;
+use crate::socket;
 
 /// The number of the notification and the list of shards, which libraries only write to their logs.
 const NUMBER: u64 = 1;

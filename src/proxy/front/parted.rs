@@ -2,36 +2,37 @@
 
 use std::rc::Rc;
 
+use hive_election::Time;
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 
 use super::relay::Relay;
 use super::shared::Sharer;
-use crate::election::Time;
-use crate::proxy::back::{self, Connection, Own};
-use crate::proxy::ledger::Ledger;
-use crate::proxy::worker::{Seat, Worker};
+use crate::back;
+use crate::back::{Connection, Own};
+use crate::ledger::Ledger;
+use crate::worker::{Seat, Worker};
 
 /// The session of a client, with or without a master.
-pub(in crate::proxy) struct Session {
+pub(crate) struct Session {
     /// The connection of the client.
-    pub(in crate::proxy) client: TcpStream,
+    pub(crate) client: TcpStream,
     /// The client's place at the worker.
-    pub(in crate::proxy) seat: Seat,
+    pub(crate) seat: Seat,
     /// The session state.
-    pub(in crate::proxy) ledger: Ledger,
-    /// When the last reply was released, since [`crate::proxy::ProxySettings::origin`]; 0 if there was
+    pub(crate) ledger: Ledger,
+    /// When the last reply was released, since [`crate::ProxySettings::origin`]; 0 if there was
     /// none.
-    pub(in crate::proxy) last_reply: Time,
+    pub(crate) last_reply: Time,
 }
 
 impl Session {
     /// The session of a client that has sent nothing yet.
-    pub(in crate::proxy) fn new(client: TcpStream, seat: Seat) -> Session {
+    pub(crate) fn new(client: TcpStream, seat: Seat) -> Session {
         Session { client, seat, ledger: Ledger::default(), last_reply: Time(0) }
     }
 
-    pub(in crate::proxy) fn worker(&self) -> &Rc<Worker> {
+    pub(crate) fn worker(&self) -> &Rc<Worker> {
         self.seat.worker()
     }
 
@@ -53,16 +54,16 @@ impl Session {
 /// A session without a master: what remains when a relay loses its master.
 ///
 /// No data is in transit: released requests were sent, and all replies of the master are here or at the client.
-pub(in crate::proxy) struct Leftover {
-    pub(in crate::proxy) session: Session,
+pub(crate) struct Leftover {
+    pub(crate) session: Session,
     /// The generation of its last master.
-    pub(in crate::proxy) generation: u64,
+    pub(crate) generation: u64,
     /// Data from the client that the session state has not released.
-    pub(in crate::proxy) tail: Vec<u8>,
+    pub(crate) tail: Vec<u8>,
     /// Replies that the session state has released and the client has not taken.
-    pub(in crate::proxy) owed: Box<[u8]>,
+    pub(crate) owed: Box<[u8]>,
     /// Why it has no master.
-    pub(in crate::proxy) parted: Parted,
+    pub(crate) parted: Parted,
 }
 
 impl Leftover {
@@ -84,7 +85,7 @@ impl Leftover {
 
 /// Why a session has no master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Parted {
+pub(crate) enum Parted {
     /// It has not had one yet.
     New,
     /// The route has changed.
@@ -103,12 +104,12 @@ pub(in crate::proxy) enum Parted {
 
 impl Parted {
     /// Whether the master is not the reason.
-    pub(in crate::proxy) fn keeps_master(self) -> bool {
+    pub(crate) fn keeps_master(self) -> bool {
         matches!(self, Parted::Shared(_) | Parted::Again)
     }
 
     /// Whether the client waits for a reply, or will as soon as its data is sent.
-    pub(in crate::proxy) fn is_owed(self) -> bool {
+    pub(crate) fn is_owed(self) -> bool {
         self == Parted::Undone || self.keeps_master()
     }
 }

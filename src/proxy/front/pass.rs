@@ -3,12 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use hive_election::Time;
+
 use super::end::End;
 use super::parted::Parted;
-use crate::election::Time;
-use crate::proxy::copies::Waits;
-use crate::proxy::ledger::{Down, Edit, Ledger};
-use crate::proxy::worker::{Seat, Wait, Worker};
+use crate::copies::Waits;
+use crate::ledger::{Down, Edit, Ledger};
+use crate::worker::{Seat, Wait, Worker};
 
 /// The checks of one direction.
 #[derive(Clone, Copy)]

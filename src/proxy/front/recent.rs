@@ -2,7 +2,7 @@
 //! master did not execute a request, it can be sent to the new one, unless newer requests have
 //! overwritten it.
 
-use crate::proxy::ledger::Mark;
+use crate::ledger::Mark;
 
 /// Size of the ring. Memory is only used as far as it was ever needed.
 const ROOM: usize = 256 * 1024;
@@ -12,20 +12,20 @@ const LONGEST: usize = 4 * 1024;
 const _: () = assert!(ROOM.is_power_of_two() && LONGEST <= ROOM && LONGEST <= Mark::LONGEST);
 
 /// One for each worker.
-pub(in crate::proxy) struct Recent {
+pub(crate) struct Recent {
     ring: Box<[u8]>,
     /// Position of the next piece. It only grows, starting from the size of the ring.
     next: u64,
 }
 
 impl Recent {
-    pub(in crate::proxy) fn new() -> Recent {
+    pub(crate) fn new() -> Recent {
         Recent { ring: vec![0; ROOM].into_boxed_slice(), next: ROOM as u64 }
     }
 
     /// Remembers a piece, unless it is too long.
     #[inline]
-    pub(in crate::proxy) fn note(&mut self, piece: &[u8]) -> Option<Mark> {
+    pub(crate) fn note(&mut self, piece: &[u8]) -> Option<Mark> {
         if piece.len() > LONGEST {
             return None;
         }
@@ -42,7 +42,7 @@ impl Recent {
     }
 
     /// The piece with this mark, if it was not overwritten.
-    pub(in crate::proxy) fn get(&self, mark: Mark) -> Option<&[u8]> {
+    pub(crate) fn get(&self, mark: Mark) -> Option<&[u8]> {
         if self.next - mark.from() > ROOM as u64 {
             return None;
         }

@@ -11,26 +11,25 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use hive_election::Time;
 use tokio::net::TcpStream;
 
-use super::end::{self, End};
+use super::end::End;
 use super::flow::{Flow, Road, TURN};
-use super::moving;
-use super::notices;
 use super::parted::{Leftover, Parted, Session};
 use super::pass::{Pass, Way};
 use super::shared::streak;
-use crate::election::Time;
-use crate::proxy::back::{Connection, Own};
-use crate::proxy::ledger::{Change, Why};
-use crate::proxy::socket;
-use crate::proxy::worker::Flag;
+use super::{end, moving, notices};
+use crate::back::{Connection, Own};
+use crate::ledger::{Change, Why};
+use crate::socket;
+use crate::worker::Flag;
 
 /// A half-closed session ends after this many checks (every 10 s) without data.
 const IDLE_SWEEPS: u8 = 6;
 
 /// A session with a master. It ends with either side, or with its generation.
-pub(in crate::proxy) struct Relay {
+pub(crate) struct Relay {
     /// `None` after the end.
     link: Option<Link>,
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use hive_election::{RedisAddr, Route};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -12,15 +13,14 @@ use tokio::time::Instant;
 use super::end::End;
 use super::notices;
 use super::parted::{Leftover, Session};
-use crate::election::{RedisAddr, Route};
-use crate::proxy::back::{Connection, Master};
-use crate::proxy::worker::{View, Worker, describing};
+use crate::back::{Connection, Master};
+use crate::worker::{View, Worker, describing};
 
 /// Minimum time for a master to prepare the connection of a client that has already waited.
 const PREPARE: Duration = Duration::from_secs(1);
 
 /// Serves a new client: until it has a connection to the master, or is closed.
-pub(in crate::proxy) async fn serve(session: Session) {
+pub(crate) async fn serve(session: Session) {
     let mut view = session.worker().view();
     let mut waited = Waited::default();
     loop {

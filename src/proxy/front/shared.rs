@@ -15,16 +15,17 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
+pub(crate) use guest::Guest;
+use piece::Next;
+
 use super::end::End;
 use super::notices;
 use super::parted::{Leftover, Parted, Session};
 use super::pass::{Pass, Permit, Way};
-use crate::proxy::back::{Master, Own, Share};
-use crate::proxy::commands::Kind;
-use crate::proxy::copies::Waits;
-use crate::proxy::socket;
-pub(in crate::proxy) use guest::Guest;
-use piece::Next;
+use crate::back::{Master, Own, Share};
+use crate::commands::Kind;
+use crate::copies::Waits;
+use crate::socket;
 
 /// A client that sends more than this at once, in bytes, gets its own connection: several pieces, each after the replies
 /// to the one before, would slow it down.
@@ -33,7 +34,7 @@ const PIPELINE_MAX: usize = piece::PIECE_MAX;
 const KEPT: usize = 256;
 
 /// The task of a session. It ends with the client, or when the session continues elsewhere.
-pub(in crate::proxy) struct Sharer(Rc<Guest>);
+pub(crate) struct Sharer(Rc<Guest>);
 
 struct Core {
     session: Session,

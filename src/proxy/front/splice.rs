@@ -13,7 +13,7 @@ use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::proxy::socket;
+use crate::socket;
 
 /// Maximum number of pipes of one worker, including idle ones.
 const MAX_PIPES: usize = 32;
@@ -23,7 +23,7 @@ const PIPE_SIZE: usize = 256 * 1024;
 const FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
 /// The pipes of one worker.
-pub(in crate::proxy) struct Pipes {
+pub(crate) struct Pipes {
     idle: Vec<Pipe>,
     live: Rc<Cell<usize>>,
     refused: bool,
@@ -31,7 +31,7 @@ pub(in crate::proxy) struct Pipes {
 }
 
 /// A pipe with a single user.
-pub(in crate::proxy) struct Pipe {
+pub(crate) struct Pipe {
     read: OwnedFd,
     write: OwnedFd,
     held: usize,
@@ -40,12 +40,12 @@ pub(in crate::proxy) struct Pipe {
 
 impl Pipes {
     /// Creates an empty pool.
-    pub(in crate::proxy) fn new() -> Pipes {
+    pub(crate) fn new() -> Pipes {
         Pipes { idle: Vec::new(), live: Rc::default(), refused: false, make }
     }
 
     /// An empty pipe, unless too many are in use or the system refused one recently.
-    pub(in crate::proxy) fn take(&mut self) -> Option<Pipe> {
+    pub(crate) fn take(&mut self) -> Option<Pipe> {
         if self.refused {
             return None;
         }
@@ -68,28 +68,28 @@ impl Pipes {
     }
 
     /// Returns a pipe. If it still has data, it is closed.
-    pub(in crate::proxy) fn give_back(&mut self, pipe: Pipe) {
+    pub(crate) fn give_back(&mut self, pipe: Pipe) {
         if pipe.held == 0 && !self.refused {
             self.idle.push(pipe);
         }
     }
 
     /// Creates no pipes until [`Pipes::forgive`], because the system refuses them.
-    pub(in crate::proxy) fn refuse(&mut self, error: &io::Error) {
+    pub(crate) fn refuse(&mut self, error: &io::Error) {
         tracing::debug!(%error, "no pipes to be had, copying");
         self.refused = true;
         self.idle.clear();
     }
 
     /// Allows pipes again.
-    pub(in crate::proxy) fn forgive(&mut self) {
+    pub(crate) fn forgive(&mut self) {
         self.refused = false;
     }
 }
 
 impl Pipe {
     /// Number of bytes in the pipe.
-    pub(in crate::proxy) fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.held
     }
 
@@ -98,7 +98,7 @@ impl Pipe {
     /// # Errors
     ///
     /// `WouldBlock` if the socket has no data, otherwise an error of the system.
-    pub(in crate::proxy) fn fill(&mut self, from: &TcpStream, most: u64) -> io::Result<usize> {
+    pub(crate) fn fill(&mut self, from: &TcpStream, most: u64) -> io::Result<usize> {
         let most = usize::try_from(most).unwrap_or(PIPE_SIZE).min(PIPE_SIZE);
         let moved = from.try_io(Interest::READABLE, || {
             Ok(splice(from, None, &self.write, None, most, FLAGS)?)
@@ -112,7 +112,7 @@ impl Pipe {
     /// # Errors
     ///
     /// An error of the system.
-    pub(in crate::proxy) fn drain(&mut self, to: &TcpStream) -> io::Result<usize> {
+    pub(crate) fn drain(&mut self, to: &TcpStream) -> io::Result<usize> {
         let held = self.held;
         let moved =
             to.try_io(Interest::WRITABLE, || Ok(splice(&self.read, None, to, None, held, FLAGS)?));
@@ -129,7 +129,7 @@ impl Pipe {
     }
 
     /// Copies what is in the pipe.
-    pub(in crate::proxy) fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         let (mut bytes, mut at) = (vec![0; self.held], 0);
         while let Some(rest @ [_, ..]) = bytes.get_mut(at..)
             && let Ok(read @ 1..) = retry_on_intr(|| rustix::io::read(&self.read, &mut *rest))
@@ -148,7 +148,7 @@ impl Drop for Pipe {
 }
 
 /// Whether the error comes from the pipe and not from the socket. Then data can be copied instead.
-pub(in crate::proxy) fn is_unavailable(error: &io::Error) -> bool {
+pub(crate) fn is_unavailable(error: &io::Error) -> bool {
     let code = error.raw_os_error().map(Errno::from_raw_os_error);
     matches!(code, Some(Errno::PERM | Errno::INVAL | Errno::NOSYS | Errno::NOMEM))
 }

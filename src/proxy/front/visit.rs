@@ -6,10 +6,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering;
 
-use crate::proxy::desk::Desk;
+use crate::desk::Desk;
 
 /// Asks every worker to disconnect 1 in `one_in` of its redirected readers, on average.
-pub(in crate::proxy) fn send_home(desks: &[Desk], one_in: u32) {
+pub(crate) fn send_home(desks: &[Desk], one_in: u32) {
     for desk in desks {
         desk.send_home.store(one_in.max(1), Ordering::SeqCst);
         desk.bell.notify_one();
@@ -18,7 +18,7 @@ pub(in crate::proxy) fn send_home(desks: &[Desk], one_in: u32) {
 
 /// Whether this reader is selected, with a chance of 1 in `one_in`. If it is called with values
 /// that count down to 1, each reader is selected at a different time.
-pub(in crate::proxy) fn is_chosen(dice: &RandomState, slot: u32, one_in: u32) -> bool {
+pub(crate) fn is_chosen(dice: &RandomState, slot: u32, one_in: u32) -> bool {
     dice.hash_one(slot).is_multiple_of(u64::from(one_in.max(1)))
 }
 

@@ -1,26 +1,27 @@
 //! What people may know of a session. Contains no keys, values or passwords.
 
-use super::super::commands::Setting;
+use hive_election::words;
+
 use super::account::{Extra, What};
 use super::{Ledger, Why};
-use crate::election::words;
+use crate::commands::Setting;
 
 /// The user of a connection without a login.
 pub(super) const DEFAULT_USER: &[u8] = b"default";
 
 /// The settings of a session that identify the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) struct About<'a> {
+pub(crate) struct About<'a> {
     /// The user of the last successful login.
-    pub(in crate::proxy) user: &'a [u8],
+    pub(crate) user: &'a [u8],
     /// The name of the connection, or nothing.
-    pub(in crate::proxy) name: &'a [u8],
+    pub(crate) name: &'a [u8],
     /// The client library, or nothing.
-    pub(in crate::proxy) library: &'a [u8],
+    pub(crate) library: &'a [u8],
     /// Its version, or nothing.
-    pub(in crate::proxy) version: &'a [u8],
+    pub(crate) version: &'a [u8],
     /// The number of the database.
-    pub(in crate::proxy) db: u32,
+    pub(crate) db: u32,
 }
 
 words! {
@@ -48,7 +49,7 @@ words! {
 
 impl Ledger {
     /// The application of this session.
-    pub(in crate::proxy) fn about(&self) -> About<'_> {
+    pub(crate) fn about(&self) -> About<'_> {
         let word = |setting| {
             let settings = self.account.settings();
             settings.into_iter().flat_map(move |settings| settings.words(setting)).next()
@@ -64,12 +65,12 @@ impl Ledger {
     }
 
     /// Whether the client has received a reply.
-    pub(in crate::proxy) fn was_answered(&self) -> bool {
+    pub(crate) fn was_answered(&self) -> bool {
         self.account.answered > 0
     }
 
     /// Whether the client wants to know that requests take longer for a while.
-    pub(in crate::proxy) fn wants_notices(&self) -> bool {
+    pub(crate) fn wants_notices(&self) -> bool {
         self.account.resp3 && self.account.extra().is_some_and(|extra| extra.notices)
     }
 
@@ -80,7 +81,7 @@ impl Ledger {
 
     /// The user for whose clients this one counts. `None` while that is not known: before the first request, or
     /// while a login is outstanding.
-    pub(in crate::proxy) fn whose(&self) -> Option<&[u8]> {
+    pub(crate) fn whose(&self) -> Option<&[u8]> {
         let account = &self.account;
         let outstanding = account.sent.saturating_sub(account.answered);
         let (specials, user) = match account.extra() {
@@ -92,7 +93,7 @@ impl Ledger {
     }
 
     /// What keeps this session busy.
-    pub(in crate::proxy) fn doing(&self) -> ClientState {
+    pub(crate) fn doing(&self) -> ClientState {
         let account = &self.account;
         match account.tunnel {
             Some(Why::Subscribed) => return ClientState::Subscribed,

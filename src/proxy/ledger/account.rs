@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use super::super::commands::{Channels, Setting};
 use super::edits::Lacks;
 use super::foreign::Cursors;
 use super::kept::Kept;
 use super::refused::Mark;
-use super::settings::{self, Values};
-use super::{Again, Change, Why};
+use super::settings::Values;
+use super::{Again, Change, Why, settings};
+use crate::commands::{Channels, Setting};
 
 /// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from `EVAL`.
 const SCRIPTS_MAX: usize = 64;

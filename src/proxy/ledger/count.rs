@@ -1,35 +1,36 @@
 //! The numbers of requests, for measuring.
 
+use hive_resp::Replies;
+
 use super::{Heard, Ledger};
-use crate::resp::Replies;
 
 impl Ledger {
     /// Number of answered requests.
     #[inline]
-    pub(in crate::proxy) fn answered(&self) -> u64 {
+    pub(crate) fn answered(&self) -> u64 {
         self.account.answered
     }
 
     /// Number of outstanding replies.
     #[inline]
-    pub(in crate::proxy) fn owed(&self) -> u64 {
+    pub(crate) fn owed(&self) -> u64 {
         self.account.sent.saturating_sub(self.account.answered)
     }
 
     /// Whether requests are outstanding, and none of them can block.
-    pub(in crate::proxy) fn is_simple(&self) -> bool {
+    pub(crate) fn is_simple(&self) -> bool {
         self.owed() > 0 && self.account.is_plain()
     }
 
     /// Whether the last replies contained an error.
     #[inline]
-    pub(in crate::proxy) fn has_failed(&self) -> bool {
+    pub(crate) fn has_failed(&self) -> bool {
         self.heard == Heard::Error
     }
 
     /// The state of the parser of replies, to parse the next ones again.
     #[inline]
-    pub(in crate::proxy) fn scanner(&self) -> Option<Replies> {
+    pub(crate) fn scanner(&self) -> Option<Replies> {
         (!self.down.between()).then(|| self.down.clone())
     }
 }

@@ -1,13 +1,14 @@
 //! Where the data that is forwarded differs from the data that came: requests that the proxy adds or replaces.
 
-use super::super::commands::Does;
+use hive_resp::args;
+
 use super::Ledger;
 use super::account::{Account, Mute};
-use crate::resp::args;
+use crate::commands::Does;
 
 /// Lets `WAIT` on a connection include all earlier writes, as if they had come on it. (Redis 8 and Valkey note their
 /// offset only after commands that are replicated. This one is, and changes nothing.)
-pub(in crate::proxy) const MARK: &[u8] = b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\n0\r\n";
+pub const MARK: &[u8] = b"*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\n0\r\n";
 /// Replaces a request that names capabilities. Valkey ignores unknown capabilities.
 const NO_CAPABILITY: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$4\r\nCAPA\r\n$1\r\n-\r\n";
 /// Replaces a request for notifications of maintenance, which the proxy sends. Every server answers it with `+OK`, and it
@@ -19,11 +20,11 @@ const REFUSED: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$19\r\nMAINT_NOTIFICATIONS\r\n";
 
 /// A change of the data behind the bytes that may be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) struct Edit {
+pub struct Edit {
     /// Number of bytes that are left out.
-    pub(in crate::proxy) without: usize,
+    pub without: usize,
     /// What is sent in their place.
-    pub(in crate::proxy) with: &'static [u8],
+    pub with: &'static [u8],
 }
 
 /// Writes of a session that `WAIT` would not include. Redis notes their offset for each connection, and they came on
@@ -45,7 +46,7 @@ pub(super) enum Lacks {
 impl Ledger {
     /// The same change while a node of the first release takes part. It accepts no request for notifications, and some
     /// clients that were once accepted cannot connect without them.
-    pub(in crate::proxy) fn refuse_notices(&mut self, edit: Edit) -> Edit {
+    pub fn refuse_notices(&mut self, edit: Edit) -> Edit {
         if edit.with != ACCEPTED {
             return edit;
         }

@@ -1,8 +1,9 @@
 //! Requests that a moved session must not send to its new master, because they mean something else
 //! there.
 
-use super::super::commands::{Does, Thing};
-use crate::resp::args;
+use hive_resp::args;
+
+use crate::commands::{Does, Thing};
 
 /// Maximum number of remembered cursors. The oldest are forgotten first.
 const CURSORS_MAX: usize = 64;

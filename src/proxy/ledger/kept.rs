@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
-use super::super::commands::Timeout;
-use crate::resp::{args, put_request};
+use hive_resp::{args, put_request};
+
+use crate::commands::Timeout;
 
 /// Maximum size of a request that is kept.
 const BYTES_MAX: usize = 64 * 1024;

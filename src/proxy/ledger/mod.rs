@@ -6,7 +6,7 @@
 pub(super) mod about;
 mod account;
 mod count;
-pub(super) mod edits;
+pub mod edits;
 mod foreign;
 mod kept;
 mod refused;
@@ -20,17 +20,16 @@ mod writes;
 
 use std::borrow::Cow;
 
+use account::{Account, Mute};
+pub use edits::Edit;
+use edits::Lacks;
+use hive_resp::{Replies, Reply, Request, Requests};
+pub use refused::Mark;
+use replies::Refusal;
+pub use why::{Change, Why};
 use zeroize::Zeroizing;
 
-use super::commands::Setting;
-use crate::resp::{Replies, Reply, Request, Requests};
-use account::{Account, Mute};
-pub(super) use edits::Edit;
-use edits::Lacks;
-pub(super) use refused::Mark;
-use replies::Refusal;
-pub(super) use why::Change;
-pub use why::Why;
+use crate::commands::Setting;
 
 /// The first byte of TLS: the type of a handshake record.
 const TLS: u8 = 0x16;
@@ -40,54 +39,54 @@ pub(super) type Setup = (Zeroizing<Vec<u8>>, u32);
 
 /// What to do with bytes from the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Up {
+pub struct Up {
     /// Number of bytes of the input that may be sent now: complete requests, and the beginning of a
     /// large one. The caller passes the rest again, in front of the next data. The rest is at most
     /// 1 MiB if it is the beginning of a request that has to be understood, otherwise less than 64
     /// KiB.
-    pub(super) send: usize,
+    pub send: usize,
     /// Number of bytes after them that belong to one bulk string and need no parsing. When the
     /// input is sent, they may be spliced. Report them with [`Ledger::skip_request`].
-    pub(super) body: u64,
+    pub body: u64,
     /// After the bytes to be sent comes a request that must not be sent to this master: the session
     /// ends here.
-    pub(super) cut: Option<Why>,
+    pub cut: Option<Why>,
     /// Position of the first request with the text of a script: call [`texts`] with the bytes from
     /// there to `send`.
-    pub(super) scripts: Option<usize>,
+    pub scripts: Option<usize>,
     /// The bytes to be sent are complete requests whose replies have no effect. If the master
     /// refuses them, they can be sent again ([`Ledger::remember`]).
-    pub(super) plain: bool,
+    pub plain: bool,
     /// A request of the proxy follows the bytes to be sent. Pass the input behind it again.
-    pub(super) edit: Option<Edit>,
+    pub edit: Option<Edit>,
 }
 
 /// What to do with bytes from the master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Down {
+pub struct Down {
     /// Number of bytes of the input that may be sent to the client now. The caller passes the rest
     /// again, in front of the next data. The rest is the beginning of an error that the client may
     /// not have to see, or one error for each remembered request.
-    pub(super) send: usize,
+    pub send: usize,
     /// As in [`Up`].
-    pub(super) body: u64,
+    pub body: u64,
     /// After these bytes the master stated, in a switchover, that it did not execute the request.
     /// The client is not informed. [`Ledger::again`] returns the request, if necessary after
     /// [`Ledger::undo`]. Nothing more is read from this master.
-    pub(super) undone: bool,
+    pub undone: bool,
     /// After these bytes the master stated that it dropped the request because it is no longer the
     /// master, and the request cannot be sent again: the session ends here.
-    pub(super) cut: Option<Why>,
+    pub cut: Option<Why>,
     /// The only content is that the timeout of a blocking command has passed. In a switchover this
     /// is safe to send, because it contains no data.
-    pub(super) lapsed: bool,
+    pub lapsed: bool,
     /// After these bytes comes the reply to a request of the proxy. Pass the input behind it again.
-    pub(super) edit: Option<Edit>,
+    pub edit: Option<Edit>,
 }
 
 /// How to handle a request that the old master did not execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Again {
+pub enum Again {
     /// Send it to the new master, before any other data of the client. The session state already
     /// includes it, so do not pass it to [`Ledger::requests`].
     Request(Vec<u8>),
@@ -107,7 +106,7 @@ enum Heard {
 
 /// The state of one session. It is small, because every idle session has one.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub struct Ledger {
     up: Requests,
     down: Replies,
     /// The input of the next call starts with this many bytes that `up` has already parsed.
@@ -127,24 +126,24 @@ impl Ledger {
     /// While `thrifty`, only requests of up to a few hundred bytes are held back. A larger one that
     /// has to be understood is forwarded without parsing, and the session is not followed from then
     /// on.
-    pub(super) fn be_thrifty(&mut self, thrifty: bool) {
+    pub fn be_thrifty(&mut self, thrifty: bool) {
         self.thrifty = thrifty;
     }
 
     /// Inspects data from the client before it is sent. Bytes that may be sent count as sent.
     /// `now`: milliseconds of any steady clock.
-    pub(super) fn requests(&mut self, input: &[u8], now: u64) -> Up {
+    pub fn requests(&mut self, input: &[u8], now: u64) -> Up {
         self.pass(input, now, |_| false)
     }
 
     /// The same while clients are held: only allows the rest of a started request or transaction,
     /// if there is one ([`Ledger::is_midway`]).
-    pub(super) fn finish(&mut self, input: &[u8], now: u64) -> Up {
+    pub fn finish(&mut self, input: &[u8], now: u64) -> Up {
         self.pass(input, now, |ledger| !ledger.is_midway())
     }
 
     /// Records bytes of a request that were forwarded without parsing.
-    pub(super) fn skip_request(&mut self, bytes: u64) {
+    pub fn skip_request(&mut self, bytes: u64) {
         if self.account.tunnel.is_none() && self.up.skip(bytes) {
             self.account.half = false;
         }
@@ -152,7 +151,7 @@ impl Ledger {
 
     /// Inspects data from the master before it is forwarded. `held`: a switchover is in progress,
     /// so that the new master can execute what the old one refuses.
-    pub(super) fn replies(&mut self, input: &[u8], held: bool) -> Down {
+    pub fn replies(&mut self, input: &[u8], held: bool) -> Down {
         let lapsed = held && self.is_lapse(input);
         self.heard = if lapsed { Heard::Lapse } else { Heard::Other };
         let account = &mut self.account;
@@ -222,20 +221,20 @@ impl Ledger {
 
     /// Sets where the last bytes are stored that [`Ledger::requests`] released, if they were plain.
     #[inline]
-    pub(super) fn remember(&mut self, mark: Option<Mark>) {
+    pub fn remember(&mut self, mark: Option<Mark>) {
         self.account.mark = mark;
     }
 
     /// Where the requests are stored that the old master did not execute. [`Ledger::undo`] needs
     /// them.
-    pub(super) fn refused(&self) -> Option<Mark> {
+    pub fn refused(&self) -> Option<Mark> {
         self.account.mark.filter(|_| self.account.may_be_refused())
     }
 
     /// Takes back the outstanding requests, which were the last of these bytes and were refused.
     /// Returns `false` if they cannot be sent again; then the next call of [`Ledger::replies`]
     /// forwards the refusal.
-    pub(super) fn undo(&mut self, sent: Option<&[u8]>) -> bool {
+    pub fn undo(&mut self, sent: Option<&[u8]>) -> bool {
         self.account.mark = None;
         sent.is_some_and(|sent| self.account.undo_plain(sent))
     }
@@ -246,7 +245,7 @@ impl Ledger {
     }
 
     /// Records bytes of a reply that were forwarded without parsing.
-    pub(super) fn skip_reply(&mut self, bytes: u64) {
+    pub fn skip_reply(&mut self, bytes: u64) {
         if self.account.tunnel.is_some() {
             return;
         }
@@ -257,7 +256,7 @@ impl Ledger {
 
     /// Whether nothing is outstanding: no reply except of blocking commands, no half request, and
     /// no open transaction or WATCH. A hold waits for this, for at most 50 ms.
-    pub(super) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         let it = &self.account;
         let quiet = it.sent == it.answered || it.is_blocked();
         // If the protocol cannot be parsed, this is unknown.
@@ -284,12 +283,12 @@ impl Ledger {
 
     /// Whether requests may continue although clients are held: half of a request was sent, or a
     /// transaction is open.
-    pub(super) fn is_midway(&self) -> bool {
+    pub fn is_midway(&self) -> bool {
         self.account.half || self.account.begun.is_any()
     }
 
     /// Whether the next request is held back until all earlier ones are answered, those of the proxy included.
-    pub(super) fn is_early(&self) -> bool {
+    pub fn is_early(&self) -> bool {
         matches!(self.account.lacks, Lacks::Asked { .. }) || (self.early && self.owed() > 0)
     }
 
@@ -299,7 +298,7 @@ impl Ledger {
     }
 
     /// Number of bytes that are held back.
-    pub(super) fn waiting(&self) -> u32 {
+    pub fn waiting(&self) -> u32 {
         self.seen
     }
 
@@ -313,7 +312,7 @@ impl Ledger {
     /// # Errors
     ///
     /// The reason why not.
-    pub(super) fn may_move(&self, change: Change) -> Result<(), Why> {
+    pub fn may_move(&self, change: Change) -> Result<(), Why> {
         self.account.may_move(change)?;
         if self.heard == Heard::Lapse && change == Change::Crash {
             return Err(Why::Stale);
@@ -324,19 +323,19 @@ impl Ledger {
 
     /// Returns, once, the request that was not executed; a blocking one with the rest of its
     /// timeout. Call this before the next [`Ledger::requests`].
-    pub(super) fn again(&mut self, now: u64) -> Option<Again> {
+    pub fn again(&mut self, now: u64) -> Option<Again> {
         self.account.again(now)
     }
 
     /// The session has moved: resets the state of the old connection, but keeps the settings and
     /// the request for [`Ledger::again`].
-    pub(super) fn moved(&mut self) {
+    pub fn moved(&mut self) {
         self.account.moved();
         self.told = 0;
     }
 
     /// The session writes on a shared connection.
-    pub(super) fn writes_shared(&mut self) {
+    pub fn writes_shared(&mut self) {
         self.account.lacks = Lacks::Shared;
     }
 
@@ -347,7 +346,7 @@ impl Ledger {
 
     /// The requests that repeat the settings on a new connection, and the number of their replies,
     /// none of which may be an error. Contains passwords.
-    pub(super) fn replay(&self) -> Setup {
+    pub fn replay(&self) -> Setup {
         self.requests_of(&Setting::ALL)
     }
 
@@ -372,25 +371,25 @@ impl Ledger {
 
     /// The scripts that this session has run or loaded by their SHA-1 (40 lower-case hex digits
     /// each).
-    pub(super) fn scripts(&self) -> &[[u8; 40]] {
+    pub fn scripts(&self) -> &[[u8; 40]] {
         self.account.extra().map_or(&[], |extra| &extra.scripts)
     }
 
     /// The client has sent the text of the script with this SHA-1.
-    pub(super) fn note_text(&mut self, sha: [u8; 40]) {
+    pub fn note_text(&mut self, sha: [u8; 40]) {
         self.account.note_text(sha);
     }
 
     /// The last scripts whose text the client has sent, without those in [`Ledger::scripts`]. It may run them by their
     /// SHA-1 next: ioredis does so after one `EVAL`, even in a transaction, where it cannot repeat the command.
-    pub(super) fn texts(&self) -> &[[u8; 40]] {
+    pub fn texts(&self) -> &[[u8; 40]] {
         self.account.extra().map_or(&[], |extra| &extra.texts)
     }
 }
 
 /// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
 /// not be valid scripts.
-pub(super) fn texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+pub fn texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
     // The beginning of a large request is released when its text is complete.
     let requests = split(sent).filter(|(found, _)| *found != Request::Lost);
     requests.filter_map(|(_, request)| requests::text(request))

@@ -3,9 +3,11 @@
 
 use std::num::NonZeroU64;
 
-use super::super::commands::{self, Does};
+use hive_resp::{Request, args};
+
 use super::split;
-use crate::resp::{Request, args};
+use crate::commands;
+use crate::commands::Does;
 
 /// The answer of a replica to a write, before it checks anything else. (The answer to a script that
 /// writes halfway through is longer.)
@@ -17,22 +19,22 @@ const RUNNERS: [&str; 4] = ["FCALL", "FCALL_RO", "TFCALL", "TFCALLASYNC"];
 
 /// Where the last bytes are stored that [`super::Ledger::requests`] released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) struct Mark(NonZeroU64);
+pub struct Mark(NonZeroU64);
 
 impl Mark {
     /// Maximum length of a stored piece.
-    pub(in crate::proxy) const LONGEST: usize = (1 << 13) - 1;
+    pub const LONGEST: usize = (1 << 13) - 1;
 
     /// Marks a piece of `len` bytes at this position, which must be more than 0.
-    pub(in crate::proxy) fn new(from: u64, len: usize) -> Option<Mark> {
+    pub fn new(from: u64, len: usize) -> Option<Mark> {
         NonZeroU64::new(from << 13 | len as u64).map(Mark)
     }
 
-    pub(in crate::proxy) fn from(self) -> u64 {
+    pub(crate) fn from(self) -> u64 {
         self.0.get() >> 13
     }
 
-    pub(in crate::proxy) fn len(self) -> usize {
+    pub(crate) fn len(self) -> usize {
         self.0.get() as usize & Mark::LONGEST
     }
 }

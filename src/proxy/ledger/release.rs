@@ -1,11 +1,13 @@
 //! Which bytes of a client may be sent now.
 
-use super::super::commands::{self, Does};
+use hive_resp::Request;
+
 use super::account::Mute;
 use super::edits::Lacks;
 use super::requests::{does, logs_in};
 use super::{Ledger, TLS, Up, Why};
-use crate::resp::Request;
+use crate::commands;
+use crate::commands::Does;
 
 impl Ledger {
     /// Releases complete requests, and parts that need not be held back, until `ends`.

@@ -1,12 +1,12 @@
 //! The effects of replies on the session state.
 
-use super::super::commands::{Channels, Setting};
-use super::Why;
+use hive_resp::{Frame, Replies, Words};
+
 use super::account::{Account, What};
 use super::foreign::first_element;
 use super::kept::Kept;
-use super::refused;
-use crate::resp::{Frame, Replies, Words};
+use super::{Why, refused};
+use crate::commands::{Channels, Setting};
 
 /// A master that becomes a replica sends this to all blocked clients, and closes.
 const FORCED: &[u8] = b"-UNBLOCKED force unblock";

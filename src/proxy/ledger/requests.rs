@@ -2,13 +2,15 @@
 
 use std::borrow::Cow;
 
-use super::super::commands::{self, Does, Setting};
-use super::Why;
+use hive_resp::args;
+
 use super::account::{Account, Mute, What};
 use super::edits::Lacks;
-use super::kept::{self, Kept};
+use super::kept::Kept;
 use super::settings::Values;
-use crate::resp::args;
+use super::{Why, kept};
+use crate::commands;
+use crate::commands::{Does, Setting};
 
 /// An incomplete request is held back up to this size,
 const PART_MAX: usize = 32 * 1024;

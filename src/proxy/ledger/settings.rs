@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use hive_resp::{put_request, request_max};
 use zeroize::Zeroizing;
 
-use super::super::commands::Setting;
-use crate::resp::{put_request, request_max};
+use crate::commands::Setting;
 
 /// Maximum size of the values of a session, including unconfirmed ones.
 pub(super) const BYTES_MAX: usize = 16 * 1024;

@@ -1,8 +1,9 @@
 //! What a session needs of a connection that it shares with others.
 
-use super::super::commands::Setting;
+use hive_resp::request;
+
 use super::{Ledger, Setup};
-use crate::resp::request;
+use crate::commands::Setting;
 
 /// Settings on which replies to ordinary requests depend.
 const COMMON: [Setting; 3] = [Setting::Auth, Setting::Protocol, Setting::Db];
@@ -13,7 +14,7 @@ const BINDING: [Setting; 2] = [Setting::NoEvict, Setting::NoTouch];
 
 impl Ledger {
     /// Whether every ordinary request gets its reply on any connection that was set up with [`Ledger::common`].
-    pub(in crate::proxy) fn may_share(&self) -> bool {
+    pub(crate) fn may_share(&self) -> bool {
         let is_bound = self
             .account
             .settings()
@@ -22,17 +23,17 @@ impl Ledger {
     }
 
     /// The requests that set up such a connection, and the number of their replies. Contains passwords.
-    pub(in crate::proxy) fn common(&self) -> Setup {
+    pub(crate) fn common(&self) -> Setup {
         self.requests_of(&COMMON)
     }
 
     /// The requests that give a connection the names of this session, and the number of their replies.
-    pub(in crate::proxy) fn names(&self) -> Setup {
+    pub(crate) fn names(&self) -> Setup {
         self.requests_of(&NAMES)
     }
 
     /// The requests that remove these names.
-    pub(in crate::proxy) fn unname(&self) -> Setup {
+    pub(crate) fn unname(&self) -> Setup {
         let (mut requests, mut replies) = Setup::default();
         let settings = self.account.settings();
         for name in NAMES.iter().filter(|name| settings.is_some_and(|it| it.has(**name))) {
@@ -43,7 +44,7 @@ impl Ledger {
     }
 
     /// Whether the client has logged in.
-    pub(in crate::proxy) fn has_login(&self) -> bool {
+    pub(crate) fn has_login(&self) -> bool {
         self.account.settings().is_some_and(|settings| settings.has(Setting::Auth))
     }
 }

@@ -1,6 +1,6 @@
 //! Why a session cannot continue on another master, and how that one became master.
 
-use crate::election::words;
+use hive_election::words;
 
 words! {
     /// Why a session is closed instead of moved; for counters and metrics.
@@ -39,7 +39,7 @@ words! {
 
 /// How the master changed: the columns of the table in docs/endpoints.md, sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::proxy) enum Change {
+pub enum Change {
     /// A switchover: the new master has everything that the old one acknowledged.
     Planned,
     /// The master failed.

@@ -1,9 +1,10 @@
 //! Which replies wait for copies: those to requests that may write and, with `--sync-reads`, all that may show data.
 
-use super::super::commands::{reads, shows_data};
+use hive_resp::{Replies, Reply, Request, args};
+
 use super::account::{Account, What};
 use super::{Ledger, split};
-use crate::resp::{Replies, Reply, Request, args};
+use crate::commands::{reads, shows_data};
 
 /// What a client gets instead of a reply that was not confirmed.
 const UNCONFIRMED: &[u8] =
@@ -20,50 +21,44 @@ fn any_awaits(sent: &[u8], reads_too: bool) -> bool {
 
 impl Ledger {
     /// How many requests were sent that get a reply.
-    pub(in crate::proxy) fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.account.sent
     }
 
     /// Whether the beginning of a request was sent, and not yet its end.
-    pub(in crate::proxy) fn has_begun(&self) -> bool {
+    pub(crate) fn has_begun(&self) -> bool {
         self.account.half
     }
 
     /// These bytes were let go when so many requests had been sent before. `begun`: they begin with the rest
     /// of a request. `reads_too`: replies to reads wait as well.
-    pub(in crate::proxy) fn note_awaiting(
-        &mut self,
-        before: u64,
-        begun: bool,
-        sent: &[u8],
-        reads_too: bool,
-    ) {
+    pub(crate) fn note_awaiting(&mut self, before: u64, begun: bool, sent: &[u8], reads_too: bool) {
         if begun || any_awaits(sent, reads_too) {
             self.account.awaits_from(before.saturating_sub(u64::from(begun)));
         }
     }
 
     /// Replies to all outstanding requests wait.
-    pub(in crate::proxy) fn await_all(&mut self) {
+    pub(crate) fn await_all(&mut self) {
         self.account.awaits_from(self.account.answered);
     }
 
     /// Whether what the master sends now has to wait. `reads_too`: messages that no request asked for as well. A
     /// script can publish what it has just written.
-    pub(in crate::proxy) fn awaits(&self, reads_too: bool) -> bool {
+    pub(crate) fn awaits(&self, reads_too: bool) -> bool {
         let account = &self.account;
         let awaited = account.extra().is_some_and(|it| account.answered < it.awaiting.1);
         awaited || self.is_tunnel() || (reads_too && self.gets_messages())
     }
 
     /// Whether the master may send messages between the replies.
-    pub(in crate::proxy) fn gets_messages(&self) -> bool {
+    pub(crate) fn gets_messages(&self) -> bool {
         self.account.subscribed || self.account.tracking
     }
 
     /// Takes whole replies that were not confirmed in time. Returns what the client gets, and how many bytes
     /// were taken.
-    pub(in crate::proxy) fn unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
+    pub(crate) fn unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
         let (mut out, mut at) = (Vec::new(), 0);
         let mut scanner = Replies::default();
         while self.account.tunnel.is_none()

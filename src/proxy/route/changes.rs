@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::election::{Keep, Time};
-use crate::proxy::ledger::{Change, Why};
+use hive_election::{Keep, Time};
+
+use crate::ledger::{Change, Why};
 
 /// Number of changes that are remembered. A session that missed more of them is closed.
 const REMEMBERED: usize = 64;
@@ -71,9 +72,10 @@ impl Changes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{forward, routes};
+    use hive_election::Route;
+
     use super::*;
-    use crate::election::Route;
+    use crate::route::tests::{forward, routes};
 
     const CRASH: fn(u64) -> Keep = |before| Keep::Crash { before: Time(before) };
     const PLANNED: fn(u64) -> Keep = |before| Keep::Planned { before: Time(before) };

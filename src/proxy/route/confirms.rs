@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-use crate::net::lock;
-use crate::proxy::Routed;
+use hive_net::lock;
+
+use crate::Routed;
 
 /// Reports each route when all workers have confirmed it.
-pub(in crate::proxy) struct Confirms {
+pub(crate) struct Confirms {
     state: Mutex<State>,
     routed: Routed,
 }
@@ -34,7 +35,7 @@ impl Confirms {
     }
 
     /// Worker `index` uses the route with this count, or a newer one.
-    pub(in crate::proxy) fn confirm(&self, index: usize, count: u64) {
+    pub(crate) fn confirm(&self, index: usize, count: u64) {
         let mut state = lock(&self.state);
         if let Some(applied) = state.applied.get_mut(index) {
             *applied = count.max(*applied);
@@ -43,7 +44,7 @@ impl Confirms {
     }
 
     /// Confirms all routes, because all workers have ended.
-    pub(in crate::proxy) fn confirm_all(&self) {
+    pub(crate) fn confirm_all(&self) {
         let mut state = lock(&self.state);
         state.applied.fill(u64::MAX);
         self.call(state);

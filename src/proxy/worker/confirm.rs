@@ -21,7 +21,7 @@ pub(super) struct Awaiting {
 impl Worker {
     /// Whether enough copies have what came before this marker; if not, wakes the relay in `slot` when they
     /// have.
-    pub(in crate::proxy) fn has_copies(&self, slot: u32, number: u64) -> bool {
+    pub(crate) fn has_copies(&self, slot: u32, number: u64) -> bool {
         let copies = &self.shared.copies;
         if copies.are_there(number) {
             return true;
@@ -33,7 +33,7 @@ impl Worker {
     }
 
     /// Wakes the relay in `slot` a little later.
-    pub(in crate::proxy) fn look_again(&self, slot: u32) {
+    pub(crate) fn look_again(&self, slot: u32) {
         self.await_marker(slot, u64::MAX);
     }
 

@@ -82,7 +82,7 @@ impl Worker {
     }
 
     /// Whether clients are held for so long that those who asked are notified.
-    pub(in crate::proxy) fn is_held_long(&self) -> bool {
+    pub(crate) fn is_held_long(&self) -> bool {
         self.replies.long.get()
     }
 
@@ -99,7 +99,7 @@ impl Worker {
     }
 
     /// Whether a hold is confirmed and still the newest route of this worker.
-    pub(in crate::proxy) fn has_confirmed_hold(&self) -> bool {
+    pub(crate) fn has_confirmed_hold(&self) -> bool {
         self.replies.held.get()
     }
 

@@ -7,14 +7,14 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
+use hive_election::{Route, Time};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
 
 use super::Worker;
-use crate::election::{Route, Time};
-use crate::proxy::clients::{Ask, Client, ClientState, Listing};
-use crate::proxy::front::Session;
+use crate::clients::{Ask, Client, ClientState, Listing};
+use crate::front::Session;
 
 /// The list that is being made.
 #[derive(Default)]
@@ -63,19 +63,19 @@ impl Worker {
         let _ = ask.to.send(self.lists.found.take().listing);
     }
 
-    /// The time since [`crate::proxy::ProxySettings::origin`].
-    pub(in crate::proxy) fn now(&self) -> Time {
+    /// The time since [`crate::ProxySettings::origin`].
+    pub(crate) fn now(&self) -> Time {
         Time(self.shared.settings.origin.elapsed().as_micros() as u64)
     }
 
     /// Whether sessions have to describe themselves now.
     #[inline]
-    pub(in crate::proxy) fn is_listing(&self) -> bool {
+    pub(crate) fn is_listing(&self) -> bool {
         self.lists.running.get()
     }
 
     /// Adds a client with a master to the list. `upstream`: its own connection.
-    pub(in crate::proxy) fn list_session(&self, session: &Session, upstream: Option<&TcpStream>) {
+    pub(crate) fn list_session(&self, session: &Session, upstream: Option<&TcpStream>) {
         let slot = session.seat.slot();
         let held = self.relays.borrow().is_held(slot).then_some(ClientState::Held);
         self.lists.add(slot, || {
@@ -98,10 +98,7 @@ impl Worker {
 }
 
 /// Never ends, and includes a client without a relay in lists meanwhile. `wants`: it needs a master now.
-pub(in crate::proxy) fn describing(
-    session: &Session,
-    wants: bool,
-) -> impl Future<Output = Infallible> {
+pub(crate) fn describing(session: &Session, wants: bool) -> impl Future<Output = Infallible> {
     let mut place = None;
     poll_fn(move |cx| {
         let worker = session.worker();

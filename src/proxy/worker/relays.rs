@@ -3,7 +3,7 @@
 use std::hash::RandomState;
 use std::task::Waker;
 
-use crate::proxy::front::visit;
+use crate::front::visit;
 
 /// Number of relays woken at a time, for example when a generation ends. If ten thousand woke at once, relays
 /// with data to send would wait until all others had disconnected from their old master.
@@ -11,7 +11,7 @@ const BATCH: usize = 32;
 
 /// What the requests of a session wait for.
 #[derive(Clone, Copy)]
-pub(in crate::proxy) enum Wait {
+pub(crate) enum Wait {
     /// The end of a hold.
     Hold,
     /// The gate.
@@ -20,7 +20,7 @@ pub(in crate::proxy) enum Wait {
 
 /// What else a relay waits for, and what has happened to it.
 #[derive(Clone, Copy)]
-pub(in crate::proxy) enum Flag {
+pub(crate) enum Flag {
     /// It moves bytes in one direction only, and is checked regularly for progress.
     HalfClosed,
     /// It waits for the last replies of an old master.
@@ -36,7 +36,7 @@ pub(in crate::proxy) enum Flag {
 
 /// The running relays of a worker, by slot.
 #[derive(Default)]
-pub(in crate::proxy) struct Relays {
+pub(crate) struct Relays {
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
     /// Slots that wait, by [`Wait`].
@@ -83,13 +83,13 @@ impl Relays {
     }
 
     /// Records that the session of this slot reports its scripts in this round. Returns whether it has not done so yet.
-    pub(in crate::proxy) fn runs_scripts(&mut self, slot: u32, round: u32) -> bool {
+    pub(crate) fn runs_scripts(&mut self, slot: u32, round: u32) -> bool {
         self.get(slot).is_none_or(|slot| slot.scripts.replace(round) != Some(round))
     }
 
     /// Makes the requests of this slot wait. If they wait for the end of a hold, no wake-up is lost: the route that
     /// ends the hold wakes this thread after it has seen the hold. See [`super::Worker::stall`] for the gate.
-    pub(in crate::proxy) fn park(&mut self, slot: u32, wait: Wait) {
+    pub(crate) fn park(&mut self, slot: u32, wait: Wait) {
         let is_parked = |it: &mut Slot| std::mem::replace(&mut it.parked[wait as usize], true);
         if self.get(slot).is_some_and(|it| !is_parked(it)) {
             self.parked[wait as usize].push(slot);
@@ -107,7 +107,7 @@ impl Relays {
     }
 
     /// Whether any slot waits for the gate. Then other relays need not read data that they could not forward.
-    pub(in crate::proxy) fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         !self.parked[Wait::Gate as usize].is_empty()
     }
 
@@ -138,7 +138,7 @@ impl Relays {
     }
 
     /// The same for relays whose sessions run scripts.
-    pub(in crate::proxy) fn begin_asking(&mut self) {
+    pub(crate) fn begin_asking(&mut self) {
         self.asking = Some(0);
     }
 

@@ -9,23 +9,22 @@ use std::task::Waker;
 use tokio::net::TcpStream;
 
 use super::{Flag, Worker};
-use crate::proxy::back::Own;
-use crate::proxy::front::meter::Meter;
-use crate::proxy::front::session;
-use crate::proxy::front::{Session, accept};
+use crate::back::Own;
+use crate::front::meter::Meter;
+use crate::front::{Session, accept, session};
 
 /// The slot of a session that has no master.
 const NO_SLOT: u32 = u32::MAX;
 
 /// Where clients arrive: at the write port or the read port.
-pub(in crate::proxy) struct Door {
+pub(crate) struct Door {
     pub(super) worker: Rc<Worker>,
     pub(super) visitors: bool,
 }
 
 impl Door {
     /// Assigns a client that was accepted on this thread to a worker.
-    pub(in crate::proxy) fn receive(self: &Rc<Door>, client: TcpStream) {
+    pub(crate) fn receive(self: &Rc<Door>, client: TcpStream) {
         let (shared, desk) = (&*self.worker.shared, self.worker.desk());
         shared.tally.accepted.fetch_add(1, Ordering::Relaxed);
         let is_here = accept::least_loaded(shared).is_some_and(|least| std::ptr::eq(least, desk));
@@ -53,7 +52,7 @@ impl Door {
 
 /// The place of one client at a worker. The client is counted while this value exists. It is one
 /// pointer in size, because the memory of a task grows in steps of 128 bytes.
-pub(in crate::proxy) struct Seat(Box<Place>);
+pub(crate) struct Seat(Box<Place>);
 
 struct Place {
     door: Rc<Door>,
@@ -64,23 +63,23 @@ struct Place {
 }
 
 impl Seat {
-    pub(in crate::proxy) fn worker(&self) -> &Rc<Worker> {
+    pub(crate) fn worker(&self) -> &Rc<Worker> {
         &self.0.door.worker
     }
 
     /// What is measured of this client.
-    pub(in crate::proxy) fn meter(&self) -> &Meter {
+    pub(crate) fn meter(&self) -> &Meter {
         &self.0.meter
     }
 
     /// The number by which the worker wakes the session, while it has a master.
-    pub(in crate::proxy) fn slot(&self) -> u32 {
+    pub(crate) fn slot(&self) -> u32 {
         self.0.slot.get()
     }
 
     /// The session has a master: its task is woken when the route changes. Further calls do nothing.
     #[inline]
-    pub(in crate::proxy) fn enrol(&self, waker: &Waker) {
+    pub(crate) fn enrol(&self, waker: &Waker) {
         if self.slot() == NO_SLOT {
             let worker = self.worker();
             self.0.slot.set(worker.relays.borrow_mut().enrol(waker.clone(), self.is_visitor()));
@@ -90,7 +89,7 @@ impl Seat {
     }
 
     /// Undoes [`Seat::enrol`].
-    pub(in crate::proxy) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         self.be_busy(false);
         let worker = self.worker();
         if worker.relays.borrow_mut().leave(self.0.slot.replace(NO_SLOT)) {
@@ -102,19 +101,19 @@ impl Seat {
     }
 
     /// Sets or clears a flag of the session, while it has a master. Returns whether the flag has changed.
-    pub(in crate::proxy) fn set(&self, flag: Flag, to: bool) -> bool {
+    pub(crate) fn set(&self, flag: Flag, to: bool) -> bool {
         self.worker().relays.borrow_mut().set(self.slot(), flag, to)
     }
 
     /// Whether the session is to end as soon as it has no open requests.
-    pub(in crate::proxy) fn is_sent_away(&self) -> bool {
+    pub(crate) fn is_sent_away(&self) -> bool {
         let sent_home = || self.worker().relays.borrow().has(self.slot(), Flag::SentHome);
         self.worker().is_draining() || (self.is_visitor() && sent_home())
     }
 
     /// Whether replies are outstanding. A hold waits for them.
     #[inline]
-    pub(in crate::proxy) fn be_busy(&self, busy: bool) {
+    pub(crate) fn be_busy(&self, busy: bool) {
         if self.0.busy.replace(busy) != busy {
             self.worker().count_busy(busy);
         }
@@ -122,7 +121,7 @@ impl Seat {
 
     /// Hands the client to the other proxy of this node if there is no route here, or closes it if
     /// there is no other proxy.
-    pub(in crate::proxy) fn hand_over(self, client: TcpStream) {
+    pub(crate) fn hand_over(self, client: TcpStream) {
         let worker = self.worker().clone();
         // Otherwise the client would be counted twice.
         drop(self);
@@ -133,13 +132,13 @@ impl Seat {
     }
 
     /// Whether the client needs no connection of its own.
-    pub(in crate::proxy) fn shares(&self) -> bool {
+    pub(crate) fn shares(&self) -> bool {
         let shared = &self.worker().shared;
         shared.settings.share && shared.elsewhere.is_none() && !self.is_visitor() && !self.has_own()
     }
 
     /// The client gets its own connection, and keeps it. The first final reason stays.
-    pub(in crate::proxy) fn give_own(&self, why: Own) {
+    pub(crate) fn give_own(&self, why: Own) {
         let own = &self.meter().own;
         if own.replace(own.get().filter(|it| it.is_final()).or(Some(why))).is_none() {
             self.worker().tally().own.add(1);
@@ -147,12 +146,12 @@ impl Seat {
     }
 
     /// Whether it has one, or gets one when it needs a master.
-    pub(in crate::proxy) fn has_own(&self) -> bool {
+    pub(crate) fn has_own(&self) -> bool {
         self.meter().own.get().is_some()
     }
 
     /// Whether the client came through the read endpoint.
-    pub(in crate::proxy) fn is_visitor(&self) -> bool {
+    pub(crate) fn is_visitor(&self) -> bool {
         self.0.door.visitors
     }
 }

@@ -1,7 +1,8 @@
 //! Sessions that wait for the gate.
 
+use hive_election::Time;
+
 use super::{Wait, Worker};
-use crate::election::Time;
 
 impl Worker {
     /// Wakes the sessions that wait for the gate, if it is open.
@@ -25,7 +26,7 @@ impl Worker {
 
     /// Whether the gate is open. If it is closed, the view changes when it opens, for clients
     /// without a master.
-    pub(in crate::proxy) fn gate_is_open(&self) -> bool {
+    pub(crate) fn gate_is_open(&self) -> bool {
         if self.shared.gate.is_open() {
             return true;
         }
@@ -39,7 +40,7 @@ impl Worker {
 
     /// Makes the relay in `slot` wait for the gate. If the gate has opened in the meantime, returns
     /// the time instead.
-    pub(in crate::proxy) fn stall(&self, slot: u32) -> Option<Time> {
+    pub(crate) fn stall(&self, slot: u32) -> Option<Time> {
         let mut relays = self.relays.borrow_mut();
         if !relays.is_stalled() {
             self.desk().mark_stalled();

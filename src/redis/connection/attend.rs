@@ -3,19 +3,19 @@
 
 use std::future::Future;
 
+use hive_election::{Input, OrderError, RedisOrder, RedisView};
 use tokio::time::Instant;
 
 use super::fence;
 use super::keeper::{Charge, Command, Keeper, Stale};
-use crate::election::{Input, OrderError, RedisOrder, RedisView};
-use crate::redis::copies::rescue::Saving;
-use crate::redis::timing::ANSWER_TIMEOUT;
+use crate::copies::rescue::Saving;
+use crate::timing::ANSWER_TIMEOUT;
 
 /// Maximum number of probes of one address that wait for the same answer.
 const PROBES: usize = 8;
 
 /// How a wait ended.
-pub(in crate::redis) enum Attended<T> {
+pub(crate) enum Attended<T> {
     Done(T),
     Late,
     /// A command arrived that cannot wait.
@@ -25,7 +25,7 @@ pub(in crate::redis) enum Attended<T> {
 }
 
 /// A command arrived that cannot wait, or the connection is no longer needed.
-pub(in crate::redis) struct Interrupted;
+pub(crate) struct Interrupted;
 
 impl Keeper {
     /// Waits for `what` until `until`. In the meantime it accepts commands, repeats the last view

@@ -4,25 +4,20 @@
 
 use std::sync::Arc;
 
+use hive_election::RedisAddr;
+use hive_net::boot_time;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{Answer, Link};
-use crate::election::RedisAddr;
-use crate::net::boot_time;
-use crate::redis::timing::{BUSY_AGAIN, LATE};
+use crate::timing::{BUSY_AGAIN, LATE};
 
 /// Late waits before the fence is sent all the same: on a busy machine every one may be late.
 const WAITS: u32 = 3;
 
 /// Sends the fence that the election `ordered` at this time of the boot-time clock, and keeps the connection open until the fence is
 /// lifted, which resets the connection.
-pub(in crate::redis) fn stand(
-    link: Arc<Link>,
-    to: RedisAddr,
-    ordered: u64,
-    lifted: CancellationToken,
-) {
+pub(crate) fn stand(link: Arc<Link>, to: RedisAddr, ordered: u64, lifted: CancellationToken) {
     tokio::spawn(async move {
         let standing = async {
             let order = replica_of(to);
@@ -51,6 +46,6 @@ pub(in crate::redis) fn stand(
 }
 
 /// `REPLICAOF host port`
-pub(in crate::redis) fn replica_of(addr: RedisAddr) -> Vec<String> {
+pub fn replica_of(addr: RedisAddr) -> Vec<String> {
     vec!["REPLICAOF".to_owned(), addr.ip.to_string(), addr.port.to_string()]
 }

@@ -6,6 +6,11 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::{
+    Input, OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView, RunId,
+};
+use hive_net::Alarm;
+use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -13,32 +18,27 @@ use tokio_util::sync::CancellationToken;
 use super::attend::Attended;
 use super::limit::Limit;
 use super::size::Size;
+use crate::board::Board;
 use crate::client::{Answer, Busy, DialError, Dialer, Link};
-use crate::election::{
-    Input, OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView, RunId,
-};
-use crate::net::Alarm;
-use crate::problem::{Code, Problem};
-use crate::redis::board::Board;
-use crate::redis::copies::mend::Rest;
-use crate::redis::copies::rescue::Saving;
-use crate::redis::copies::resync::Resync;
-use crate::redis::copies::shelf::Shelf;
-use crate::redis::facts::Crowd;
-use crate::redis::info::Info;
-use crate::redis::probes::contact::view_of;
-use crate::redis::settings::again::Checked;
-use crate::redis::settings::carry::Carry;
-use crate::redis::settings::kept::Keep;
-use crate::redis::settings::renew::Renewal;
-use crate::redis::settings::wishes::MinReplicas;
-use crate::redis::timing::{BUSY_AGAIN, FULL_SHOWN, LINK_POLL, UNFIT_AGAIN};
+use crate::copies::mend::Rest;
+use crate::copies::rescue::Saving;
+use crate::copies::resync::Resync;
+use crate::copies::shelf::Shelf;
+use crate::facts::Crowd;
+use crate::info::Info;
+use crate::probes::contact::view_of;
+use crate::settings::again::Checked;
+use crate::settings::carry::Carry;
+use crate::settings::kept::Keep;
+use crate::settings::renew::Renewal;
+use crate::settings::wishes::MinReplicas;
+use crate::timing::{BUSY_AGAIN, FULL_SHOWN, LINK_POLL, UNFIT_AGAIN};
 
 /// How many new connections are opened without a pause when each one ends without an answer.
 const RETRIES_AT_ONCE: u32 = 3;
 
 /// The commands of a keeper.
-pub(in crate::redis) enum Command {
+pub(crate) enum Command {
     Order(Job),
     Fence { run_id: RunId, to: RedisAddr, ordered: u64, lifted: CancellationToken },
     Probe { until: Instant },
@@ -49,7 +49,7 @@ pub(in crate::redis) enum Command {
 
 /// An order that has not finished.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct Job {
+pub(crate) struct Job {
     pub id: u64,
     pub run_id: RunId,
     pub order: RedisOrder,
@@ -57,7 +57,7 @@ pub(in crate::redis) struct Job {
 }
 
 /// Which Redis the connection leads to, and the state needed for that kind only.
-pub(in crate::redis) enum Charge {
+pub(crate) enum Charge {
     /// The local Redis.
     Local(Box<Local>),
     /// A remote master.
@@ -65,7 +65,7 @@ pub(in crate::redis) enum Charge {
 }
 
 /// State that exists for the local Redis only.
-pub(in crate::redis) struct Local {
+pub(crate) struct Local {
     pub redis_timeout: Duration,
     /// Whether this process may serve stale data.
     pub stale: Stale,
@@ -73,13 +73,13 @@ pub(in crate::redis) struct Local {
 
 /// `replica-serve-stale-data yes`, set once for each Redis process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::redis) enum Stale {
+pub(crate) enum Stale {
     Refused,
     Wanted,
     Served,
 }
 
-pub(in crate::redis) struct Keeper {
+pub(crate) struct Keeper {
     pub dialer: Dialer,
     pub heartbeat: Duration,
     pub charge: Charge,
@@ -338,7 +338,7 @@ impl Keeper {
         let (access, info) = (self.dialer.access.clone(), info.clone());
         let (masterauth, _) = access.replication();
         let look = async move {
-            crate::redis::settings::checks::first_contact(&link, &access, &info, timeout).await
+            crate::settings::checks::first_contact(&link, &access, &info, timeout).await
         };
         match self.await_answer(look).await {
             Attended::Done(Some(met)) => {
@@ -399,7 +399,7 @@ impl Keeper {
         matches!(self.charge, Charge::Local(_)) && self.board.persistent()
     }
 
-    pub(in crate::redis) fn problem(&mut self, problem: Option<Problem>) {
+    pub(crate) fn problem(&mut self, problem: Option<Problem>) {
         if let Charge::Local(_) = self.charge {
             let all = problem.into_iter().chain(self.trouble.clone());
             let all = all.chain(self.renewal.problems()).chain(self.carry.problems());

@@ -1,13 +1,13 @@
 //! The time limit of an order. An order that is older must not be sent, because the hive may have another leader by now.
 
+use hive_net::boot_time;
 use tokio::time::Instant;
 
-use crate::net::boot_time;
-use crate::redis::timing::{ANSWER_TIMEOUT, LATE};
+use crate::timing::{ANSWER_TIMEOUT, LATE};
 
 /// A time limit on two clocks. Timers use the monotonic one, which stands still while the machine sleeps.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct Limit {
+pub(crate) struct Limit {
     /// When the order fails if Redis does not answer at all.
     pub until: Instant,
     /// The start of the limit, on the boot-time clock.
@@ -31,17 +31,17 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::time::Duration;
 
+    use hive_election::{Id, Input, OrderError, RedisAddr, RedisOrder};
+    use hive_net::lock;
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
 
-    use super::super::keeper::{Charge, Command, Job, Keeper};
     use super::*;
+    use crate::board::Board;
     use crate::client::{Access, Dialer};
-    use crate::election::{Id, Input, OrderError, RedisAddr, RedisOrder};
-    use crate::net::lock;
-    use crate::redis::board::Board;
-    use crate::redis::info::tests::REPLICA;
+    use crate::connection::keeper::{Charge, Command, Job, Keeper};
+    use crate::info::tests::REPLICA;
 
     /// Answers the commands of one connection, and records their names.
     async fn redis(listener: TcpListener, names: Arc<Mutex<Vec<String>>>) -> Option<()> {

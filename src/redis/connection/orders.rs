@@ -12,6 +12,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::{OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::attend::Attended;
@@ -19,9 +20,8 @@ use super::fence::replica_of;
 use super::keeper::{Job, Keeper};
 use super::limit::Limit;
 use crate::client::{Answer, Dialer, Link};
-use crate::election::{OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView};
-use crate::redis::info::Info;
-use crate::redis::timing::{ANSWER_TIMEOUT, BACKLOG_POLL, BACKLOG_TIMEOUT, PROMOTION_UNDONE};
+use crate::info::Info;
+use crate::timing::{ANSWER_TIMEOUT, BACKLOG_POLL, BACKLOG_TIMEOUT, PROMOTION_UNDONE};
 
 /// The result of a step of an order.
 enum Step {
@@ -36,7 +36,7 @@ enum Step {
 impl Keeper {
     /// Executes the current order on a Redis that has just answered. Returns the time until the
     /// next check.
-    pub(in crate::redis) async fn work(&mut self) -> Duration {
+    pub(crate) async fn work(&mut self) -> Duration {
         let asked = Instant::now();
         let mut unanswered: Option<(Arc<Link>, Job)> = None;
         while let (Some(job), Some(link)) = (self.job, self.link.clone()) {
@@ -206,7 +206,7 @@ impl Keeper {
     }
 
     /// Waits like [`Keeper::attend`], but only a newer order interrupts it.
-    pub(in crate::redis) async fn wait<T>(
+    pub(crate) async fn wait<T>(
         &mut self,
         span: Duration,
         what: impl Future<Output = T>,
@@ -278,18 +278,7 @@ fn refuses_writes(info: &str) -> bool {
     info.lines().any(|line| line == "slave_read_only:1")
 }
 
-impl RedisOrder {
-    fn promotes(self) -> bool {
-        matches!(self, RedisOrder::Promote { .. })
-    }
-
-    /// Whether Redis keeps its role, master or replica, after this order.
-    fn leaves_role(self) -> bool {
-        matches!(self, RedisOrder::PauseWrites { .. } | RedisOrder::ResumeWrites)
-    }
-}
-
-pub(in crate::redis) fn command(order: RedisOrder) -> Vec<String> {
+pub(crate) fn command(order: RedisOrder) -> Vec<String> {
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     match order {
         RedisOrder::Park => replica_of(RedisAddr::PARKED),

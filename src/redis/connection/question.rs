@@ -1,19 +1,19 @@
 //! Asks a Redis for its state at every heartbeat, and opens extra connections while it is silent.
 
+use hive_election::RedisView;
+use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
 use super::attend::Attended;
 use super::keeper::Keeper;
 use crate::client::{Answer, DialError};
-use crate::election::RedisView;
-use crate::problem::{Code, Problem};
-use crate::redis::probes::contact::{BoxFuture, Contact, ask, contact};
-use crate::redis::timing::{ANSWER_TIMEOUT, SPARE_KEPT};
+use crate::probes::contact::{BoxFuture, Contact, ask, contact};
+use crate::timing::{ANSWER_TIMEOUT, SPARE_KEPT};
 
 impl Keeper {
     /// Asks Redis for its state, over the existing connection or a new one. Returns `None` if the
     /// keeper was stopped.
-    pub(in crate::redis) async fn question(&mut self) -> Option<Contact> {
+    pub(crate) async fn question(&mut self) -> Option<Contact> {
         let link = self.link.clone().filter(|link| !link.is_over());
         if link.is_none() {
             self.lose_link();

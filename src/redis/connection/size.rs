@@ -4,13 +4,13 @@
 
 use std::collections::VecDeque;
 
-use crate::election::{Passport, RunId};
+use hive_election::{Passport, RunId};
 
 /// Number of answers. With a heartbeat of 200 ms they cover more than the second that Redis needs.
 const ANSWERS: usize = 9;
 
 #[derive(Debug, Default)]
-pub(in crate::redis) struct Size {
+pub(crate) struct Size {
     run: Option<RunId>,
     recent: VecDeque<u64>,
 }
@@ -36,7 +36,7 @@ impl Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redis::info::Info;
+    use crate::info::Info;
 
     fn sizes(said: &[u64]) -> Vec<u64> {
         let text = include_str!("../../../tests/corpus/info/redis-6-2-master");

@@ -1,21 +1,21 @@
 //! Receives copies of the data from any Redis of the hive, for backups.
 
+use hive_election::RedisAddr;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::copy::receive;
 use super::shelf::Title;
-use crate::backup::Part;
-use crate::election::RedisAddr;
-use crate::redis::timing::FILE_ENDS;
-use crate::redis::{RedisSettings, dialer};
+use crate::rdb::Part;
+use crate::timing::FILE_ENDS;
+use crate::{RedisSettings, dialer};
 
 /// Connects to a Redis as a replica that only wants the data. It announces no port and acknowledges
 /// nothing, so neither Redis nor the hive counts it as a copy.
 #[derive(Clone, Debug)]
 pub struct Copier {
-    pub(in crate::redis) settings: RedisSettings,
-    pub(in crate::redis) end: CancellationToken,
+    pub(crate) settings: RedisSettings,
+    pub(crate) end: CancellationToken,
 }
 
 impl Copier {

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use hive_election::Id;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::shelf::Title;
-use crate::backup::Part;
 use crate::client::{Dialer, Wire, WireError, foreign};
-use crate::election::Id;
-use crate::redis::timing::{COPY_AGAIN, COPY_LINGERS, COPY_STALLED};
+use crate::rdb::Part;
+use crate::timing::{COPY_AGAIN, COPY_LINGERS, COPY_STALLED};
 
 /// Number of pieces in the queue between socket and disk.
 const PIECES: usize = 4;
@@ -36,7 +36,7 @@ struct Opened {
 
 /// Receives a copy of this Redis, as long as data arrives. `write` gets it in a thread that may
 /// block, and has `last` for the time after the last byte. Returns its result, or an error.
-pub(in crate::redis) async fn receive<T: Send + 'static>(
+pub(crate) async fn receive<T: Send + 'static>(
     dialer: Dialer,
     last: Duration,
     write: impl FnOnce(Title, mpsc::Receiver<Part>) -> Result<T, String> + Send + 'static,

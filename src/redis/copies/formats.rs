@@ -1,9 +1,10 @@
 //! Which Redis can load the copies of which other one. An older server refuses the format of a
 //! newer one, discards its data, and asks for a copy again at once.
 
-use crate::backup;
-use crate::election::Version;
-use crate::redis::info::Info;
+use hive_election::Version;
+
+use crate::info::Info;
+use crate::rdb;
 
 /// The newest format in this table. An unknown version may have a newer one.
 const NEWEST: u32 = 14;
@@ -25,18 +26,18 @@ fn format(version: Version, valkey: bool) -> Option<u32> {
 }
 
 /// Whether this server can read a file. An unknown version is believed to.
-pub(in crate::redis) fn reads(server: Version, valkey: bool, file: backup::Version) -> bool {
+pub(crate) fn reads(server: Version, valkey: bool, file: rdb::Version) -> bool {
     match file {
-        backup::Version::Redis(version) => {
+        rdb::Version::Redis(version) => {
             format(server, valkey).is_none_or(|newest| version <= newest)
         }
         // Valkey writes this format since version 9.
-        backup::Version::Valkey(_) => valkey && server.major >= 9,
+        rdb::Version::Valkey(_) => valkey && server.major >= 9,
     }
 }
 
 /// Whether `replica` can load the copies of `master`, as far as it is known.
-pub(in crate::redis) fn loads(replica: &Info, master: &Info) -> bool {
+pub fn loads(replica: &Info, master: &Info) -> bool {
     fits(of(replica), of(master))
 }
 
@@ -50,12 +51,12 @@ fn fits(replica: Option<u32>, master: Option<u32>) -> bool {
 
 /// Whether the format is the likely reason if `replica` fails to load the copies of `master`: that one is newer, and its format
 /// is not known here.
-pub(in crate::redis) fn may_be_too_old(replica: &Info, master: &Info) -> bool {
+pub(crate) fn may_be_too_old(replica: &Info, master: &Info) -> bool {
     of(master).is_none() && replica.passport.version < master.passport.version
 }
 
 /// Product and version of the server.
-pub(in crate::redis) fn name(info: &Info) -> String {
+pub fn name(info: &Info) -> String {
     let product = if info.valkey { "Valkey" } else { "Redis" };
     format!("{product} {}", info.passport.version)
 }

@@ -3,6 +3,8 @@
 
 use std::io;
 
+use hive_election::{Id, RedisAddr};
+use hive_resp::SmallRequests;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -11,22 +13,20 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::copy::receive;
 use super::formats;
 use super::shelf::{Room, Shelf};
-use crate::backup::{self, Part, Version};
-use crate::election::{Id, RedisAddr};
-use crate::redis::board::Board;
-use crate::redis::facts::Facts;
-use crate::redis::info::Memory;
-use crate::redis::timing::{ACCEPT_AGAIN, FILE_ENDS, LOADER_AWAITED, LOADER_STALLED};
-use crate::redis::{RedisSettings, dialer};
-use crate::resp::SmallRequests;
+use crate::board::Board;
+use crate::facts::Facts;
+use crate::info::Memory;
+use crate::rdb::{Part, Version};
+use crate::timing::{ACCEPT_AGAIN, FILE_ENDS, LOADER_AWAITED, LOADER_STALLED};
+use crate::{RedisSettings, dialer, rdb};
 
 /// Loads files into the local Redis.
 #[derive(Clone)]
 pub struct Loader {
-    pub(in crate::redis) settings: RedisSettings,
-    pub(in crate::redis) shelf: Option<Shelf>,
-    pub(in crate::redis) board: Board,
-    pub(in crate::redis) facts: watch::Receiver<Facts>,
+    pub settings: RedisSettings,
+    pub(crate) shelf: Option<Shelf>,
+    pub(crate) board: Board,
+    pub(crate) facts: watch::Receiver<Facts>,
 }
 
 /// Where the local Redis gets a file.
@@ -36,7 +36,7 @@ pub struct Source {
 }
 
 /// The local Redis, which waits for the answer to its request for a copy.
-pub(in crate::redis) struct Asking {
+pub struct Asking {
     pub stream: TcpStream,
     /// The request: `PSYNC`, a replication id and an offset.
     pub psync: Vec<String>,
@@ -49,7 +49,7 @@ impl Loader {
     /// # Errors
     ///
     /// Why not, as a sentence that says what to do.
-    pub fn fits(&self, file: &backup::Facts, all_lost: bool) -> Result<(), String> {
+    pub fn fits(&self, file: &rdb::Facts, all_lost: bool) -> Result<(), String> {
         let facts = self.facts.borrow();
         let server = facts.version.unwrap_or_default();
         if !formats::reads(server, facts.valkey, file.version) {
@@ -154,7 +154,7 @@ impl Source {
     }
 
     /// Waits for the Redis, up to its request for a copy.
-    pub(in crate::redis) async fn replica(&self) -> Result<Asking, String> {
+    pub async fn replica(&self) -> Result<Asking, String> {
         let until = Instant::now() + LOADER_AWAITED;
         loop {
             let why = match timeout_at(until, self.listener.accept()).await {

@@ -3,20 +3,20 @@
 
 use std::time::Duration;
 
+use hive_election::{Passport, RedisAddr, RunId, Version};
+use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
 use super::formats::{loads, may_be_too_old, name};
 use super::resync::Failure;
 use crate::client::{Answer, Link};
-use crate::election::{Passport, RedisAddr, RunId, Version};
-use crate::problem::{Code, Problem};
-use crate::redis::connection::attend::Attended;
-use crate::redis::connection::fence::replica_of;
-use crate::redis::connection::keeper::{Charge, Keeper};
-use crate::redis::info::{Info, Memory};
-use crate::redis::probes::contact::contact;
-use crate::redis::settings::values::{get_text, set};
-use crate::redis::timing::{ANSWER_TIMEOUT, COPY_RESTS_MAX, LOAD_RESTS};
+use crate::connection::attend::Attended;
+use crate::connection::fence::replica_of;
+use crate::connection::keeper::{Charge, Keeper};
+use crate::info::{Info, Memory};
+use crate::probes::contact::contact;
+use crate::settings::values::{get_text, set};
+use crate::timing::{ANSWER_TIMEOUT, COPY_RESTS_MAX, LOAD_RESTS};
 
 const BUFFER: &str = "client-output-buffer-limit";
 const BACKLOG: &str = "repl-backlog-size";
@@ -43,7 +43,7 @@ struct Mended {
 impl Keeper {
     /// Detects full resyncs that never complete, explains them, and raises settings of the local
     /// Redis if that helps.
-    pub(in crate::redis) async fn watch_resyncs(&mut self, info: &Info) {
+    pub(crate) async fn watch_resyncs(&mut self, info: &Info) {
         if !matches!(self.charge, Charge::Local(_)) {
             return;
         }
@@ -131,14 +131,14 @@ impl Keeper {
     }
 
     /// Whether the local Redis may not follow this master yet.
-    pub(in crate::redis) fn rests_from(&self, master: RedisAddr) -> bool {
+    pub(crate) fn rests_from(&self, master: RedisAddr) -> bool {
         self.resting.is_some_and(|rest| rest.from == master && Instant::now() < rest.until)
     }
 }
 
 /// A replica that waits before it copies from its master again: each attempt costs the master a fork.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct Rest {
+pub(crate) struct Rest {
     run: RunId,
     from: RedisAddr,
     until: Instant,

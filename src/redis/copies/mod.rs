@@ -2,8 +2,8 @@
 
 pub(super) mod copier;
 pub(super) mod copy;
-pub(super) mod formats;
-pub(super) mod loader;
+pub mod formats;
+pub mod loader;
 pub(super) mod mend;
 pub(super) mod rescue;
 pub(super) mod resync;

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use hive_election::{RedisOrder, RedisRole};
+use hive_status::problem::{Code, Problem};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -12,14 +14,12 @@ use tokio_util::task::AbortOnDropHandle;
 use super::copy::receive;
 use super::shelf::{Room, Shelf};
 use crate::client::{Answer, Dialer};
-use crate::election::{RedisOrder, RedisRole};
-use crate::problem::{Code, Problem};
-use crate::redis::connection::attend::Attended;
-use crate::redis::connection::keeper::{Job, Keeper};
-use crate::redis::timing::{COPY_STALLED, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEWED};
+use crate::connection::attend::Attended;
+use crate::connection::keeper::{Job, Keeper};
+use crate::timing::{COPY_STALLED, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEWED};
 
 /// A save that belongs to an order. Dropping it cancels the save.
-pub(in crate::redis) struct Saving {
+pub(crate) struct Saving {
     order: u64,
     /// The save was over when the time limit of its order was last checked.
     over: bool,
@@ -60,7 +60,7 @@ impl Saving {
 impl Keeper {
     /// Continues a rescue order on a Redis that has just answered. Returns the time to wait, or
     /// `None` when Redis is to be detached.
-    pub(in crate::redis) async fn rescue(&mut self, job: Job) -> Option<Duration> {
+    pub(crate) async fn rescue(&mut self, job: Job) -> Option<Duration> {
         let shelf = self.shelf.clone().filter(|_| job.order == RedisOrder::Rescue)?;
         let begun = self.saving.as_ref().is_some_and(|saving| saving.order == job.id);
         if !begun {
@@ -102,7 +102,7 @@ impl Keeper {
     }
 
     /// The order has ended or was replaced: cancels a running save.
-    pub(in crate::redis) fn drop_saving(&mut self) {
+    pub(crate) fn drop_saving(&mut self) {
         self.tell_saved();
         if self.saving.take().is_some_and(|saving| saving.goes_on()) {
             let redis = &self.dialer.endpoint;
@@ -120,9 +120,8 @@ impl Keeper {
             return true;
         }
         self.paused_here = true;
-        let pause = crate::redis::connection::orders::command(RedisOrder::PauseWrites {
-            ms: RESCUE_PAUSE_MS,
-        });
+        let pause =
+            crate::connection::orders::command(RedisOrder::PauseWrites { ms: RESCUE_PAUSE_MS });
         let asked = async move { link.ask(&pause).await };
         match self.await_answer(asked).await {
             Attended::Done(Answer::Error(text) | Answer::Denied(text)) => {

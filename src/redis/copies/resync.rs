@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hive_election::{Passport, RedisAddr, RedisRole, RunId};
 use tokio::time::Instant;
 
-use crate::election::{Passport, RedisAddr, RedisRole, RunId};
-use crate::redis::info::{Attached, Info};
-use crate::redis::timing::{LINK_EXPECTED, REPLICA_FORGOTTEN, RESYNC_SETTLED};
+use crate::info::{Attached, Info};
+use crate::timing::{LINK_EXPECTED, REPLICA_FORGOTTEN, RESYNC_SETTLED};
 
 /// Maximum number of replicas that are followed.
 const REPLICAS: usize = 64;
@@ -17,7 +17,7 @@ const TRIES: u32 = 2;
 
 /// A repeated failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Failure {
+pub(crate) struct Failure {
     /// The replica as its master names it; `None`: this Redis is the replica.
     pub replica: Option<String>,
     /// Number of failed attempts; 0: the link is down and no attempt was seen, because the transfer
@@ -31,7 +31,7 @@ pub(in crate::redis) struct Failure {
 
 /// The attempts that have not succeeded permanently.
 #[derive(Default)]
-pub(in crate::redis) struct Resync {
+pub(crate) struct Resync {
     run: Option<RunId>,
     /// This run had a copy.
     had_copy: bool,

@@ -1,19 +1,18 @@
 //! The directory for copies that are saved before they are discarded.
 
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::time::SystemTime;
+use std::{fs, io};
 
+use hive_election::ReplId;
+use hive_status::dates::{seconds, utc};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::backup::{Part, UNFINISHED, Unfinished};
-use crate::dates::{seconds, utc};
-use crate::election::ReplId;
-use crate::redis::Rescue;
-use crate::redis::timing::{DRAFT_ABANDONED, DRAFTS_SWEPT};
+use crate::Rescue;
+use crate::rdb::{Part, UNFINISHED, Unfinished};
+use crate::timing::{DRAFT_ABANDONED, DRAFTS_SWEPT};
 
 const PREFIX: &str = "redis-hive_";
 const SUFFIX: &str = ".rdb";
@@ -29,7 +28,7 @@ pub struct Title {
 
 /// Where the room for a copy comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::redis) enum Room {
+pub(crate) enum Room {
     /// The oldest copies are deleted when this one is complete, or when the disk is full.
     Made,
     /// Nothing is deleted, also not for the copy that the master saves afterwards. If that is not possible, there is no copy.
@@ -38,7 +37,7 @@ pub(in crate::redis) enum Room {
 
 /// The directory of one node.
 #[derive(Clone, Debug)]
-pub(in crate::redis) struct Shelf {
+pub(crate) struct Shelf {
     rescue: Rescue,
     /// The node as it appears in file names.
     node: String,
@@ -242,9 +241,10 @@ mod tests {
     use std::thread;
     use std::time::{Duration, UNIX_EPOCH};
 
+    use hive_election::Id;
+
     use super::*;
-    use crate::backup::folder::Folder;
-    use crate::election::Id;
+    use crate::rdb::folder::Folder;
 
     /// A directory with files of these lengths, whose last change was so long ago.
     fn folder(files: &[(&str, usize, Duration)]) -> Folder {

@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
+use hive_election::{Id, RedisAddr, Version};
+
 use super::{ATTACHED, Attached, Clients, InfoError, Memory, Syncs};
 use crate::client::short;
-use crate::election::{Id, RedisAddr, Version};
 
 /// Maximum memory of a process on a 64-bit machine.
 const ADDRESSABLE: u64 = 1 << 47;

@@ -1,10 +1,11 @@
 //! Every field is read, and no odd value of one makes a Redis unusable.
 
-use super::*;
-use crate::election::{Id, RedisAddr};
+use hive_election::{Id, RedisAddr};
 use proptest::prelude::*;
 
-pub(in crate::redis) const REPLICA: &str = "# Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\n\
+use super::*;
+
+pub(crate) const REPLICA: &str = "# Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\n\
     run_id:1111111111111111111111111111111111111111\r\nuptime_in_seconds:7\r\n\
     # Memory\r\nused_memory:9000\r\nused_memory_dataset:4096\r\nmaxmemory:0\r\n# Persistence\r\nloading:0\r\nasync_loading:0\r\n\
     rdb_changes_since_last_save:3\r\nrdb_last_bgsave_status:ok\r\naof_last_write_status:ok\r\n# Replication\r\nrole:slave\r\n\

@@ -5,21 +5,21 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::RedisView;
+use hive_status::problem::{Code, Problem};
 use tokio::time::timeout;
 
+use crate::CHECK_NAME;
 use crate::client::{Access, Answer, Busy, DialError, Dialer, Endpoint, Link, Who};
-use crate::election::RedisView;
-use crate::problem::{Code, Problem};
-use crate::redis::CHECK_NAME;
-use crate::redis::info::{Info, InfoError};
+use crate::info::{Info, InfoError};
 
-pub(in crate::redis) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The answer to `INFO`, with its connection.
-pub(in crate::redis) type Contact = Result<(Arc<Link>, Answer), DialError>;
+pub(crate) type Contact = Result<(Arc<Link>, Answer), DialError>;
 
 /// Asks over an existing connection.
-pub(in crate::redis) fn ask(link: Arc<Link>) -> BoxFuture<Contact> {
+pub(crate) fn ask(link: Arc<Link>) -> BoxFuture<Contact> {
     Box::pin(async move {
         let answer = link.info().await;
         Ok((link, answer))
@@ -27,7 +27,7 @@ pub(in crate::redis) fn ask(link: Arc<Link>) -> BoxFuture<Contact> {
 }
 
 /// Connects and asks.
-pub(in crate::redis) fn contact(dialer: Dialer) -> BoxFuture<Contact> {
+pub fn contact(dialer: Dialer) -> BoxFuture<Contact> {
     Box::pin(async move { dialer.contact().await })
 }
 
@@ -36,7 +36,7 @@ pub(in crate::redis) fn contact(dialer: Dialer) -> BoxFuture<Contact> {
 /// # Errors
 ///
 /// Why a node cannot use this Redis.
-pub(crate) async fn ask_local(
+pub async fn ask_local(
     access: &Access,
     local: Endpoint,
     limit: Duration,
@@ -62,7 +62,7 @@ pub(crate) async fn ask_local(
 }
 
 /// Why a Redis cannot be used: the problem, and the text after the address.
-pub(in crate::redis) type Unfit = (Code, String);
+pub(crate) type Unfit = (Code, String);
 
 fn busy(why: Busy) -> Unfit {
     let busy = |with: &str| (Code::RedisBusy, with.to_owned());
@@ -75,7 +75,7 @@ fn busy(why: Busy) -> Unfit {
 }
 
 /// What an answer to `INFO` means, with the reason if this Redis cannot be used.
-pub(in crate::redis) fn view_of(answer: &Answer) -> (RedisView, Option<Info>, Option<Unfit>) {
+pub fn view_of(answer: &Answer) -> (RedisView, Option<Info>, Option<Unfit>) {
     let unfit = |code, reason: String| (RedisView::Unfit, None, Some((code, reason)));
     let unusable = |reason: String| unfit(Code::RedisUnusable, reason);
     match answer {
@@ -99,7 +99,7 @@ pub(in crate::redis) fn view_of(answer: &Answer) -> (RedisView, Option<Info>, Op
 }
 
 /// The same for a Redis that could not be asked.
-pub(in crate::redis) fn view_at(contact: &Contact) -> (RedisView, Option<Info>, Option<Unfit>) {
+pub(crate) fn view_at(contact: &Contact) -> (RedisView, Option<Info>, Option<Unfit>) {
     match contact {
         Err(DialError::Refused) => (RedisView::Gone, None, None),
         Err(DialError::Unreachable) => (RedisView::Silent, None, None),

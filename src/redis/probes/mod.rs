@@ -1,6 +1,6 @@
 //! Single questions to Redis servers.
 
-pub(super) mod contact;
+pub mod contact;
 pub(super) mod outside;
 pub(super) mod remote;
 pub(super) mod rights;

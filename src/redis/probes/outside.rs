@@ -5,23 +5,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hive_election::{RedisAddr, RedisView, Version};
+use hive_status::problem::{Code, Problem};
 use tokio::time::timeout;
 
 use super::contact::{Contact, Unfit, contact, view_at};
+use crate::CHECK_NAME;
 use crate::client::{Access, Answer, DialError, Dialer, Endpoint, Link, short};
-use crate::election::{RedisAddr, RedisView, Version};
-use crate::problem::{Code, Problem};
-use crate::redis::CHECK_NAME;
-use crate::redis::settings::values::read;
-use crate::redis::timing::REASON_SEARCHED;
+use crate::settings::values::read;
+use crate::timing::REASON_SEARCHED;
 
 /// Asks the local Redis for its state at the address that other nodes use.
-pub(in crate::redis) async fn ask(others: &Dialer, limit: Duration) -> Contact {
+pub(crate) async fn ask(others: &Dialer, limit: Duration) -> Contact {
     timeout(limit, contact(others.clone())).await.unwrap_or(Err(DialError::Unreachable))
 }
 
 /// Judges the answer to [`ask`], and searches the settings behind `local` for the reason of a refusal.
-pub(in crate::redis) async fn look(local: Dialer, others: &Dialer, asked: Contact) -> Outcome {
+pub(crate) async fn look(local: Dialer, others: &Dialer, asked: Contact) -> Outcome {
     let (view, _, refusal) = view_at(&asked);
     // If Redis only closes the connection, protected mode can be the reason: it sends an error and closes, possibly
     // before it reads the question.
@@ -36,7 +36,7 @@ pub(in crate::redis) async fn look(local: Dialer, others: &Dialer, asked: Contac
 }
 
 /// Whether clients without a login can read the data of a Redis at which the nodes log in. `None`: it did not say so.
-pub(in crate::redis) async fn is_open(others: &Dialer, limit: Duration) -> Option<bool> {
+pub(crate) async fn is_open(others: &Dialer, limit: Duration) -> Option<bool> {
     if !others.access.has_password() {
         return Some(false);
     }
@@ -59,7 +59,7 @@ pub(in crate::redis) async fn is_open(others: &Dialer, limit: Duration) -> Optio
 
 /// The result of a test.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::redis) struct Outcome {
+pub(crate) struct Outcome {
     pub view: RedisView,
     pub shut: Option<Problem>,
 }

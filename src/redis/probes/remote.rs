@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hive_election::{Input, Kept, RedisAddr, RedisRole, RedisView, RunId};
+use hive_net::lock;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::contact::{contact, view_at};
 use crate::client::Dialer;
-use crate::election::{Input, Kept, RedisAddr, RedisRole, RedisView, RunId};
-use crate::net::lock;
-use crate::redis::settings::kept;
+use crate::settings::kept;
 
 /// Maximum number of simultaneous probes. Further ones wait, within their own time limit.
 const AT_ONCE: usize = 64;
 /// Maximum number of addresses with a running probe. Further questions count as unanswered.
 const ADDRESSES: usize = 1024;
 
-pub(in crate::redis) struct Probes {
+pub(crate) struct Probes {
     deadline: Duration,
     inputs: mpsc::Sender<Input>,
     end: CancellationToken,

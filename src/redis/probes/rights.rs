@@ -3,14 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hive_election::{RedisView, RunId};
+use hive_net::lock;
+use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
 
 use super::contact::{Contact, view_of};
 use crate::client::{Answer, Link};
-use crate::election::{RedisView, RunId};
-use crate::net::lock;
-use crate::problem::{Code, Problem};
-use crate::redis::timing::{CLOSED_CHECKED, CREDENTIALS_CHECKED};
+use crate::timing::{CLOSED_CHECKED, CREDENTIALS_CHECKED};
 
 /// With this setting a replica of a Valkey takes its copy over a second connection, with `SYNC`.
 const DUAL_CHANNEL: &str = "dual-channel-replication-enabled";
@@ -21,7 +21,7 @@ const DUAL_CHANNEL: &str = "dual-channel-replication-enabled";
 /// `ACL DRYRUN` needs Redis 7.0 and a right of its own, so the commands are really sent, in one
 /// write. Redis checks the right first. Then it refuses to begin a copy, because the answer to the
 /// command before is not sent yet. That counts as an error in `INFO errorstats`.
-pub(crate) async fn refused(link: &Link) -> Option<Vec<&'static str>> {
+pub async fn refused(link: &Link) -> Option<Vec<&'static str>> {
     let dual = link.ask(&["CONFIG", "GET", DUAL_CHANNEL]).await;
     let dual = matches!(dual, Answer::List(pair) if pair.get(1).is_some_and(|it| it == "yes"));
     let mut commands = vec![vec!["REPLCONF"], vec!["PSYNC", "?", "no-offset"]];
@@ -37,17 +37,17 @@ pub(crate) async fn refused(link: &Link) -> Option<Vec<&'static str>> {
 }
 
 /// The problem of the Redis at this address, if it refuses any commands.
-pub(crate) fn problem(at: &dyn std::fmt::Display, refused: &[&str]) -> Option<Problem> {
+pub fn problem(at: &dyn std::fmt::Display, refused: &[&str]) -> Option<Problem> {
     (!refused.is_empty()).then(|| Problem::new(Code::CopyRights, &[at, &refused.join(", ")]))
 }
 
 /// The latest test of the local Redis.
 #[derive(Clone, Default)]
-pub(in crate::redis) struct Rights(Arc<Mutex<Option<Tested>>>);
+pub(crate) struct Rights(Arc<Mutex<Option<Tested>>>);
 
 /// The result of a test.
 #[derive(Clone)]
-pub(in crate::redis) struct Tested {
+pub(crate) struct Tested {
     pub run_id: RunId,
     pub refused: Vec<&'static str>,
     at: Instant,
@@ -88,8 +88,9 @@ fn denials(info: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use hive_election::Id;
+
     use super::*;
-    use crate::election::Id;
 
     #[test]
     fn a_redis_that_passed_is_tested_again_after_a_denial_or_an_hour() {

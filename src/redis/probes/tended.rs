@@ -5,22 +5,22 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use hive_election::{Id, Input, NodeId, RedisAddr, RunId};
+use hive_net::lock;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::CLIENT_NAME;
 use crate::client::{Dialer, Wire, WireError, foreign};
-use crate::election::{Id, Input, NodeId, RedisAddr, RunId};
-use crate::net::lock;
-use crate::redis::CLIENT_NAME;
-use crate::redis::timing::TENDED_ANSWERS;
+use crate::timing::TENDED_ANSWERS;
 
 /// Maximum number of simultaneous questions. Further ones are not asked.
 const AT_ONCE: usize = 8;
 /// Maximum size of `INFO server`.
 const INFO_MAX: usize = 64 << 10;
 
-pub(in crate::redis) struct Tending {
+pub(crate) struct Tending {
     inputs: mpsc::Sender<Input>,
     end: CancellationToken,
     asking: Arc<Mutex<BTreeSet<(RedisAddr, NodeId)>>>,

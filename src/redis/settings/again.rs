@@ -1,18 +1,18 @@
 //! Checks the settings of the local Redis again while there is something to report: people may have changed them since then,
 //! or granted the missing rights.
 
+use hive_status::problem::Problem;
 use tokio::time::Instant;
 
 use super::checks::first_contact;
-use crate::problem::Problem;
-use crate::redis::connection::attend::Attended;
-use crate::redis::connection::keeper::{Charge, Keeper};
-use crate::redis::info::Info;
-use crate::redis::timing::SETTINGS_CHECKED;
+use crate::connection::attend::Attended;
+use crate::connection::keeper::{Charge, Keeper};
+use crate::info::Info;
+use crate::timing::SETTINGS_CHECKED;
 
 /// What the last check has reported.
 #[derive(Default)]
-pub(in crate::redis) struct Checked {
+pub(crate) struct Checked {
     found: Vec<Problem>,
     at: Option<Instant>,
 }
@@ -30,7 +30,7 @@ impl Checked {
 
 impl Keeper {
     /// Returns `false` if the connection is no longer needed.
-    pub(in crate::redis) async fn check_again(&mut self, info: &Info) -> bool {
+    pub(crate) async fn check_again(&mut self, info: &Info) -> bool {
         // An import needs other settings.
         let imports = self.plain.is_some() || info.passport.takes_file();
         if !self.checked.is_due() || self.job.is_some() || imports {

@@ -13,33 +13,33 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use hive_election::{RedisAddr, RedisRole, RunId, Version};
+use hive_net::lock;
+use hive_status::problem::{Code, Problem};
+use list::{ALL, CARRIED, common};
+use memory::{Memory, Seen, Successor};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
+use users::Question;
 
 use super::values::{Values, read, set};
 use crate::client::{Answer, Dialer, Link, short};
-use crate::election::{RedisAddr, RedisRole, RunId, Version};
-use crate::net::lock;
-use crate::problem::{Code, Problem};
-use crate::redis::connection::attend::{Attended, Interrupted};
-use crate::redis::connection::keeper::{Charge, Keeper};
-use crate::redis::info::Info;
-use crate::redis::timing::{
+use crate::connection::attend::{Attended, Interrupted};
+use crate::connection::keeper::{Charge, Keeper};
+use crate::info::Info;
+use crate::timing::{
     SETTINGS_COMPARED, SETTINGS_READ, SUCCESSOR_LAST_VISIT, SUCCESSOR_VISIT, SUCCESSORS_COMPARED,
 };
-use list::{ALL, CARRIED, common};
-use memory::{Memory, Seen, Successor};
-use users::Question;
 
 /// Maximum number of names in a problem.
 const NAMED: usize = 10;
 
 /// The possible next masters, as the node sets them.
-pub(in crate::redis) type Successors = Arc<Mutex<Vec<Successor>>>;
+pub(crate) type Successors = Arc<Mutex<Vec<Successor>>>;
 
 /// The state of the connection task of the local Redis.
 #[derive(Default)]
-pub(in crate::redis) struct Carry {
+pub(crate) struct Carry {
     pub successors: Successors,
     run: Option<RunId>,
     memory: Memory,
@@ -108,7 +108,7 @@ fn note(memory: &mut Memory, at: Successor, visited: Visited) {
 
 impl Keeper {
     /// Reads and copies the settings of the local Redis, which has just answered.
-    pub(in crate::redis) async fn carry_over(&mut self) -> Result<(), Interrupted> {
+    pub(crate) async fn carry_over(&mut self) -> Result<(), Interrupted> {
         let (Charge::Local(_), Some(run), Some(passport)) = (&self.charge, self.run, self.passport)
         else {
             return Ok(());
@@ -209,7 +209,7 @@ impl Keeper {
     }
 
     /// A connection to another Redis of the hive, for a short question.
-    pub(in crate::redis) fn dialer_to(&self, at: RedisAddr, purpose: &str) -> Dialer {
+    pub(crate) fn dialer_to(&self, at: RedisAddr, purpose: &str) -> Dialer {
         let client_name = format!("{}-{purpose}", self.dialer.client_name);
         let access = self.dialer.access.clone();
         Dialer { endpoint: at.into(), access, who: None, client_name }
@@ -217,7 +217,7 @@ impl Keeper {
 
     /// The part that a switchover waits for. Clients are held, so their settings are final. The
     /// rest continues in the background.
-    pub(in crate::redis) async fn carry_last(&mut self, link: Arc<Link>) -> Attended<()> {
+    pub(crate) async fn carry_last(&mut self, link: Arc<Link>) -> Attended<()> {
         let (Charge::Local(_), Some(passport)) = (&self.charge, self.passport) else {
             return Attended::Done(());
         };

@@ -3,17 +3,16 @@
 
 use std::time::Duration;
 
+use hive_election::{RedisRole, Version};
+use hive_status::problem::{Code, Problem};
 use secrecy::{ExposeSecret, SecretString};
 use zeroize::Zeroizing;
 
-use crate::client::{Access, Answer, Link, short};
-use crate::election::{RedisRole, Version};
-use crate::problem::{Code, Problem};
-use crate::redis::facts::{BootFence, Facts};
-use crate::redis::info::Info;
-use crate::redis::timing::JUST_STARTED;
-
 use super::values::{Values, read, set, text_of};
+use crate::client::{Access, Answer, Link, short};
+use crate::facts::{BootFence, Facts};
+use crate::info::Info;
+use crate::timing::JUST_STARTED;
 
 /// Settings that can be corrected on a running Redis, with their required values.
 pub const LIVE: [(&str, &str); 6] = [
@@ -29,14 +28,14 @@ pub const LIVE: [(&str, &str); 6] = [
 pub(super) const TLS_REPLICATION: &str = "tls-replication";
 
 /// `replica-serve-stale-data`, which is `no` at the start and `yes` once the copy was current.
-pub(in crate::redis) const STALE: &str = "replica-serve-stale-data";
+pub(crate) const STALE: &str = "replica-serve-stale-data";
 
 /// Persistence, with the values that turn it off.
 const PERSISTENCE: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
 /// The setting after which a script makes Redis answer `-BUSY`, in milliseconds, and its name before 7.0.
 const BUSY_THRESHOLD: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 /// Settings that are judged and not corrected.
-pub(crate) const READ: [&str; 5] =
+pub const READ: [&str; 5] =
     [STALE, PERSISTENCE[0].0, PERSISTENCE[1].0, BUSY_THRESHOLD[0], BUSY_THRESHOLD[1]];
 
 /// Before this version a fenced Redis that refuses stale data still answers `PING`. A replica that
@@ -46,7 +45,7 @@ pub(crate) const READ: [&str; 5] =
 const NO_STALE_PING: Version = Version { major: 7, minor: 0, patch: 0 };
 
 /// The result of the first contact.
-pub(in crate::redis) struct Met {
+pub(crate) struct Met {
     pub facts: Facts,
     /// It refused the password that replicas use for their master.
     pub locked_out: bool,
@@ -54,7 +53,7 @@ pub(in crate::redis) struct Met {
 
 /// Compares the settings with the required ones and corrects the ones with another value. Returns `None` if
 /// the connection broke or Redis became busy; the caller then tries again.
-pub(in crate::redis) async fn first_contact(
+pub(crate) async fn first_contact(
     link: &Link,
     access: &Access,
     info: &Info,
@@ -183,13 +182,13 @@ async fn correct(
 }
 
 /// The text about a changed password, which contains neither the old nor the new one.
-pub(in crate::redis) const MASTERAUTH_SET: &str = "masterauth: set";
+pub(crate) const MASTERAUTH_SET: &str = "masterauth: set";
 
 /// Redis refused the value. Its error could quote the arguments, so it is not repeated.
-pub(in crate::redis) struct Refused;
+pub(crate) struct Refused;
 
 /// Sets `masterauth` if it differs, and returns whether it did. `None` if Redis did not answer.
-pub(in crate::redis) async fn set_masterauth(
+pub(crate) async fn set_masterauth(
     link: &Link,
     password: &SecretString,
 ) -> Option<Result<bool, Refused>> {
@@ -204,7 +203,7 @@ pub(in crate::redis) async fn set_masterauth(
 }
 
 /// Settings that are the operator's choice and unusual, each with the flag to change.
-pub(crate) fn oddities(values: &Values, redis_timeout: Duration) -> Vec<(&'static str, Problem)> {
+pub fn oddities(values: &Values, redis_timeout: Duration) -> Vec<(&'static str, Problem)> {
     let mut found = Vec::new();
     for (name, usual) in PERSISTENCE {
         if let Some(value) = values.get(name).filter(|value| *value != usual) {

@@ -3,12 +3,13 @@
 
 use std::fmt::Write as _;
 
+use hive_election::{Epoch, Id, Input, Kept, KeptCopy, KeptSync, RunId, Term};
+use hive_status::problem::{Code, Problem};
+
 use super::values;
 use crate::client::Link;
-use crate::election::{Epoch, Id, Input, Kept, KeptCopy, KeptSync, RunId, Term};
-use crate::problem::{Code, Problem};
-use crate::redis::connection::attend::{Attended, Interrupted};
-use crate::redis::connection::keeper::{Charge, Keeper};
+use crate::connection::attend::{Attended, Interrupted};
+use crate::connection::keeper::{Charge, Keeper};
 
 /// The second one is for Redis 6.2, which lacks the first. Newer servers limit its length.
 const SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
@@ -22,7 +23,7 @@ const TRIES: u32 = 8;
 
 /// The text to store in a Redis, valid for one run.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct Keep {
+pub(crate) struct Keep {
     pub run_id: RunId,
     pub kept: Kept,
 }
@@ -109,7 +110,7 @@ fn long(text: &str) -> Option<Id> {
 }
 
 /// The text in the Redis of this run. The outer `None`: no answer came.
-pub(in crate::redis) async fn read(link: &Link, run_id: RunId) -> Option<Option<Kept>> {
+pub async fn read(link: &Link, run_id: RunId) -> Option<Option<Kept>> {
     for setting in SETTINGS {
         if let Some(text) = values::text_of(link, setting).await? {
             return Some(parse(&text, run_id));
@@ -128,7 +129,7 @@ async fn store(link: &Link, text: &str) -> Option<Result<(), String>> {
 
 impl Keeper {
     /// Reads the text of a new run before anything else is reported of it. `false`: the keeper was stopped.
-    pub(in crate::redis) async fn read_kept(&mut self, run_id: RunId) -> bool {
+    pub(crate) async fn read_kept(&mut self, run_id: RunId) -> bool {
         for _ in 0..TRIES {
             let Some(link) = self.link.clone().filter(|_| self.kept_of != Some(run_id)) else {
                 return true;
@@ -150,7 +151,7 @@ impl Keeper {
 
     /// Stores the wanted text in this run. If Redis refuses, this is not repeated: a restarted sidecar then knows no
     /// terms, and copies are compared by offset.
-    pub(in crate::redis) async fn set_kept(&mut self) -> Result<(), Interrupted> {
+    pub(crate) async fn set_kept(&mut self) -> Result<(), Interrupted> {
         let Some(keep) = self.keep.filter(|keep| self.run == Some(keep.run_id)) else {
             return Ok(());
         };

@@ -4,24 +4,24 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::checks::{MASTERAUTH_SET, set_masterauth};
 use super::values::{get_text, set};
 use crate::client::{Answer, Credentials, DialError, Link, Used, Who};
-use crate::problem::{Code, Problem};
-use crate::redis::connection::attend::Interrupted;
-use crate::redis::connection::keeper::{Charge, Keeper};
-use crate::redis::probes::contact::Contact;
-use crate::redis::timing::{CREDENTIALS_CHECKED, TRIAL_AGAIN, TRIAL_TIMEOUT};
+use crate::connection::attend::Interrupted;
+use crate::connection::keeper::{Charge, Keeper};
+use crate::probes::contact::Contact;
+use crate::timing::{CREDENTIALS_CHECKED, TRIAL_AGAIN, TRIAL_TIMEOUT};
 
 /// Setting this makes Redis reload all its certificates, even if the value is the same.
 const CERTIFICATE: &str = "tls-cert-file";
 
 /// The running test, and the last results.
 #[derive(Default)]
-pub(in crate::redis) struct Renewal {
+pub(crate) struct Renewal {
     trial: Option<Trial>,
     /// The last tested credentials, and the time of the test.
     tried: Option<(u64, Instant)>,
@@ -67,7 +67,7 @@ impl Renewal {
 
 impl Keeper {
     /// Reports the credentials of the open connection.
-    pub(in crate::redis) fn note_access(&mut self) {
+    pub(crate) fn note_access(&mut self) {
         let Some(link) = self.link.clone() else { return };
         let used = link.used();
         let (this, at) = (Arc::downgrade(&link), (used.with.generation, used.line));
@@ -82,7 +82,7 @@ impl Keeper {
     }
 
     /// Continues with new credentials, on a Redis that has just answered.
-    pub(in crate::redis) async fn renew(&mut self) -> Result<(), Interrupted> {
+    pub(crate) async fn renew(&mut self) -> Result<(), Interrupted> {
         if let Some(tried) = self.tried_well().await {
             // Earlier complaints about the open connection no longer apply.
             self.renewal.noted = None;

@@ -1,28 +1,28 @@
 //! Wanted settings of a Redis, which are repeated until its run has accepted them.
 
+use hive_election::{RedisAddr, RunId};
+use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
 use super::checks::{STALE, TLS_REPLICATION};
 use super::values;
-use crate::election::{RedisAddr, RunId};
-use crate::problem::{Code, Problem};
-use crate::redis::connection::attend::Interrupted;
-use crate::redis::connection::keeper::{Charge, Keeper, Stale};
-use crate::redis::timing::SETTINGS_CHECKED;
+use crate::connection::attend::Interrupted;
+use crate::connection::keeper::{Charge, Keeper, Stale};
+use crate::timing::SETTINGS_CHECKED;
 
 /// Number of replicas that a master needs to accept writes.
 const MIN_REPLICAS: &str = "min-replicas-to-write";
 
 /// This setting for one run of Redis.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::redis) struct MinReplicas {
+pub(crate) struct MinReplicas {
     pub run_id: RunId,
     pub replicas: u32,
 }
 
 impl Keeper {
     /// Applies the wanted settings on a Redis that has just answered.
-    pub(in crate::redis) async fn grant_wishes(&mut self) -> Result<(), Interrupted> {
+    pub(crate) async fn grant_wishes(&mut self) -> Result<(), Interrupted> {
         self.set_kept().await?;
         let master = self.passport.and_then(|passport| passport.upstream);
         self.set_tls_replication(master).await?;
@@ -44,7 +44,7 @@ impl Keeper {
 
     /// Lets the local Redis copy from this master. Where the others use TLS, the sidecar still sends a file without:
     /// it may have no certificate for that, and both are on one machine.
-    pub(in crate::redis) async fn set_tls_replication(
+    pub(crate) async fn set_tls_replication(
         &mut self,
         master: Option<RedisAddr>,
     ) -> Result<(), Interrupted> {

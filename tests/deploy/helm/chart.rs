@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
+use hive_test_support::tools::{root, run, tool};
 use serde_json::Value;
 
 use crate::render::parse_yaml;
-use crate::tools::{root, run, tool};
 
 /// The name of the release: with it objects have the names that kustomize gives them.
 pub const RELEASE: &str = "redis-hive";

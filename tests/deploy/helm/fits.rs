@@ -4,13 +4,12 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use hive_test_support::tools::run;
 use serde_json::json;
 
 use super::chart::{EVERYTHING, KUBERNETES, dir, examples, helms, objects, render_as, rendered};
-use crate::rules;
 use crate::schemas::{OLD_VERSIONS, VERSIONS, distinct, validate};
-use crate::settings;
-use crate::tools::run;
+use crate::{rules, settings};
 
 fn lint(helm: &Path, values: &str) -> Output {
     let mut command = Command::new(helm);

@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
+use hive_test_support::tools::run;
 use serde_json::{Value, json};
 
 use super::chart::{RELEASE, dir, helms};
-use crate::tools::run;
 
 /// The kinds that the chart makes by default, each with its group and its name in paths.
 const KINDS: [(&str, &str, &str); 8] = [

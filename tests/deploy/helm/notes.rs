@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
+use hive_test_support::tools::{stdout, tool};
+
 use super::chart::{EVERYTHING, RELEASE, dir};
-use crate::tools::{stdout, tool};
 
 /// Values, what is said then, and what is not.
 const NOTES: &[(&str, &[&str], &[&str])] = &[

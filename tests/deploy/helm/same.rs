@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use hive_test_support::tools::root;
 use serde_json::Value;
 
 use super::chart::{KUBERNETES, RELEASE, examples, file, helms, objects, render_as, rendered};
 use crate::markdown::blocks;
 use crate::render::{self, Rendered, config_map, of_kind, parse_yaml, without_hash};
-use crate::tools::root;
 
 /// What Helm adds, and a hash that does for rollouts what kustomize does by names.
 const OF_HELM: [&str; 5] = [

@@ -3,11 +3,11 @@
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
+use hive_test_support::tools::stdout;
 use serde_json::{Value, json};
 
 use super::chart::{dir, helms};
 use crate::render::{of_kind, parse_yaml};
-use crate::tools::stdout;
 
 /// Prometheus tells the hives of one release apart: alerts count the masters of each `job`.
 #[test]

@@ -179,7 +179,7 @@ const NO_SETTINGS: &[&str] = &[
 #[test]
 fn the_settings_are_flags() {
     use clap::Args as _;
-    let command = redis_hive::config::Flags::augment_args(clap::Command::new("run"));
+    let command = hive_config::Flags::augment_args(clap::Command::new("run"));
     let flags: Vec<&str> = command.get_arguments().filter_map(|flag| flag.get_long()).collect();
     let schema = schema();
     let settings = schema

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use hive_test_support::tools::root;
 use serde_json::Value;
 
 use super::queries::{RULES, named, of_rules};
 use super::{Folder, file, said};
 use crate::render::parse_yaml;
-use crate::tools::root;
 
 const SEVERITIES: [&str; 3] = ["critical", "warning", "info"];
 const RUNBOOK: &str = "https://github.com/OWNER/redis-hive/blob/main/docs/runbook.md";

@@ -3,15 +3,14 @@
 mod alerts;
 mod dashboard;
 mod objects;
-#[path = "../../support/queries.rs"]
-mod queries;
-
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use crate::documented::documented;
-use crate::tools::{root, run, tool};
+use hive_test_support::queries;
+use hive_test_support::tools::{root, run, tool};
 use queries::Query;
+
+use crate::documented::documented;
 
 /// A file of `deploy/monitoring`.
 fn file(name: &str) -> String {

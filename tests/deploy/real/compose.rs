@@ -4,11 +4,11 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
+use hive_test_support::tools::{root, run, stdout, tool};
 use serde_json::Value;
 
 use super::super::markdown::blocks;
 use super::super::support::servers::{eventually, send};
-use super::super::tools::{root, run, stdout, tool};
 use super::clients::{Clients, connect, missing};
 use super::engine::{self, Engine};
 use super::images;

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use hive_test_support::tools::{root, run};
 use serde_json::{Value, json};
 
-use super::super::tools::{root, run};
 use super::engine::{self, Engine};
 use super::images::{self, FOLDER};
 

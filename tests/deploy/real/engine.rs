@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use super::super::tools::{run, stdout};
+use hive_test_support::tools::{run, stdout};
 
 /// Set in the process that already is where it belongs.
 const INSIDE: &str = "HIVE_DEPLOY_INSIDE";

@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hive_test_support::tools::root;
 use serde_json::Value;
 
 use super::super::render::{self, parse_yaml, workloads};
 use super::super::support::servers::eventually;
-use super::super::tools::root;
 use super::clients::{Clients, Seen, connect, missing};
 use super::engine::{self, Engine};
 use super::images;

@@ -6,7 +6,8 @@ use std::os::unix::fs::{chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::super::tools::{root, stdout};
+use hive_test_support::tools::{root, stdout};
+
 use super::engine::Engine;
 
 /// Where cargo keeps what it built between two runs.

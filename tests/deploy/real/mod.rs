@@ -9,10 +9,8 @@ mod compose;
 mod dockerfile;
 mod engine;
 mod failover;
-#[path = "../../support/http.rs"]
-mod http;
+use hive_test_support::http;
 mod images;
 mod pod;
-#[path = "../../support/service.rs"]
-mod service;
+use hive_test_support::service;
 mod site;

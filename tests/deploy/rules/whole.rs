@@ -1,6 +1,6 @@
 //! Rules between objects.
 
-use redis_hive::config::parse_size;
+use hive_config::parse_size;
 use serde_json::{Value, json};
 
 use super::WholeRule;

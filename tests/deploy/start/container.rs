@@ -4,8 +4,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
+use hive_test_support::tools::root;
+
 use crate::support::servers::{binary, eventually, send, unused_address};
-use crate::tools::root;
 
 const SERVERS: [(&str, &str); 4] = [
     ("redis-6.2", "redis-server"),

@@ -8,8 +8,9 @@ mod users;
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::support::servers::{BOOT_FLAGS, binary};
 use container::{Container, PASSWORD, each_server};
+
+use super::support::servers::{BOOT_FLAGS, binary};
 
 const NEXT_PASSWORD: &str = "the-one-after";
 /// What somebody might write who does not know of the fence.

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use hive_test_support::tools::write_script;
+
 use super::container::{Container, each_server};
 use super::refused;
 use crate::ports::free_ports;
 use crate::support::servers::binary;
-use crate::tools::write_script;
 
 /// The line of the redis.conf that Redis and Debian ship.
 const OF_DEBIAN: &str = "bind 127.0.0.1 -::1\nprotected-mode yes\n";

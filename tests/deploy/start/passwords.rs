@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use redis_hive::client::Passwords;
+use hive_redis::client::Passwords;
+use hive_test_support::tools::write_script;
 use secrecy::ExposeSecret as _;
 
 use super::container::Container;
-use crate::tools::write_script;
 
 /// What a file holds, and the passwords in it; none: it is refused.
 const FILES: &[(&str, &[&str])] = &[

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use hive_test_support::tools::{root, stdout};
+
 use super::container::{Container, PASSWORD, each_server};
 use super::{NEXT_PASSWORD, refused};
-use crate::tools::{root, stdout};
 
 const HIVE: &str = "hive";
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redis_hive::proxy::Why;
+use hive_proxy::Why;
 
 use super::{GIVES_UP, in_a_hurry};
 use crate::fake::*;

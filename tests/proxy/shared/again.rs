@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use redis_hive::proxy::Own;
+use hive_proxy::Own;
 
 use super::{address, before, prepare, reasons};
 use crate::fake::{Client, planned};
-use crate::servers::{self, Server, on_every_server};
+use crate::servers::{Server, on_every_server};
 use crate::support::*;
 
 on_every_server!(

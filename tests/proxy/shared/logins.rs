@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::{address, before, own, prepare, share};
 use crate::fake::{Act, Client, Data, Fake, request, served_with};
-use crate::servers::{self, Server, on_every_server};
+use crate::servers::{Server, on_every_server};
 use crate::support::*;
 
 on_every_server!(

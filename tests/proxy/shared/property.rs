@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{USERS, address, before, own, prepare};
 use crate::fake::request;
 use crate::rng::Rng;
-use crate::servers::{self, Server, on_every_server};
+use crate::servers::{Server, on_every_server};
 use crate::support::*;
 
 on_every_server!(clients_get_the_replies_that_they_would_get_alone);

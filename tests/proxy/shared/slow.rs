@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use redis_hive::election::Route;
-use redis_hive::proxy::Own;
+use hive_election::Route;
+use hive_proxy::Own;
 
 use super::{own, reasons, share};
 use crate::fake::{Act, Client, Data, Fake, planned, request, served_with};

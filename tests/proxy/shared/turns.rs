@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{address, before, own, share};
 use crate::fake::{Act, Client, Data, Fake, answered, request, served_with};
-use crate::servers::{self, Server, on_every_server};
+use crate::servers::{Server, on_every_server};
 use crate::support::dial;
 
 on_every_server!(

@@ -1,8 +1,9 @@
+use hive_status::Diagnosis;
+use hive_status::journal::Phase;
+use hive_status::problem::{Code, Problem, by_cause};
+
 use super::super::changes::epochs;
 use super::*;
-use crate::http::journal::Phase;
-use crate::http::status::Diagnosis;
-use crate::problem::{Code, Problem, by_cause};
 
 fn status() -> Status {
     let json = include_str!("../../../../tests/support/status.json");

@@ -4,16 +4,16 @@
 use alloc::format;
 
 use super::{Asker, Change};
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::EventKind;
-use crate::election::frame::{Message, Order};
-use crate::election::types::{Copy, CopyState, Epoch, Master, NodeId, Term};
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::frame::{Message, Order};
+use crate::types::{Copy, CopyState, Epoch, Master, NodeId, Term};
 
 impl Core {
     /// Begins to hand over to a follower that holds restored data. `true`: it has begun. Whenever this does not work, the
     /// leader steps down for that copy (4.8).
-    pub(in crate::election) fn replace_data(&mut self) -> bool {
+    pub(crate) fn replace_data(&mut self) -> bool {
         if self.is_regent() || !self.master_answers() || self.change_waits() {
             return false;
         }
@@ -47,7 +47,7 @@ impl Core {
     }
 
     /// The master stops accepting writes: its node steps down, and orders the other one to lead.
-    pub(in crate::election) fn hand_over_to_restored(&mut self) {
+    pub(crate) fn hand_over_to_restored(&mut self) {
         let Some((leadership, change)) = self.leadership().zip(self.change()) else { return };
         let (to, redis, run_id) = (change.to, change.redis, change.run_id);
         let Some(epoch) = self.begin_epoch(to).filter(|epoch| *epoch < Epoch::MAX) else { return };

@@ -5,17 +5,17 @@ use alloc::format;
 use alloc::string::String;
 
 use super::{LAG, Step};
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::Phase;
-use crate::election::frame::{Hold, Message, Order};
-use crate::election::io::{Action, RedisOrder, RedisView, Target};
-use crate::election::timing::{HOLD_ANSWERS, SUCCESSOR_ASKED, WRITES_PAUSED_MS};
-use crate::election::types::{Epoch, Master, NodeId, Passport, Time};
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::Phase;
+use crate::frame::{Hold, Message, Order};
+use crate::io::{Action, RedisOrder, RedisView, Target};
+use crate::timing::{HOLD_ANSWERS, SUCCESSOR_ASKED, WRITES_PAUSED_MS};
+use crate::types::{Epoch, Master, NodeId, Passport, Time};
 
 impl Core {
     /// 1. How near the successor is, by its own word: what its hive stated may be half a second old.
-    pub(in crate::election) fn asked_at(&mut self, now: Time) {
+    pub(crate) fn asked_at(&mut self, now: Time) {
         let Some(change) = self.change() else { return };
         let (redis, run_id, began) = (change.redis, change.run_id, change.began);
         let Some(master) = self.master_copy().map(|copy| copy.passport.offset) else { return };
@@ -62,7 +62,7 @@ impl Core {
     }
 
     /// 2. All nodes in reach hold their clients, and so do the own proxies.
-    pub(in crate::election) fn tell_to_hold(&mut self, now: Time) {
+    pub(crate) fn tell_to_hold(&mut self, now: Time) {
         let epoch = self.epochs.joined();
         let others: BTreeSet<NodeId> = self.peers.reachable(now).map(|(node, _, _)| node).collect();
         let hold = Hold { epoch, hold: true };
@@ -79,7 +79,7 @@ impl Core {
     }
 
     /// 2. All hold, or had their time.
-    pub(in crate::election) fn hold_on(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
+    pub(crate) fn hold_on(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
         let late = self.change().is_some_and(|change| now.since(change.began) >= HOLD_ANSWERS);
         if !self.route.is_everywhere() {
             return;
@@ -94,7 +94,7 @@ impl Core {
     /// 3. The writes wait: what the master has now, the successor must have.
     ///
     /// Returns `true` if this node is no longer the leader.
-    pub(in crate::election) fn paused_at(&mut self, now: Time) -> bool {
+    pub(crate) fn paused_at(&mut self, now: Time) -> bool {
         let outcome = self.change_mut().and_then(|change| change.outcome.take());
         if let Some(Ok(passport)) = outcome {
             if self.change().is_some_and(|change| change.replaces) {
@@ -115,7 +115,7 @@ impl Core {
         false
     }
 
-    pub(in crate::election) fn demoted_at(&mut self, now: Time) {
+    pub(crate) fn demoted_at(&mut self, now: Time) {
         let outcome = self.change_mut().and_then(|change| change.outcome.take());
         if let Some(Ok(passport)) = outcome {
             self.change_to(Step::Catching(passport.offset, now));
@@ -123,7 +123,7 @@ impl Core {
     }
 
     /// Whether the successor's Redis has this offset; asks it again if not.
-    pub(in crate::election) fn successor_has(&mut self, offset: u64, now: Time) -> bool {
+    pub(crate) fn successor_has(&mut self, offset: u64, now: Time) -> bool {
         let Some(change) = self.change() else { return false };
         let (redis, run_id) = (change.redis, change.run_id);
         let stream = self.leadership().map(|leadership| leadership.master.replid);
@@ -148,7 +148,7 @@ impl Core {
     }
 
     /// Whether the successor has every byte, and may lead.
-    pub(in crate::election) fn may_hand_over(&mut self, offset: u64, now: Time) -> bool {
+    pub(crate) fn may_hand_over(&mut self, offset: u64, now: Time) -> bool {
         let to = self.change().map(|change| change.to);
         let begins = to.is_some_and(|to| self.begin_epoch(to).is_some());
         self.successor_has(offset, now) && begins
@@ -163,7 +163,7 @@ impl Core {
     }
 
     /// Gives the master an order of the change.
-    pub(in crate::election) fn order_master(&mut self, order: RedisOrder) {
+    pub(crate) fn order_master(&mut self, order: RedisOrder) {
         let Some(leadership) = self.leadership() else { return };
         let id = self.orders.next_id();
         let own = leadership.master.addr == self.set.redis;
@@ -179,7 +179,7 @@ impl Core {
     }
 
     /// 4. The order, which is the resignation: from here on there is no way back by a timer.
-    pub(in crate::election) fn hand_over(&mut self) {
+    pub(crate) fn hand_over(&mut self) {
         let Some(leadership) = self.leadership() else { return };
         let Some(change) = self.change() else { return };
         let (to, redis, run_id) = (change.to, change.redis, change.run_id);

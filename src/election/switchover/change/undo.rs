@@ -4,17 +4,17 @@ use alloc::format;
 use alloc::string::String;
 
 use super::{Asker, Step};
-use crate::election::Core;
-use crate::election::cause::Cause;
-use crate::election::events::EventKind;
-use crate::election::frame::{Hold, Message, Verdict};
-use crate::election::io::RedisOrder;
-use crate::election::timing::{UNDO_AGAIN, UNDO_WITHIN};
-use crate::election::types::Time;
+use crate::Core;
+use crate::cause::Cause;
+use crate::events::EventKind;
+use crate::frame::{Hold, Message, Verdict};
+use crate::io::RedisOrder;
+use crate::timing::{UNDO_AGAIN, UNDO_WITHIN};
+use crate::types::Time;
 
 /// What of the way back is still to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::election) struct Undoing {
+pub(crate) struct Undoing {
     /// `REPLICAOF NO ONE`
     pub promote: bool,
     /// `CLIENT UNPAUSE`
@@ -25,7 +25,7 @@ pub(in crate::election) struct Undoing {
 
 impl Core {
     /// Ends the change before the order: everything goes back to where it was.
-    pub(in crate::election) fn undo(&mut self, why: String) {
+    pub(crate) fn undo(&mut self, why: String) {
         let demoted = self.change_demotes();
         let now = self.now();
         let epoch = self.epochs.joined();
@@ -57,12 +57,7 @@ impl Core {
     }
 
     /// Returns `true` if the switchover cannot be undone and this node is no longer the leader.
-    pub(in crate::election) fn way_back(
-        &mut self,
-        undoing: Undoing,
-        since: Time,
-        now: Time,
-    ) -> bool {
+    pub(crate) fn way_back(&mut self, undoing: Undoing, since: Time, now: Time) -> bool {
         let Some(change) = self.change_mut() else { return false };
         let outcome = change.outcome.take();
         let (waits, took) = (change.order.is_some(), now.since(change.sent));
@@ -102,7 +97,7 @@ impl Core {
     }
 
     /// Ends the hold on all nodes.
-    pub(in crate::election) fn end_change(&mut self) {
+    pub(crate) fn end_change(&mut self) {
         let epoch = self.epochs.joined();
         let Some(leader) = self.role.leader_mut() else { return };
         let leadership = leader.leadership;

@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::wire::{Queue, Wire};
-use crate::proxy::back::talk::{Asks, RESET};
-use crate::proxy::back::{Failed, Master};
-use crate::proxy::ledger::edits::MARK;
-use crate::proxy::ledger::{Ledger, Setup};
-use crate::proxy::worker::Worker;
+use crate::back::talk::{Asks, RESET};
+use crate::back::{Failed, Master};
+use crate::ledger::edits::MARK;
+use crate::ledger::{Ledger, Setup};
+use crate::worker::Worker;
 
 /// Finds out whether a new connection may be used without a login. (Redis refuses PING while it cannot save its data.)
 const ECHO: Asks<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);

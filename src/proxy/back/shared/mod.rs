@@ -19,19 +19,19 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use hive_election::{Route, Time};
+use line::{Group, Line, Member};
+use setups::Setups;
+pub(super) use setups::take_over;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::talk::Asks;
 use super::{Connection, Failed, Master, Own};
-use crate::election::{Route, Time};
-use crate::proxy::commands::Kind;
-use crate::proxy::front::Guest;
-use crate::proxy::ledger::Ledger;
-use crate::proxy::socket;
-use line::{Group, Line, Member};
-use setups::Setups;
-pub(super) use setups::take_over;
+use crate::commands::Kind;
+use crate::front::Guest;
+use crate::ledger::Ledger;
+use crate::socket;
 
 /// Maximum number of shared connections of a worker: two for each login, database and protocol version.
 const LINES_MAX: usize = 128;
@@ -42,7 +42,7 @@ const BUSY: Duration = Duration::from_millis(5);
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// A session's place on the shared connections.
-pub(in crate::proxy) struct Share {
+pub(crate) struct Share {
     /// The sessions with which it shares connections.
     group: Option<Member>,
     /// A connection that is as if only this client had used it: its own, or the one on which the last piece has set up the
@@ -61,7 +61,7 @@ impl Share {
     /// # Errors
     ///
     /// The session has to get its own connection.
-    pub(in crate::proxy) fn send(
+    pub(crate) fn send(
         &mut self,
         master: Master<'_>,
         guest: &Rc<Guest>,
@@ -84,41 +84,36 @@ impl Share {
     }
 
     /// Redis has served the client without a login: it no longer shares with new clients.
-    pub(in crate::proxy) fn admit(&mut self, master: Master<'_>, ledger: &Ledger) {
+    pub(crate) fn admit(&mut self, master: Master<'_>, ledger: &Ledger) {
         if self.group.take_if(|group| group.is_new).is_some() {
             self.group = master.pool().join(master, ledger, false);
         }
     }
 
     /// Whether the session has to end, because Redis closed a connection and refuses the login now.
-    pub(in crate::proxy) fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.refused.get())
     }
 
     /// Keeps the connection on which the last piece has set up the session.
-    pub(in crate::proxy) fn keep(&mut self, stream: TcpStream) {
+    pub(crate) fn keep(&mut self, stream: TcpStream) {
         self.own = Some(Box::new(stream));
     }
 
     /// Lets other clients set up their sessions on that connection.
-    pub(in crate::proxy) fn give_back(
-        &mut self,
-        master: Master<'_>,
-        guest: &Rc<Guest>,
-        ledger: &Ledger,
-    ) {
+    pub(crate) fn give_back(&mut self, master: Master<'_>, guest: &Rc<Guest>, ledger: &Ledger) {
         if let Some(stream) = self.own.take() {
             master.pool().setups.keep(*stream, master.generation, guest, ledger);
         }
     }
 
     /// Undoes [`Share::give_back`], if no other client has used the connection since.
-    pub(in crate::proxy) fn take_back(&mut self, master: Master<'_>, guest: &Rc<Guest>) {
+    pub(crate) fn take_back(&mut self, master: Master<'_>, guest: &Rc<Guest>) {
         self.own = master.pool().setups.take_back(master.generation, guest).map(Box::new);
     }
 
     /// The session leaves. If it `goes_alone`, returns the connection that only this client has used.
-    pub(in crate::proxy) fn leave(&mut self, goes_alone: bool) -> Option<Connection> {
+    pub(crate) fn leave(&mut self, goes_alone: bool) -> Option<Connection> {
         // Redis may have closed it (`timeout`).
         let own = self.own.take_if(|own| goes_alone && socket::is_quiet(own));
         self.own.iter().for_each(|unused| socket::reset_on_close(unused));

@@ -18,11 +18,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::wire::{Queue, Wire};
-use crate::proxy::back::talk::RESET;
-use crate::proxy::back::{Failed, Master};
-use crate::proxy::front::Guest;
-use crate::proxy::ledger::{Ledger, Setup, Why};
-use crate::proxy::socket;
+use crate::back::talk::RESET;
+use crate::back::{Failed, Master};
+use crate::front::Guest;
+use crate::ledger::{Ledger, Setup, Why};
+use crate::socket;
 
 /// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
 const MOST: usize = 16;
@@ -109,7 +109,7 @@ impl Setups {
 /// A new connection for this session has failed. If Redis refuses a login that it has accepted before, the password has
 /// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
 /// are refused there, and it continues without them.
-pub(in crate::proxy::back) async fn take_over(
+pub(crate) async fn take_over(
     master: Master<'_>,
     ledger: &Ledger,
     failed: Failed,

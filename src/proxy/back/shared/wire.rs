@@ -6,13 +6,13 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use hive_resp::{Replies, Reply};
 use tokio::net::TcpStream;
 
-use crate::proxy::back::{Failed, Master};
-use crate::proxy::front::Guest;
-use crate::proxy::socket;
-use crate::proxy::worker::LAST_REPLIES;
-use crate::resp::{Replies, Reply};
+use crate::back::{Failed, Master};
+use crate::front::Guest;
+use crate::socket;
+use crate::worker::LAST_REPLIES;
 
 /// Size from which a batch is sent, in bytes; the sockets have room for more.
 const BATCH: usize = 64 * 1024;

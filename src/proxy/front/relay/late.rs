@@ -7,10 +7,10 @@ use std::task::{Context, Poll, ready};
 
 use super::waiting::{DONE, Settled};
 use super::{End, Link};
-use crate::proxy::copies::Waits;
-use crate::proxy::ledger::{Change, Why};
-use crate::proxy::socket;
-use crate::proxy::worker::Flag;
+use crate::copies::Waits;
+use crate::ledger::{Change, Why};
+use crate::socket;
+use crate::worker::Flag;
 
 impl Link {
     /// Passes on the replies that wait for copies. Then what the old master still owes, if the next one has all that it had.

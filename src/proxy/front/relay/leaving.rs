@@ -5,10 +5,10 @@ use std::task::{Context, Poll, ready};
 use tokio::net::TcpStream;
 
 use super::{End, Link};
-use crate::proxy::front::parted::{Leftover, Parted};
-use crate::proxy::front::pass;
-use crate::proxy::ledger::{Change, Why};
-use crate::proxy::socket;
+use crate::front::parted::{Leftover, Parted};
+use crate::front::pass;
+use crate::ledger::{Change, Why};
+use crate::socket;
 
 impl Link {
     /// Why the session cannot continue on another master, if data is in transit.

@@ -4,7 +4,7 @@
 //! delay all other clients. So while others share connections, such a client sends a few requests at a time.
 
 use super::Link;
-use crate::proxy::back::Own;
+use crate::back::Own;
 
 /// Size of the requests in one turn, in bytes. Redis executes that many small ones within a tenth of a millisecond.
 pub(super) const BYTES: usize = 4 * 1024;

@@ -3,11 +3,12 @@
 
 use std::task::{Poll, ready};
 
+use hive_election::Time;
+
 use super::{End, Link};
-use crate::election::Time;
-use crate::proxy::front::pass::{Pass, Permit, Way};
-use crate::proxy::ledger::Why;
-use crate::proxy::socket;
+use crate::front::pass::{Pass, Permit, Way};
+use crate::ledger::Why;
+use crate::socket;
 
 /// What becomes of replies of an old master. Pending while they wait for the next master, or for its copies. An error
 /// ends the session.

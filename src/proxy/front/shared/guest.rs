@@ -7,8 +7,8 @@ use std::task::Poll;
 use tokio::net::TcpStream;
 
 use super::{Core, End, Kind, Parted, Pass, Progress, Way};
-use crate::proxy::back::{Failed, Master, Own};
-use crate::proxy::ledger::{Setup, Why};
+use crate::back::{Failed, Master, Own};
+use crate::ledger::{Setup, Why};
 
 /// Replies to one piece, in bytes. Larger ones would delay the replies of others, so the client asks again on its
 /// own connection.
@@ -20,17 +20,17 @@ const ID: &[u8] = b"$2\r\nid\r\n:";
 const ID_MIN: u64 = 1 << 52;
 
 /// What a session and the connections that it uses share. `None` after its end.
-pub(in crate::proxy) struct Guest(pub(super) RefCell<Option<Core>>);
+pub struct Guest(pub(super) RefCell<Option<Core>>);
 
 impl Guest {
     /// Adds the client's piece to a batch that is sent now. Returns the number of its replies; `None` if it is not
     /// sent.
-    pub(in crate::proxy) fn release(&self, batch: &mut Vec<u8>) -> Option<u64> {
+    pub(crate) fn release(&self, batch: &mut Vec<u8>) -> Option<u64> {
         self.with(|core| core.release(batch))
     }
 
     /// A complete reply came, in two parts. Returns `false` if this and the remaining ones are to be dropped.
-    pub(in crate::proxy) fn reply(&self, begin: &[u8], rest: &[u8]) -> bool {
+    pub(crate) fn reply(&self, begin: &[u8], rest: &[u8]) -> bool {
         self.with(|core| {
             if !core.expect(begin.len() + rest.len()) {
                 return false;
@@ -46,12 +46,12 @@ impl Guest {
     }
 
     /// The beginning of a reply came, of this size. Returns as [`Guest::reply`].
-    pub(in crate::proxy) fn expect(&self, bytes: usize) -> bool {
+    pub(crate) fn expect(&self, bytes: usize) -> bool {
         self.with(|core| core.expect(bytes))
     }
 
     /// All replies to its piece have come. `at_once`: they go to the client now, and its task need not run.
-    pub(in crate::proxy) fn is_answered(&self, at_once: bool) {
+    pub(crate) fn is_answered(&self, at_once: bool) {
         self.with(|core| {
             core.progress = Progress::Answered;
             core.note_admission();
@@ -62,23 +62,23 @@ impl Guest {
     }
 
     /// The requests that repeat the settings of its session.
-    pub(in crate::proxy) fn settings(&self) -> Setup {
+    pub(crate) fn settings(&self) -> Setup {
         self.with(|core| core.session.ledger.replay())
     }
 
     /// Its piece was executed on this connection, which has only the settings of this session.
-    pub(in crate::proxy) fn has_set_up(&self, stream: TcpStream) {
+    pub(crate) fn has_set_up(&self, stream: TcpStream) {
         self.with(|core| core.share.keep(stream));
     }
 
     /// The connection broke. If the client's piece was sent, it may have been executed.
-    pub(in crate::proxy) fn is_lost(&self, sent: bool) {
+    pub(crate) fn is_lost(&self, sent: bool) {
         let progress = if sent { Progress::Over(End::Master) } else { Progress::Idle };
         self.with(|core| core.go_on(progress));
     }
 
     /// There is no shared connection for it now.
-    pub(in crate::proxy) fn is_refused(&self, why: Failed) {
+    pub(crate) fn is_refused(&self, why: Failed) {
         let end = match why {
             Failed::Outdated => End::Part(Parted::Shared(None)),
             Failed::Closed | Failed::Busy => End::Unserved,

@@ -3,10 +3,10 @@
 use std::task::Poll;
 
 use super::{Core, End, Progress, piece};
-use crate::proxy::back::{Connection, Own};
-use crate::proxy::front::parted::{Leftover, Parted};
-use crate::proxy::front::{moving, pass};
-use crate::proxy::ledger::Why;
+use crate::back::{Connection, Own};
+use crate::front::parted::{Leftover, Parted};
+use crate::front::{moving, pass};
+use crate::ledger::Why;
 
 impl Core {
     /// The rest of the piece goes to the session's own connection.

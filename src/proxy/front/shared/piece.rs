@@ -3,9 +3,11 @@
 //! They are complete, small, and in the array form that every library sends. Their commands leave the connection open
 //! and as it was.
 
-use crate::proxy::commands::{self, Kind};
-use crate::proxy::ledger::split;
-use crate::resp::{Request, Requests, args};
+use hive_resp::{Request, Requests, args};
+
+use crate::commands;
+use crate::commands::Kind;
+use crate::ledger::split;
 
 /// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
 pub(super) const PIECE_MAX: usize = 1024;
@@ -70,7 +72,7 @@ pub(super) fn logs_in(input: &[u8], length: usize) -> bool {
 }
 
 /// The kind of a complete request. `None`: it needs the session's own connection.
-pub(super) fn kind(request: &[u8]) -> Option<Kind> {
+pub fn kind(request: &[u8]) -> Option<Kind> {
     let mut words = args(request);
     let name = words.next().filter(|_| request.starts_with(b"*"))?;
     let kind = commands::kind(&name, || args(request).nth(1))?;

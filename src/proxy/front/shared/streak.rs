@@ -4,12 +4,15 @@
 //! returns to the shared connections after some ordinary requests. It keeps its own connection for the next request that needs
 //! it: that connection is logged in, also if the password has changed since.
 
-use super::piece::{self, PIECE_MAX};
-use crate::proxy::back::Own;
-use crate::proxy::commands::{self, Kind};
-use crate::proxy::ledger::split;
-use crate::proxy::worker::Seat;
-use crate::resp::{Request, Requests, args};
+use hive_resp::{Request, Requests, args};
+
+use super::piece;
+use super::piece::PIECE_MAX;
+use crate::back::Own;
+use crate::commands;
+use crate::commands::Kind;
+use crate::ledger::split;
+use crate::worker::Seat;
 
 /// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
 const STREAK: u8 = 16;
@@ -19,7 +22,7 @@ const PIPELINE: usize = 16;
 
 /// Records what a session has sent on its own connection.
 #[inline]
-pub(in crate::proxy::front) fn note(seat: &Seat, sent: &[u8]) {
+pub(crate) fn note(seat: &Seat, sent: &[u8]) {
     let meter = seat.meter();
     if sent.is_empty() || meter.own.get().is_none_or(Own::is_final) {
         return;
@@ -36,7 +39,7 @@ pub(in crate::proxy::front) fn note(seat: &Seat, sent: &[u8]) {
 
 /// Whether the session has sent only ordinary requests for long enough.
 #[inline]
-pub(in crate::proxy::front) fn is_complete(seat: &Seat) -> bool {
+pub(crate) fn is_complete(seat: &Seat) -> bool {
     seat.meter().streak.get() >= STREAK
 }
 
@@ -79,8 +82,9 @@ fn repeated(sent: &[u8]) -> (usize, usize) {
 
 #[cfg(test)]
 mod tests {
+    use hive_resp::request;
+
     use super::*;
-    use crate::resp::request;
 
     #[test]
     fn a_send_is_ordinary_needs_the_connection_or_binds_to_it() {

@@ -4,11 +4,11 @@
 use std::task::{Poll, ready};
 
 use super::{Core, End, Progress};
-use crate::proxy::copies::Waits;
-use crate::proxy::front::parted::Parted;
-use crate::proxy::front::pass::{Pass, Permit, Way};
-use crate::proxy::ledger::Why;
-use crate::proxy::socket;
+use crate::copies::Waits;
+use crate::front::parted::Parted;
+use crate::front::pass::{Pass, Permit, Way};
+use crate::ledger::Why;
+use crate::socket;
 
 impl Core {
     /// Whether there is a request of the client that was not sent, and no reply is outstanding.

@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hive_election::{RedisAddr, RunId};
+
 use super::list::{CARRIED, is_compared};
-use super::users::{self, Users};
-use crate::election::{RedisAddr, RunId};
-use crate::redis::settings::values::Values;
+use super::users;
+use super::users::Users;
+use crate::settings::values::Values;
 
 /// A Redis that may be the next master: its address and run id.
 pub(super) type Successor = (RedisAddr, RunId);
@@ -155,8 +157,9 @@ impl Memory {
 
 #[cfg(test)]
 mod tests {
+    use hive_election::Id;
+
     use super::*;
-    use crate::election::Id;
 
     const EVENTS: &str = "notify-keyspace-events";
 

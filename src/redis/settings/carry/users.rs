@@ -38,7 +38,7 @@ impl Question {
 }
 
 /// Asks for the users. Returns less if the rights do not suffice, and `None` without an answer.
-pub(super) async fn read(link: &Link, question: Question) -> Option<Users> {
+pub async fn read(link: &Link, question: Question) -> Option<Users> {
     if question == Question::Rules {
         match link.ask(&["ACL", "LIST"]).await {
             Answer::List(lines) => return Some(lines.iter().filter_map(|it| user(it)).collect()),

@@ -1,0 +1,39 @@
+//! What all ports and connections of a process need: listeners that accept, a timer that wakes its
+//! thread once, and a limit on repeated log lines.
+
+mod alarm;
+mod limiter;
+mod listener;
+mod waiting;
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use alarm::Alarm;
+pub use limiter::Limiter;
+pub use listener::{Listener, bind, instead, open};
+use rustix::time::{ClockId, clock_gettime};
+pub use waiting::let_others_read;
+
+/// Locks a mutex, also after a panic of another thread that held it: all values behind a mutex are
+/// valid at any moment.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The boot-time clock, in microseconds. It also runs while the machine sleeps.
+pub fn boot_time() -> u64 {
+    let now = clock_gettime(ClockId::Boottime);
+    now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
+}
+
+/// Whether this address belongs to this machine: only such an address can be bound.
+pub fn is_local(ip: IpAddr) -> bool {
+    !ip.is_unspecified() && UdpSocket::bind(SocketAddr::new(ip, 0)).is_ok()
+}
+
+/// A random number.
+pub fn random() -> u64 {
+    use std::hash::{BuildHasher, Hasher};
+    std::collections::hash_map::RandomState::new().build_hasher().finish()
+}

@@ -1,0 +1,376 @@
+//! The state of a node, as `/status` returns it and `redis-hive status` reads it.
+
+pub mod dates;
+mod diagnosis;
+pub mod history;
+pub mod journal;
+pub mod metrics;
+pub mod names;
+pub mod problem;
+pub mod ready;
+pub mod requester;
+mod servers;
+mod time;
+use std::net::{IpAddr, SocketAddr};
+
+pub use diagnosis::Diagnosis;
+use hive_election::words;
+pub use journal::Transition;
+use names::{Directory, Names};
+use serde::{Deserialize, Serialize};
+pub use servers::{CopyState, MemoryStatus, RedisRole, RedisStatus};
+pub use time::{now, timestamp};
+
+/// What one node knows at one moment.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Status {
+    /// The version of redis-hive.
+    pub version: String,
+    /// The node's clock at this moment, in the form of [`timestamp`].
+    #[serde(default)]
+    pub at: String,
+    /// The address at which other nodes reach it.
+    pub node: IpAddr,
+    /// What people call it.
+    #[serde(default)]
+    pub names: Names,
+    /// The name of the hive.
+    pub name: String,
+    /// Identifies this start of the node: 16 hexadecimal digits, because JavaScript would round a
+    /// number.
+    pub incarnation: String,
+    /// Its role.
+    pub role: Role,
+    /// The highest epoch that it knows.
+    pub epoch: u64,
+    /// When it last lost its leader, in milliseconds since the Unix epoch: its election timestamp.
+    pub election_timestamp: u64,
+    /// The leader that it follows, or itself.
+    pub leader: Option<IpAddr>,
+    /// The Redis that accepts writes.
+    pub master: Option<SocketAddr>,
+    /// `--priority`; 0 means standby.
+    #[serde(default = "usual_priority")]
+    pub priority: u32,
+    /// Whether failovers are paused.
+    pub paused: bool,
+    /// When the pause ends by itself, by this node's clock; `None`: it does not.
+    #[serde(default)]
+    pub pause_ends: Option<String>,
+    /// The current switchover, or why a stopping node has not ended yet; otherwise empty.
+    #[serde(default)]
+    pub change: String,
+    /// `--quorum`; 1 means none.
+    #[serde(default = "no_quorum")]
+    pub quorum: u32,
+    /// Remaining time of the lease in milliseconds; `None` without `--quorum` or without a lease.
+    #[serde(default)]
+    pub lease_ms: Option<u64>,
+    /// The members; `None` without `--members`.
+    #[serde(default)]
+    pub members: Option<MembersStatus>,
+    /// The copies of a write; `None` without `--sync-replicas`.
+    #[serde(default)]
+    pub sync: Option<SyncStatus>,
+    /// How its proxy handles clients.
+    pub route: RouteKind,
+    /// The local Redis.
+    pub redis: RedisStatus,
+    /// The other nodes that it knows.
+    pub peers: Vec<PeerStatus>,
+    /// Its proxy.
+    pub proxy: ProxyStatus,
+    /// The DNS answers; `None` without `--service`.
+    pub dns: Option<DnsStatus>,
+    /// The problems as sentences, most serious first; empty if there are none.
+    pub problems: Vec<String>,
+    /// The same problems with details for programs and people.
+    #[serde(default)]
+    pub diagnosis: Vec<Diagnosis>,
+    /// The problems that this node reports to the others, as fixed words.
+    #[serde(default)]
+    pub troubles: Vec<String>,
+    /// The backups of this node; `None` without `--backup-dir`.
+    #[serde(default)]
+    pub backup: Option<BackupStatus>,
+    /// What this node has for an empty hive; `None` without `--restore-from`.
+    #[serde(default)]
+    pub restore_from: Option<FirstBackup>,
+    /// The site that this hive copies; `None` if it is promoted, or no standby site.
+    #[serde(default)]
+    pub standby: Option<StandbyStatus>,
+    /// The latest transitions, newest last. `/transitions` has more of them, with more details.
+    pub transitions: Vec<Transition>,
+    /// What `/readyz` depends on.
+    pub readiness: Readiness,
+}
+
+impl Status {
+    /// The names of this node and of the others.
+    pub fn directory(&self) -> Directory<'_> {
+        let peers = self.peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
+        Directory::new(peers.chain([(self.node, &self.names)]))
+    }
+}
+
+/// The value for nodes of versions without this field.
+fn no_quorum() -> u32 {
+    1
+}
+
+fn yes() -> bool {
+    true
+}
+
+fn usual_priority() -> u32 {
+    100
+}
+
+words! {
+    /// The role of a node.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum Role {
+        /// It does not know enough yet to take part.
+        Starting = "starting",
+        /// It has a leader.
+        Follower = "follower",
+        /// It has no leader.
+        Candidate = "candidate",
+        /// It is the leader.
+        Leader = "leader",
+        /// It is stopping.
+        Draining = "draining",
+        /// It votes, but has no Redis.
+        Witness = "witness",
+    }
+}
+
+/// The nodes that count for the quorum by their names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembersStatus {
+    /// The name of this node.
+    pub name: String,
+    /// `--members`
+    pub listed: Vec<String>,
+    /// The number of nodes in reach that count, this one included.
+    pub counted: usize,
+    /// Every node in reach has a list. Until then addresses count.
+    pub in_force: bool,
+}
+
+/// The copies of a write besides the master's (`--sync-replicas`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncStatus {
+    /// `--sync-replicas`
+    pub replicas: u32,
+    /// The number of copies that a reply to a write waits for now.
+    pub needed: u32,
+    /// The number of copies that confirm writes now.
+    pub confirming: u32,
+    /// No election can forget a write that was acknowledged.
+    pub in_force: bool,
+    /// How long the newest confirmation took; `None` before the first.
+    pub confirm_us: Option<u64>,
+    /// `--sync-reads`
+    #[serde(default)]
+    pub reads: bool,
+    /// The last time in which too few copies confirmed writes.
+    #[serde(default)]
+    pub last_wait: Option<CopyWait>,
+}
+
+/// A time in which clients got no replies to writes, or errors, because too few copies confirmed them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyWait {
+    /// When it began.
+    pub since: String,
+    /// When it ended; `None`: it lasts.
+    pub until: Option<String>,
+    /// The cause, in words.
+    pub why: String,
+}
+
+words! {
+    /// How a proxy handles clients.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum RouteKind {
+        /// They wait until a master is known.
+        Hold = "hold",
+        /// They are connected to the master.
+        Forward = "forward",
+        /// They receive an error.
+        Refuse = "refuse",
+    }
+}
+
+/// Another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    /// Its IP and peer port.
+    pub addr: SocketAddr,
+    /// What people call it; empty if its version does not report that.
+    #[serde(default)]
+    pub names: Names,
+    /// The role that it reported; `None` if it was never heard.
+    pub role: Option<Role>,
+    /// The highest epoch that it knows.
+    pub epoch: Option<u64>,
+    /// Milliseconds since its last message.
+    pub last_heard_ms: Option<u64>,
+    /// The offset of its copy, bytes.
+    pub offset: Option<u64>,
+    /// Its version of redis-hive; `None` if it does not report one.
+    #[serde(default)]
+    pub version: Option<String>,
+    /// How far its clock is ahead of this node's, in milliseconds; `None` if it does not report the
+    /// time.
+    #[serde(default)]
+    pub clock_ahead_ms: Option<i64>,
+    /// Both nodes hear each other.
+    #[serde(default)]
+    pub reachable: bool,
+    /// DNS or `--peer` contains its address. A node without that is not reported as missing.
+    #[serde(default = "yes")]
+    pub listed: bool,
+    /// `--priority`; 0 means standby.
+    #[serde(default = "usual_priority")]
+    pub priority: u32,
+    /// The problems that it reports, as fixed words. Empty if its version does not report any.
+    #[serde(default)]
+    pub troubles: Vec<String>,
+    /// What it reports about its backups, as fixed words.
+    #[serde(default)]
+    pub backups: Vec<String>,
+    /// Its Redis, as it last reported it; `None` for a witness, and before its first report. While the node is not
+    /// reachable, the Redis counts as neither up nor in sync.
+    #[serde(default)]
+    pub redis: Option<RedisStatus>,
+}
+
+words! {
+    /// Whether another node answers. The web page uses the same rules.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Reach {
+        /// It answers, or was never heard.
+        Reachable = "reachable",
+        /// It should answer, but does not.
+        Silent = "silent",
+        /// It announced that it stops, or its pod was replaced.
+        Stopped = "stopped",
+    }
+}
+
+impl PeerStatus {
+    /// Whether it answers.
+    pub fn reach(&self) -> Reach {
+        match self.last_heard_ms.is_some() && !self.reachable {
+            false => Reach::Reachable,
+            true if self.role == Some(Role::Draining) || !self.listed => Reach::Stopped,
+            true => Reach::Silent,
+        }
+    }
+}
+
+/// The backups that a node finds in its `--backup-dir`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// It receives a copy now, for a file or for a client.
+    pub running: bool,
+    /// The name of the newest backup; `None`: there is none.
+    pub file: Option<String>,
+    /// Seconds since the newest backup was begun.
+    pub age_seconds: Option<u64>,
+    /// The length of the newest backup.
+    pub bytes: Option<u64>,
+}
+
+/// What a node of a standby site has of the first site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbyStatus {
+    /// The address of the first site.
+    pub of: String,
+    /// Whether this node copies it. One node of the hive does.
+    pub copies: bool,
+    /// Bytes of writes that this node lacks; `None` until its copy is complete, and while the first site is away.
+    pub lag_bytes: Option<u64>,
+}
+
+/// The newest usable backup in `--restore-from`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstBackup {
+    /// The node has read the directory.
+    pub known: bool,
+    /// When it was begun, in seconds since the Unix epoch; `None`: there is none.
+    pub at: Option<u64>,
+    /// The hives that have backups there, if this one has none.
+    #[serde(default)]
+    pub others: Vec<String>,
+    /// How often the Redis of this node could not load it.
+    #[serde(default)]
+    pub tries: u32,
+    /// The file that could not be loaded, and why; empty if that did not happen.
+    #[serde(default)]
+    pub failure: String,
+}
+
+/// The proxy of this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyStatus {
+    /// Connected clients of the write endpoint.
+    pub clients: u64,
+    /// Clients of both endpoints that wait for a master.
+    pub held: u64,
+    /// Client connections that were moved to a new master since the start.
+    pub migrated: u64,
+    /// Answered requests of both endpoints since the start.
+    #[serde(default)]
+    pub requests: u64,
+    /// Bytes from clients of both endpoints to Redis since the start.
+    #[serde(default)]
+    pub bytes_up: u64,
+    /// Bytes from Redis to clients of both endpoints since the start.
+    #[serde(default)]
+    pub bytes_down: u64,
+    /// The read endpoint; `None` without one.
+    #[serde(default)]
+    pub read: Option<ReadStatus>,
+}
+
+/// The read endpoint of this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadStatus {
+    /// Its connected clients.
+    pub clients: u64,
+    /// New clients are connected to the local Redis, not to the master of another node.
+    pub local: bool,
+}
+
+/// The DNS answers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsStatus {
+    /// The result for all services together: `complete`, `partly` or `failed`; `pending` before the
+    /// first answer.
+    pub outcome: String,
+    /// Milliseconds since that answer.
+    pub age_ms: u64,
+    /// The addresses in that answer.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// What `/readyz` depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Readiness {
+    /// How long there has been no route to a live master, in milliseconds: 0 if there is one,
+    /// `None` if there was none since the start.
+    pub routeless_ms: Option<u64>,
+    /// The local Redis was in sync at least once since its start. Always true for a master and a
+    /// witness.
+    pub was_current: bool,
+    /// This node is stopping.
+    pub draining: bool,
+    /// Other nodes can use the local Redis, or no node has a better one.
+    #[serde(default = "yes")]
+    pub usable: bool,
+}

@@ -1,0 +1,16 @@
+//! Stands for the room that the account belongs to.
+
+use hive_proxy::ledger;
+
+mod again;
+mod conversation;
+mod edits;
+mod foreign;
+mod framing;
+mod hostile;
+mod muted;
+mod refused;
+mod scripts;
+mod servers;
+mod state;
+mod subscriptions;
