@@ -27,17 +27,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use client::Client;
-use figures::{Budget, Figure};
+use client::WriterClient;
+use figures::{Budget, Metric};
 use hive::service::SERVICE;
-use hive::{Hive, Setting};
-use redis_hive::cli::dev::nodes::{PROXY_PORT, Part, find_redis_server};
-use redis_hive::cli::dev::process::Process;
+use hive::{ChaosHive, HiveSettings};
+use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, find_redis_server};
+use redis_hive::cli::dev::process::ChildProcess;
 
 /// The longest wait for anything that should take a second or two.
-const SOON: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Writes of a client before its machine vanishes, and after it.
-const SOME: u64 = 100;
+const WRITES_PER_PHASE: u64 = 100;
 
 /// Measures a proxy beside an application.
 #[derive(Parser)]
@@ -51,93 +51,99 @@ struct Arguments {
 }
 
 fn main() -> Result<(), String> {
-    let command = std::iter::once("beside".to_owned()).chain(figures::arguments());
+    let command = std::iter::once("beside".to_owned()).chain(figures::bench_args());
     let arguments = Arguments::parse_from(command);
     let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
     let server = server.map_or_else(find_redis_server, Ok)?;
-    lab::enter()?;
+    lab::enter_namespaces()?;
     let dir = std::env::temp_dir().join(format!("redis-hive-beside-{}", std::process::id()));
-    let measured = measure(&arguments, server, &dir);
+    let result = measure(&arguments, server, &dir);
     let _ = std::fs::remove_dir_all(&dir);
-    figures::print("A proxy beside the application, three nodes in namespaces", &measured?);
+    figures::print_table("A proxy beside the application, three nodes in namespaces", &result?);
     Ok(())
 }
 
-fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Figure>, String> {
-    let text = |error: std::io::Error| error.to_string();
-    let mut hive =
-        Hive::new(Setting { server, hive_args: Vec::new(), shares: |_| false }, dir.to_owned())
-            .map_err(text)?;
+fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Metric>, String> {
+    let to_text = |error: std::io::Error| error.to_string();
+    let mut hive = ChaosHive::new(
+        HiveSettings { server, sidecar_args: Vec::new(), uses_shared_pool: |_| false },
+        dir.to_owned(),
+    )
+    .map_err(to_text)?;
     for _ in 0..3 {
-        hive.add().map_err(text)?;
+        hive.add().map_err(to_text)?;
     }
-    hive.settle(SOON)?;
+    hive.wait_until_stable(TIMEOUT)?;
     let mut table = Vec::new();
     if arguments.proxies > 0 {
-        table.extend(thousand::measure(&mut hive, arguments.proxies)?);
+        table.extend(thousand::measure_node_cost(&mut hive, arguments.proxies)?);
     }
     let (_proxy, addr) = start_proxy(&hive, dir)?;
-    table.extend(ways::measure(&mut hive, addr, SOON)?);
-    let budget = Budget::both(1300.0, 1600.0);
-    let mut beside =
-        Figure::new("master's machine vanishes: outage beside a proxy", "ms", 0).within(budget);
-    let mut service =
-        Figure::new("the same through the vanished node, as behind a Service", "ms", 0);
+    table.extend(ways::measure_paths(&mut hive, addr, TIMEOUT)?);
+    let budget = Budget::median_and_max(1300.0, 1600.0);
+    let mut via_app_proxy =
+        Metric::new("master's machine vanishes: outage beside a proxy", "ms", 0)
+            .with_budget(budget);
+    let mut via_service =
+        Metric::new("the same through the vanished node, as behind a Service", "ms", 0);
     for number in 1..=arguments.rounds {
-        let [own, other] = round(&mut hive, addr)?;
-        eprintln!("{number:3} vanished         proxy {own:.0} ms, Service {other:.0} ms");
-        beside.add(own);
-        service.add(other);
+        let [proxy_outage, service_outage] = measure_round(&mut hive, addr)?;
+        eprintln!(
+            "{number:3} vanished         proxy {proxy_outage:.0} ms, Service {service_outage:.0} ms"
+        );
+        via_app_proxy.add(proxy_outage);
+        via_service.add(service_outage);
     }
-    table.extend([beside, service]);
+    table.extend([via_app_proxy, via_service]);
     Ok(table)
 }
 
 /// The proxy is where the clients are: on a machine that never vanishes.
-fn start_proxy(hive: &Hive, dir: &Path) -> Result<(Process, SocketAddr), String> {
+fn start_proxy(hive: &ChaosHive, dir: &Path) -> Result<(ChildProcess, SocketAddr), String> {
     let exe = &program::exe();
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 6379));
     let dns = hive.dns.addr().to_string();
     let args = ["proxy", "--service", SERVICE, "--dns-server", &dns];
     let process =
-        Process::start(exe, exe, args, dir.join("proxy.log")).map_err(|e| e.to_string())?;
+        ChildProcess::start(exe, exe, args, dir.join("proxy.log")).map_err(|e| e.to_string())?;
     wait("the proxy listens", || TcpStream::connect(addr).is_ok())?;
     Ok((process, addr))
 }
 
 /// Outages of a client of the proxy, and of one whose node vanishes, in milliseconds.
-fn round(hive: &mut Hive, proxy: SocketAddr) -> Result<[f64; 2], String> {
-    let (before, _) = hive.settle(SOON)?;
-    let node = |host: u8| SocketAddr::from((lab::ip(host), PROXY_PORT));
+fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], String> {
+    let (before, _) = hive.wait_until_stable(TIMEOUT)?;
+    let node = |host: u8| SocketAddr::from((lab::node_ip(host), PROXY_PORT));
     let mut others = hive.hosts();
     others.retain(|host| *host != before.master);
     let nodes = std::iter::once(before.master).chain(others).map(node).collect();
-    let mut clients = [Client::start("proxy", vec![proxy]), Client::start("service", nodes)];
-    write_some(&clients)?;
-    let fault = Instant::now();
-    let vanish = |net: &mut net::Net| net.down.extend([before.master]);
-    hive.lab.change(vanish).map_err(|e| e.to_string())?;
-    write_some(&clients)?;
-    let outages = clients.each_mut().map(|client| client.stop().outage(fault).1);
+    let mut clients =
+        [WriterClient::start("proxy", vec![proxy]), WriterClient::start("service", nodes)];
+    wait_for_writes(&clients)?;
+    let fault_at = Instant::now();
+    let vanish = |net: &mut net::NetworkFaults| net.down.extend([before.master]);
+    hive.network.update(vanish).map_err(|e| e.to_string())?;
+    wait_for_writes(&clients)?;
+    let outages = clients.each_mut().map(|client| client.stop().outage(fault_at).1);
     // It comes back as another pod would: empty.
-    hive.kill(before.master, Part::Both).map_err(|e| e.to_string())?;
-    hive.lab.change(net::Net::heal).map_err(|e| e.to_string())?;
-    hive.revive(before.master, Part::Both).map_err(|e| e.to_string())?;
+    hive.kill(before.master, NodePart::Both).map_err(|e| e.to_string())?;
+    hive.network.update(net::NetworkFaults::heal).map_err(|e| e.to_string())?;
+    hive.restart(before.master, NodePart::Both).map_err(|e| e.to_string())?;
     Ok(outages.map(|outage| outage.as_secs_f64() * 1e3))
 }
 
-fn write_some(clients: &[Client]) -> Result<(), String> {
+fn wait_for_writes(clients: &[WriterClient]) -> Result<(), String> {
     clients.iter().try_for_each(|client| {
-        let goal = client.acked() + SOME;
-        wait("writes go on", || client.acked() >= goal)
+        let target = client.acked_count() + WRITES_PER_PHASE;
+        wait("writes go on", || client.acked_count() >= target)
     })
 }
 
-fn wait(what: &str, mut condition: impl FnMut() -> bool) -> Result<(), String> {
-    let deadline = Instant::now() + SOON;
+fn wait(description: &str, mut condition: impl FnMut() -> bool) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         if Instant::now() >= deadline {
-            return Err(format!("{SOON:?} have passed without: {what}"));
+            return Err(format!("{TIMEOUT:?} have passed without: {description}"));
         }
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -11,9 +11,9 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use clap::Parser;
-use figures::{Budget, Figure};
-use hive_election::frame::{FactSheet, Heard, LeaderNews, Resignation};
-use hive_election::{Epoch, Id, Incarnation, Leadership, Master, Message, RedisAddr, Wall};
+use figures::{Budget, Metric};
+use hive_election::frame::{HeardPeer, KnownLeader, LeaderSummary, StepDown};
+use hive_election::{Epoch, HexId, Incarnation, Leadership, Master, Message, RedisAddr, WallTime};
 use hive_peer::codec::{HEADER_LEN, MAX_BODY, decode_frame, encode};
 use world::{MS, World};
 
@@ -44,19 +44,19 @@ struct Elected {
 }
 
 fn main() {
-    let command = std::iter::once("election".to_owned()).chain(figures::arguments());
+    let command = std::iter::once("election".to_owned()).chain(figures::bench_args());
     let arguments = Arguments::parse_from(command);
     let mut table = Vec::new();
     let mut frames = Vec::new();
     for hives in &arguments.hives {
         for cpu_counts in [false, true] {
             let note = if cpu_counts { ", real CPU time of every turn" } else { "" };
-            let mut announced = Figure::new(format!("{hives} hives: announced{note}"), "ms", 1);
+            let mut announced = Metric::new(format!("{hives} hives: announced{note}"), "ms", 1);
             if *hives == 50 {
-                announced = announced.within(Budget::median(300.0));
+                announced = announced.with_budget(Budget::median(300.0));
             }
-            let mut routed = Figure::new(format!("{hives} hives: all routed{note}"), "ms", 1);
-            let mut idle = Figure::new(format!("{hives} hives: CPU of one before it"), "%", 3);
+            let mut routed = Metric::new(format!("{hives} hives: all routed{note}"), "ms", 1);
+            let mut idle = Metric::new(format!("{hives} hives: CPU of one before it"), "%", 3);
             let mut longest = bytes::Bytes::new();
             for seed in 1..=arguments.rounds {
                 let one = elect(*hives, seed, cpu_counts);
@@ -77,8 +77,8 @@ fn main() {
             }
         }
     }
-    figures::print("Simulated elections, from the leader's death", &table);
-    figures::print("The longest state frame of these elections", &frames);
+    figures::print_table("Simulated elections, from the leader's death", &table);
+    figures::print_table("The longest state frame of these elections", &frames);
 }
 
 /// One hive is settled, then its leader's node dies at a random moment of its heartbeats.
@@ -105,14 +105,14 @@ fn elect(hives: usize, seed: u64, cpu_counts: bool) -> Elected {
 }
 
 /// What a frame costs: its length, and the time to pack and to read it.
-fn weigh(what: &str, bytes: &bytes::Bytes) -> [Figure; 3] {
+fn weigh(what: &str, bytes: &bytes::Bytes) -> [Metric; 3] {
     let frame = decode_frame(bytes).expect("what the codec wrote");
     let limit = (MAX_BODY + HEADER_LEN) as f64;
     let mut length =
-        Figure::new(format!("{what}: length"), "bytes", 0).within(Budget::worst(limit));
+        Metric::new(format!("{what}: length"), "bytes", 0).with_budget(Budget::max(limit));
     length.add(bytes.len() as f64);
-    let mut packing = Figure::new(format!("{what}: encode"), "us", 2);
-    let mut reading = Figure::new(format!("{what}: decode"), "us", 2);
+    let mut packing = Metric::new(format!("{what}: encode"), "us", 2);
+    let mut reading = Metric::new(format!("{what}: decode"), "us", 2);
     for _ in 0..100 {
         packing.add(each(|| drop(black_box(encode(black_box(&frame))))));
         reading.add(each(|| drop(black_box(decode_frame(black_box(bytes))))));
@@ -124,33 +124,35 @@ fn weigh(what: &str, bytes: &bytes::Bytes) -> [Figure; 3] {
 /// says it at most.
 fn fullest(bytes: &bytes::Bytes, hives: usize) -> bytes::Bytes {
     let mut frame = decode_frame(bytes).expect("what the codec wrote");
-    let Message::State(state) = &mut frame.message else { panic!("the longest frame is a state") };
-    let run = Id([7; 20]);
+    let Message::Heartbeat(state) = &mut frame.message else {
+        panic!("the longest frame is a state")
+    };
+    let run = HexId([7; 20]);
     let addr = RedisAddr::new(world::node(0).ip, 6379);
-    let master = Master { addr, run_id: run, replid: run, root: run };
+    let master = Master { addr, run_id: run, replid: run, lineage: run };
     let (leader, incarnation) = (world::node(0), Incarnation(1));
     let leadership = Leadership { epoch: Epoch(1), leader, incarnation, master };
     let all = || (0..hives).map(world::node);
-    state.hears = all().map(|node| Heard { node, incarnation, number: 1 }).collect();
-    state.usable = all().collect();
+    state.heard_peers = all().map(|node| HeardPeer { node, incarnation, seq: 1 }).collect();
+    state.usable_peers = all().collect();
     let news = hives.min(NEWS_MAX);
-    state.leaders = vec![LeaderNews { leadership, age_ms: 1 }; news];
-    let given_up = Resignation { epoch: Epoch(1), leader, incarnation, successor: Some(leader) };
-    state.resignations = vec![given_up; news];
-    let sheet = FactSheet {
+    state.leaders = vec![KnownLeader { leadership, age_ms: 1 }; news];
+    let given_up = StepDown { epoch: Epoch(1), leader, incarnation, successor: Some(leader) };
+    state.step_downs = vec![given_up; news];
+    let sheet = LeaderSummary {
         leadership,
-        against: leader,
-        against_incarnation: incarnation,
-        against_epoch: Epoch(1),
-        root: run,
+        rival: leader,
+        rival_incarnation: incarnation,
+        rival_epoch: Epoch(1),
+        lineage: run,
         dataset_bytes: 1,
         keys: 1,
         holders: 1,
         offset: 1,
-        since: Wall(1),
-        term: Some(hive_election::Term::of(1)),
+        election_timestamp: WallTime(1),
+        term: Some(hive_election::Term::from_number(1)),
     };
-    state.sheets = vec![sheet; news];
+    state.summaries = vec![sheet; news];
     encode(&frame)
 }
 

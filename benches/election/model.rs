@@ -1,13 +1,13 @@
 //! A Redis as far as an election sees it: role, ids, offset, and whether it follows.
 
-use hive_election::{Id, Passport, RedisAddr, RedisOrder, RedisRole, Version};
+use hive_election::{HexId, RedisAddr, RedisOrder, RedisRole, ReplicationInfo, Version};
 
 pub struct Redis {
     pub alive: bool,
-    run_id: Id,
+    run_id: HexId,
     pub upstream: Option<RedisAddr>,
-    replid: Id,
-    replid2: Id,
+    replid: HexId,
+    replid2: HexId,
     second_offset: u64,
     pub offset: u64,
     backlog: bool,
@@ -18,13 +18,13 @@ pub struct Redis {
 
 impl Redis {
     /// As it starts behind the boot fence.
-    pub fn boot(run_id: Id, replid: Id) -> Redis {
+    pub fn boot(run_id: HexId, replid: HexId) -> Redis {
         Redis {
             alive: true,
             run_id,
-            upstream: Some(RedisAddr::PARKED),
+            upstream: Some(RedisAddr::DETACHED),
             replid,
-            replid2: Id::NONE,
+            replid2: HexId::NONE,
             second_offset: 0,
             offset: 0,
             backlog: false,
@@ -43,12 +43,12 @@ impl Redis {
     }
 
     /// Does what it is told; `fresh` is the id of a stream that begins with it.
-    pub fn obey(&mut self, order: RedisOrder, fresh: Id) {
+    pub fn obey(&mut self, order: RedisOrder, fresh: HexId) {
         match order {
-            RedisOrder::Park | RedisOrder::Rescue => self.follow(RedisAddr::PARKED),
+            RedisOrder::Detach | RedisOrder::Rescue => self.follow(RedisAddr::DETACHED),
             RedisOrder::PauseWrites { .. } | RedisOrder::ResumeWrites => {}
             RedisOrder::Follow(to) => self.follow(to),
-            RedisOrder::Promote { first } => {
+            RedisOrder::Promote { was_empty: first } => {
                 if self.upstream.take().is_some() {
                     self.unlink();
                     (self.replid2, self.second_offset) = (self.replid, self.offset + 1);
@@ -56,7 +56,7 @@ impl Redis {
                 }
                 if first && !self.backlog {
                     self.backlog = true;
-                    (self.replid2, self.second_offset) = (Id::NONE, 0);
+                    (self.replid2, self.second_offset) = (HexId::NONE, 0);
                 }
             }
         }
@@ -84,15 +84,15 @@ impl Redis {
         (self.replid, self.replid2, self.second_offset, self.offset)
     }
 
-    pub fn passport(&self, replicas: u32) -> Passport {
+    pub fn passport(&self, replicas: u32) -> ReplicationInfo {
         let keys = if self.backlog { 1_000 } else { 0 };
-        Passport {
+        ReplicationInfo {
             run_id: self.run_id,
             version: Version { major: 7, minor: 0, patch: 15 },
             role: if self.upstream.is_none() { RedisRole::Master } else { RedisRole::Replica },
             loading: false,
             loaded_bytes: 0,
-            backlog: self.backlog,
+            has_backlog: self.backlog,
             offset: self.offset,
             keys,
             dataset_bytes: 100_000 + keys * 100,
@@ -108,4 +108,4 @@ impl Redis {
 }
 
 /// Replid, second replid, second offset and offset.
-pub type Copied = (Id, Id, u64, u64);
+pub type Copied = (HexId, HexId, u64, u64);

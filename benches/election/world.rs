@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hive_election::{
-    Action, Clocks, Core, Dialled, Frame, Id, Incarnation, Input, Master, NodeId, NodeRole,
-    RedisAddr, RedisOrder, RedisView, Route, Settings, Time, Version, Wall,
+    Action, Clocks, DialResult, Election, Frame, HexId, Incarnation, Input, Master, NodeId,
+    NodeRole, RedisAddr, RedisOrder, RedisState, Route, Settings, Time, Version, WallTime,
 };
 use hive_peer::codec::{decode_frame, encode};
 
@@ -71,7 +71,7 @@ enum Waiting {
 }
 
 struct Host {
-    core: Option<Core>,
+    core: Option<Election>,
     redis: Redis,
     inbox: Vec<Waiting>,
     busy_until: Micros,
@@ -124,7 +124,7 @@ impl World {
             let (run_id, replid) = (world.id(), world.id());
             let settings = world.settings(host);
             world.hosts.push(Host {
-                core: Some(Core::new(settings, clocks(world.now))),
+                core: Some(Election::new(settings, clocks(world.now))),
                 redis: Redis::boot(run_id, replid),
                 inbox: Vec::new(),
                 busy_until: 0,
@@ -244,7 +244,11 @@ impl World {
                 let link_no = self.hosts[host].redis.link_no;
                 self.after(SYNC, Event::Sync { host, link_no });
                 let outcome = Ok(self.hosts[host].redis.passport(0));
-                self.input(0, host, Waiting::Input(Box::new(Input::Done { id, outcome })));
+                self.input(
+                    0,
+                    host,
+                    Waiting::Input(Box::new(Input::OrderDone { id, result: outcome })),
+                );
             }
             Event::Order { .. } => {}
             Event::Sync { host, link_no } => self.sync(host, link_no),
@@ -284,9 +288,9 @@ impl World {
         let used = began.elapsed();
         self.cpu += used;
         let took = if self.cpu_counts { used.as_micros() as Micros } else { TURN };
-        let (view, there) = (core.view(), &mut self.hosts[host]);
+        let (view, there) = (core.status(), &mut self.hosts[host]);
         there.leads = view.role == NodeRole::Leader;
-        there.current = view.copy.is_some_and(|copy| copy.current);
+        there.current = view.copy.is_some_and(|copy| copy.in_sync);
         there.core = Some(core);
         there.busy_until = self.now + took;
         for (action, bytes) in actions {
@@ -311,8 +315,8 @@ impl World {
             priority: 100,
             witness: false,
             fixed_peers: Vec::new(),
-            service: true,
-            heartbeat: Duration::from_micros(HEARTBEAT),
+            uses_dns: true,
+            heartbeat_interval: Duration::from_micros(HEARTBEAT),
             peer_timeout: Duration::from_secs(1),
             redis_timeout: Duration::from_secs(7),
             election_timeout: Duration::from_millis(250),
@@ -325,8 +329,8 @@ impl World {
             min_replicas: 0,
             sync_replicas: 0,
             sync_preferred: false,
-            rescue: false,
-            restores: false,
+            has_rescue_dir: false,
+            has_restore_source: false,
             seed: self.next(),
             ablation: Default::default(),
         }
@@ -363,13 +367,13 @@ impl World {
         self.next() % limit
     }
 
-    fn id(&mut self) -> Id {
+    fn id(&mut self) -> HexId {
         let mut id = [0; 20];
         for bytes in id.chunks_mut(8) {
             let random = self.next().to_be_bytes();
             bytes.copy_from_slice(&random[..bytes.len()]);
         }
-        Id(id)
+        HexId(id)
     }
 }
 
@@ -384,7 +388,7 @@ fn with_bytes(action: Action) -> (Action, Option<Bytes>) {
 }
 
 fn clocks(now: Micros) -> Clocks {
-    Clocks { now: Time(now), boot: Time(now), wall: Wall(1_750_000_000_000 + now / MS) }
+    Clocks { now: Time(now), boot: Time(now), wall: WallTime(1_750_000_000_000 + now / MS) }
 }
 
 fn ip(host: usize) -> IpAddr {

@@ -10,37 +10,39 @@ use std::time::{Duration, Instant};
 
 /// How one goes about it.
 #[derive(Clone, Copy)]
-pub struct Pace {
+pub struct Pacing {
     /// After an error, before it connects again.
-    pub reconnect: Duration,
+    pub reconnect_delay: Duration,
     /// Between an acknowledgement and the next write: what a gap is measured with.
-    pub write: Duration,
+    pub write_interval: Duration,
 }
 
 /// What a client does that nothing else is said about.
-pub const USUAL: Pace =
-    Pace { reconnect: Duration::from_millis(10), write: Duration::from_micros(200) };
+pub const DEFAULT_PACING: Pacing = Pacing {
+    reconnect_delay: Duration::from_millis(10),
+    write_interval: Duration::from_micros(200),
+};
 /// A client that has no answer after this long gives its connection up.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What it saw.
 #[derive(Default)]
-pub struct Seen {
+pub struct WriteHistory {
     /// When each write was acknowledged, and its number.
     pub acked: Vec<(Instant, u64)>,
     /// Every error, and when.
     pub errors: Vec<(Instant, String)>,
 }
 
-impl Seen {
+impl WriteHistory {
     /// The longest time without an acknowledged write that was not over at `fault`: its beginning
     /// and its length.
-    pub fn outage(&self, fault: Instant) -> (Instant, Duration) {
-        longest_gap(self.times(), fault, None)
+    pub fn outage(&self, fault_at: Instant) -> (Instant, Duration) {
+        longest_gap(self.ack_times(), fault_at, None)
     }
 
     /// When its writes were acknowledged.
-    pub fn times(&self) -> impl Iterator<Item = Instant> + Clone {
+    pub fn ack_times(&self) -> impl Iterator<Item = Instant> + Clone {
         self.acked.iter().map(|(at, _)| *at)
     }
 }
@@ -52,36 +54,38 @@ pub fn longest_gap(
     from: Instant,
     until: Option<Instant>,
 ) -> (Instant, Duration) {
-    let counts = |start: Instant, end: Instant| end > from && until.is_none_or(|u| start < u);
-    let gaps = times.clone().zip(times.skip(1)).filter(|(start, end)| counts(*start, *end));
+    let overlaps =
+        |start: Instant, end: Instant| end > from && until.is_none_or(|limit| start < limit);
+    let gaps = times.clone().zip(times.skip(1)).filter(|(start, end)| overlaps(*start, *end));
     let longest = gaps.max_by_key(|(start, end)| *end - *start);
     longest.map_or((from, Duration::ZERO), |(start, end)| (start, end - start))
 }
 
 /// The running client.
-pub struct Client {
+pub struct WriterClient {
     prefix: String,
     stop: Arc<AtomicBool>,
     acked: Arc<AtomicU64>,
-    thread: Option<JoinHandle<Seen>>,
+    thread: Option<JoinHandle<WriteHistory>>,
 }
 
-impl Client {
+impl WriterClient {
     /// Starts it at the first of `addrs`; after an error it goes on to the next one.
-    pub fn start(prefix: &str, addrs: Vec<SocketAddr>) -> Client {
-        Client::paced(prefix, addrs, USUAL)
+    pub fn start(prefix: &str, addrs: Vec<SocketAddr>) -> WriterClient {
+        WriterClient::start_with_pacing(prefix, addrs, DEFAULT_PACING)
     }
 
     /// The same at another pace.
-    pub fn paced(prefix: &str, addrs: Vec<SocketAddr>, pace: Pace) -> Client {
+    pub fn start_with_pacing(prefix: &str, addrs: Vec<SocketAddr>, pacing: Pacing) -> WriterClient {
         let (stop, acked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (ended, counted, name) = (stop.clone(), acked.clone(), prefix.to_owned());
-        let thread = std::thread::spawn(move || write(&name, &addrs, pace, &ended, &counted));
-        Client { prefix: prefix.to_owned(), stop, acked, thread: Some(thread) }
+        let (stop_flag, ack_counter, name) = (stop.clone(), acked.clone(), prefix.to_owned());
+        let thread =
+            std::thread::spawn(move || run_writer(&name, &addrs, pacing, &stop_flag, &ack_counter));
+        WriterClient { prefix: prefix.to_owned(), stop, acked, thread: Some(thread) }
     }
 
     /// How many writes were acknowledged so far.
-    pub fn acked(&self) -> u64 {
+    pub fn acked_count(&self) -> u64 {
         self.acked.load(Ordering::Relaxed)
     }
 
@@ -91,13 +95,13 @@ impl Client {
     }
 
     /// Ends it and takes what it saw.
-    pub fn stop(&mut self) -> Seen {
+    pub fn stop(&mut self) -> WriteHistory {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().and_then(|thread| thread.join().ok()).unwrap_or_default()
     }
 }
 
-impl Drop for Client {
+impl Drop for WriterClient {
     fn drop(&mut self) {
         self.stop();
     }
@@ -107,47 +111,48 @@ fn key(prefix: &str, number: u64) -> String {
     format!("{prefix}:{number}")
 }
 
-fn write(
+fn run_writer(
     prefix: &str,
     addrs: &[SocketAddr],
-    pace: Pace,
+    pacing: Pacing,
     stop: &AtomicBool,
     acked: &AtomicU64,
-) -> Seen {
-    let mut seen = Seen::default();
+) -> WriteHistory {
+    let mut history = WriteHistory::default();
     let mut connection: Option<TcpStream> = None;
-    let mut turn = addrs.iter().cycle();
+    let mut addr_cycle = addrs.iter().cycle();
     // A key is tried once: only so is it known whether it was acknowledged.
     for number in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        match set(&mut connection, || turn.next().copied(), &key(prefix, number), number) {
+        match send_set(&mut connection, || addr_cycle.next().copied(), &key(prefix, number), number)
+        {
             Ok(()) => {
-                seen.acked.push((Instant::now(), number));
+                history.acked.push((Instant::now(), number));
                 acked.fetch_add(1, Ordering::Relaxed);
-                std::thread::sleep(pace.write);
+                std::thread::sleep(pacing.write_interval);
             }
             Err(error) => {
-                seen.errors.push((Instant::now(), error.to_string()));
+                history.errors.push((Instant::now(), error.to_string()));
                 connection = None;
-                std::thread::sleep(pace.reconnect);
+                std::thread::sleep(pacing.reconnect_delay);
             }
         }
     }
-    seen
+    history
 }
 
-fn set(
+fn send_set(
     connection: &mut Option<TcpStream>,
-    next: impl FnOnce() -> Option<SocketAddr>,
+    next_addr: impl FnOnce() -> Option<SocketAddr>,
     key: &str,
     value: u64,
 ) -> io::Result<()> {
     let stream = match connection {
         Some(stream) => stream,
         None => {
-            let addr = next().ok_or(io::ErrorKind::InvalidInput)?;
+            let addr = next_addr().ok_or(io::ErrorKind::InvalidInput)?;
             connection.insert(connect(addr)?)
         }
     };
@@ -155,27 +160,27 @@ fn set(
     let request =
         format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${}\r\n{value}\r\n", key.len(), value.len());
     stream.write_all(request.as_bytes())?;
-    let answer = line(stream)?;
-    if answer == "+OK" { Ok(()) } else { Err(io::Error::other(answer)) }
+    let reply = read_line(stream)?;
+    if reply == "+OK" { Ok(()) } else { Err(io::Error::other(reply)) }
 }
 
 fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
+    let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     Ok(stream)
 }
 
 /// One simple answer without its line end.
-fn line(stream: &mut TcpStream) -> io::Result<String> {
-    let mut answer = Vec::new();
-    let mut part = [0_u8; 256];
-    while !answer.ends_with(b"\r\n") {
-        match stream.read(&mut part)? {
+fn read_line(stream: &mut TcpStream) -> io::Result<String> {
+    let mut reply = Vec::new();
+    let mut buffer = [0_u8; 256];
+    while !reply.ends_with(b"\r\n") {
+        match stream.read(&mut buffer)? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            len => answer.extend_from_slice(&part[..len]),
+            len => reply.extend_from_slice(&buffer[..len]),
         }
     }
-    Ok(String::from_utf8_lossy(&answer).trim_end().to_owned())
+    Ok(String::from_utf8_lossy(&reply).trim_end().to_owned())
 }

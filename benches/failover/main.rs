@@ -19,11 +19,11 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use faults::{FAULTS, Fault};
-use figures::{Budget, Figure};
-use harness::{Hive, Options};
+use figures::{Budget, Metric};
+use harness::{HiveOptions, TestHive};
 
 /// A stopping hive keeps its clients for so long; the default of 15 s would only make rounds long.
-const DRAIN: &str = "1s";
+const DRAIN_TIMEOUT: &str = "1s";
 
 /// Measures real hives of three nodes.
 #[derive(Parser)]
@@ -44,11 +44,11 @@ struct Arguments {
 }
 
 impl Arguments {
-    fn wants(&self, name: &str) -> bool {
+    fn is_selected(&self, name: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|only| only == name)
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
         let mut known =
             FAULTS.iter().map(|fault| fault.name).chain(["switchover", "start", "idle"]);
         match self.only.iter().find(|only| !known.clone().any(|name| name == only.as_str())) {
@@ -61,114 +61,124 @@ impl Arguments {
     }
 
     /// Sidecars at their defaults.
-    fn plain(&self) -> impl Fn(&mut Options) {
+    fn default_options(&self) -> impl Fn(&mut HiveOptions) {
         let extra = self.hive_arg.clone();
-        move |options: &mut Options| options.hive_args.extend(extra.iter().cloned())
+        move |options: &mut HiveOptions| options.sidecar_args.extend(extra.iter().cloned())
     }
 
-    fn tune(&self) -> impl Fn(&mut Options) {
-        let plain = self.plain();
-        move |options: &mut Options| {
-            options.hive_args.extend(["--drain-timeout".to_owned(), DRAIN.to_owned()]);
-            plain(options);
+    fn short_drain_options(&self) -> impl Fn(&mut HiveOptions) {
+        let defaults = self.default_options();
+        move |options: &mut HiveOptions| {
+            options.sidecar_args.extend(["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()]);
+            defaults(options);
         }
     }
 }
 
 fn main() {
-    let command = std::iter::once("failover".to_owned()).chain(figures::arguments());
+    let command = std::iter::once("failover".to_owned()).chain(figures::bench_args());
     let arguments = Arguments::parse_from(command);
-    if let Err(why) = arguments.check() {
-        eprintln!("{why}");
+    if let Err(reason) = arguments.validate() {
+        eprintln!("{reason}");
         std::process::exit(64);
     }
     let mut table = Vec::new();
-    let faults: Vec<&Fault> = FAULTS.iter().filter(|fault| arguments.wants(fault.name)).collect();
+    let faults: Vec<&Fault> =
+        FAULTS.iter().filter(|fault| arguments.is_selected(fault.name)).collect();
     if !faults.is_empty() {
-        table.extend(outages(&arguments, &faults));
+        table.extend(measure_outages(&arguments, &faults));
     }
-    if arguments.wants("switchover") {
-        table.extend(switchovers(&arguments));
+    if arguments.is_selected("switchover") {
+        table.extend(measure_switchovers(&arguments));
     }
-    if arguments.wants("start") {
-        table.extend(starts(&arguments));
+    if arguments.is_selected("start") {
+        table.extend(measure_startup(&arguments));
     }
-    if arguments.wants("idle") {
-        table.extend(idle(&arguments));
+    if arguments.is_selected("idle") {
+        table.extend(measure_idle(&arguments));
     }
-    figures::print("Real servers, three nodes on one machine", &table);
+    figures::print_table("Real servers, three nodes on one machine", &table);
 }
 
 /// Faults take turns, so that what else happens on the machine hits them alike.
-fn outages(arguments: &Arguments, faults: &[&Fault]) -> Vec<Figure> {
-    let mut hive = Hive::with(3, arguments.tune()).expect("a Redis server");
-    let mut table: Vec<[Figure; 4]> = faults.iter().map(|fault| rows(fault)).collect();
+fn measure_outages(arguments: &Arguments, faults: &[&Fault]) -> Vec<Metric> {
+    let mut hive =
+        TestHive::with_options(3, arguments.short_drain_options()).expect("a Redis server");
+    let mut table: Vec<[Metric; 4]> = faults.iter().map(|fault| fault_metrics(fault)).collect();
     for number in 1..=arguments.rounds {
-        for (fault, figures) in faults.iter().zip(&mut table) {
-            let round = outage::round(&mut hive, fault, number);
-            let others = round.others.as_secs_f64() * 1e3;
-            let own = round.own.map(|own| own.as_secs_f64() * 1e3);
-            let shown = own.map_or(String::new(), |own| format!(", its own {own:.1} ms"));
+        for (fault, metrics) in faults.iter().zip(&mut table) {
+            let round = outage::measure_outage(&mut hive, fault, number);
+            let others = round.other_client_outage.as_secs_f64() * 1e3;
+            let own = round.own_client_outage.map(|own| own.as_secs_f64() * 1e3);
+            let own_text = own.map_or(String::new(), |own| format!(", its own {own:.1} ms"));
             let name = fault.name;
             eprintln!(
-                "{number:3} {name:16} others {others:.1} ms{shown}, errors {}, lost {}",
-                round.errors, round.lost
+                "{number:3} {name:16} others {others:.1} ms{own_text}, errors {}, lost {}",
+                round.errors, round.lost_writes
             );
-            figures[0].add(others);
-            own.into_iter().for_each(|own| figures[1].add(own));
-            figures[2].add(round.errors as f64);
-            figures[3].add(round.lost as f64);
-            let slow = (round.errors > 0 && !fault.moves_the_master())
-                || (round.lost > 0 && fault.hands_over())
-                || fault.others.exceeded_by(others)
-                || fault.own.zip(own).is_some_and(|(budget, own)| budget.exceeded_by(own));
-            if slow {
-                keep(arguments, &format!("{name}-{number}.log"), &round.story.tell());
+            metrics[0].add(others);
+            own.into_iter().for_each(|own| metrics[1].add(own));
+            metrics[2].add(round.errors as f64);
+            metrics[3].add(round.lost_writes as f64);
+            let is_over_budget = (round.errors > 0 && !fault.changes_master())
+                || (round.lost_writes > 0 && fault.hands_over())
+                || fault.other_client_budget.is_exceeded_by(others)
+                || fault
+                    .own_client_budget
+                    .zip(own)
+                    .is_some_and(|(budget, own)| budget.is_exceeded_by(own));
+            if is_over_budget {
+                save_logs(arguments, &format!("{name}-{number}.log"), &round.logs.render());
             }
         }
     }
-    let measured = |figure: &Figure| !figure.is_empty();
-    table.into_iter().flatten().filter(measured).collect()
+    let has_samples = |metric: &Metric| !metric.is_empty();
+    table.into_iter().flatten().filter(has_samples).collect()
 }
 
 /// The two ways to reconnect take turns.
-fn switchovers(arguments: &Arguments) -> Vec<Figure> {
-    let mut hive = Hive::with(3, arguments.plain()).expect("a Redis server");
-    let mut table = planned::Table::new();
+fn measure_switchovers(arguments: &Arguments) -> Vec<Metric> {
+    let mut hive = TestHive::with_options(3, arguments.default_options()).expect("a Redis server");
+    let mut table = planned::SwitchoverMetrics::new();
     for number in 1..=arguments.rounds {
-        for (way, (called, reconnect)) in planned::WAYS.into_iter().enumerate() {
-            let round = planned::round(&mut hive, number, reconnect);
+        for (mode, (label, reconnect)) in planned::RECONNECT_MODES.into_iter().enumerate() {
+            let round = planned::measure_switchover(&mut hive, number, reconnect);
             eprintln!(
-                "{number:3} switchover       {called}: worst {:.1} ms, nobody {:.1} ms, before {:.1} \
+                "{number:3} switchover       {label}: worst {:.1} ms, nobody {:.1} ms, before {:.1} \
                  ms, asked {:.1} ms, errors {}, lost {}, copies {}, \"{}\"",
-                round.worst,
-                round.whole,
-                round.usual,
-                round.asked,
+                round.worst_pause,
+                round.total_pause,
+                round.baseline_gap,
+                round.request_time,
                 round.errors,
-                round.lost,
-                round.copies,
-                round.text
+                round.lost_writes,
+                round.full_syncs,
+                round.response
             );
-            if table.add(way, &round) {
-                keep(arguments, &format!("switchover-{number}-{way}.log"), &round.story.tell());
+            if table.add(mode, &round) {
+                save_logs(
+                    arguments,
+                    &format!("switchover-{number}-{mode}.log"),
+                    &round.logs.render(),
+                );
             }
         }
     }
-    table.figures()
+    table.into_metrics()
 }
 
-fn rows(fault: &Fault) -> [Figure; 4] {
-    let what = fault.what;
-    let own = Figure::new(format!("{what}: outage, its own clients reconnecting"), "ms", 1);
-    let errors = Figure::new(format!("{what}: errors seen through another node"), "", 0);
-    let errors = if fault.moves_the_master() { errors } else { errors.within(Budget::worst(0.0)) };
-    let lost = Figure::new(format!("{what}: acknowledged writes lost"), "", 0);
-    let lost = if fault.hands_over() { lost.within(Budget::worst(0.0)) } else { lost };
+fn fault_metrics(fault: &Fault) -> [Metric; 4] {
+    let description = fault.description;
+    let own = Metric::new(format!("{description}: outage, its own clients reconnecting"), "ms", 1);
+    let errors = Metric::new(format!("{description}: errors seen through another node"), "", 0);
+    let errors = if fault.changes_master() { errors } else { errors.with_budget(Budget::max(0.0)) };
+    let lost = Metric::new(format!("{description}: acknowledged writes lost"), "", 0);
+    let lost = if fault.hands_over() { lost.with_budget(Budget::max(0.0)) } else { lost };
     [
-        Figure::new(format!("{what}: outage through another node"), "ms", 1).within(fault.others),
-        match fault.own {
-            Some(budget) => own.within(budget),
+        Metric::new(format!("{description}: outage through another node"), "ms", 1)
+            .with_budget(fault.other_client_budget),
+        match fault.own_client_budget {
+            Some(budget) => own.with_budget(budget),
             None => own,
         },
         errors,
@@ -176,23 +186,24 @@ fn rows(fault: &Fault) -> [Figure; 4] {
     ]
 }
 
-fn keep(arguments: &Arguments, name: &str, story: &str) {
+fn save_logs(arguments: &Arguments, name: &str, logs: &str) {
     let path = arguments.out.join(name);
-    let kept = std::fs::create_dir_all(&arguments.out).and_then(|()| std::fs::write(&path, story));
-    match kept {
+    let written =
+        std::fs::create_dir_all(&arguments.out).and_then(|()| std::fs::write(&path, logs));
+    match written {
         Ok(()) => eprintln!("    over its budget, logs in {}", path.display()),
         Err(error) => eprintln!("    {}: {error}", path.display()),
     }
 }
 
-fn starts(arguments: &Arguments) -> [Figure; 2] {
+fn measure_startup(arguments: &Arguments) -> [Metric; 2] {
     let mut table = [
-        Figure::new("three empty nodes started: first write", "ms", 0)
-            .within(Budget::worst(1500.0)),
-        Figure::new("three empty nodes started: a write through every proxy", "ms", 0),
+        Metric::new("three empty nodes started: first write", "ms", 0)
+            .with_budget(Budget::max(1500.0)),
+        Metric::new("three empty nodes started: a write through every proxy", "ms", 0),
     ];
     for number in 1..=arguments.rounds {
-        let (first, all) = quiet::start(&arguments.tune());
+        let (first, all) = quiet::measure_first_write(&arguments.short_drain_options());
         eprintln!("{number:3} start            first {first:?}, every proxy {all:?}");
         table[0].add(first.as_secs_f64() * 1e3);
         table[1].add(all.as_secs_f64() * 1e3);
@@ -200,23 +211,24 @@ fn starts(arguments: &Arguments) -> [Figure; 2] {
     table
 }
 
-fn idle(arguments: &Arguments) -> [Figure; 3] {
-    let mut hive = Hive::with(3, arguments.tune()).expect("a Redis server");
+fn measure_idle(arguments: &Arguments) -> [Metric; 3] {
+    let mut hive =
+        TestHive::with_options(3, arguments.short_drain_options()).expect("a Redis server");
     let mut table = [
-        Figure::new("idle: CPU of one sidecar", "%", 3).within(Budget::median(0.5)),
-        Figure::new("idle: the same by utime + stime", "%", 2).within(Budget::median(0.5)),
-        Figure::new("idle: VmRSS of one sidecar", "MiB", 2).within(Budget::worst(10.0)),
+        Metric::new("idle: CPU of one sidecar", "%", 3).with_budget(Budget::median(0.5)),
+        Metric::new("idle: the same by utime + stime", "%", 2).with_budget(Budget::median(0.5)),
+        Metric::new("idle: VmRSS of one sidecar", "MiB", 2).with_budget(Budget::max(10.0)),
     ];
     // Three sidecars at a time.
     for number in 1..=arguments.rounds.div_ceil(3) {
-        for sample in quiet::idle(&mut hive) {
+        for sample in quiet::sample_idle(&mut hive) {
             eprintln!(
                 "{number:3} idle             {:.3} % ({:.2} %), {:.2} MiB",
-                sample.scheduled, sample.ticks, sample.resident
+                sample.scheduler_cpu_percent, sample.tick_cpu_percent, sample.resident_mib
             );
-            table[0].add(sample.scheduled);
-            table[1].add(sample.ticks);
-            table[2].add(sample.resident);
+            table[0].add(sample.scheduler_cpu_percent);
+            table[1].add(sample.tick_cpu_percent);
+            table[2].add(sample.resident_mib);
         }
     }
     table

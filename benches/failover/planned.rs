@@ -7,205 +7,248 @@ use std::time::{Duration, Instant, SystemTime};
 
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
-use crate::client::{Client, Pace, Seen, USUAL, longest_gap};
-use crate::clients::missing;
-use crate::faults::PLANNED;
-use crate::figures::{Budget, Figure};
-use crate::harness::Hive;
-use crate::outage::{HOSTS, Story, clock, fresh, healthy, lengths, write_some};
+use crate::client::{DEFAULT_PACING, Pacing, WriteHistory, WriterClient, longest_gap};
+use crate::clients::missing_keys_at;
+use crate::faults::SWITCHOVER_BUDGET;
+use crate::figures::{Budget, Metric};
+use crate::harness::TestHive;
+use crate::outage::{
+    HOSTS, RoundLogs, format_time_of_day, log_lengths, reset_hive, wait_for_writes,
+    wait_until_healthy,
+};
 
 /// Spread over the proxies of all nodes.
 const WRITERS: usize = 10;
 /// Ten of them at the usual pace would measure how two CPUs are shared.
-const WRITE_PAUSE: Duration = Duration::from_millis(1);
+const WRITE_INTERVAL: Duration = Duration::from_millis(1);
 /// Writers are watched for so long before the change, for comparison.
-const BEFORE: Duration = Duration::from_millis(100);
+const BASELINE_DURATION: Duration = Duration::from_millis(100);
 /// Longer than any answer may take.
-const PATIENCE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(12);
 
 /// What one change gave, times in milliseconds.
-pub struct Round {
+pub struct SwitchoverResult {
     /// The longest gap of the writer that fared worst.
-    pub worst: f64,
+    pub worst_pause: f64,
     /// The longest time in which no writer had an acknowledgement.
-    pub whole: f64,
-    /// The longest gap of any writer while nothing happened, in [`BEFORE`].
-    pub usual: f64,
+    pub total_pause: f64,
+    /// The longest gap of any writer while nothing happened, in [`BASELINE_DURATION`].
+    pub baseline_gap: f64,
     /// From the request to the answer, as the asker sees it.
-    pub asked: f64,
+    pub request_time: f64,
     /// What the answer says that it took; `None` where it does not say that it is done.
-    pub said: Option<f64>,
+    pub reported_time: Option<f64>,
     /// The answer.
-    pub text: String,
+    pub response: String,
     /// Errors of all writers.
     pub errors: usize,
     /// Acknowledged writes that the hive does not have afterwards.
-    pub lost: usize,
+    pub lost_writes: usize,
     /// Whole copies that any Redis has given away meanwhile.
-    pub copies: u64,
+    pub full_syncs: u64,
     /// What there is to read about it.
-    pub story: Story,
+    pub logs: RoundLogs,
 }
 
 /// Runs one. The hive is healthy before and afterwards; `number` decides which hive is asked.
-pub fn round(hive: &mut Hive, number: usize, reconnect: Duration) -> Round {
-    let before = fresh(hive);
-    let (logs, full) = (lengths(hive), given(hive));
-    let asked = HOSTS[number % HOSTS.len()];
-    let mut writers: Vec<Client> = (0..WRITERS).map(|id| writer(hive, id, reconnect)).collect();
-    write_some(&writers);
-    std::thread::sleep(BEFORE);
+pub fn measure_switchover(
+    hive: &mut TestHive,
+    number: usize,
+    reconnect: Duration,
+) -> SwitchoverResult {
+    let before = reset_hive(hive);
+    let (logs, full_syncs_before) = (log_lengths(hive), count_full_syncs(hive));
+    let target_host = HOSTS[number % HOSTS.len()];
+    let mut writers: Vec<WriterClient> =
+        (0..WRITERS).map(|id| start_writer(hive, id, reconnect)).collect();
+    wait_for_writes(&writers);
+    std::thread::sleep(BASELINE_DURATION);
 
-    let (at, wall) = (Instant::now(), SystemTime::now());
-    let to = SocketAddr::from((hive.ip(asked), HTTP_PORT));
-    let text = switch_over(to).unwrap_or_else(|error| error.to_string());
-    let answered = Instant::now();
-    write_some(&writers);
-    let after = healthy(hive);
-    let seen: Vec<Seen> = writers.iter_mut().map(Client::stop).collect();
-    let numbers = writers.iter().zip(&seen);
-    let keys: Vec<String> =
-        numbers.flat_map(|(w, seen)| seen.acked.iter().map(|(_, n)| w.key(*n))).collect();
-    let lost = missing(hive, hive.proxy(asked), &keys).len();
+    let (requested_at, wall) = (Instant::now(), SystemTime::now());
+    let to = SocketAddr::from((hive.ip(target_host), HTTP_PORT));
+    let response = request_switchover(to).unwrap_or_else(|error| error.to_string());
+    let answered_at = Instant::now();
+    wait_for_writes(&writers);
+    let after = wait_until_healthy(hive);
+    let history: Vec<WriteHistory> = writers.iter_mut().map(WriterClient::stop).collect();
+    let numbers = writers.iter().zip(&history);
+    let keys: Vec<String> = numbers
+        .flat_map(|(writer, history)| history.acked.iter().map(|(_, n)| writer.key(*n)))
+        .collect();
+    let lost_writes = missing_keys_at(hive, hive.write_addr(target_host), &keys).len();
 
     let gaps = |from: Instant, until: Instant| {
-        let each = seen.iter().map(move |seen| longest_gap(seen.times(), from, Some(until)));
+        let each =
+            history.iter().map(move |history| longest_gap(history.ack_times(), from, Some(until)));
         each.collect::<Vec<(Instant, Duration)>>()
     };
-    let pauses = gaps(at, answered);
+    let pauses = gaps(requested_at, answered_at);
     let longest = |gaps: &[(Instant, Duration)]| {
         gaps.iter().map(|(_, length)| *length).max().unwrap_or_default()
     };
-    let mut all: Vec<Instant> = seen.iter().flat_map(Seen::times).collect();
+    let mut all: Vec<Instant> = history.iter().flat_map(WriteHistory::ack_times).collect();
     all.sort_unstable();
-    let whole = longest_gap(all.into_iter(), at, Some(answered));
-    let asker = answered - at;
-    let mut head = format!(
-        "planned change from node {} to node {}, node {asked} asked at {}, answered after {asker:?}: \
-         {text}\n",
+    let total_pause = longest_gap(all.into_iter(), requested_at, Some(answered_at));
+    let request_time = answered_at - requested_at;
+    let mut summary = format!(
+        "planned change from node {} to node {}, node {target_host} asked at {}, answered after {request_time:?}: \
+         {response}\n",
         before.master,
         after.master,
-        clock(wall)
+        format_time_of_day(wall)
     );
-    let end = |(start, length): (Instant, Duration)| {
-        let (from, to) = (start.saturating_duration_since(at), (start + length) - at);
-        format!("{length:?}, from {from:?} to {to:?} (until {})", clock(wall + to))
+    let describe_gap = |(start, length): (Instant, Duration)| {
+        let (from, to) =
+            (start.saturating_duration_since(requested_at), (start + length) - requested_at);
+        format!("{length:?}, from {from:?} to {to:?} (until {})", format_time_of_day(wall + to))
     };
-    let _ = writeln!(head, "nobody: {}", end(whole));
+    let _ = writeln!(summary, "nobody: {}", describe_gap(total_pause));
     for (id, pause) in pauses.iter().enumerate() {
-        let _ = writeln!(head, "writer {id} at node {}: {}", HOSTS[id % HOSTS.len()], end(*pause));
+        let _ = writeln!(
+            summary,
+            "writer {id} at node {}: {}",
+            HOSTS[id % HOSTS.len()],
+            describe_gap(*pause)
+        );
     }
-    Round {
-        worst: millis(longest(&pauses)),
-        whole: millis(whole.1),
-        usual: millis(longest(&gaps(at - BEFORE, at))),
-        asked: millis(asker),
-        said: said(&text),
-        text,
-        errors: seen.iter().map(|seen| seen.errors.len()).sum(),
-        lost,
-        copies: given(hive) - full,
-        story: Story::new(head, logs),
+    SwitchoverResult {
+        worst_pause: millis(longest(&pauses)),
+        total_pause: millis(total_pause.1),
+        baseline_gap: millis(longest(&gaps(requested_at - BASELINE_DURATION, requested_at))),
+        request_time: millis(request_time),
+        reported_time: parse_reported_millis(&response),
+        response,
+        errors: history.iter().map(|history| history.errors.len()).sum(),
+        lost_writes,
+        full_syncs: count_full_syncs(hive) - full_syncs_before,
+        logs: RoundLogs::new(summary, logs),
     }
 }
 
 /// One that begins at the proxy of one node, and after an error goes on to the next.
-fn writer(hive: &Hive, id: usize, reconnect: Duration) -> Client {
-    let mut addrs: Vec<SocketAddr> = HOSTS.into_iter().map(|host| hive.proxy(host)).collect();
+fn start_writer(hive: &TestHive, id: usize, reconnect: Duration) -> WriterClient {
+    let mut addrs: Vec<SocketAddr> = HOSTS.into_iter().map(|host| hive.write_addr(host)).collect();
     addrs.rotate_left(id % HOSTS.len());
-    Client::paced(&format!("w{id}"), addrs, Pace { reconnect, write: WRITE_PAUSE })
+    WriterClient::start_with_pacing(
+        &format!("w{id}"),
+        addrs,
+        Pacing { reconnect_delay: reconnect, write_interval: WRITE_INTERVAL },
+    )
 }
 
 /// How many whole copies all of them have given away.
-fn given(hive: &Hive) -> u64 {
-    hive.fulls(&HOSTS).into_iter().sum()
+fn count_full_syncs(hive: &TestHive) -> u64 {
+    hive.full_sync_counts(&HOSTS).into_iter().sum()
 }
 
 /// Asks a hive: the text of its answer.
-fn switch_over(addr: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn request_switchover(addr: SocketAddr) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write!(
         stream,
         "POST /switchover HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
     )?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let body = response.split_once("\r\n\r\n").map_or("", |(_, body)| body);
     let body: serde_json::Value = serde_json::from_str(body).map_err(io::Error::other)?;
     Ok(body["text"].as_str().unwrap_or_default().to_owned())
 }
 
 /// The milliseconds in "10.0.0.2:7000 leads since epoch 5, after 7 ms".
-fn said(text: &str) -> Option<f64> {
-    let (_, took) = text.split_once("leads since epoch")?.1.split_once(", after ")?;
-    took.split_once(" ms")?.0.parse().ok()
+fn parse_reported_millis(text: &str) -> Option<f64> {
+    let (_, elapsed) = text.split_once("leads since epoch")?.1.split_once(", after ")?;
+    elapsed.split_once(" ms")?.0.parse().ok()
 }
 
-fn millis(span: Duration) -> f64 {
-    span.as_secs_f64() * 1e3
+fn millis(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
 }
 
 /// The figures of all changes.
-pub struct Table {
-    pauses: Vec<Figure>,
-    whole: Figure,
-    usual: Figure,
-    asked: Figure,
-    said: Figure,
-    refused: Figure,
-    errors: Figure,
-    lost: Figure,
-    copies: Figure,
+pub struct SwitchoverMetrics {
+    pauses: Vec<Metric>,
+    total_pause: Metric,
+    baseline_gap: Metric,
+    request_time: Metric,
+    reported_time: Metric,
+    refused: Metric,
+    errors: Metric,
+    lost_writes: Metric,
+    full_syncs: Metric,
 }
 
 /// How the writers of a round reconnect, and how that is called.
-pub const WAYS: [(&str, Duration); 2] =
-    [("reconnecting after 10 ms", USUAL.reconnect), ("reconnecting at once", Duration::ZERO)];
+pub const RECONNECT_MODES: [(&str, Duration); 2] = [
+    ("reconnecting after 10 ms", DEFAULT_PACING.reconnect_delay),
+    ("reconnecting at once", Duration::ZERO),
+];
 
-impl Table {
-    pub fn new() -> Table {
-        let row = |what: &str, unit, digits| {
-            Figure::new(format!("planned switchover: {what}"), unit, digits)
+impl SwitchoverMetrics {
+    pub fn new() -> SwitchoverMetrics {
+        let row = |description: &str, unit, digits| {
+            Metric::new(format!("planned switchover: {description}"), unit, digits)
         };
-        let pause = |(way, _)| {
-            row(&format!("pause of the worst of 10 writers, {way}"), "ms", 1).within(PLANNED)
+        let pause = |(mode, _)| {
+            row(&format!("pause of the worst of 10 writers, {mode}"), "ms", 1)
+                .with_budget(SWITCHOVER_BUDGET)
         };
-        Table {
-            pauses: WAYS.into_iter().map(pause).collect(),
-            whole: row("no writer at all is served", "ms", 1),
-            usual: row("the worst writer's longest gap just before it", "ms", 1),
-            asked: row("request to answer", "ms", 1),
-            said: row("how long the answer says that it took", "ms", 0),
+        SwitchoverMetrics {
+            pauses: RECONNECT_MODES.into_iter().map(pause).collect(),
+            total_pause: row("no writer at all is served", "ms", 1),
+            baseline_gap: row("the worst writer's longest gap just before it", "ms", 1),
+            request_time: row("request to answer", "ms", 1),
+            reported_time: row("how long the answer says that it took", "ms", 0),
             refused: row("answers that do not say that it is done", "", 0)
-                .within(Budget::worst(0.0)),
+                .with_budget(Budget::max(0.0)),
             errors: row("errors of all writers", "", 0),
-            lost: row("acknowledged writes lost", "", 0).within(Budget::worst(0.0)),
-            copies: row("whole copies", "", 0).within(Budget::worst(0.0)),
+            lost_writes: row("acknowledged writes lost", "", 0).with_budget(Budget::max(0.0)),
+            full_syncs: row("whole copies", "", 0).with_budget(Budget::max(0.0)),
         }
     }
 
-    /// Takes a round in which the writers reconnected in that of the [`WAYS`]; `true`: its story is
+    /// Takes a round in which the writers reconnected in that of the [`RECONNECT_MODES`]; `true`: its story is
     /// worth keeping.
-    pub fn add(&mut self, way: usize, round: &Round) -> bool {
-        self.refused.add(f64::from(u8::from(round.said.is_none())));
-        if let Some(said) = round.said {
-            self.pauses[way].add(round.worst);
-            self.whole.add(round.whole);
-            self.asked.add(round.asked);
-            self.said.add(said);
+    pub fn add(&mut self, mode: usize, round: &SwitchoverResult) -> bool {
+        self.refused.add(f64::from(u8::from(round.reported_time.is_none())));
+        if let Some(reported_time) = round.reported_time {
+            self.pauses[mode].add(round.worst_pause);
+            self.total_pause.add(round.total_pause);
+            self.request_time.add(round.request_time);
+            self.reported_time.add(reported_time);
         }
-        self.usual.add(round.usual);
+        self.baseline_gap.add(round.baseline_gap);
         self.errors.add(round.errors as f64);
-        self.lost.add(round.lost as f64);
-        self.copies.add(round.copies as f64);
-        let clean = round.lost == 0 && round.copies == 0 && round.said.is_some();
-        !clean || PLANNED.exceeded_by(round.worst)
+        self.lost_writes.add(round.lost_writes as f64);
+        self.full_syncs.add(round.full_syncs as f64);
+        let is_clean =
+            round.lost_writes == 0 && round.full_syncs == 0 && round.reported_time.is_some();
+        !is_clean || SWITCHOVER_BUDGET.is_exceeded_by(round.worst_pause)
     }
 
-    pub fn figures(self) -> Vec<Figure> {
-        let Table { mut pauses, whole, usual, asked, said, refused, errors, lost, copies } = self;
-        pauses.extend([whole, usual, asked, said, refused, errors, lost, copies]);
+    pub fn into_metrics(self) -> Vec<Metric> {
+        let SwitchoverMetrics {
+            mut pauses,
+            total_pause,
+            baseline_gap,
+            request_time,
+            reported_time,
+            refused,
+            errors,
+            lost_writes,
+            full_syncs,
+        } = self;
+        pauses.extend([
+            total_pause,
+            baseline_gap,
+            request_time,
+            reported_time,
+            refused,
+            errors,
+            lost_writes,
+            full_syncs,
+        ]);
         pauses
     }
 }

@@ -9,51 +9,53 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::fifty::{self, RUN};
-use crate::figures::{Budget, Figure};
-use crate::pages::{SERVER, Server};
-use crate::usage::thread_seconds;
+use crate::fifty::{self, JOURNAL_RUN_ID};
+use crate::figures::{Budget, Metric};
+use crate::pages::{HTTP_THREAD_NAME, Server};
+use crate::usage::thread_cpu_seconds;
 
 const VIEWERS: u64 = 100;
 /// A stream ends after 55 s, and the next one begins with everything that is kept.
-const SPAN_MAX: Duration = Duration::from_secs(45);
+const MAX_DURATION: Duration = Duration::from_secs(45);
 /// What ends a line; a piece of a stream may end anywhere.
-const END: u8 = b'\n';
+const LINE_END: u8 = b'\n';
 
 /// The CPU share of the serving thread, a sample a second: as the page listens, and with everything that
 /// there is.
-pub fn measure(span: Duration) -> anyhow::Result<[Figure; 2]> {
+pub fn measure_events(duration: Duration) -> anyhow::Result<[Metric; 2]> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let span = span.min(SPAN_MAX);
-    let page = runtime.block_on(watch("/events?brief&", span))?.within(Budget::median(1.0));
-    Ok([page, runtime.block_on(watch("/events?", span))?])
+    let duration = duration.min(MAX_DURATION);
+    let page = runtime
+        .block_on(measure_viewers("/events?brief&", duration))?
+        .with_budget(Budget::median(1.0));
+    Ok([page, runtime.block_on(measure_viewers("/events?", duration))?])
 }
 
-async fn watch(path: &'static str, span: Duration) -> anyhow::Result<Figure> {
+async fn measure_viewers(path: &'static str, duration: Duration) -> anyhow::Result<Metric> {
     let server = Server::start()?;
-    let shown = path.trim_end_matches(['?', '&']);
-    let name = format!("{VIEWERS} viewers of {shown}, one event a second, 50 peers: CPU");
-    let mut figure = Figure::new(name, "%", 3);
+    let label = path.trim_end_matches(['?', '&']);
+    let name = format!("{VIEWERS} viewers of {label}, one event a second, 50 peers: CPU");
+    let mut metric = Metric::new(name, "%", 3);
     let events = Arc::new(AtomicU64::new(0));
     let mut viewers = JoinSet::new();
-    (0..VIEWERS).for_each(|_| _ = viewers.spawn(view(server.addr, path, events.clone())));
-    arrived(&events, VIEWERS).await?;
-    let begun = Instant::now();
-    while begun.elapsed() < span {
-        let (before, sent) = (thread_seconds(SERVER), Instant::now());
-        let told = events.load(Ordering::Relaxed);
+    (0..VIEWERS).for_each(|_| _ = viewers.spawn(run_viewer(server.addr, path, events.clone())));
+    wait_for_events(&events, VIEWERS).await?;
+    let started = Instant::now();
+    while started.elapsed() < duration {
+        let (before, sent_at) = (thread_cpu_seconds(HTTP_THREAD_NAME), Instant::now());
+        let events_before = events.load(Ordering::Relaxed);
         server.journal.push(fifty::transition(fifty::TRANSITIONS + 1));
-        arrived(&events, told + VIEWERS).await?;
-        tokio::time::sleep_until((sent + Duration::from_secs(1)).into()).await;
-        let used = thread_seconds(SERVER) - before;
-        figure.add(used / sent.elapsed().as_secs_f64() * 100.0);
+        wait_for_events(&events, events_before + VIEWERS).await?;
+        tokio::time::sleep_until((sent_at + Duration::from_secs(1)).into()).await;
+        let cpu_used = thread_cpu_seconds(HTTP_THREAD_NAME) - before;
+        metric.add(cpu_used / sent_at.elapsed().as_secs_f64() * 100.0);
     }
     anyhow::ensure!(viewers.try_join_next().is_none(), "a viewer was closed");
-    Ok(figure)
+    Ok(metric)
 }
 
 /// Waits until all viewers together have so many events.
-async fn arrived(events: &AtomicU64, count: u64) -> anyhow::Result<()> {
+async fn wait_for_events(events: &AtomicU64, count: u64) -> anyhow::Result<()> {
     let all = async {
         while events.load(Ordering::Relaxed) < count {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -63,17 +65,17 @@ async fn arrived(events: &AtomicU64, count: u64) -> anyhow::Result<()> {
 }
 
 /// Listens for what is new, and counts the greeting and transitions.
-async fn view(addr: SocketAddr, path: &str, events: Arc<AtomicU64>) -> anyhow::Result<()> {
+async fn run_viewer(addr: SocketAddr, path: &str, events: Arc<AtomicU64>) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(addr).await?;
     let last = fifty::TRANSITIONS;
-    let asked = format!("GET {path}last={RUN}-{last} HTTP/1.1\r\nHost: x\r\n\r\n");
-    stream.write_all(asked.as_bytes()).await?;
-    let (mut piece, mut line) = (vec![0; 64 * 1024], Vec::new());
+    let request = format!("GET {path}last={JOURNAL_RUN_ID}-{last} HTTP/1.1\r\nHost: x\r\n\r\n");
+    stream.write_all(request.as_bytes()).await?;
+    let (mut buffer, mut line) = (vec![0; 64 * 1024], Vec::new());
     loop {
-        let count = stream.read(&mut piece).await?;
+        let count = stream.read(&mut buffer).await?;
         anyhow::ensure!(count > 0, "the stream ended");
-        for byte in &piece[..count] {
-            if *byte != END {
+        for byte in &buffer[..count] {
+            if *byte != LINE_END {
                 line.push(*byte);
                 continue;
             }

@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use hive_election::{Cause, RedisAddr};
-use hive_sentinel::{Master, Node, Replica, Topology};
-use hive_status::journal::{Journal, Offer, Transition, Vote};
-use hive_status::metrics::{About, Measured, Page, by, labelled};
+use hive_sentinel::{Topology, TopologyInstance, TopologyMaster, TopologyReplica};
+use hive_status::journal::{CandidateCopy, Journal, Transition, VoteRecord};
+use hive_status::metrics::{MetricFamily, MetricsPage, MetricsSource, by_label, to_labels};
 use hive_status::{PeerStatus, Status};
 
 const PEERS: u8 = 50;
 /// The run of its journal.
-pub const RUN: &str = "run";
+pub const JOURNAL_RUN_ID: &str = "run";
 /// So many are kept.
 pub const TRANSITIONS: u64 = 256;
 
@@ -31,21 +31,24 @@ pub fn status() -> anyhow::Result<Status> {
 
 /// For `/metrics`: as many series as a node with clients at both endpoints has.
 #[derive(Debug)]
-pub struct Measurements;
+pub struct SampleMetrics;
 
-impl Measured for Measurements {
-    fn write(&self, page: &mut Page) {
+impl MetricsSource for SampleMetrics {
+    fn write(&self, page: &mut MetricsPage) {
         let kinds = ["leads", "follows", "failover", "switchover"];
         let changes =
-            kinds.into_iter().flat_map(|kind| Cause::ALL.map(|cause| (kind, cause.word())));
+            kinds.into_iter().flat_map(|kind| Cause::ALL.map(|cause| (kind, cause.as_str())));
         let changes =
-            changes.map(|(kind, cause)| (labelled([("kind", kind), ("reason", cause)]), 1_u64));
-        page.counter(About::of("leader_changes", "Changes of the leader"), changes);
+            changes.map(|(kind, cause)| (to_labels([("kind", kind), ("reason", cause)]), 1_u64));
+        page.counter(MetricFamily::new("leader_changes", "Changes of the leader"), changes);
         let ages = (1..=PEERS).map(|host| (SocketAddr::new(ip(host), 6379).to_string(), 0.0));
-        page.gauge(About::seconds("replica_ack_age", "Time since"), by("replica", ages));
+        page.gauge(
+            MetricFamily::seconds("replica_ack_age", "Time since"),
+            by_label("replica", ages),
+        );
         for name in ["proxy_sessions_cut", "proxy_errors"] {
             let numbers = (0..40_u64).map(|number| (number.to_string(), number));
-            page.counter(About::of(name, "Of both endpoints"), by("reason", numbers));
+            page.counter(MetricFamily::new(name, "Of both endpoints"), by_label("reason", numbers));
         }
     }
 }
@@ -53,14 +56,15 @@ impl Measured for Measurements {
 /// One that everybody had a part in.
 pub fn transition(epoch: u64) -> Transition {
     let state = Some("complete".to_owned());
-    let offer = |host| Offer {
+    let offer = |host| CandidateCopy {
         node: ip(host),
         state: state.clone(),
         offset: 1 << 40,
         keys: 1 << 20,
         priority: 100,
     };
-    let vote = |host| Vote { by: ip(host), to: ip(0), epoch, granted: true, why: String::new() };
+    let vote =
+        |host| VoteRecord { by: ip(host), to: ip(0), epoch, granted: true, why: String::new() };
     Transition {
         epoch,
         kind: "failover".to_owned(),
@@ -73,7 +77,7 @@ pub fn transition(epoch: u64) -> Transition {
 
 /// For `/transitions` and `/events`: as much as is kept.
 pub fn journal() -> Journal {
-    let journal = Journal::new(RUN.to_owned());
+    let journal = Journal::new(JOURNAL_RUN_ID.to_owned());
     (1..=TRANSITIONS).for_each(|epoch| _ = journal.push(transition(epoch)));
     journal
 }
@@ -81,27 +85,27 @@ pub fn journal() -> Journal {
 /// For the Sentinel port: the master beside host 1.
 pub fn topology() -> Topology {
     let now = Instant::now();
-    let node = |host, port| Node {
+    let node = |host, port| TopologyInstance {
         addr: SocketAddr::new(ip(host), port),
         id: format!("{host:040x}"),
         up: true,
-        heard: now,
-        since: now,
+        last_heard_at: now,
+        changed_at: now,
     };
     let redis = |host| RedisAddr::new(ip(host), 6379);
-    let replica = |host| Replica {
-        node: node(host, 6379),
+    let replica = |host| TopologyReplica {
+        instance: node(host, 6379),
         redis: redis(host),
-        connected: true,
+        sidecar_reachable: true,
         link_up: true,
-        link_since: now,
+        link_changed_at: now,
         upstream: Some(redis(1)),
         priority: 100,
         offset: 1 << 40,
     };
     Topology {
-        master: Some(Master { node: node(1, 6379), redis: redis(1), epoch: 7 }),
+        master: Some(TopologyMaster { instance: node(1, 6379), redis: redis(1), epoch: 7 }),
         replicas: (2..=PEERS).map(replica).collect(),
-        nodes: (1..=PEERS).map(|host| node(host, 26379)).collect(),
+        sentinels: (1..=PEERS).map(|host| node(host, 26379)).collect(),
     }
 }

@@ -18,7 +18,7 @@ mod whole;
 use std::time::Duration;
 
 use clap::Parser;
-use figures::Figure;
+use figures::Metric;
 
 const PARTS: [&str; 4] = ["pages", "events", "sentinel", "whole"];
 
@@ -34,32 +34,32 @@ struct Arguments {
 }
 
 impl Arguments {
-    fn wants(&self, part: &str) -> bool {
+    fn is_selected(&self, part: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|only| only == part)
     }
 }
 
 fn main() -> anyhow::Result<()> {
-    let command = std::iter::once("pages".to_owned()).chain(figures::arguments());
+    let command = std::iter::once("pages".to_owned()).chain(figures::bench_args());
     let arguments = Arguments::parse_from(command);
     if let Some(unknown) = arguments.only.iter().find(|only| !PARTS.contains(&only.as_str())) {
         eprintln!("--only {unknown}: there are {}", PARTS.join(", "));
         std::process::exit(64);
     }
-    let span = Duration::from_secs(arguments.seconds.max(1));
-    let mut table: Vec<Figure> = Vec::new();
-    if arguments.wants("pages") {
-        table.extend(pages::measure(span)?);
+    let duration = Duration::from_secs(arguments.seconds.max(1));
+    let mut table: Vec<Metric> = Vec::new();
+    if arguments.is_selected("pages") {
+        table.extend(pages::measure_pages(duration)?);
     }
-    if arguments.wants("events") {
-        table.extend(events::measure(span)?);
+    if arguments.is_selected("events") {
+        table.extend(events::measure_events(duration)?);
     }
-    if arguments.wants("sentinel") {
-        table.extend(sentinel::measure(span)?);
+    if arguments.is_selected("sentinel") {
+        table.extend(sentinel::measure_sentinel(duration)?);
     }
-    if arguments.wants("whole") {
-        table.extend(whole::measure(span)?);
+    if arguments.is_selected("whole") {
+        table.extend(whole::measure_footprint(duration)?);
     }
-    figures::print("What a hive tells", &table);
+    figures::print_table("What a hive tells", &table);
     Ok(())
 }

@@ -5,45 +5,46 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use hive_secrets::{Keyring, Secrets};
-use hive_sentinel::{Limits, RedisPassword, Sentinel, Settings};
+use hive_sentinel::{RedisPasswordCheck, SentinelLimits, SentinelServer, SentinelSettings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::fifty;
-use crate::figures::{Budget, Figure};
-use crate::usage::thread_seconds;
+use crate::figures::{Budget, Metric};
+use crate::usage::thread_cpu_seconds;
 
 const CONNECTIONS: usize = 50;
 /// The name of the port's thread.
-const SERVER: &str = "hive-sentinel";
-const QUESTION: &[u8] =
+const SENTINEL_THREAD_NAME: &str = "hive-sentinel";
+const REQUEST: &[u8] =
     b"*3\r\n$8\r\nSENTINEL\r\n$23\r\nGET-MASTER-ADDR-BY-NAME\r\n$8\r\nmymaster\r\n";
-const ANSWER: &[u8] = b"*2\r\n$8\r\n10.0.1.1\r\n$4\r\n6379\r\n";
+const EXPECTED_REPLY: &[u8] = b"*2\r\n$8\r\n10.0.1.1\r\n$4\r\n6379\r\n";
 /// One sample.
-const SAMPLE: Duration = Duration::from_secs(1);
+const SAMPLE_DURATION: Duration = Duration::from_secs(1);
 
 /// Answers a second, and what they would be if the thread had a CPU of its own.
-pub fn measure(span: Duration) -> anyhow::Result<[Figure; 2]> {
-    let port = start()?;
+pub fn measure_sentinel(duration: Duration) -> anyhow::Result<[Metric; 2]> {
+    let port = start_sentinel()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let name = "Sentinel port, GET-MASTER-ADDR-BY-NAME, 50 connections: answers";
-    let mut seen = Figure::new(name, "/s", 0).within(Budget::least(20_000.0));
-    let mut able = Figure::new("the same for each second of its thread's CPU time", "/s", 0);
-    let begun = Instant::now();
-    while begun.elapsed() < span {
-        let (before, asked) = (thread_seconds(SERVER), Instant::now());
-        let answers = runtime.block_on(crowd(port.addr))? as f64;
-        seen.add(answers / asked.elapsed().as_secs_f64());
-        able.add(answers / (thread_seconds(SERVER) - before));
+    let mut rate = Metric::new(name, "/s", 0).with_budget(Budget::min_median(20_000.0));
+    let mut rate_per_cpu_second =
+        Metric::new("the same for each second of its thread's CPU time", "/s", 0);
+    let started = Instant::now();
+    while started.elapsed() < duration {
+        let (before, sample_start) = (thread_cpu_seconds(SENTINEL_THREAD_NAME), Instant::now());
+        let replies = runtime.block_on(run_clients(port.addr))? as f64;
+        rate.add(replies / sample_start.elapsed().as_secs_f64());
+        rate_per_cpu_second.add(replies / (thread_cpu_seconds(SENTINEL_THREAD_NAME) - before));
     }
-    Ok([seen, able])
+    Ok([rate, rate_per_cpu_second])
 }
 
-fn start() -> anyhow::Result<Sentinel> {
+fn start_sentinel() -> anyhow::Result<SentinelServer> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     listener.set_nonblocking(true)?;
-    let settings = Settings {
+    let settings = SentinelSettings {
         name: "mymaster".to_owned(),
         id: "1".repeat(40),
         run_id: "2".repeat(40),
@@ -51,8 +52,8 @@ fn start() -> anyhow::Result<Sentinel> {
         down_after: Duration::from_secs(1),
         failover_timeout: Duration::from_secs(10),
         keyring: Keyring::fixed(Secrets::default()),
-        redis: RedisPassword::none(),
-        limits: Limits::default(),
+        redis_password: RedisPasswordCheck::none(),
+        limits: SentinelLimits::default(),
     };
     let port = hive_sentinel::start(listener, settings)?;
     port.publish(fifty::topology());
@@ -60,26 +61,26 @@ fn start() -> anyhow::Result<Sentinel> {
 }
 
 /// How many answers all get within a sample.
-async fn crowd(addr: SocketAddr) -> anyhow::Result<u64> {
-    let until = Instant::now() + SAMPLE;
+async fn run_clients(addr: SocketAddr) -> anyhow::Result<u64> {
+    let deadline = Instant::now() + SAMPLE_DURATION;
     let mut clients = JoinSet::new();
-    (0..CONNECTIONS).for_each(|_| _ = clients.spawn(client(addr, until)));
-    let mut answers = 0;
-    while let Some(ended) = clients.join_next().await {
-        answers += ended??;
+    (0..CONNECTIONS).for_each(|_| _ = clients.spawn(run_client(addr, deadline)));
+    let mut replies = 0;
+    while let Some(result) = clients.join_next().await {
+        replies += result??;
     }
-    Ok(answers)
+    Ok(replies)
 }
 
-async fn client(addr: SocketAddr, until: Instant) -> anyhow::Result<u64> {
+async fn run_client(addr: SocketAddr, deadline: Instant) -> anyhow::Result<u64> {
     let mut stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
-    let (mut answers, mut answer) = (0, [0; ANSWER.len()]);
-    while Instant::now() < until {
-        stream.write_all(QUESTION).await?;
-        stream.read_exact(&mut answer).await?;
-        anyhow::ensure!(answer == ANSWER, "it says {}", String::from_utf8_lossy(&answer));
-        answers += 1;
+    let (mut replies, mut reply) = (0, [0; EXPECTED_REPLY.len()]);
+    while Instant::now() < deadline {
+        stream.write_all(REQUEST).await?;
+        stream.read_exact(&mut reply).await?;
+        anyhow::ensure!(reply == EXPECTED_REPLY, "it says {}", String::from_utf8_lossy(&reply));
+        replies += 1;
     }
-    Ok(answers)
+    Ok(replies)
 }

@@ -5,48 +5,48 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
+use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
-use crate::figures::{Budget, Figure};
-use crate::harness::{Hive, exe, http};
+use crate::figures::{Budget, Metric};
+use crate::harness::{TestHive, exe, http};
 use crate::usage::resident_mib;
 
 const HOSTS: [u8; 3] = [1, 2, 3];
 const SENTINEL_PORT: u16 = 26379;
-const ASKED_EVERY: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of the binary, and the memory of each process.
-pub fn measure(span: Duration) -> anyhow::Result<Vec<Figure>> {
-    let mut size = Figure::new("size of the binary", "MB", 2).within(Budget::worst(15.0));
+pub fn measure_footprint(duration: Duration) -> anyhow::Result<Vec<Metric>> {
+    let mut size = Metric::new("size of the binary", "MB", 2).with_budget(Budget::max(15.0));
     size.add(std::fs::metadata(exe())?.len() as f64 / 1e6);
     let mut table = vec![size];
-    let Some(mut hive) = with_everything()? else { return Ok(table) };
-    let first = hive.settle();
-    hive.kill(first.master, Part::Redis)?;
-    hive.settle();
-    hive.revive(first.master, Part::Redis)?;
-    hive.settle();
+    let Some(mut hive) = start_full_featured_hive()? else { return Ok(table) };
+    let first = hive.wait_until_stable();
+    hive.kill(first.master, NodePart::Redis)?;
+    hive.wait_until_stable();
+    hive.restart(first.master, NodePart::Redis)?;
+    hive.wait_until_stable();
     let name = "read port, Sentinel port, secret, metrics, events: VmRSS of one sidecar";
-    let mut resident = Figure::new(name, "MiB", 2).within(Budget::worst(12.0));
-    let listeners: Vec<[TcpStream; 2]> =
-        HOSTS.map(|host| listen(&hive, host)).into_iter().collect::<Result<_, _>>()?;
-    let begun = Instant::now();
-    while resident.is_empty() || begun.elapsed() < span {
+    let mut resident = Metric::new(name, "MiB", 2).with_budget(Budget::max(12.0));
+    let subscribers: Vec<[TcpStream; 2]> =
+        HOSTS.map(|host| subscribe(&hive, host)).into_iter().collect::<Result<_, _>>()?;
+    let started = Instant::now();
+    while resident.is_empty() || started.elapsed() < duration {
         for host in HOSTS {
-            ask(&hive, host)?;
-            resident.add(resident_mib(sidecar(&mut hive, host)?));
+            poll_endpoints(&hive, host)?;
+            resident.add(resident_mib(sidecar_pid(&mut hive, host)?));
         }
-        std::thread::sleep(ASKED_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    drop(listeners);
+    drop(subscribers);
     table.push(resident);
     Ok(table)
 }
 
 /// `None`, said loudly: there is no Redis server.
-fn with_everything() -> anyhow::Result<Option<Hive>> {
-    let Some(mut hive) = Hive::empty(|_| {}) else { return Ok(None) };
+fn start_full_featured_hive() -> anyhow::Result<Option<TestHive>> {
+    let Some(mut hive) = TestHive::empty(|_| {}) else { return Ok(None) };
     let secret = hive.dir().join("secret");
     std::fs::write(&secret, "a-secret-for-nobody-but-these-three")?;
     let secret = format!("--secret-file={}", secret.display());
@@ -56,39 +56,39 @@ fn with_everything() -> anyhow::Result<Option<Hive>> {
 }
 
 /// One who follows the events, and one who follows the master.
-fn listen(hive: &Hive, host: u8) -> anyhow::Result<[TcpStream; 2]> {
-    let talk = |port, words: &str| {
+fn subscribe(hive: &TestHive, host: u8) -> anyhow::Result<[TcpStream; 2]> {
+    let open_stream = |port, request: &str| {
         let mut stream = TcpStream::connect(SocketAddr::from((hive.ip(host), port)))?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.write_all(words.as_bytes())?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(request.as_bytes())?;
         stream.read_exact(&mut [0; 16])?;
         anyhow::Ok(stream)
     };
     Ok([
-        talk(HTTP_PORT, "GET /events HTTP/1.1\r\nHost: x\r\n\r\n")?,
-        talk(SENTINEL_PORT, "SUBSCRIBE +switch-master\r\n")?,
+        open_stream(HTTP_PORT, "GET /events HTTP/1.1\r\nHost: x\r\n\r\n")?,
+        open_stream(SENTINEL_PORT, "SUBSCRIBE +switch-master\r\n")?,
     ])
 }
 
 /// All pages once, and where the master is.
-fn ask(hive: &Hive, host: u8) -> anyhow::Result<()> {
+fn poll_endpoints(hive: &TestHive, host: u8) -> anyhow::Result<()> {
     for path in ["/metrics", "/status", "/transitions"] {
-        let answer = http::get(SocketAddr::from((hive.ip(host), HTTP_PORT)), path, PATIENCE);
-        let (code, _) = answer.map_err(|error| anyhow::anyhow!("{path}: {error}"))?;
+        let reply = http::get(SocketAddr::from((hive.ip(host), HTTP_PORT)), path, TIMEOUT);
+        let (code, _) = reply.map_err(|error| anyhow::anyhow!("{path}: {error}"))?;
         anyhow::ensure!(code == 200, "{path}: {code}");
     }
     let mut stream = TcpStream::connect(SocketAddr::from((hive.ip(host), SENTINEL_PORT)))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(b"SENTINEL GET-MASTER-ADDR-BY-NAME mymaster\r\n")?;
-    let mut answer = [0; 4];
-    stream.read_exact(&mut answer)?;
-    anyhow::ensure!(&answer == b"*2\r\n", "the Sentinel port knows no master");
+    let mut reply = [0; 4];
+    stream.read_exact(&mut reply)?;
+    anyhow::ensure!(&reply == b"*2\r\n", "the Sentinel port knows no master");
     Ok(())
 }
 
-fn sidecar(hive: &mut Hive, host: u8) -> anyhow::Result<u32> {
+fn sidecar_pid(hive: &mut TestHive, host: u8) -> anyhow::Result<u32> {
     let node = hive.node(host)?;
-    anyhow::ensure!(node.alive(Part::Both), "{host} has ended");
+    anyhow::ensure!(node.is_running(NodePart::Both), "{host} has ended");
     // Redis comes first.
     Ok(node.pids()[1])
 }

@@ -11,7 +11,7 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use socket2::SockRef;
 
 /// Starts this program as that proxy; the addresses of the proxy and of Redis follow.
-pub const FLAG: &str = "--bare";
+pub const BARE_FLAG: &str = "--bare";
 
 /// Serves clients until an error.
 pub fn serve(listen: SocketAddr, redis: SocketAddr) -> io::Result<()> {
@@ -21,52 +21,52 @@ pub fn serve(listen: SocketAddr, redis: SocketAddr) -> io::Result<()> {
     SockRef::from(&listener).listen(4096)?;
     master.set_nodelay(true)?;
     let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-    let accepts = watch(&epoll, SockRef::from(&listener), EventFlags::empty())?;
-    let answers = watch(&epoll, SockRef::from(&master), EventFlags::ET)?;
+    let listener_fd = register(&epoll, SockRef::from(&listener), EventFlags::empty())?;
+    let master_fd = register(&epoll, SockRef::from(&master), EventFlags::ET)?;
     let mut clients: Vec<Option<TcpStream>> = Vec::new();
-    let (mut asked, mut batch) = (VecDeque::new(), Vec::new());
+    let (mut pending_clients, mut batch) = (VecDeque::new(), Vec::new());
     let (mut scanner, mut buffer) = (Replies::default(), vec![0; 1 << 20]);
     let mut events: Vec<Event> = Vec::with_capacity(1024);
     loop {
         events.clear();
         epoll::wait(&epoll, rustix::buffer::spare_capacity(&mut events), None)?;
         let ready = || events.iter().map(|event| event.data.u64() as usize);
-        for at in ready().filter(|at| *at != answers) {
-            if at == accepts {
+        for fd in ready().filter(|fd| *fd != master_fd) {
+            if fd == listener_fd {
                 let (client, _) = listener.accept()?;
-                let at = watch(&epoll, SockRef::from(&client), EventFlags::ET)?;
-                clients.resize_with(clients.len().max(at + 1), || None);
-                clients[at] = Some(client);
+                let fd = register(&epoll, SockRef::from(&client), EventFlags::ET)?;
+                clients.resize_with(clients.len().max(fd + 1), || None);
+                clients[fd] = Some(client);
             } else if let Some(Ok(length @ 1..)) =
-                clients[at].as_mut().map(|it| it.read(&mut buffer))
+                clients[fd].as_mut().map(|it| it.read(&mut buffer))
             {
                 batch.extend_from_slice(&buffer[..length]);
-                asked.push_back(at);
+                pending_clients.push_back(fd);
             } else {
-                clients[at] = None;
+                clients[fd] = None;
             }
         }
         master.write_all(&batch)?;
         batch.clear();
-        let length = if ready().any(|at| at == answers) { master.read(&mut buffer)? } else { 0 };
+        let length = if ready().any(|fd| fd == master_fd) { master.read(&mut buffer)? } else { 0 };
         let mut rest = &buffer[..length];
-        while let Some(at) = asked.front().copied().filter(|_| !rest.is_empty()) {
+        while let Some(fd) = pending_clients.front().copied().filter(|_| !rest.is_empty()) {
             let end = match scanner.next(rest) {
-                Reply::Whole { end, .. } => {
-                    asked.pop_front();
+                Reply::Complete { end, .. } => {
+                    pending_clients.pop_front();
                     end
                 }
                 _ => rest.len(),
             };
-            clients[at].as_mut().map_or(Ok(()), |client| client.write_all(&rest[..end]))?;
+            clients[fd].as_mut().map_or(Ok(()), |client| client.write_all(&rest[..end]))?;
             rest = &rest[end..];
         }
     }
 }
 
 /// Reports when the socket has data. Returns the number in these events.
-fn watch(epoll: &OwnedFd, socket: SockRef<'_>, flags: EventFlags) -> io::Result<usize> {
-    let number = socket.as_raw_fd() as usize;
-    epoll::add(epoll, &*socket, EventData::new_u64(number as u64), EventFlags::IN | flags)?;
-    Ok(number)
+fn register(epoll: &OwnedFd, socket: SockRef<'_>, flags: EventFlags) -> io::Result<usize> {
+    let fd = socket.as_raw_fd() as usize;
+    epoll::add(epoll, &*socket, EventData::new_u64(fd as u64), EventFlags::IN | flags)?;
+    Ok(fd)
 }

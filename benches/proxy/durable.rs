@@ -6,24 +6,26 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use redis_hive::cli::dev::nodes::{LocalHive, Options, PROXY_PORT, REDIS_PORT, find_redis_server};
+use redis_hive::cli::dev::nodes::{
+    LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT, find_redis_server,
+};
 
-use crate::load::Load;
+use crate::load::LoadGenerator;
 use crate::meter;
-use crate::report::{CPU_COPIES, Finding, MIDDLE, P99, REQUESTS, Report, Sample};
+use crate::report::{CPU_REPLICATED, Measurement, P50_HEADLINE, P99, REQUESTS, Report, Sample};
 use crate::systems::Setup;
-use crate::talk::{self, Exchange, SMALL};
+use crate::talk::{self, Exchange, SMALL_VALUE_BYTES};
 
 /// The name in `--rows`.
-pub const ROW: &str = "durable";
+pub const DURABLE_SCENARIO: &str = "durable";
 /// What the others are compared with: a client that gets nearly the same promise without a hive.
-pub const BASE: &str = "WAIT 1";
+pub const BASELINE: &str = "WAIT 1";
 
 /// Three nodes with a quorum, as `--sync-replicas` needs it.
 const HOSTS: [u8; 3] = [1, 2, 3];
-const MEMBERS: &str = "--quorum=2 --members=n1,n2,n3";
+const MEMBER_FLAGS: &str = "--quorum=2 --members=n1,n2,n3";
 /// How long a hive may take until its master has both replicas.
-const SOON: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A load: its name, connections, requests at a time on each, and whether they write.
 const LOADS: [(&str, usize, usize, bool); 6] = [
@@ -36,53 +38,65 @@ const LOADS: [(&str, usize, usize, bool); 6] = [
 ];
 
 /// The hives, what their nodes are started with, and the names of their ways.
-const HIVES: [(&str, &[Way]); 3] = [
+const HIVES: [(&str, &[AccessPath]); 3] = [
     (
         "--min-replicas-to-write=1",
         &[
-            Way { name: "min-replicas 1", to: To::Redis, waits: false },
-            Way { name: BASE, to: To::Redis, waits: true },
-            Way { name: "K=0", to: To::Master, waits: false },
-            Way { name: "K=0, replica's node", to: To::Replica, waits: false },
+            AccessPath { name: "min-replicas 1", endpoint: Endpoint::Redis, sends_wait: false },
+            AccessPath { name: BASELINE, endpoint: Endpoint::Redis, sends_wait: true },
+            AccessPath { name: "K=0", endpoint: Endpoint::MasterSidecar, sends_wait: false },
+            AccessPath {
+                name: "K=0, replica's node",
+                endpoint: Endpoint::ReplicaSidecar,
+                sends_wait: false,
+            },
         ],
     ),
     (
         "--sync-replicas=1",
         &[
-            Way { name: "K=1", to: To::Master, waits: false },
-            Way { name: "K=1, replica's node", to: To::Replica, waits: false },
+            AccessPath { name: "K=1", endpoint: Endpoint::MasterSidecar, sends_wait: false },
+            AccessPath {
+                name: "K=1, replica's node",
+                endpoint: Endpoint::ReplicaSidecar,
+                sends_wait: false,
+            },
         ],
     ),
     (
         "--sync-replicas=1 --sync-reads=on",
         &[
-            Way { name: "K=1, reads", to: To::Master, waits: false },
-            Way { name: "K=1, reads, replica's node", to: To::Replica, waits: false },
+            AccessPath { name: "K=1, reads", endpoint: Endpoint::MasterSidecar, sends_wait: false },
+            AccessPath {
+                name: "K=1, reads, replica's node",
+                endpoint: Endpoint::ReplicaSidecar,
+                sends_wait: false,
+            },
         ],
     ),
 ];
 
 /// How clients reach the master.
-struct Way {
+struct AccessPath {
     name: &'static str,
-    to: To,
+    endpoint: Endpoint,
     /// The client sends `WAIT 1 0` behind its writes.
-    waits: bool,
+    sends_wait: bool,
 }
 
 #[derive(Clone, Copy)]
-enum To {
+enum Endpoint {
     /// Its Redis, without a proxy.
     Redis,
     /// The sidecar beside it.
-    Master,
+    MasterSidecar,
     /// The sidecar beside a replica.
-    Replica,
+    ReplicaSidecar,
 }
 
 /// A running hive.
-struct Site {
-    ways: &'static [Way],
+struct RunningHive {
+    paths: &'static [AccessPath],
     hive: LocalHive,
     /// The node of the master, and another one.
     master: u8,
@@ -94,109 +108,129 @@ struct Site {
 /// # Errors
 ///
 /// A hive does not start, or a load fails.
-pub fn measure(setup: &Setup, rounds: usize, span: Duration) -> io::Result<Report> {
-    let mut sites = Vec::new();
-    for (flags, ways) in HIVES {
-        match Site::start(flags, ways, setup)? {
-            Ok(site) => sites.push(site),
-            Err(why) => println!("- SKIPPED: {flags}: {why}"),
+pub fn measure(setup: &Setup, rounds: usize, duration: Duration) -> io::Result<Report> {
+    let mut hives = Vec::new();
+    for (flags, paths) in HIVES {
+        match RunningHive::start(flags, paths, setup)? {
+            Ok(running) => hives.push(running),
+            Err(reason) => println!("- SKIPPED: {flags}: {reason}"),
         }
     }
     let mut report = Report { threads: setup.threads, ..Report::default() };
-    let names = sites.iter().flat_map(|site| site.ways).map(|way| way.name.to_owned());
+    let names = hives.iter().flat_map(|running| running.paths).map(|path| path.name.to_owned());
     report.systems = names.collect();
     for round in 0..rounds {
-        for turn in 0..sites.len() {
-            let index = (turn + round) % sites.len();
-            let site = &mut sites[index];
-            for way in site.ways {
-                for finding in site.visit(way, span)? {
-                    report.samples.push(Sample { round, system: way.name.to_owned(), finding });
+        for turn in 0..hives.len() {
+            let index = (turn + round) % hives.len();
+            let running = &mut hives[index];
+            for path in running.paths {
+                for measurement in running.measure_path(path, duration)? {
+                    report.samples.push(Sample {
+                        round,
+                        system: path.name.to_owned(),
+                        measurement,
+                    });
                 }
             }
         }
-        eprintln!("{:3} {ROW}", round + 1);
+        eprintln!("{:3} {DURABLE_SCENARIO}", round + 1);
     }
     Ok(report)
 }
 
-impl Site {
+impl RunningHive {
     /// Starts the nodes and waits until the master has both replicas; the inner error says why this sidecar cannot.
-    fn start(flags: &str, ways: &'static [Way], setup: &Setup) -> io::Result<Result<Site, String>> {
-        let help = std::process::Command::new(&setup.hive).args(["run", "--help"]).output()?;
+    fn start(
+        flags: &str,
+        paths: &'static [AccessPath],
+        setup: &Setup,
+    ) -> io::Result<Result<RunningHive, String>> {
+        let help = std::process::Command::new(&setup.binary).args(["run", "--help"]).output()?;
         let help = String::from_utf8_lossy(&help.stdout).into_owned();
         let names = flags.split(' ').filter_map(|flag| flag.split('=').next());
         if let Some(unknown) = names.into_iter().find(|name| !help.contains(name)) {
             return Ok(Err(format!("this redis-hive has no {unknown}")));
         }
         let server = match std::env::var_os("HIVE_TEST_REDIS_SERVER") {
-            Some(path) => PathBuf::from(path),
+            Some(binary) => PathBuf::from(binary),
             None => find_redis_server().map_err(io::Error::other)?,
         };
-        let mut options = Options::new(setup.hive.clone(), server);
-        options.hive_args = setup.hive_args.clone();
-        let words = MEMBERS.split(' ').chain(flags.split(' ')).map(str::to_owned);
-        options.hive_args.extend(words);
-        options.hive_args.push(format!("--proxy-threads={}", setup.threads));
+        let mut options = LocalHiveOptions::new(setup.binary.clone(), server);
+        options.sidecar_args = setup.hive_args.clone();
+        let args = MEMBER_FLAGS.split(' ').chain(flags.split(' ')).map(str::to_owned);
+        options.sidecar_args.extend(args);
+        options.sidecar_args.push(format!("--proxy-threads={}", setup.threads));
         let mut hive = LocalHive::new(options)?;
         hive.set_peers(HOSTS);
         for host in HOSTS {
             hive.start_with(host, &[&format!("--member-name=n{host}")], &[])?;
         }
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         while Instant::now() < deadline {
             for host in HOSTS {
                 let node = hive.node(host)?;
-                let (redis, proxy) = (node.at(REDIS_PORT), node.at(PROXY_PORT));
-                let full = talk::info(redis, "connected_slaves").is_ok_and(|count| count == 2);
-                if full && Exchange::set(SMALL).once(proxy).is_ok() {
+                let (redis, proxy) = (node.addr(REDIS_PORT), node.addr(PROXY_PORT));
+                let has_both_replicas =
+                    talk::info_number(redis, "connected_slaves").is_ok_and(|count| count == 2);
+                if has_both_replicas && Exchange::set(SMALL_VALUE_BYTES).run_once(proxy).is_ok() {
                     let replica = if host == HOSTS[0] { HOSTS[1] } else { HOSTS[0] };
-                    return Ok(Ok(Site { ways, hive, master: host, replica }));
+                    return Ok(Ok(RunningHive { paths, hive, master: host, replica }));
                 }
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        Err(io::Error::other(format!("{flags}: no master with two replicas after {SOON:?}")))
+        Err(io::Error::other(format!(
+            "{flags}: no master with two replicas after {STARTUP_TIMEOUT:?}"
+        )))
     }
 
     /// All loads on this way.
-    fn visit(&mut self, way: &Way, span: Duration) -> io::Result<Vec<Finding>> {
-        let addr = self.addr(way.to)?;
-        let mut findings = Vec::new();
-        for (load, connections, depth, writes) in LOADS {
-            let one = if writes { Exchange::set(SMALL) } else { Exchange::get(SMALL) };
-            let all = one.pipelined(depth);
-            let exchange = if way.waits && writes { all.waited() } else { all };
-            let mut clients = Load::connect(addr, connections)?;
-            clients.run_for(&exchange, span / 8)?;
-            let before = self.cpu()?;
-            let mut took = clients.run_for(&exchange, span)?;
-            let after = self.cpu()?;
-            let requests = took.exchanges as f64 * depth as f64;
-            let mut add = |measure, value| {
-                findings.push(Finding { load: load.to_owned(), measure, value });
+    fn measure_path(
+        &mut self,
+        path: &AccessPath,
+        duration: Duration,
+    ) -> io::Result<Vec<Measurement>> {
+        let addr = self.addr(path.endpoint)?;
+        let mut measurements = Vec::new();
+        for (load, connections, depth, is_write) in LOADS {
+            let single = if is_write {
+                Exchange::set(SMALL_VALUE_BYTES)
+            } else {
+                Exchange::get(SMALL_VALUE_BYTES)
             };
-            add(&REQUESTS, requests / took.seconds);
-            add(&MIDDLE, took.quantile(0.5));
-            add(&P99, took.quantile(0.99));
-            for (measure, (after, before)) in CPU_COPIES.iter().zip(after.iter().zip(before)) {
-                add(measure, (after - before) / requests * 1e6);
+            let pipeline = single.pipelined(depth);
+            let exchange =
+                if path.sends_wait && is_write { pipeline.with_wait() } else { pipeline };
+            let mut clients = LoadGenerator::connect(addr, connections)?;
+            clients.run_for(&exchange, duration / 8)?;
+            let before = self.cpu_seconds()?;
+            let mut result = clients.run_for(&exchange, duration)?;
+            let after = self.cpu_seconds()?;
+            let requests = result.exchanges as f64 * depth as f64;
+            let mut add = |metric, value| {
+                measurements.push(Measurement { load: load.to_owned(), metric, value });
+            };
+            add(&REQUESTS, requests / result.seconds);
+            add(&P50_HEADLINE, result.quantile(0.5));
+            add(&P99, result.quantile(0.99));
+            for (metric, (after, before)) in CPU_REPLICATED.iter().zip(after.iter().zip(before)) {
+                add(metric, (after - before) / requests * 1e6);
             }
         }
-        Ok(findings)
+        Ok(measurements)
     }
 
-    fn addr(&mut self, to: To) -> io::Result<SocketAddr> {
-        let (host, port) = match to {
-            To::Redis => (self.master, REDIS_PORT),
-            To::Master => (self.master, PROXY_PORT),
-            To::Replica => (self.replica, PROXY_PORT),
+    fn addr(&mut self, endpoint: Endpoint) -> io::Result<SocketAddr> {
+        let (host, port) = match endpoint {
+            Endpoint::Redis => (self.master, REDIS_PORT),
+            Endpoint::MasterSidecar => (self.master, PROXY_PORT),
+            Endpoint::ReplicaSidecar => (self.replica, PROXY_PORT),
         };
-        Ok(self.hive.node(host)?.at(port))
+        Ok(self.hive.node(host)?.addr(port))
     }
 
     /// CPU seconds so far: of the master's Redis, of a replica's, of all sidecars.
-    fn cpu(&mut self) -> io::Result<[f64; 3]> {
+    fn cpu_seconds(&mut self) -> io::Result<[f64; 3]> {
         let mut sidecars = Vec::new();
         let mut redis = [0.0; 2];
         for host in HOSTS {
@@ -204,7 +238,7 @@ impl Site {
             let [server, sidecar] = node.pids()[..] else {
                 return Err(io::Error::other(format!("a process of node {host} has ended")));
             };
-            sidecars.extend(meter::family(sidecar));
+            sidecars.extend(meter::process_tree(sidecar));
             if host == self.master {
                 redis[0] = meter::cpu_seconds(&[server]);
             } else if host == self.replica {

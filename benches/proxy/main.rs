@@ -20,17 +20,17 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use peers::PEERS;
+use peers::COMPETITORS;
 use report::{Report, Sample};
-use rows::{LEASE, ROWS, Row, Scale};
+use rows::{LEASE_SCENARIO, RunParams, SCENARIOS, Scenario};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use systems::{BARE, DIRECT, HIVE, LEASED, SHARED, Setup, System};
 
 /// A load of a quick run, in milliseconds, and its rounds and idle connections.
-const QUICK: (u64, usize, usize) = (200, 2, 2000);
+const QUICK_PRESET: (u64, usize, usize) = (200, 2, 2000);
 
 /// The systems that are no peers.
-const NO_PEERS: [&str; 4] = [DIRECT, BARE, HIVE, SHARED];
+const BUILTIN_SYSTEMS: [&str; 4] = [DIRECT, BARE, HIVE, SHARED];
 
 /// Measures proxies in front of one Redis.
 #[derive(Parser)]
@@ -68,47 +68,52 @@ struct Arguments {
 }
 
 impl Arguments {
-    fn read() -> Result<Arguments, String> {
-        let command = std::iter::once("proxy".to_owned()).chain(figures::arguments());
+    fn parse_and_validate() -> Result<Arguments, String> {
+        let command = std::iter::once("proxy".to_owned()).chain(figures::bench_args());
         let mut arguments = Arguments::parse_from(command);
         if arguments.quick {
-            (arguments.span, arguments.rounds, arguments.idle) = QUICK;
+            (arguments.span, arguments.rounds, arguments.idle) = QUICK_PRESET;
         }
-        let rows: Vec<&str> = ROWS.iter().map(|row| row.name).chain([durable::ROW]).collect();
-        let peers = PEERS.iter().map(|peer| peer.name);
-        let systems: Vec<&str> = peers.chain(NO_PEERS).collect();
-        known("--rows", &arguments.rows, &rows)?;
-        known("--peers", &arguments.peers, &systems)?;
+        let scenarios: Vec<&str> = SCENARIOS
+            .iter()
+            .map(|scenario| scenario.name)
+            .chain([durable::DURABLE_SCENARIO])
+            .collect();
+        let competitors = COMPETITORS.iter().map(|competitor| competitor.name);
+        let systems: Vec<&str> = competitors.chain(BUILTIN_SYSTEMS).collect();
+        validate_names("--rows", &arguments.rows, &scenarios)?;
+        validate_names("--peers", &arguments.peers, &systems)?;
         if arguments.also.iter().any(|also| !also.contains('=')) {
             return Err("--also: NAME=[BINARY][,ARGUMENT...]".to_owned());
         }
         Ok(arguments)
     }
 
-    fn wants(&self, row: &str) -> bool {
-        self.rows.is_empty() || self.rows.iter().any(|only| only == row)
+    fn is_selected(&self, scenario: &str) -> bool {
+        self.rows.is_empty() || self.rows.iter().any(|only| only == scenario)
     }
 
     /// `--also` and the hive with a lease are compared whenever they are there.
-    fn compares(&self, system: &str) -> bool {
-        let choice = PEERS.iter().any(|peer| peer.name == system) || NO_PEERS.contains(&system);
-        self.peers.is_empty() || !choice || self.peers.iter().any(|only| only == system)
+    fn is_compared(&self, system: &str) -> bool {
+        let is_selectable = COMPETITORS.iter().any(|competitor| competitor.name == system)
+            || BUILTIN_SYSTEMS.contains(&system);
+        self.peers.is_empty() || !is_selectable || self.peers.iter().any(|only| only == system)
     }
 
     fn setup(&self, threads: usize, descriptors: u64) -> Setup {
         let hive = std::env::var_os("HIVE_BIN").map(PathBuf::from);
         Setup {
-            hive: hive.unwrap_or_else(|| env!("CARGO_BIN_EXE_redis-hive").into()),
+            binary: hive.unwrap_or_else(|| env!("CARGO_BIN_EXE_redis-hive").into()),
             hive_args: self.hive_arg.clone(),
             threads,
-            idle: self.idle.min(Setup::most_idle(descriptors)),
+            idle_connections: self.idle.min(Setup::max_idle_connections(descriptors)),
             descriptors,
         }
     }
 }
 
-fn known(flag: &str, given: &[String], known: &[&str]) -> Result<(), String> {
-    match given.iter().find(|name| !known.contains(&name.as_str())) {
+fn validate_names(flag: &str, names: &[String], known: &[&str]) -> Result<(), String> {
+    match names.iter().find(|name| !known.contains(&name.as_str())) {
         Some(unknown) => Err(format!("{flag} {unknown}: there are {}", known.join(", "))),
         None => Ok(()),
     }
@@ -116,29 +121,32 @@ fn known(flag: &str, given: &[String], known: &[&str]) -> Result<(), String> {
 
 fn main() {
     if let [_, flag, listen, redis] = &std::env::args().collect::<Vec<_>>()[..]
-        && let (bare::FLAG, Ok(listen), Ok(redis)) = (flag.as_str(), listen.parse(), redis.parse())
+        && let (bare::BARE_FLAG, Ok(listen), Ok(redis)) =
+            (flag.as_str(), listen.parse(), redis.parse())
     {
         return eprintln!("{:?}", bare::serve(listen, redis));
     }
-    let arguments = Arguments::read().unwrap_or_else(|why| {
-        eprintln!("{why}");
+    let arguments = Arguments::parse_and_validate().unwrap_or_else(|reason| {
+        eprintln!("{reason}");
         std::process::exit(64);
     });
-    let descriptors = descriptors(arguments.idle);
-    if arguments.wants("idle") && Setup::most_idle(descriptors) < arguments.idle {
-        let most = Setup::most_idle(descriptors);
-        println!("- only {most} idle connections: a process may open {descriptors} descriptors");
+    let descriptors = raise_descriptor_limit(arguments.idle);
+    if arguments.is_selected("idle") && Setup::max_idle_connections(descriptors) < arguments.idle {
+        let max_idle = Setup::max_idle_connections(descriptors);
+        println!(
+            "- only {max_idle} idle connections: a process may open {descriptors} descriptors"
+        );
     }
     let mut failures = Vec::new();
     for threads in &arguments.threads {
         let setup = arguments.setup(*threads, descriptors);
         let mut reports = Vec::new();
-        if ROWS.iter().any(|row| arguments.wants(row.name)) {
+        if SCENARIOS.iter().any(|scenario| arguments.is_selected(scenario.name)) {
             reports.push(measure(&arguments, &setup, &mut failures));
         }
-        if arguments.wants(durable::ROW) {
-            let span = Duration::from_millis(arguments.span);
-            reports.push(durable::measure(&setup, arguments.rounds, span));
+        if arguments.is_selected(durable::DURABLE_SCENARIO) {
+            let duration = Duration::from_millis(arguments.span);
+            reports.push(durable::measure(&setup, arguments.rounds, duration));
         }
         for report in reports {
             match report {
@@ -152,7 +160,7 @@ fn main() {
 }
 
 /// Raises the limit of descriptors to what so many idle connections take, or as far as it goes.
-fn descriptors(idle: usize) -> u64 {
+fn raise_descriptor_limit(idle: usize) -> u64 {
     let needed = 2 * idle as u64 + 1000;
     let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     let raised = Rlimit { current: Some(needed), maximum: Some(needed.max(hard)) };
@@ -165,67 +173,71 @@ fn descriptors(idle: usize) -> u64 {
 }
 
 /// Starts what is compared: the hive first, whose Redis is behind the others as well.
-fn start(arguments: &Arguments, setup: &Setup) -> io::Result<Vec<System>> {
-    let hive = System::hive(HIVE, &[], setup)?;
+fn start_systems(arguments: &Arguments, setup: &Setup) -> io::Result<Vec<System>> {
+    let hive = System::start_hive(HIVE, &[], setup)?;
     let mut systems = vec![System::direct(&hive)];
-    let room = std::env::temp_dir();
-    for peer in PEERS.iter().filter(|peer| arguments.compares(peer.name)) {
-        if arguments.peers.is_empty() && peer.installed().is_err() {
-            println!("- {}: not installed, so not compared", peer.name);
+    let temp_dir = std::env::temp_dir();
+    for competitor in COMPETITORS.iter().filter(|competitor| arguments.is_compared(competitor.name))
+    {
+        if arguments.peers.is_empty() && competitor.find_program().is_err() {
+            println!("- {}: not installed, so not compared", competitor.name);
             continue;
         }
-        systems.push(System::peer(peer, &hive, &room, setup)?);
-        println!("- {}: {}", peer.name, peer.version()?);
+        systems.push(System::start_competitor(competitor, &hive, &temp_dir, setup)?);
+        println!("- {}: {}", competitor.name, competitor.version()?);
     }
-    if arguments.compares(BARE) {
-        systems.push(System::bare(&hive, &room)?);
+    if arguments.is_compared(BARE) {
+        systems.push(System::start_bare(&hive, &temp_dir)?);
     }
     systems.push(hive);
-    if arguments.compares(SHARED) {
-        systems.push(System::hive(
+    if arguments.is_compared(SHARED) {
+        systems.push(System::start_hive(
             SHARED,
             &[String::new(), "--pool-mode=shared".to_owned()],
             setup,
         )?);
     }
     for (name, command) in arguments.also.iter().filter_map(|also| also.split_once('=')) {
-        let words: Vec<String> = command.split(',').map(str::to_owned).collect();
-        systems.push(System::hive(name, &words, setup)?);
+        let args: Vec<String> = command.split(',').map(str::to_owned).collect();
+        systems.push(System::start_hive(name, &args, setup)?);
     }
     Ok(systems)
 }
 
 /// All rounds: in each, every row once at every system, which take turns in being the first.
 fn measure(arguments: &Arguments, setup: &Setup, failures: &mut Vec<String>) -> io::Result<Report> {
-    let mut systems = start(arguments, setup)?;
+    let mut systems = start_systems(arguments, setup)?;
     let mut report = Report { threads: setup.threads, ..Report::default() };
     let names = systems.iter().map(|system| system.name.clone());
-    report.systems = names.filter(|name| arguments.compares(name)).collect();
-    let scale = Scale {
-        span: Duration::from_millis(arguments.span),
-        idle: setup.idle,
-        out: arguments.out.join(format!("threads-{}", setup.threads)),
+    report.systems = names.filter(|name| arguments.is_compared(name)).collect();
+    let params = RunParams {
+        duration: Duration::from_millis(arguments.span),
+        idle_connections: setup.idle_connections,
+        out_dir: arguments.out.join(format!("threads-{}", setup.threads)),
     };
-    let rows: Vec<&Row> = ROWS.iter().filter(|row| arguments.wants(row.name)).collect();
+    let scenarios: Vec<&Scenario> =
+        SCENARIOS.iter().filter(|scenario| arguments.is_selected(scenario.name)).collect();
     for round in 0..arguments.rounds {
-        for (index, row) in rows.iter().enumerate().filter(|(_, row)| round < row.rounds) {
+        for (index, scenario) in
+            scenarios.iter().enumerate().filter(|(_, scenario)| round < scenario.max_rounds)
+        {
             // It is there only while it is measured.
-            let leased = row.name == LEASE;
-            if leased {
-                systems.push(System::hive(LEASED, &[], setup)?);
+            let uses_lease = scenario.name == LEASE_SCENARIO;
+            if uses_lease {
+                systems.push(System::start_hive(LEASED, &[], setup)?);
             }
-            let turns = systems.len();
-            for turn in 0..turns {
-                let system = &mut systems[(turn + round + index) % turns];
-                if arguments.compares(&system.name) && (row.fits)(system) {
-                    visit(round, row, &scale, system, &mut report, failures);
+            let system_count = systems.len();
+            for turn in 0..system_count {
+                let system = &mut systems[(turn + round + index) % system_count];
+                if arguments.is_compared(&system.name) && (scenario.applies_to)(system) {
+                    run_scenario(round, scenario, &params, system, &mut report, failures);
                 }
             }
-            systems.truncate(turns - usize::from(leased));
+            systems.truncate(system_count - usize::from(uses_lease));
         }
-        keep(arguments, &report);
+        save_report(arguments, &report);
     }
-    if arguments.wants(LEASE) {
+    if arguments.is_selected(LEASE_SCENARIO) {
         report.systems.push(LEASED.to_owned());
     }
     Ok(report)
@@ -233,42 +245,44 @@ fn measure(arguments: &Arguments, setup: &Setup, failures: &mut Vec<String>) -> 
 
 /// One row at one system. If it fails, the proxy is started anew: what is broken must not spoil
 /// the rows that follow.
-fn visit(
+fn run_scenario(
     round: usize,
-    row: &Row,
-    scale: &Scale,
+    scenario: &Scenario,
+    params: &RunParams,
     system: &mut System,
     report: &mut Report,
     failures: &mut Vec<String>,
 ) {
     let name = system.name.clone();
-    let began = Instant::now();
-    match (row.run)(scale, system) {
-        Ok(findings) => {
-            let seconds = began.elapsed().as_secs_f64();
-            let values = findings.iter().map(|finding| format!(" {:.1}", finding.value));
+    let started = Instant::now();
+    match (scenario.run)(params, system) {
+        Ok(measurements) => {
+            let seconds = started.elapsed().as_secs_f64();
+            let values =
+                measurements.iter().map(|measurement| format!(" {:.1}", measurement.value));
             eprintln!(
                 "{:3} {:9} {name:12} {seconds:5.1} s:{}",
                 round + 1,
-                row.name,
+                scenario.name,
                 values.collect::<String>()
             );
-            let sample = |finding| Sample { round, system: name.clone(), finding };
-            report.samples.extend(findings.into_iter().map(sample));
+            let sample = |measurement| Sample { round, system: name.clone(), measurement };
+            report.samples.extend(measurements.into_iter().map(sample));
         }
         Err(error) => {
-            let mut failure = format!("{} of {name} in round {}: {error}", row.name, round + 1);
+            let mut failure =
+                format!("{} of {name} in round {}: {error}", scenario.name, round + 1);
             if let Err(error) = system.restart() {
                 failure.push_str(&format!("; and then: {error}"));
             }
-            eprintln!("FAILED: {failure}\n{}", system.log());
+            eprintln!("FAILED: {failure}\n{}", system.log_tail());
             failures.push(failure);
         }
     }
 }
 
 /// What there is so far, so that a run that is ended early was not for nothing.
-fn keep(arguments: &Arguments, report: &Report) {
+fn save_report(arguments: &Arguments, report: &Report) {
     let path = arguments.out.join(format!("threads-{}.json", report.threads));
     let written = std::fs::create_dir_all(&arguments.out)
         .and_then(|()| std::fs::write(&path, report.json().to_string()));

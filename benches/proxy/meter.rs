@@ -8,22 +8,22 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal};
 
 /// The process and all that descend from it.
-pub fn family(root: u32) -> Vec<u32> {
+pub fn process_tree(root_pid: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let all: Vec<u32> =
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     let parents: Vec<(u32, u32)> =
-        all.iter().filter_map(|pid| Some((*pid, parent(*pid)?))).collect();
-    let mut found = vec![root];
-    let mut at = 0;
-    while let Some(of) = found.get(at).copied() {
-        found.extend(parents.iter().filter(|(_, parent)| *parent == of).map(|(pid, _)| *pid));
-        at += 1;
+        all.iter().filter_map(|pid| Some((*pid, parent_pid(*pid)?))).collect();
+    let mut tree = vec![root_pid];
+    let mut index = 0;
+    while let Some(current) = tree.get(index).copied() {
+        tree.extend(parents.iter().filter(|(_, parent)| *parent == current).map(|(pid, _)| *pid));
+        index += 1;
     }
-    found
+    tree
 }
 
-fn parent(pid: u32) -> Option<u32> {
+fn parent_pid(pid: u32) -> Option<u32> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name in parentheses may hold anything; state and parent come behind it.
     stat.rsplit(')').next()?.split_whitespace().nth(1)?.parse().ok()
@@ -48,13 +48,13 @@ pub fn cpu_seconds(pids: &[u32]) -> f64 {
 ///
 /// One of them has ended.
 pub fn resident_kib(pids: &[u32]) -> io::Result<f64> {
-    let each = |pid: &u32| {
+    let rss_of = |pid: &u32| {
         let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
         let line = text.lines().find_map(|line| line.strip_prefix("Rss:"));
         let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
         kib.ok_or_else(|| io::Error::other("smaps_rollup without Rss"))
     };
-    pids.iter().map(each).sum()
+    pids.iter().map(rss_of).sum()
 }
 
 /// Counts system calls. Dropping it ends the counting.
@@ -79,9 +79,9 @@ impl Strace {
         for _ in pids {
             match lines.next().transpose()? {
                 Some(line) if line.contains(" attached") => {}
-                said => {
-                    strace.end()?;
-                    return Err(io::Error::other(format!("strace: {said:?}")));
+                other => {
+                    strace.detach()?;
+                    return Err(io::Error::other(format!("strace: {other:?}")));
                 }
             }
         }
@@ -91,7 +91,7 @@ impl Strace {
     }
 
     /// Ends the counting.
-    pub fn end(&mut self) -> io::Result<()> {
+    pub fn detach(&mut self) -> io::Result<()> {
         if self.0.try_wait()?.is_none() {
             rustix::process::kill_process(Pid::from_child(&self.0), Signal::INT)?;
             self.0.wait()?;
@@ -102,7 +102,7 @@ impl Strace {
 
 impl Drop for Strace {
     fn drop(&mut self) {
-        let _ = self.end();
+        let _ = self.detach();
     }
 }
 
@@ -113,7 +113,7 @@ impl Drop for Strace {
 /// It has no total.
 pub fn total_calls(table: &str) -> io::Result<f64> {
     let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let total = lines.find(|words| words.last() == Some(&"total"));
-    let calls = total.and_then(|words| words.get(3)?.parse().ok());
+    let total = lines.find(|columns| columns.last() == Some(&"total"));
+    let calls = total.and_then(|columns| columns.get(3)?.parse().ok());
     calls.ok_or_else(|| io::Error::other("strace counted nothing"))
 }

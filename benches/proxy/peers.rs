@@ -9,19 +9,19 @@ use std::process::Command;
 use std::{fs, io};
 
 /// One of them.
-pub struct Peer {
+pub struct Competitor {
     pub name: &'static str,
     program: &'static str,
-    config: (&'static str, fn(&Place) -> String),
-    arguments: fn(&Place, &Path) -> Vec<OsString>,
-    version: &'static str,
+    config: (&'static str, fn(&LaunchParams) -> String),
+    arguments: fn(&LaunchParams, &Path) -> Vec<OsString>,
+    version_flag: &'static str,
 }
 
 /// It has one thread, and no pub/sub.
 pub const TWEMPROXY: &str = "twemproxy";
 
 /// What one is started for.
-pub struct Place<'a> {
+pub struct LaunchParams<'a> {
     /// Where it listens.
     pub listen: SocketAddr,
     pub redis: SocketAddr,
@@ -34,78 +34,78 @@ pub struct Place<'a> {
     pub descriptors: u64,
 }
 
-pub const PEERS: [Peer; 4] = [
-    Peer {
+pub const COMPETITORS: [Competitor; 4] = [
+    Competitor {
         name: "haproxy",
         program: "haproxy",
-        config: ("haproxy.cfg", haproxy),
+        config: ("haproxy.cfg", haproxy_config),
         arguments: |_, config| vec!["-db".into(), "-f".into(), config.into()],
-        version: "-v",
+        version_flag: "-v",
     },
-    Peer {
+    Competitor {
         name: "nginx",
         program: "nginx",
-        config: ("nginx.conf", nginx),
-        arguments: |place, config| {
+        config: ("nginx.conf", nginx_config),
+        arguments: |params, config| {
             vec![
                 "-p".into(),
-                place.dir.into(),
+                params.dir.into(),
                 "-e".into(),
                 "stderr".into(),
                 "-c".into(),
                 config.into(),
             ]
         },
-        version: "-v",
+        version_flag: "-v",
     },
-    Peer {
+    Competitor {
         name: "envoy",
         program: "envoy",
-        config: ("envoy.yaml", envoy),
-        arguments: |place, config| {
-            let threads = place.threads.to_string();
-            let words = ["--disable-hot-restart", "--log-level", "warn", "--concurrency", &threads];
-            let words = words.into_iter().map(OsString::from);
-            words.chain(["-c".into(), config.into()]).collect()
+        config: ("envoy.yaml", envoy_config),
+        arguments: |params, config| {
+            let threads = params.threads.to_string();
+            let args = ["--disable-hot-restart", "--log-level", "warn", "--concurrency", &threads];
+            let args = args.into_iter().map(OsString::from);
+            args.chain(["-c".into(), config.into()]).collect()
         },
-        version: "--version",
+        version_flag: "--version",
     },
-    Peer {
+    Competitor {
         name: TWEMPROXY,
         program: "nutcracker",
-        config: ("nutcracker.yml", twemproxy),
-        arguments: |place, config| {
-            let (log, pid) = (place.dir.join("log"), place.dir.join("pid"));
+        config: ("nutcracker.yml", twemproxy_config),
+        arguments: |params, config| {
+            let (log, pid) = (params.dir.join("log"), params.dir.join("pid"));
             vec!["-c".into(), config.into(), "-o".into(), log.into(), "-p".into(), pid.into()]
         },
-        version: "--version",
+        version_flag: "--version",
     },
 ];
 
-impl Peer {
+impl Competitor {
     /// Writes its configuration; the program and its arguments.
     ///
     /// # Errors
     ///
     /// It is not installed, or the file cannot be written.
-    pub fn command(&self, place: &Place) -> io::Result<(PathBuf, Vec<OsString>)> {
-        let program = self.installed()?;
+    pub fn command(&self, params: &LaunchParams) -> io::Result<(PathBuf, Vec<OsString>)> {
+        let program = self.find_program()?;
         let (name, text) = &self.config;
-        let config = place.dir.join(name);
-        fs::write(&config, text(place))?;
-        Ok((program, (self.arguments)(place, &config)))
+        let config = params.dir.join(name);
+        fs::write(&config, text(params))?;
+        Ok((program, (self.arguments)(params, &config)))
     }
 
     /// The first number like 1.22.1 that it tells.
     pub fn version(&self) -> io::Result<String> {
-        let output = Command::new(self.installed()?).arg(self.version).output()?;
+        let output = Command::new(self.find_program()?).arg(self.version_flag).output()?;
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
         let is_number = |part: &&str| {
             part.starts_with(|c: char| c.is_ascii_digit()) && part.matches('.').count() == 2
         };
-        let words = text.split([' ', '/', '-', '\n']);
-        Ok(words.into_iter().find(is_number).unwrap_or("of unknown version").to_owned())
+        let tokens = text.split([' ', '/', '-', '\n']);
+        Ok(tokens.into_iter().find(is_number).unwrap_or("of unknown version").to_owned())
     }
 
     /// Its program in PATH.
@@ -113,7 +113,7 @@ impl Peer {
     /// # Errors
     ///
     /// It is not installed.
-    pub fn installed(&self) -> io::Result<PathBuf> {
+    pub fn find_program(&self) -> io::Result<PathBuf> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
         let found = dirs.map(|dir| dir.join(self.program)).find(|path| path.is_file());
@@ -127,8 +127,8 @@ impl Peer {
 
 /// The pipes are fewer than the default of a quarter of `maxconn`, which would not leave enough
 /// descriptors; there are more than connections with bulk.
-fn haproxy(place: &Place) -> String {
-    let Place { listen, redis, threads, clients, .. } = place;
+fn haproxy_config(params: &LaunchParams) -> String {
+    let LaunchParams { listen, redis, threads, clients, .. } = params;
     format!(
         "global
     nbthread {threads}
@@ -155,8 +155,8 @@ backend redis
 
 /// Every worker may get all connections: the kernel does not share them out evenly. Of two workers
 /// each has a listener of its own.
-fn nginx(place: &Place) -> String {
-    let Place { listen, redis, dir, threads, clients, descriptors } = place;
+fn nginx_config(params: &LaunchParams) -> String {
+    let LaunchParams { listen, redis, dir, threads, clients, descriptors } = params;
     let dir = dir.display();
     let connections = 2 * clients + 64;
     let reuseport = if *threads > 1 { " reuseport" } else { "" };
@@ -185,8 +185,8 @@ stream {{
 }
 
 /// By default there are at most 1024 connections to a cluster.
-fn envoy(place: &Place) -> String {
-    let Place { listen, redis, clients, .. } = place;
+fn envoy_config(params: &LaunchParams) -> String {
+    let LaunchParams { listen, redis, clients, .. } = params;
     format!(
         r#"static_resources:
   listeners:
@@ -221,8 +221,8 @@ fn envoy(place: &Place) -> String {
     )
 }
 
-fn twemproxy(place: &Place) -> String {
-    let Place { listen, redis, .. } = place;
+fn twemproxy_config(params: &LaunchParams) -> String {
+    let LaunchParams { listen, redis, .. } = params;
     format!(
         "redis:
   listen: {listen}

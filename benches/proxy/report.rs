@@ -6,18 +6,18 @@ use std::fmt::Write as _;
 use serde_json::json;
 
 use crate::durable;
-use crate::peers::{PEERS, TWEMPROXY};
+use crate::peers::{COMPETITORS, TWEMPROXY};
 use crate::systems::{BARE, DIRECT, HIVE, LEASED, SHARED};
 
 /// What a number says.
-pub struct Measure {
+pub struct Metric {
     pub name: &'static str,
     /// Whether more of it is better.
-    more: bool,
+    higher_is_better: bool,
     /// Digits after the point.
     digits: usize,
     goal: Goal,
-    table: Table,
+    visibility: Visibility,
 }
 
 /// What the hive has to reach.
@@ -25,32 +25,38 @@ pub struct Measure {
 enum Goal {
     None,
     /// Not worse than the best peer.
-    BestPeer,
+    BestCompetitor,
     AtMost(f64),
 }
 
 /// Where a measure is shown.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Table {
+enum Visibility {
     /// In both tables.
-    Short,
+    AllTables,
     /// Not in the one for a README.
-    Long,
+    TerminalOnly,
     /// Only among the samples.
-    None,
+    SamplesOnly,
 }
 
-impl Measure {
-    const fn more(name: &'static str) -> Measure {
-        Measure { name, more: true, digits: 0, goal: Goal::BestPeer, table: Table::Short }
+impl Metric {
+    const fn higher_better(name: &'static str) -> Metric {
+        Metric {
+            name,
+            higher_is_better: true,
+            digits: 0,
+            goal: Goal::BestCompetitor,
+            visibility: Visibility::AllTables,
+        }
     }
 
-    const fn less(name: &'static str, digits: usize, goal: Goal) -> Measure {
-        Measure { name, more: false, digits, goal, table: Table::Short }
+    const fn lower_better(name: &'static str, digits: usize, goal: Goal) -> Metric {
+        Metric { name, higher_is_better: false, digits, goal, visibility: Visibility::AllTables }
     }
 
-    const fn only(self, table: Table) -> Measure {
-        Measure { table, ..self }
+    const fn shown_in(self, visibility: Visibility) -> Metric {
+        Metric { visibility, ..self }
     }
 }
 
@@ -58,44 +64,49 @@ impl Measure {
 macro_rules! cpu {
     ($each:literal) => {
         [
-            Measure::less(concat!("CPU s/", $each), 2, Goal::BestPeer),
-            Measure::less(concat!("Redis: CPU s/", $each), 2, Goal::None).only(Table::Long),
-            Measure::less(concat!("client: CPU s/", $each), 2, Goal::None).only(Table::None),
+            Metric::lower_better(concat!("CPU s/", $each), 2, Goal::BestCompetitor),
+            Metric::lower_better(concat!("Redis: CPU s/", $each), 2, Goal::None)
+                .shown_in(Visibility::TerminalOnly),
+            Metric::lower_better(concat!("client: CPU s/", $each), 2, Goal::None)
+                .shown_in(Visibility::SamplesOnly),
         ]
     };
 }
 
-pub static REQUESTS: Measure = Measure::more("requests/s");
-pub static MEGABYTES: Measure = Measure::more("MB/s");
-pub static CONNECTIONS: Measure = Measure::more("connections/s");
-pub static MESSAGES: Measure = Measure::more("messages/s");
-pub static P50: Measure = Measure::less("p50 us", 0, Goal::None).only(Table::Long);
+pub static REQUESTS: Metric = Metric::higher_better("requests/s");
+pub static MEGABYTES: Metric = Metric::higher_better("MB/s");
+pub static CONNECTIONS: Metric = Metric::higher_better("connections/s");
+pub static MESSAGES: Metric = Metric::higher_better("messages/s");
+pub static P50: Metric =
+    Metric::lower_better("p50 us", 0, Goal::None).shown_in(Visibility::TerminalOnly);
 /// The same where it is what matters.
-pub static MIDDLE: Measure = Measure::less("p50 us", 0, Goal::None);
-pub static P99: Measure = Measure::less("p99 us", 0, Goal::BestPeer);
-pub static P999: Measure = Measure::less("p99.9 us", 0, Goal::BestPeer);
-pub static RAISED: Measure = Measure::less("p99 : p99 alone", 2, Goal::BestPeer);
-pub static CPU_REQUESTS: [Measure; 3] = cpu!("M requests");
-pub static CPU_BYTES: [Measure; 3] = cpu!("GB");
-pub static CPU_CONNECTIONS: [Measure; 3] = cpu!("M connections");
-pub static CPU_MESSAGES: [Measure; 3] = cpu!("M messages");
+pub static P50_HEADLINE: Metric = Metric::lower_better("p50 us", 0, Goal::None);
+pub static P99: Metric = Metric::lower_better("p99 us", 0, Goal::BestCompetitor);
+pub static P999: Metric = Metric::lower_better("p99.9 us", 0, Goal::BestCompetitor);
+pub static P99_RATIO: Metric = Metric::lower_better("p99 : p99 alone", 2, Goal::BestCompetitor);
+pub static CPU_REQUESTS: [Metric; 3] = cpu!("M requests");
+pub static CPU_BYTES: [Metric; 3] = cpu!("GB");
+pub static CPU_CONNECTIONS: [Metric; 3] = cpu!("M connections");
+pub static CPU_MESSAGES: [Metric; 3] = cpu!("M messages");
 /// Of the master's Redis, of a replica's, and of all sidecars together.
-pub static CPU_COPIES: [Measure; 3] = [
-    Measure::less("master: CPU s/M requests", 2, Goal::None),
-    Measure::less("replica: CPU s/M requests", 2, Goal::None),
-    Measure::less("sidecars: CPU s/M requests", 2, Goal::None),
+pub static CPU_REPLICATED: [Metric; 3] = [
+    Metric::lower_better("master: CPU s/M requests", 2, Goal::None),
+    Metric::lower_better("replica: CPU s/M requests", 2, Goal::None),
+    Metric::lower_better("sidecars: CPU s/M requests", 2, Goal::None),
 ];
 /// Connections that Redis accepted for one client.
-pub static ACCEPTED: Measure = Measure::less("Redis: connections", 2, Goal::None).only(Table::Long);
-pub static RESIDENT: Measure = Measure::less("KiB/idle connection", 2, Goal::AtMost(1.0));
-pub static GROWTH: Measure = Measure::less("MiB grown", 2, Goal::AtMost(1.0));
-pub static INSTRUCTIONS: Measure = Measure::less("instructions/request", 0, Goal::None);
-pub static CALLS: Measure = Measure::less("calls/request", 2, Goal::None);
+pub static REDIS_CONNECTIONS: Metric =
+    Metric::lower_better("Redis: connections", 2, Goal::None).shown_in(Visibility::TerminalOnly);
+pub static MEMORY_PER_CONNECTION: Metric =
+    Metric::lower_better("KiB/idle connection", 2, Goal::AtMost(1.0));
+pub static MEMORY_GROWTH: Metric = Metric::lower_better("MiB grown", 2, Goal::AtMost(1.0));
+pub static INSTRUCTIONS: Metric = Metric::lower_better("instructions/request", 0, Goal::None);
+pub static SYSCALLS: Metric = Metric::lower_better("calls/request", 2, Goal::None);
 
 /// A number, and what it is of.
-pub struct Finding {
+pub struct Measurement {
     pub load: String,
-    pub measure: &'static Measure,
+    pub metric: &'static Metric,
     pub value: f64,
 }
 
@@ -103,7 +114,7 @@ pub struct Finding {
 pub struct Sample {
     pub round: usize,
     pub system: String,
-    pub finding: Finding,
+    pub measurement: Measurement,
 }
 
 /// The samples of one number of proxy threads.
@@ -116,14 +127,14 @@ pub struct Report {
 }
 
 /// A load and one of its measures.
-type Key<'a> = (&'a str, &'static Measure);
+type MetricKey<'a> = (&'a str, &'static Metric);
 
 impl Report {
     /// Everything, as it was measured.
     pub fn json(&self) -> serde_json::Value {
-        let samples = self.samples.iter().map(|Sample { round, system, finding }| {
-            let Finding { load, measure, value } = finding;
-            json!({ "round": round, "system": system, "load": load, "measure": measure.name, "value": value })
+        let samples = self.samples.iter().map(|Sample { round, system, measurement }| {
+            let Measurement { load, metric, value } = measurement;
+            json!({ "round": round, "system": system, "load": load, "measure": metric.name, "value": value })
         });
         json!({ "threads": self.threads, "samples": samples.collect::<Vec<_>>() })
     }
@@ -133,30 +144,31 @@ impl Report {
     pub fn text(&self) -> String {
         let mut out = String::new();
         for load in self.loads() {
-            let measures = self.measures(load);
+            let metrics = self.metrics(load);
             let mut lines = vec![
                 std::iter::once(String::new())
-                    .chain(measures.iter().map(|measure| measure.name.to_owned()))
+                    .chain(metrics.iter().map(|metric| metric.name.to_owned()))
                     .collect::<Vec<_>>(),
             ];
             for system in &self.systems {
-                let cells = measures.iter().map(|measure| self.cell(system, (load, measure)));
+                let cells = metrics.iter().map(|metric| self.cell(system, (load, metric)));
                 let line: Vec<String> = std::iter::once(system.clone()).chain(cells).collect();
                 if line.iter().skip(1).any(|cell| cell != "-") {
                     lines.push(line);
                 }
             }
             for system in self.systems.iter().filter(|system| is_hive(system)) {
-                let cells = measures.iter().map(|measure| self.verdict(system, (load, measure)));
+                let cells =
+                    metrics.iter().map(|metric| self.format_comparison(system, (load, metric)));
                 let cells: Vec<String> = cells.collect();
                 if cells.iter().any(|cell| cell != "-") {
-                    let rival = if system == SHARED { HIVE } else { "best peer" };
-                    let title = format!("{system} : {rival}");
+                    let reference = if system == SHARED { HIVE } else { "best peer" };
+                    let title = format!("{system} : {reference}");
                     lines.push(std::iter::once(title).chain(cells).collect());
                 }
             }
             let _ = writeln!(out, "\n{load} (proxy threads: {})", self.threads);
-            out.push_str(&aligned(&lines));
+            out.push_str(&align_columns(&lines));
         }
         out
     }
@@ -164,155 +176,173 @@ impl Report {
     /// A line for each load and measure, GET and SET in one cell; medians only.
     pub fn markdown(&self) -> String {
         let columns: Vec<&String> = self.systems.iter().collect();
-        let head = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
+        let format_row = |cells: Vec<&str>| format!("| {} |\n", cells.join(" | "));
         let mut names = vec!["median"];
         names.extend(columns.iter().map(|name| name.as_str()));
-        let beside_peers = !self.systems.iter().all(|system| is_hive(system));
-        names.extend(beside_peers.then_some("hive : best peer"));
-        let mut out = head(names.clone());
+        let has_competitors = !self.systems.iter().all(|system| is_hive(system));
+        names.extend(has_competitors.then_some("hive : best peer"));
+        let mut out = format_row(names.clone());
         out.push_str(&format!("|---|{}\n", "---:|".repeat(names.len() - 1)));
-        for keys in self.pairs() {
-            let (load, measure) = keys[0];
-            let load = if keys.len() > 1 { stem(load) } else { load };
+        for keys in self.grouped_keys() {
+            let (load, metric) = keys[0];
+            let load = if keys.len() > 1 { strip_command_suffix(load) } else { load };
             let commands = if keys.len() > 1 { ", GET / SET" } else { "" };
-            let mut cells = vec![format!("{load}{commands}: {}", measure.name)];
-            let joined = |each: &dyn Fn(Key) -> String| {
-                keys.iter().map(|key| each(*key)).collect::<Vec<_>>().join(" / ")
+            let mut cells = vec![format!("{load}{commands}: {}", metric.name)];
+            let joined = |format_key: &dyn Fn(MetricKey) -> String| {
+                keys.iter().map(|key| format_key(*key)).collect::<Vec<_>>().join(" / ")
             };
             for system in &columns {
-                let median = |key: Key| shown(median(self.values(system, key)), measure.digits);
+                let median =
+                    |key: MetricKey| format_value(median(self.values(system, key)), metric.digits);
                 cells.push(joined(&median));
             }
-            if beside_peers {
+            if has_competitors {
                 cells.push(joined(&|key| {
-                    shown(self.best_peer(key).and_then(|peer| self.ratio(HIVE, peer, key)), 2)
+                    format_value(
+                        self.best_competitor(key)
+                            .and_then(|competitor| self.ratio(HIVE, competitor, key)),
+                        2,
+                    )
                 }));
             }
-            out.push_str(&head(cells.iter().map(String::as_str).collect()));
+            out.push_str(&format_row(cells.iter().map(String::as_str).collect()));
         }
         out
     }
 
     fn loads(&self) -> Vec<&str> {
         let mut seen = BTreeSet::new();
-        let loads = self.samples.iter().map(|sample| sample.finding.load.as_str());
+        let loads = self.samples.iter().map(|sample| sample.measurement.load.as_str());
         loads.filter(|load| seen.insert(*load)).collect()
     }
 
-    fn measures(&self, load: &str) -> Vec<&'static Measure> {
+    fn metrics(&self, load: &str) -> Vec<&'static Metric> {
         let mut seen = BTreeSet::new();
-        let findings = self.samples.iter().map(|sample| &sample.finding);
-        let measures = findings.filter(|finding| finding.load == load);
-        let measures = measures.filter(|finding| finding.measure.table != Table::None);
-        measures
-            .map(|finding| finding.measure)
-            .filter(|measure| seen.insert(measure.name))
+        let measurements = self.samples.iter().map(|sample| &sample.measurement);
+        let metrics = measurements.filter(|measurement| measurement.load == load);
+        let metrics =
+            metrics.filter(|measurement| measurement.metric.visibility != Visibility::SamplesOnly);
+        metrics
+            .map(|measurement| measurement.metric)
+            .filter(|metric| seen.insert(metric.name))
             .collect()
     }
 
     /// The keys of the short table; those that differ only in GET and SET are together.
-    fn pairs(&self) -> Vec<Vec<Key<'_>>> {
-        let mut pairs: Vec<Vec<Key>> = Vec::new();
+    fn grouped_keys(&self) -> Vec<Vec<MetricKey<'_>>> {
+        let mut groups: Vec<Vec<MetricKey>> = Vec::new();
         for load in self.loads() {
-            for measure in
-                self.measures(load).into_iter().filter(|measure| measure.table == Table::Short)
+            for metric in self
+                .metrics(load)
+                .into_iter()
+                .filter(|metric| metric.visibility == Visibility::AllTables)
             {
-                let fits =
-                    |(other, same): &Key| stem(other) == stem(load) && same.name == measure.name;
-                match pairs.iter_mut().find(|pair| fits(&pair[0])) {
-                    Some(pair) => pair.push((load, measure)),
-                    None => pairs.push(vec![(load, measure)]),
+                let matches = |(other, other_metric): &MetricKey| {
+                    strip_command_suffix(other) == strip_command_suffix(load)
+                        && other_metric.name == metric.name
+                };
+                match groups.iter_mut().find(|group| matches(&group[0])) {
+                    Some(group) => group.push((load, metric)),
+                    None => groups.push(vec![(load, metric)]),
                 }
             }
         }
-        pairs
+        groups
     }
 
     /// Rounds and values.
-    fn rounds(&self, system: &str, (load, measure): Key) -> Vec<(usize, f64)> {
-        let fits = |sample: &&Sample| {
-            let Finding { load: of, measure: same, .. } = &sample.finding;
-            sample.system == system && of == load && same.name == measure.name
+    fn values_by_round(&self, system: &str, (load, metric): MetricKey) -> Vec<(usize, f64)> {
+        let matches = |sample: &&Sample| {
+            let Measurement { load: sample_load, metric: sample_metric, .. } = &sample.measurement;
+            sample.system == system && sample_load == load && sample_metric.name == metric.name
         };
         self.samples
             .iter()
-            .filter(fits)
-            .map(|sample| (sample.round, sample.finding.value))
+            .filter(matches)
+            .map(|sample| (sample.round, sample.measurement.value))
             .collect()
     }
 
-    fn values(&self, system: &str, key: Key) -> Vec<f64> {
-        self.rounds(system, key).into_iter().map(|(_, value)| value).collect()
+    fn values(&self, system: &str, key: MetricKey) -> Vec<f64> {
+        self.values_by_round(system, key).into_iter().map(|(_, value)| value).collect()
     }
 
     /// The median of the ratios of the same rounds: what changes from round to round on the
     /// machine does not count.
-    fn ratio(&self, system: &str, to: &str, key: Key) -> Option<f64> {
-        let others = self.rounds(to, key);
-        let ratios = self.rounds(system, key).into_iter().filter_map(|(round, value)| {
-            others.iter().find(|(same, _)| *same == round).map(|(_, other)| value / other)
+    fn ratio(&self, system: &str, baseline: &str, key: MetricKey) -> Option<f64> {
+        let others = self.values_by_round(baseline, key);
+        let ratios = self.values_by_round(system, key).into_iter().filter_map(|(round, value)| {
+            others
+                .iter()
+                .find(|(other_round, _)| *other_round == round)
+                .map(|(_, other)| value / other)
         });
         median(ratios.filter(|ratio| ratio.is_finite()).collect())
     }
 
     /// Among the proxies that have one connection to Redis for each client, like the hive in its default mode.
-    fn best_peer(&self, key: Key) -> Option<&'static str> {
-        let names = PEERS.iter().map(|peer| peer.name).filter(|name| *name != TWEMPROXY);
+    fn best_competitor(&self, key: MetricKey) -> Option<&'static str> {
+        let names =
+            COMPETITORS.iter().map(|competitor| competitor.name).filter(|name| *name != TWEMPROXY);
         let medians = names.filter_map(|name| Some((name, median(self.values(name, key))?)));
-        let sign = if key.1.more { -1.0 } else { 1.0 };
+        let sign = if key.1.higher_is_better { -1.0 } else { 1.0 };
         let best = medians.min_by(|(_, one), (_, other)| (one * sign).total_cmp(&(other * sign)));
         best.map(|(name, _)| name)
     }
 
     /// Median, least and most, and the ratio to what the load is compared with.
-    fn cell(&self, system: &str, key: Key) -> String {
+    fn cell(&self, system: &str, key: MetricKey) -> String {
         let values = self.values(system, key);
         let digits = key.1.digits;
-        let Some(middle) = median(values.clone()) else { return "-".to_owned() };
-        let least = values.iter().copied().fold(f64::INFINITY, f64::min);
-        let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        let waits = self.systems.iter().any(|other| other == durable::BASE);
-        let base = match system {
-            _ if waits => durable::BASE,
+        let Some(median_value) = median(values.clone()) else { return "-".to_owned() };
+        let min = values.iter().copied().fold(f64::INFINITY, f64::min);
+        let max = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        let has_wait_baseline = self.systems.iter().any(|other| other == durable::BASELINE);
+        let baseline = match system {
+            _ if has_wait_baseline => durable::BASELINE,
             LEASED => HIVE,
             _ => DIRECT,
         };
-        let ratio = self.ratio(system, base, key).filter(|_| system != base);
+        let ratio = self.ratio(system, baseline, key).filter(|_| system != baseline);
         let ratio = ratio.map_or(String::new(), |ratio| format!(" x{ratio:.2}"));
-        format!("{middle:.digits$} ({least:.digits$}-{most:.digits$}){ratio}")
+        format!("{median_value:.digits$} ({min:.digits$}-{max:.digits$}){ratio}")
     }
 
     /// How a hive stands to the best peer, and whether it reaches its goal; with shared connections, to a hive
     /// without them.
-    fn verdict(&self, system: &str, key: Key) -> String {
-        let best = if system == SHARED { Some(HIVE) } else { self.best_peer(key) };
+    fn format_comparison(&self, system: &str, key: MetricKey) -> String {
+        let best = if system == SHARED { Some(HIVE) } else { self.best_competitor(key) };
         let ratio = best.and_then(|best| self.ratio(system, best, key));
         let reached = match key.1.goal {
             Goal::None => None,
-            Goal::BestPeer if system == SHARED => None,
-            Goal::BestPeer => ratio.map(|is| if key.1.more { is >= 1.0 } else { is <= 1.0 }),
-            Goal::AtMost(most) => median(self.values(system, key)).map(|value| value <= most),
+            Goal::BestCompetitor if system == SHARED => None,
+            Goal::BestCompetitor => {
+                ratio.map(|value| if key.1.higher_is_better { value >= 1.0 } else { value <= 1.0 })
+            }
+            Goal::AtMost(max) => median(self.values(system, key)).map(|value| value <= max),
         };
-        let word = reached.map(|reached| if reached { "ok" } else { "MISSED" });
-        let standing = ratio.zip(best).map(|(ratio, best)| format!("{ratio:.2} {best}"));
-        match (standing, word) {
+        let outcome = reached.map(|reached| if reached { "ok" } else { "MISSED" });
+        let comparison = ratio.zip(best).map(|(ratio, best)| format!("{ratio:.2} {best}"));
+        match (comparison, outcome) {
             (None, None) => "-".to_owned(),
-            (standing, word) => {
-                [standing.as_deref(), word].into_iter().flatten().collect::<Vec<_>>().join(" ")
+            (comparison, outcome) => {
+                [comparison.as_deref(), outcome].into_iter().flatten().collect::<Vec<_>>().join(" ")
             }
         }
     }
 }
 
 fn is_hive(system: &str) -> bool {
-    system != DIRECT && system != BARE && PEERS.iter().all(|peer| peer.name != system)
+    system != DIRECT
+        && system != BARE
+        && COMPETITORS.iter().all(|competitor| competitor.name != system)
 }
 
-fn stem(load: &str) -> &str {
+fn strip_command_suffix(load: &str) -> &str {
     load.strip_suffix(", GET").or_else(|| load.strip_suffix(", SET")).unwrap_or(load)
 }
 
-fn shown(value: Option<f64>, digits: usize) -> String {
+fn format_value(value: Option<f64>, digits: usize) -> String {
     value.map_or("-".to_owned(), |value| format!("{value:.digits$}"))
 }
 
@@ -326,7 +356,7 @@ fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 /// Columns of equal width, the first to the left.
-fn aligned(lines: &[Vec<String>]) -> String {
+fn align_columns(lines: &[Vec<String>]) -> String {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         let cells = lines.iter().filter_map(|line| line.get(column));

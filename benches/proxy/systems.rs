@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use redis_hive::cli::dev::nodes::{
-    LocalHive, Options, PROXY_PORT, Part, REDIS_PORT, find_redis_server,
+    LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT, find_redis_server,
 };
-use redis_hive::cli::dev::process::Process;
+use redis_hive::cli::dev::process::ChildProcess;
 
-use crate::peers::{PEERS, Peer, Place};
+use crate::peers::{COMPETITORS, Competitor, LaunchParams};
 use crate::talk::{self, Exchange};
 use crate::{bare, meter};
 
@@ -27,7 +27,7 @@ pub const BARE: &str = "bare";
 pub const LEASED: &str = "hive-quorum";
 
 /// How long a system may take to serve.
-const SOON: Duration = Duration::from_secs(20);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Where the first peer listens; each has the next port.
 const FIRST_PORT: u16 = 7001;
 /// Connections beside the idle ones.
@@ -39,24 +39,24 @@ const SPARE_DESCRIPTORS: u64 = 1024 + 2 * SPARE_CLIENTS as u64;
 /// What the systems are started with.
 pub struct Setup {
     /// The sidecar under test.
-    pub hive: PathBuf,
+    pub binary: PathBuf,
     /// More arguments for every sidecar.
     pub hive_args: Vec<String>,
     pub threads: usize,
     /// Idle connections that each has to bear.
-    pub idle: usize,
+    pub idle_connections: usize,
     /// Descriptors that a process may open.
     pub descriptors: u64,
 }
 
 impl Setup {
     /// The most idle connections that leave each proxy two descriptors for each of them.
-    pub fn most_idle(descriptors: u64) -> usize {
+    pub fn max_idle_connections(descriptors: u64) -> usize {
         (descriptors.saturating_sub(SPARE_DESCRIPTORS) / 2) as usize
     }
 
-    fn clients(&self) -> usize {
-        self.idle + SPARE_CLIENTS
+    fn max_clients(&self) -> usize {
+        self.idle_connections + SPARE_CLIENTS
     }
 }
 
@@ -69,31 +69,36 @@ pub struct System {
     pub redis: SocketAddr,
     /// The process of that.
     pub redis_pid: u32,
-    kind: Kind,
+    kind: SystemKind,
 }
 
-enum Kind {
+enum SystemKind {
     Direct,
-    Peer { program: PathBuf, arguments: Vec<OsString>, log: PathBuf, process: Option<Process> },
+    External {
+        program: PathBuf,
+        arguments: Vec<OsString>,
+        log: PathBuf,
+        process: Option<ChildProcess>,
+    },
     Hive(Box<LocalHive>),
 }
 
 impl System {
     /// A sidecar in front of a Redis of its own, with a witness if it is to have a lease. `words`:
     /// another binary, or nothing, and more arguments.
-    pub fn hive(name: &str, words: &[String], setup: &Setup) -> io::Result<System> {
-        let exe = words.first().filter(|word| !word.is_empty());
-        let exe = exe.map_or_else(|| setup.hive.clone(), PathBuf::from);
+    pub fn start_hive(name: &str, args: &[String], setup: &Setup) -> io::Result<System> {
+        let exe = args.first().filter(|arg| !arg.is_empty());
+        let exe = exe.map_or_else(|| setup.binary.clone(), PathBuf::from);
         let server = match std::env::var_os("HIVE_TEST_REDIS_SERVER") {
             Some(path) => path.into(),
             None => find_redis_server().map_err(io::Error::other)?,
         };
-        let mut options = Options::new(exe, server);
-        options.hive_args = setup.hive_args.clone();
-        options.hive_args.extend(words.iter().skip(1).cloned());
-        let mut push = |key: &str, value: String| options.hive_args.extend([key.into(), value]);
+        let mut options = LocalHiveOptions::new(exe, server);
+        options.sidecar_args = setup.hive_args.clone();
+        options.sidecar_args.extend(args.iter().skip(1).cloned());
+        let mut push = |key: &str, value: String| options.sidecar_args.extend([key.into(), value]);
         push("--proxy-threads", setup.threads.to_string());
-        push("--max-clients", setup.clients().to_string());
+        push("--max-clients", setup.max_clients().to_string());
         let clients = setup.descriptors.saturating_sub(100).to_string();
         let redis_args = ["--maxclients", &clients, "--tcp-backlog", "4096"];
         options.redis_args.extend(redis_args.map(str::to_owned));
@@ -103,62 +108,74 @@ impl System {
         hive.start_with(1, quorum, &[])?;
         if name == LEASED {
             hive.start_with(2, &["--quorum", "2", "--witness"], &[])?;
-            hive.kill(2, Part::Redis)?;
+            hive.kill(2, NodePart::Redis)?;
         }
         let node = hive.node(1)?;
-        let (addr, redis) = (node.at(PROXY_PORT), node.at(REDIS_PORT));
+        let (addr, redis) = (node.addr(PROXY_PORT), node.addr(REDIS_PORT));
         let (name, redis_pid) = (name.to_owned(), node.pids().first().copied());
-        let kind = Kind::Hive(Box::new(hive));
+        let kind = SystemKind::Hive(Box::new(hive));
         let mut system = System { name, addr, redis, redis_pid: redis_pid.unwrap_or(0), kind };
         if redis_pid.is_none() {
-            let log = system.log();
+            let log = system.log_tail();
             return Err(io::Error::other(format!("{}: Redis does not start\n{log}", system.name)));
         }
-        system.serves()?;
-        talk::prepare(redis)?;
+        system.wait_until_serving()?;
+        talk::store_values(redis)?;
         Ok(system)
     }
 
     /// The Redis of a hive.
     pub fn direct(hive: &System) -> System {
         let System { redis, redis_pid, .. } = *hive;
-        System { name: DIRECT.to_owned(), addr: redis, redis, redis_pid, kind: Kind::Direct }
+        System { name: DIRECT.to_owned(), addr: redis, redis, redis_pid, kind: SystemKind::Direct }
     }
 
     /// A peer in front of the Redis of a hive; its files are in a new directory below `room`.
-    pub fn peer(peer: &Peer, hive: &System, room: &Path, setup: &Setup) -> io::Result<System> {
-        let index = PEERS.iter().position(|other| other.name == peer.name).unwrap_or_default();
+    pub fn start_competitor(
+        competitor: &Competitor,
+        hive: &System,
+        temp_dir: &Path,
+        setup: &Setup,
+    ) -> io::Result<System> {
+        let index =
+            COMPETITORS.iter().position(|other| other.name == competitor.name).unwrap_or_default();
         let addr = SocketAddr::new(hive.redis.ip(), FIRST_PORT + index as u16);
-        let dir = room.join(format!("{}-{}", peer.name, setup.threads));
+        let dir = temp_dir.join(format!("{}-{}", competitor.name, setup.threads));
         std::fs::create_dir_all(&dir)?;
-        let place = Place {
+        let params = LaunchParams {
             listen: addr,
             redis: hive.redis,
             dir: &dir,
             threads: setup.threads,
-            clients: setup.clients(),
+            clients: setup.max_clients(),
             descriptors: setup.descriptors,
         };
-        System::program(peer.name, peer.command(&place)?, addr, hive, dir.join("log"))
+        System::start_program(
+            competitor.name,
+            competitor.command(&params)?,
+            addr,
+            hive,
+            dir.join("log"),
+        )
     }
 
-    /// The proxy of [`bare`] in front of the Redis of a hive.
-    pub fn bare(hive: &System, room: &Path) -> io::Result<System> {
-        let addr = SocketAddr::new(hive.redis.ip(), FIRST_PORT + PEERS.len() as u16);
-        let arguments = [bare::FLAG.to_owned(), addr.to_string(), hive.redis.to_string()];
+    /// The proxy of [`start_bare`] in front of the Redis of a hive.
+    pub fn start_bare(hive: &System, temp_dir: &Path) -> io::Result<System> {
+        let addr = SocketAddr::new(hive.redis.ip(), FIRST_PORT + COMPETITORS.len() as u16);
+        let arguments = [bare::BARE_FLAG.to_owned(), addr.to_string(), hive.redis.to_string()];
         let command = (std::env::current_exe()?, arguments.map(OsString::from).into());
-        System::program(BARE, command, addr, hive, room.join("bare.log"))
+        System::start_program(BARE, command, addr, hive, temp_dir.join("bare.log"))
     }
 
     /// A program with these arguments, which listens at `addr`.
-    fn program(
+    fn start_program(
         name: &str,
         (program, arguments): (PathBuf, Vec<OsString>),
         addr: SocketAddr,
         hive: &System,
         log: PathBuf,
     ) -> io::Result<System> {
-        let kind = Kind::Peer { program, arguments, log, process: None };
+        let kind = SystemKind::External { program, arguments, log, process: None };
         let System { redis, redis_pid, .. } = *hive;
         let mut system = System { name: name.to_owned(), addr, redis, redis_pid, kind };
         system.restart()?;
@@ -167,12 +184,12 @@ impl System {
 
     /// Whether it is a sidecar.
     pub fn is_hive(&self) -> bool {
-        matches!(self.kind, Kind::Hive(_))
+        matches!(self.kind, SystemKind::Hive(_))
     }
 
     /// Sets the program with which [`System::restart`] starts the sidecar. Returns the one before.
     pub fn replace_program(&mut self, program: PathBuf) -> io::Result<PathBuf> {
-        let Kind::Hive(hive) = &mut self.kind else {
+        let SystemKind::Hive(hive) = &mut self.kind else {
             return Err(io::ErrorKind::Unsupported.into());
         };
         Ok(std::mem::replace(&mut hive.options_mut().exe, program))
@@ -180,17 +197,19 @@ impl System {
 
     /// Whether anything stands before Redis.
     pub fn is_proxy(&self) -> bool {
-        !matches!(self.kind, Kind::Direct)
+        !matches!(self.kind, SystemKind::Direct)
     }
 
     /// The processes of the proxy; none if there is none.
     pub fn processes(&mut self) -> Vec<u32> {
-        let root = match &mut self.kind {
-            Kind::Direct => None,
-            Kind::Peer { process, .. } => process.as_ref().map(Process::id),
-            Kind::Hive(hive) => hive.node(1).ok().and_then(|node| node.pids().get(1).copied()),
+        let root_pid = match &mut self.kind {
+            SystemKind::Direct => None,
+            SystemKind::External { process, .. } => process.as_ref().map(ChildProcess::id),
+            SystemKind::Hive(hive) => {
+                hive.node(1).ok().and_then(|node| node.pids().get(1).copied())
+            }
         };
-        root.map(meter::family).unwrap_or_default()
+        root_pid.map(meter::process_tree).unwrap_or_default()
     }
 
     /// Starts the proxy anew and waits until it serves; Redis stays as it is.
@@ -200,27 +219,27 @@ impl System {
     /// It does not serve; with the end of its log.
     pub fn restart(&mut self) -> io::Result<()> {
         match &mut self.kind {
-            Kind::Direct => {}
-            Kind::Peer { program, arguments, log, process } => {
+            SystemKind::Direct => {}
+            SystemKind::External { program, arguments, log, process } => {
                 *process = None;
                 let guard = Path::new(env!("CARGO_BIN_EXE_redis-hive"));
-                *process = Some(Process::start(guard, program, arguments, log.clone())?);
+                *process = Some(ChildProcess::start(guard, program, arguments, log.clone())?);
             }
-            Kind::Hive(hive) => {
-                hive.kill(1, Part::Hive)?;
-                hive.revive(1, Part::Hive)?;
+            SystemKind::Hive(hive) => {
+                hive.kill(1, NodePart::Sidecar)?;
+                hive.restart(1, NodePart::Sidecar)?;
             }
         }
-        self.serves()
+        self.wait_until_serving()
     }
 
-    fn serves(&mut self) -> io::Result<()> {
-        let deadline = Instant::now() + SOON;
-        while let Err(error) = Exchange::ping().once(self.addr) {
+    fn wait_until_serving(&mut self) -> io::Result<()> {
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
+        while let Err(error) = Exchange::ping().run_once(self.addr) {
             if Instant::now() > deadline {
-                let log = self.log();
-                let what = format!("{} does not serve: {error}\n{log}", self.name);
-                return Err(io::Error::other(what));
+                let log = self.log_tail();
+                let message = format!("{} does not serve: {error}\n{log}", self.name);
+                return Err(io::Error::other(message));
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -228,12 +247,12 @@ impl System {
     }
 
     /// The end of its log.
-    pub fn log(&mut self) -> String {
+    pub fn log_tail(&mut self) -> String {
         let path = match &mut self.kind {
-            Kind::Direct => return String::new(),
-            Kind::Peer { log, .. } => log.clone(),
-            Kind::Hive(hive) => match hive.node(1) {
-                Ok(node) => node.hive_log(),
+            SystemKind::Direct => return String::new(),
+            SystemKind::External { log, .. } => log.clone(),
+            SystemKind::Hive(hive) => match hive.node(1) {
+                Ok(node) => node.sidecar_log(),
                 Err(_) => return String::new(),
             },
         };

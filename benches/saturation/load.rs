@@ -9,46 +9,46 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Requests that are out on one connection at a time.
-const PIPELINE: usize = 16;
+const PIPELINE_DEPTH: usize = 16;
 /// A connection without an answer for so long counts as broken.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An endpoint.
 #[derive(Clone, Copy)]
-pub struct Place {
+pub struct Endpoint {
     pub addr: SocketAddr,
     /// Else it is only read from.
-    pub writes: bool,
+    pub is_writable: bool,
 }
 
 /// What all clients did so far.
 #[derive(Default)]
-pub struct Done {
+pub struct LoadCounters {
     pub requests: AtomicU64,
     pub errors: AtomicU64,
 }
 
 /// Running clients.
-pub struct Load {
-    pub done: Arc<Done>,
+pub struct LoadGenerator {
+    pub counters: Arc<LoadCounters>,
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Load {
+impl LoadGenerator {
     /// So many threads, each with one connection to each of these.
-    pub fn start(threads: usize, addrs: &[Place]) -> Load {
-        let (done, stop) = (Arc::<Done>::default(), Arc::<AtomicBool>::default());
+    pub fn start(threads: usize, endpoints: &[Endpoint]) -> LoadGenerator {
+        let (counters, stop) = (Arc::<LoadCounters>::default(), Arc::<AtomicBool>::default());
         let client = |number: usize| {
-            let (done, stop, addrs) = (done.clone(), stop.clone(), addrs.to_vec());
-            std::thread::spawn(move || work(number, &addrs, &done, &stop))
+            let (counters, stop, endpoints) = (counters.clone(), stop.clone(), endpoints.to_vec());
+            std::thread::spawn(move || run_client(number, &endpoints, &counters, &stop))
         };
         let threads = (0..threads).map(client).collect();
-        Load { done, stop, threads }
+        LoadGenerator { counters, stop, threads }
     }
 }
 
-impl Drop for Load {
+impl Drop for LoadGenerator {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
@@ -57,27 +57,27 @@ impl Drop for Load {
     }
 }
 
-fn work(number: usize, addrs: &[Place], done: &Done, stop: &AtomicBool) {
+fn run_client(number: usize, endpoints: &[Endpoint], counters: &LoadCounters, stop: &AtomicBool) {
     let name = format!("{:08}", number % 100_000_000);
-    let set = format!("*3\r\n$3\r\nSET\r\n$8\r\n{name}\r\n$8\r\n{name}\r\n").repeat(PIPELINE);
-    let get = "*2\r\n$3\r\nGET\r\n$4\r\nnone\r\n".repeat(PIPELINE);
+    let set = format!("*3\r\n$3\r\nSET\r\n$8\r\n{name}\r\n$8\r\n{name}\r\n").repeat(PIPELINE_DEPTH);
+    let get = "*2\r\n$3\r\nGET\r\n$4\r\nnone\r\n".repeat(PIPELINE_DEPTH);
     // `+OK` and `$-1` are equally long.
-    let mut answers = [0; 5 * PIPELINE];
-    let mut connections: Vec<Option<TcpStream>> = addrs.iter().map(|_| None).collect();
+    let mut replies = [0; 5 * PIPELINE_DEPTH];
+    let mut connections: Vec<Option<TcpStream>> = endpoints.iter().map(|_| None).collect();
     while !stop.load(Ordering::Relaxed) {
-        for (place, connection) in addrs.iter().zip(&mut connections) {
-            let requests = if place.writes { &set } else { &get };
-            if let Err(error) = send(place.addr, connection, requests.as_bytes()) {
-                lost(connection, &error, done);
+        for (endpoint, connection) in endpoints.iter().zip(&mut connections) {
+            let requests = if endpoint.is_writable { &set } else { &get };
+            if let Err(error) = send(endpoint.addr, connection, requests.as_bytes()) {
+                record_lost_connection(connection, &error, counters);
             }
         }
         for connection in &mut connections {
             let Some(stream) = connection else { continue };
-            match stream.read_exact(&mut answers) {
+            match stream.read_exact(&mut replies) {
                 Ok(()) => {
-                    done.requests.fetch_add(PIPELINE as u64, Ordering::Relaxed);
+                    counters.requests.fetch_add(PIPELINE_DEPTH as u64, Ordering::Relaxed);
                 }
-                Err(error) => lost(connection, &error, done),
+                Err(error) => record_lost_connection(connection, &error, counters),
             }
         }
     }
@@ -87,18 +87,22 @@ fn send(addr: SocketAddr, connection: &mut Option<TcpStream>, bytes: &[u8]) -> i
     let stream = match connection {
         Some(stream) => stream,
         None => {
-            let stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
+            let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
             stream.set_nodelay(true)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            stream.set_write_timeout(Some(PATIENCE))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
+            stream.set_write_timeout(Some(TIMEOUT))?;
             connection.insert(stream)
         }
     };
     stream.write_all(bytes)
 }
 
-fn lost(connection: &mut Option<TcpStream>, error: &io::Error, done: &Done) {
-    if done.errors.fetch_add(1, Ordering::Relaxed) < 10 {
+fn record_lost_connection(
+    connection: &mut Option<TcpStream>,
+    error: &io::Error,
+    counters: &LoadCounters,
+) {
+    if counters.errors.fetch_add(1, Ordering::Relaxed) < 10 {
         eprintln!("    a client lost its connection: {error}");
     }
     *connection = None;

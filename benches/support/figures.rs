@@ -1,8 +1,8 @@
 //! Samples to figures, and figures to a table.
 
 /// All samples of one thing that was measured.
-pub struct Figure {
-    what: String,
+pub struct Metric {
+    label: String,
     unit: &'static str,
     /// Digits after the point.
     digits: usize,
@@ -14,42 +14,42 @@ pub struct Figure {
 #[derive(Clone, Copy)]
 pub struct Budget {
     pub median: Option<f64>,
-    pub worst: Option<f64>,
+    pub max: Option<f64>,
     /// The median has to be at least this.
-    pub least: Option<f64>,
+    pub min_median: Option<f64>,
 }
 
 impl Budget {
-    const NONE: Budget = Budget { median: None, worst: None, least: None };
+    const NONE: Budget = Budget { median: None, max: None, min_median: None };
 
     pub const fn median(median: f64) -> Budget {
         Budget { median: Some(median), ..Budget::NONE }
     }
 
-    pub const fn worst(worst: f64) -> Budget {
-        Budget { worst: Some(worst), ..Budget::NONE }
+    pub const fn max(max: f64) -> Budget {
+        Budget { max: Some(max), ..Budget::NONE }
     }
 
-    pub const fn both(median: f64, worst: f64) -> Budget {
-        Budget { median: Some(median), worst: Some(worst), ..Budget::NONE }
+    pub const fn median_and_max(median: f64, max: f64) -> Budget {
+        Budget { median: Some(median), max: Some(max), ..Budget::NONE }
     }
 
-    pub const fn least(least: f64) -> Budget {
-        Budget { least: Some(least), ..Budget::NONE }
+    pub const fn min_median(min_median: f64) -> Budget {
+        Budget { min_median: Some(min_median), ..Budget::NONE }
     }
 
     /// Whether one sample is above what is allowed in the median, or else at all.
-    pub fn exceeded_by(self, sample: f64) -> bool {
-        self.median.or(self.worst).is_some_and(|most| sample > most)
+    pub fn is_exceeded_by(self, sample: f64) -> bool {
+        self.median.or(self.max).is_some_and(|limit| sample > limit)
     }
 }
 
-impl Figure {
-    pub fn new(what: impl Into<String>, unit: &'static str, digits: usize) -> Figure {
-        Figure { what: what.into(), unit, digits, budget: None, samples: Vec::new() }
+impl Metric {
+    pub fn new(label: impl Into<String>, unit: &'static str, digits: usize) -> Metric {
+        Metric { label: label.into(), unit, digits, budget: None, samples: Vec::new() }
     }
 
-    pub fn within(mut self, budget: Budget) -> Figure {
+    pub fn with_budget(mut self, budget: Budget) -> Metric {
         self.budget = Some(budget);
         self
     }
@@ -77,46 +77,47 @@ impl Figure {
     }
 
     /// A line of the table.
-    fn row(&self) -> String {
-        let Figure { what, unit, digits, .. } = self;
+    fn format_row(&self) -> String {
+        let Metric { label, unit, digits, .. } = self;
         let Some((median, min, max)) = self.summary() else {
-            return format!("| {what} | 0 | - | - | - | - | |");
+            return format!("| {label} | 0 | - | - | - | - | |");
         };
         let n = self.samples.len();
-        let (allowed, verdict) = match self.budget {
+        let (allowed, outcome) = match self.budget {
             None => ("-".to_owned(), ""),
             Some(budget) => {
-                let fine = budget.median.is_none_or(|most| median <= most)
-                    && budget.worst.is_none_or(|most| max <= most)
-                    && budget.least.is_none_or(|least| median >= least);
-                let part =
-                    |name: &str, most: Option<f64>| most.map(|m| format!("{name} {m} {unit}"));
+                let is_within_budget = budget.median.is_none_or(|limit| median <= limit)
+                    && budget.max.is_none_or(|limit| max <= limit)
+                    && budget.min_median.is_none_or(|min_median| median >= min_median);
+                let part = |name: &str, limit: Option<f64>| {
+                    limit.map(|limit| format!("{name} {limit} {unit}"))
+                };
                 let parts = [
                     part("median", budget.median),
-                    part("max", budget.worst),
-                    part("at least", budget.least),
+                    part("max", budget.max),
+                    part("at least", budget.min_median),
                 ];
                 let text: Vec<String> = parts.into_iter().flatten().collect();
-                (text.join(", "), if fine { "ok" } else { "MISSED" })
+                (text.join(", "), if is_within_budget { "ok" } else { "MISSED" })
             }
         };
         format!(
-            "| {what} | {n} | {median:.digits$} {unit} | {min:.digits$} {unit} | \
-             {max:.digits$} {unit} | {allowed} | {verdict} |"
+            "| {label} | {n} | {median:.digits$} {unit} | {min:.digits$} {unit} | \
+             {max:.digits$} {unit} | {allowed} | {outcome} |"
         )
     }
 }
 
 /// Prints the figures as a markdown table.
-pub fn print(title: &str, figures: &[Figure]) {
+pub fn print_table(title: &str, metrics: &[Metric]) {
     println!("\n### {title}\n");
     println!("| what | runs | median | min | max | budget | |");
     println!("|---|---:|---:|---:|---:|---|---|");
-    figures.iter().for_each(|figure| println!("{}", figure.row()));
+    metrics.iter().for_each(|metric| println!("{}", metric.format_row()));
     println!();
 }
 
 /// The arguments of a program without those that cargo adds.
-pub fn arguments() -> Vec<String> {
+pub fn bench_args() -> Vec<String> {
     std::env::args().skip(1).filter(|arg| arg != "--bench").collect()
 }

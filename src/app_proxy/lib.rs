@@ -1,6 +1,6 @@
 //! `redis-hive proxy`: the proxy beside an application. It is not a node and has no vote.
 //!
-//! It finds the nodes in DNS and keeps connections to three of them ([`nodes`], [`link`]). [`judge`] combines their routes
+//! It finds the nodes in DNS and keeps connections to three of them ([`links`], [`link`]). [`selector`] combines their routes
 //! into one. The data plane, [`hive_proxy`], is the same as in a node and forwards clients to the master.
 
 pub mod api;
@@ -17,32 +17,32 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hive_config::BesideConfig;
-use hive_discovery::{Discovery, DiscoverySettings, Outcome, Search, ServiceState};
-use hive_election::{Epoch, Input, Keep, Time};
-use hive_http::{Http, Pulse};
-use hive_net::let_others_read;
+use hive_config::AppProxyConfig;
+use hive_discovery::{Discovery, DiscoverySettings, DnsSearch, LookupOutcome, ServiceState};
+use hive_election::{Epoch, Input, MovePolicy, Time};
+use hive_http::{HttpServer, Liveness};
+use hive_net::yield_to_readers;
 use hive_proxy::{Proxy, ProxyError, ProxySettings};
-use hive_secrets::{Allows, Keyring};
-use judge::{Clock, Judge};
-use link::{End, News};
-use nodes::Nodes;
-use room::Room;
-use routes::{Master, Way, boot_time};
+use hive_secrets::{Keyring, SecretKind};
+use judge::{ProxyClock, RouteSelector};
+use link::{LinkError, LinkEvent};
+use nodes::NodeLinks;
+use room::AppConnectionBudget;
+use routes::{PublishedRoute, RouteMaster, boot_time_us};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 /// How often this loop shows the data plane that it is alive, and lost nodes are tried again.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// After this process was stopped: how long it waits for a node before it uses its old route again.
-const UNSURE: Duration = Duration::from_secs(2);
+const RESUME_GRACE: Duration = Duration::from_secs(2);
 /// Interval of DNS lookups. A new node does not have to be known at once.
-const RESOLVE_EVERY: Duration = Duration::from_secs(5);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Open files that are not for clients.
-const OWN_FILES: u64 = 64;
+const RESERVED_FDS: u64 = 64;
 /// Capacity of the channel from the links to this loop.
-const NEWS: usize = 64;
+const EVENT_QUEUE_SIZE: usize = 64;
 
 /// Runs the proxy until SIGTERM or SIGINT, and then until its clients have closed or `--drain-timeout` has passed. A second
 /// signal ends it at once.
@@ -50,151 +50,154 @@ const NEWS: usize = 64;
 /// # Errors
 ///
 /// The address cannot be listened on.
-pub async fn run(config: BesideConfig) -> anyhow::Result<()> {
-    let drain = config.drain_timeout;
-    let mut beside = Beside::start(config)?;
+pub async fn run(config: AppProxyConfig) -> anyhow::Result<()> {
+    let drain_timeout = config.drain_timeout;
+    let mut app_proxy = AppProxy::start(config)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut ends: Option<Instant> = None;
+    let mut drain_deadline: Option<Instant> = None;
     loop {
         let signalled = tokio::select! {
             _ = terminate.recv() => true,
             _ = interrupt.recv() => true,
-            () = beside.turn() => false,
+            () = app_proxy.handle_next_event() => false,
         };
-        if signalled && ends.replace(Instant::now() + drain).is_some() {
+        if signalled && drain_deadline.replace(Instant::now() + drain_timeout).is_some() {
             break;
         }
-        if ends.is_some_and(|at| at <= Instant::now() || beside.proxy.counters().clients == 0) {
+        if drain_deadline
+            .is_some_and(|at| at <= Instant::now() || app_proxy.proxy.counters().clients == 0)
+        {
             break;
         }
     }
-    beside.proxy.shutdown();
+    app_proxy.proxy.shutdown();
     tracing::info!(event = "stopped", "stopped");
     Ok(())
 }
 
-struct Beside {
+struct AppProxy {
     proxy: Proxy,
-    pulse: Arc<Pulse>,
+    liveness: Arc<Liveness>,
     /// With `--http-listen`.
-    _http: Option<Http>,
+    _http: Option<HttpServer>,
     /// The zero of the data plane's clock.
-    origin: Instant,
-    routed: mpsc::UnboundedReceiver<u64>,
+    clock_origin: Instant,
+    applied_routes: mpsc::UnboundedReceiver<u64>,
     discovery: Discovery,
-    resolved: mpsc::Receiver<Input>,
-    nodes: Nodes,
-    news: mpsc::Receiver<(SocketAddr, News)>,
-    judge: Judge,
-    room: Room,
+    dns_results: mpsc::Receiver<Input>,
+    links: NodeLinks,
+    link_events: mpsc::Receiver<(SocketAddr, LinkEvent)>,
+    selector: RouteSelector,
+    budget: AppConnectionBudget,
     /// The number of the newest route, and of the newest route that all threads of the data plane use.
-    route: u64,
-    in_force: u64,
+    route_id: u64,
+    applied_route_id: u64,
     /// The lease that the data plane has.
     lease: Option<u64>,
-    tick: Interval,
+    ticker: Interval,
     /// When the last messages were read, on the clock that also runs while the machine sleeps.
-    ticked: Time,
+    last_read_at: Time,
     /// When this process continued after it was stopped. `None`: a node has confirmed the route since.
-    woken: Option<Instant>,
-    fresh_for: Duration,
-    patience: Duration,
+    resumed_at: Option<Instant>,
+    freshness_timeout: Duration,
+    hold_timeout: Duration,
 }
 
-impl Beside {
-    fn start(config: BesideConfig) -> anyhow::Result<Beside> {
-        let origin = Instant::now();
-        let (confirm, routed) = mpsc::unbounded_channel();
+impl AppProxy {
+    fn start(config: AppProxyConfig) -> anyhow::Result<AppProxy> {
+        let clock_origin = Instant::now();
+        let (applied_tx, applied_routes) = mpsc::unbounded_channel();
         let settings = ProxySettings {
             listen: vec![config.listen],
             threads: config.forwarding.threads,
             hold_timeout: config.hold_timeout,
-            max_clients: hive_proxy::fitting_clients(config.max_clients, OWN_FILES),
+            max_clients: hive_proxy::fit_max_clients(config.max_clients, RESERVED_FDS),
             // All clients are of one application.
             max_clients_per_user: 0,
             splice: config.forwarding.splice,
-            share: config.forwarding.share,
+            shared_pool: config.forwarding.share,
             move_sessions: config.forwarding.move_sessions,
-            origin,
-            freshness: true,
-            sync: false,
+            origin: clock_origin,
+            needs_refresh: true,
+            sync_replicas: false,
             sync_reads: false,
         };
-        let confirmed: hive_proxy::Routed = Arc::new(move |id| {
+        let on_applied: hive_proxy::RouteCallback = Arc::new(move |id| {
             // The receiver lives as long as the process.
-            let _ = confirm.send(id);
+            let _ = applied_tx.send(id);
         });
-        let started = hive_proxy::start(settings, confirmed);
+        let started = hive_proxy::start(settings, on_applied);
         let proxy = started.map_err(|error| match error {
             ProxyError::Listen { addr, source } => {
                 anyhow::anyhow!("--listen {addr}: cannot listen: {source}")
             }
             other => other.into(),
         })?;
-        let pulse = Arc::new(Pulse::default());
-        let pages = config.http_listen.map(|addr| pages::start(addr, &proxy, pulse.clone()));
+        let liveness = Arc::new(Liveness::default());
+        let http = config.http_listen.map(|addr| pages::start_http(addr, &proxy, liveness.clone()));
         // Forward nothing before a node has reported a lease, or that there is none.
-        proxy.lease(Some(Time(0)));
-        let (sender, news) = mpsc::channel(NEWS);
-        let secrets = Keyring::start(config.secrets, Allows::Routes);
-        let settings = link::Settings { secrets, silence: config.peer_timeout, news: sender };
-        let mut nodes = Nodes::new(settings, config.peers);
-        nodes.link_up();
-        let (inputs, resolved) = mpsc::channel(1);
+        proxy.set_lease(Some(Time(0)));
+        let (sender, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
+        let secrets = Keyring::start(config.secrets, SecretKind::Client);
+        let settings =
+            link::RouteLinkSettings { secrets, peer_timeout: config.peer_timeout, events: sender };
+        let mut links = NodeLinks::new(settings, config.peers);
+        links.open_links();
+        let (dns_tx, dns_results) = mpsc::channel(1);
         let settings = DiscoverySettings {
             services: config.services,
             peer_port: config.http_port,
             nameservers: config.process.dns_server.into_iter().collect(),
-            hosts: hive_discovery::HOSTS.into(),
-            own: None,
-            ipv6: hive_discovery::has_ipv6,
-            search: Search::system(),
-            interval: RESOLVE_EVERY,
+            hosts_path: hive_discovery::HOSTS_PATH.into(),
+            own_ip: None,
+            uses_ipv6: hive_discovery::has_ipv6,
+            search: DnsSearch::system(),
+            interval: RESOLVE_INTERVAL,
         };
-        let discovery = hive_discovery::start(settings, inputs);
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let discovery = hive_discovery::start(settings, dns_tx);
+        let mut ticker = interval(TICK_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let version = env!("CARGO_PKG_VERSION");
         tracing::info!(
             event = "proxy_started", version, listen = %config.listen,
             "waiting for clients of the application"
         );
-        Ok(Beside {
+        Ok(AppProxy {
             proxy,
-            pulse,
-            _http: pages.transpose()?,
-            origin,
-            routed,
+            liveness,
+            _http: http.transpose()?,
+            clock_origin,
+            applied_routes,
             discovery,
-            resolved,
-            nodes,
-            news,
-            judge: Judge::new(),
-            room: Room::new(config.forwarding.share),
-            route: 0,
-            in_force: 0,
+            dns_results,
+            links,
+            link_events,
+            selector: RouteSelector::new(),
+            budget: AppConnectionBudget::new(config.forwarding.share),
+            route_id: 0,
+            applied_route_id: 0,
             lease: Some(0),
-            tick,
-            ticked: Time(boot_time()),
-            woken: None,
-            fresh_for: config.peer_timeout.max(3 * TICK),
-            patience: config.hold_timeout,
+            ticker,
+            last_read_at: Time(boot_time_us()),
+            resumed_at: None,
+            freshness_timeout: config.peer_timeout.max(3 * TICK_INTERVAL),
+            hold_timeout: config.hold_timeout,
         })
     }
 
     /// Handles one event.
-    async fn turn(&mut self) {
+    async fn handle_next_event(&mut self) {
         tokio::select! {
             biased;
-            Some((addr, news)) = self.news.recv() => self.hear(addr, news),
-            Some(route) = self.routed.recv() => {
-                self.in_force = route;
-                self.nodes.obeyed(route);
+            Some((addr, event)) = self.link_events.recv() => self.handle_link_event(addr, event),
+            Some(route_id) = self.applied_routes.recv() => {
+                self.applied_route_id = route_id;
+                self.links.handle_route_applied(route_id);
             }
-            Some(input) = self.resolved.recv() => self.list(input),
-            _ = self.tick.tick() => {
-                self.read_waiting().await;
+            Some(input) = self.dns_results.recv() => self.handle_dns_result(input),
+            _ = self.ticker.tick() => {
+                self.drain_link_events().await;
                 self.tick();
             }
         }
@@ -202,133 +205,142 @@ impl Beside {
 
     /// Handles the lines of nodes that have already arrived. After this process was stopped, more lines wait, and
     /// connections may have been closed.
-    async fn read_waiting(&mut self) {
-        let before = std::mem::replace(&mut self.ticked, Time(boot_time()));
-        let stopped = self.ticked.since(before) > 3 * TICK;
-        if stopped {
-            self.woken = Some(Instant::now());
+    async fn drain_link_events(&mut self) {
+        let previous_read_at = std::mem::replace(&mut self.last_read_at, Time(boot_time_us()));
+        let was_suspended = self.last_read_at.since(previous_read_at) > 3 * TICK_INTERVAL;
+        if was_suspended {
+            self.resumed_at = Some(Instant::now());
         }
-        for _ in 0..if stopped { 10 } else { 1 } {
-            let_others_read().await;
-            while let Ok((addr, news)) = self.news.try_recv() {
-                self.hear(addr, news);
+        for _ in 0..if was_suspended { 10 } else { 1 } {
+            yield_to_readers().await;
+            while let Ok((addr, event)) = self.link_events.try_recv() {
+                self.handle_link_event(addr, event);
             }
         }
     }
 
-    fn hear(&mut self, addr: SocketAddr, news: News) {
-        if let Some(end) = self.nodes.hear(addr, news) {
-            match end {
-                End::Secret(what) if self.judge.has_heard() => tracing::warn!(
+    fn handle_link_event(&mut self, addr: SocketAddr, event: LinkEvent) {
+        if let Some(error) = self.links.handle_event(addr, event) {
+            match error {
+                LinkError::SecretRefused(reason) if self.selector.has_report() => tracing::warn!(
                     event = "client_secret_refused",
-                    what,
+                    what = reason,
                     "a node refuses the client secret"
                 ),
-                end => tracing::debug!(?end, "a node is lost"),
+                error => tracing::debug!(end = ?error, "a node is lost"),
             }
             // In a rollout another node replaces it.
             self.discovery.resolve_now();
         }
-        let now = boot_time();
-        let zero = now.saturating_sub(self.origin.elapsed().as_micros() as u64);
-        let judged = self.judge.judge(Clock { now, zero }, &self.nodes.reports());
+        let now = boot_time_us();
+        let origin = now.saturating_sub(self.clock_origin.elapsed().as_micros() as u64);
+        let selected = self.selector.select(ProxyClock { now, origin }, &self.links.reports());
         // The free connections may be reported after the route. Clients can take all of them before the next tick.
-        self.make_room();
-        if let Some((route, keep)) = judged {
-            self.set(&route, keep);
+        self.update_client_limit();
+        if let Some((route, move_policy)) = selected {
+            self.set_route(&route, move_policy);
         }
         self.renew_lease();
-        self.nodes.await_route(addr, self.route);
-        self.nodes.obeyed(self.in_force);
+        self.links.ack_when_applied(addr, self.route_id);
+        self.links.handle_route_applied(self.applied_route_id);
     }
 
-    fn set(&mut self, route: &Way, keep: Keep) {
+    fn set_route(&mut self, route: &PublishedRoute, move_policy: MovePolicy) {
         match route {
-            Way::Forward(Master { epoch, server }) => {
+            PublishedRoute::Forward(RouteMaster { epoch, server }) => {
                 tracing::info!(
                     event = "master_changed", epoch, master = %server.addr,
                     "forwarding clients to this master"
                 );
             }
-            Way::Hold => {
+            PublishedRoute::Hold => {
                 tracing::info!(event = "clients_held", "clients are held until there is a master")
             }
-            Way::Refuse(reason) => {
+            PublishedRoute::Refuse(reason) => {
                 tracing::warn!(event = "clients_refused", reason, "clients are refused")
             }
-            Way::Held(_) => {}
+            PublishedRoute::Held(_) => {}
         }
-        self.route += 1;
+        self.route_id += 1;
         // The data plane never accepts a lower epoch, but a new hive starts with epoch 1. The judge checks epochs.
-        self.proxy.route(self.route, route.route(Epoch::default()), keep);
+        self.proxy.set_route(self.route_id, route.to_route(Epoch::default()), move_policy);
     }
 
     /// Sets the longest lease that a node reports for the current master, and its possible successors.
     fn renew_lease(&mut self) {
-        let Some(master) = self.judge.route().master() else { return };
-        let reports = self.nodes.reports().into_iter().map(|report| &report.notice);
+        let Some(master) = self.selector.route().master() else { return };
+        let reports = self.links.reports().into_iter().map(|report| &report.notice);
         let reports = reports.filter(|notice| notice.route.master() == Some(master));
         // Without a report the last lease expires by itself.
         let Some(notice) = reports.max_by_key(|notice| notice.lease) else { return };
         if notice.lease != self.lease {
             self.lease = notice.lease;
-            self.proxy.lease(notice.lease.map(Time));
+            self.proxy.set_lease(notice.lease.map(Time));
         }
-        let successors = notice.successors.iter().map(|it| (it.redis(), it.run_id));
-        self.proxy.successors(successors.collect());
+        let successors = notice.successors.iter().map(|it| (it.redis_addr(), it.run_id));
+        self.proxy.set_successors(successors.collect());
     }
 
     /// Limits the clients to what the master has room for.
-    fn make_room(&mut self) {
-        let free = self.judge.route().master().and_then(|master| self.nodes.free(master));
-        self.proxy.limit(self.room.limit(Instant::now(), &self.proxy.counters(), free));
+    fn update_client_limit(&mut self) {
+        let free =
+            self.selector.route().master().and_then(|master| self.links.free_connections(master));
+        self.proxy.set_client_limit(self.budget.update_limit(
+            Instant::now(),
+            &self.proxy.counters(),
+            free,
+        ));
     }
 
-    fn list(&mut self, input: Input) {
-        let (nodes, whole) = match input {
-            Input::Dns(nodes) => (nodes, true),
-            Input::DnsPartly(nodes) => (nodes, false),
+    fn handle_dns_result(&mut self, input: Input) {
+        let (nodes, is_complete) = match input {
+            Input::DnsResolved(nodes) => (nodes, true),
+            Input::DnsPartiallyResolved(nodes) => (nodes, false),
             _ => return,
         };
         let addresses = nodes.iter().map(|node| SocketAddr::new(node.ip, node.port));
-        self.nodes.list(addresses.collect(), whole);
+        self.links.set_listed(addresses.collect(), is_complete);
     }
 
     fn tick(&mut self) {
-        self.pulse.beat();
-        self.nodes.link_up();
+        self.liveness.record_turn();
+        self.links.open_links();
         // The route may have changed while this process was stopped.
-        if self.woken.is_some_and(|at| at.elapsed() < UNSURE) && self.nodes.reports().is_empty() {
+        if self.resumed_at.is_some_and(|at| at.elapsed() < RESUME_GRACE)
+            && self.links.reports().is_empty()
+        {
             return;
         }
-        self.woken = None;
+        self.resumed_at = None;
         // Since what was read then: this process may have been stopped meanwhile.
-        self.proxy.touch(self.ticked + self.fresh_for);
-        self.make_room();
-        if !self.judge.has_heard()
-            && let Some(reason) = self.why_nothing_is_known()
-            && let Some((route, keep)) = self.judge.refuse(reason)
+        self.proxy.refresh_gate(self.last_read_at + self.freshness_timeout);
+        self.update_client_limit();
+        if !self.selector.has_report()
+            && let Some(reason) = self.no_route_reason()
+            && let Some((route, move_policy)) = self.selector.refuse(reason)
         {
-            self.set(&route, keep);
+            self.set_route(&route, move_policy);
         }
     }
 
     /// Why no node has ever reported a route. `None` while it makes sense to hold clients. After a refused secret, waiting
     /// does not help.
-    fn why_nothing_is_known(&self) -> Option<String> {
-        let waited = self.origin.elapsed() >= self.patience;
-        match self.nodes.why_lost() {
-            _ if matches!(self.judge.route(), Way::Refuse(_)) => None,
-            Some(End::Secret(what)) => Some(format!("no route is known: {what}")),
-            _ if !waited => None,
-            Some(End::Lost(what)) => Some(format!("no node answers: {what}")),
+    fn no_route_reason(&self) -> Option<String> {
+        let timed_out = self.clock_origin.elapsed() >= self.hold_timeout;
+        match self.links.link_error() {
+            _ if matches!(self.selector.route(), PublishedRoute::Refuse(_)) => None,
+            Some(LinkError::SecretRefused(reason)) => Some(format!("no route is known: {reason}")),
+            _ if !timed_out => None,
+            Some(LinkError::Unreachable(reason)) => Some(format!("no node answers: {reason}")),
             None => {
                 let failed = |state: &ServiceState| match state.outcome {
-                    Some(Outcome::Failed(why)) => Some((state.service.clone(), why.describe())),
+                    Some(LookupOutcome::Failed(reason)) => {
+                        Some((state.service.clone(), reason.describe()))
+                    }
                     _ => None,
                 };
-                let (service, why) = self.discovery.last().iter().find_map(failed)?;
-                Some(format!("no node is known: --service {service}: {why}"))
+                let (service, reason) = self.discovery.service_states().iter().find_map(failed)?;
+                Some(format!("no node is known: --service {service}: {reason}"))
             }
         }
     }

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_http::client;
-use hive_http::client::Fetched;
-use hive_net::let_others_read;
+use hive_http::client::FetchedResponse;
+use hive_net::yield_to_readers;
 use hive_secrets::Keyring;
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -16,261 +16,286 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::released;
-use crate::routes::api::{PATH, PROTOCOL};
-use crate::routes::{Heard, Line, Notice, SIGN_EVERY, Sign, boot_time};
+use crate::routes::api::{ROUTE_PATH, ROUTE_PROTOCOL};
+use crate::routes::{PING_INTERVAL, RouteMessage, RouteNotice, RoutePing, RoutePong, boot_time_us};
 
 /// Polling interval for nodes of an older version, which do not send changes.
-const POLL_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Polling interval if the route has a lease: a lease lasts for at most 0.6 s.
-const POLL_LEASED: Duration = Duration::from_millis(150);
+const LEASED_POLL_INTERVAL: Duration = Duration::from_millis(150);
 /// The longest `--peer-timeout`.
-const SILENCE_MAX: Duration = Duration::from_secs(3600);
+const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum length of a line.
-const LINE_MAX: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 /// Number of answers that are kept to relate the clocks.
-const HEARD_MAX: usize = 8;
+const MAX_CLOCK_SAMPLES: usize = 8;
 
-/// What a link reports. All times are on the [`boot_time`] of this machine.
+/// What a link reports. All times are on the [`boot_time_us`] of this machine.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum LinkEvent {
     /// The route of the node. `live`: the node sends every change.
-    Notice { notice: Notice, live: bool },
+    Notice { notice: RouteNotice, is_pushed: bool },
     /// The new end of the lease.
     Lease(u64),
     /// The number of connections that clients may still open to the master.
-    Free(u64),
+    FreeConnections(u64),
     /// The link has ended.
-    Ended(End),
+    Closed(LinkError),
 }
 
 /// Why a link has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum LinkError {
     /// The node refuses the client secret, with this reason.
-    Secret(String),
+    SecretRefused(String),
     /// The node cannot be reached, closed the connection, was silent, or is not a redis-hive node.
-    Lost(String),
+    Unreachable(String),
 }
 
 /// Settings of all links.
 #[derive(Clone)]
-pub(super) struct Settings {
+pub(super) struct RouteLinkSettings {
     pub secrets: Keyring,
     /// A link ends when the node is silent for this long.
-    pub silence: Duration,
-    pub news: mpsc::Sender<(SocketAddr, News)>,
+    pub peer_timeout: Duration,
+    pub events: mpsc::Sender<(SocketAddr, LinkEvent)>,
 }
 
 /// Reports the route of the node at this address until the link ends. `obeyed` is sent to the node: the number of its
 /// newest held route for which this proxy holds its clients.
-pub(super) async fn follow(addr: SocketAddr, settings: Settings, obeyed: watch::Receiver<u64>) {
-    let end = listen(addr, &settings, obeyed).await;
-    report(addr, &settings, News::Ended(end)).await;
+pub(super) async fn run_link(
+    addr: SocketAddr,
+    settings: RouteLinkSettings,
+    acked_route: watch::Receiver<u64>,
+) {
+    let error = receive_routes(addr, &settings, acked_route).await;
+    send_event(addr, &settings, LinkEvent::Closed(error)).await;
 }
 
-async fn report(addr: SocketAddr, settings: &Settings, news: News) {
+async fn send_event(addr: SocketAddr, settings: &RouteLinkSettings, event: LinkEvent) {
     // The receiver lives as long as the process.
-    let _ = settings.news.send((addr, news)).await;
+    let _ = settings.events.send((addr, event)).await;
 }
 
-async fn listen(addr: SocketAddr, settings: &Settings, mut obeyed: watch::Receiver<u64>) -> End {
-    let (answer, stream) = match within(addr, settings, open(addr, settings)).await {
-        Ok(opened) => opened,
-        Err(end) => return end,
-    };
-    match answer.code {
+async fn receive_routes(
+    addr: SocketAddr,
+    settings: &RouteLinkSettings,
+    mut acked_route: watch::Receiver<u64>,
+) -> LinkError {
+    let (response, stream) =
+        match with_peer_timeout(addr, settings, request_route_stream(addr, settings)).await {
+            Ok(opened) => opened,
+            Err(error) => return error,
+        };
+    match response.code {
         101 => {
-            let read = stream.buffer().to_vec();
+            let buffer = stream.buffer().to_vec();
             let mut stream = stream.into_inner();
             // Without this, Nagle's algorithm delays lines by 40 ms.
             let _ = stream.set_nodelay(true);
             let (reader, writer) = stream.split();
-            let (sign_at, clocks, last) = (Instant::now(), Clocks::default(), None);
-            let mut link = Link { reader, writer, read, sign_at, obeyed: 0, clocks, last };
+            let (next_ping_at, clock_sync, last_notice) =
+                (Instant::now(), ClockSync::default(), None);
+            let mut link = RouteLink {
+                reader,
+                writer,
+                buffer,
+                next_ping_at,
+                acked_route: 0,
+                clock_sync,
+                last_notice,
+            };
             loop {
-                match link.next(settings.silence, &mut obeyed).await {
-                    Ok(Some(news)) => report(addr, settings, news).await,
+                match link.next_event(settings.peer_timeout, &mut acked_route).await {
+                    Ok(Some(event)) => send_event(addr, settings, event).await,
                     Ok(None) => {}
-                    Err(why) => return End::Lost(format!("{addr} {why}")),
+                    Err(reason) => return LinkError::Unreachable(format!("{addr} {reason}")),
                 }
             }
         }
-        401 => End::Secret(format!("{addr}: {}", answer.body.trim())),
+        401 => LinkError::SecretRefused(format!("{addr}: {}", response.body.trim())),
         // An older version has no such page.
         404 => loop {
-            let notice = match ask_status(addr, settings).await {
+            let notice = match poll_status(addr, settings).await {
                 Ok(notice) => notice,
-                Err(end) => return end,
+                Err(error) => return error,
             };
-            let pause = if notice.lease.is_some() { POLL_LEASED } else { POLL_EVERY };
-            report(addr, settings, News::Notice { notice, live: false }).await;
-            sleep(pause).await;
+            let poll_interval =
+                if notice.lease.is_some() { LEASED_POLL_INTERVAL } else { POLL_INTERVAL };
+            send_event(addr, settings, LinkEvent::Notice { notice, is_pushed: false }).await;
+            sleep(poll_interval).await;
         },
-        _ => foreign(addr),
+        _ => not_a_node(addr),
     }
 }
 
 /// Asks the node to send its route on this connection.
-async fn open(
+async fn request_route_stream(
     addr: SocketAddr,
-    settings: &Settings,
-) -> io::Result<Option<(Fetched, BufReader<TcpStream>)>> {
+    settings: &RouteLinkSettings,
+) -> io::Result<Option<(FetchedResponse, BufReader<TcpStream>)>> {
     let secrets = settings.secrets.secrets();
     let secret = secrets.first().map(|secret| secret.text());
-    let first = format!("GET {PATH} HTTP/1.1");
-    let headers = format!("Upgrade: {PROTOCOL}\r\nConnection: upgrade\r\n");
-    let sent = client::send(&addr.to_string(), &first, &headers, "", secret).await?;
+    let request_line = format!("GET {ROUTE_PATH} HTTP/1.1");
+    let headers = format!("Upgrade: {ROUTE_PROTOCOL}\r\nConnection: upgrade\r\n");
+    let sent = client::send_request(&addr.to_string(), &request_line, &headers, "", secret).await?;
     let mut stream = BufReader::new(sent);
-    Ok(client::answer(&mut stream).await?.map(|answer| (answer, stream)))
+    Ok(client::read_response(&mut stream).await?.map(|response| (response, stream)))
 }
 
 /// Waits for an exchange with the node. `None` means that something else listens there.
-async fn within<T>(
+async fn with_peer_timeout<T>(
     addr: SocketAddr,
-    settings: &Settings,
+    settings: &RouteLinkSettings,
     exchange: impl Future<Output = io::Result<Option<T>>>,
-) -> Result<T, End> {
-    match timeout(settings.silence, exchange).await {
-        Ok(Ok(Some(done))) => Ok(done),
-        Ok(Ok(None)) => Err(foreign(addr)),
-        Ok(Err(error)) => Err(End::Lost(format!("{addr}: {error}"))),
-        Err(_) => Err(End::Lost(format!("{addr} does not answer"))),
+) -> Result<T, LinkError> {
+    match timeout(settings.peer_timeout, exchange).await {
+        Ok(Ok(Some(value))) => Ok(value),
+        Ok(Ok(None)) => Err(not_a_node(addr)),
+        Ok(Err(error)) => Err(LinkError::Unreachable(format!("{addr}: {error}"))),
+        Err(_) => Err(LinkError::Unreachable(format!("{addr} does not answer"))),
     }
 }
 
-fn foreign(addr: SocketAddr) -> End {
-    End::Lost(format!("{addr} is no node of redis-hive"))
+fn not_a_node(addr: SocketAddr) -> LinkError {
+    LinkError::Unreachable(format!("{addr} is no node of redis-hive"))
 }
 
-async fn ask_status(addr: SocketAddr, settings: &Settings) -> Result<Notice, End> {
-    let asked = boot_time();
-    let at = addr.to_string();
-    let answer = within(addr, settings, client::ask(&at, "GET", "/status", "", None)).await?;
-    released::notice(&answer.body, asked).ok_or_else(|| foreign(addr))
+async fn poll_status(
+    addr: SocketAddr,
+    settings: &RouteLinkSettings,
+) -> Result<RouteNotice, LinkError> {
+    let requested_at = boot_time_us();
+    let host = addr.to_string();
+    let response =
+        with_peer_timeout(addr, settings, client::fetch(&host, "GET", "/status", "", None)).await?;
+    released::notice_from_status(&response.body, requested_at).ok_or_else(|| not_a_node(addr))
 }
 
 /// An open connection.
-struct Link<'a> {
+struct RouteLink<'a> {
     reader: ReadHalf<'a>,
     writer: WriteHalf<'a>,
     /// Bytes that were read and not parsed yet.
-    read: Vec<u8>,
+    buffer: Vec<u8>,
     /// When the next sign must be sent.
-    sign_at: Instant,
+    next_ping_at: Instant,
     /// The last number that was sent.
-    obeyed: u64,
-    clocks: Clocks,
+    acked_route: u64,
+    clock_sync: ClockSync,
     /// The last notice, with the times of the node.
-    last: Option<Notice>,
+    last_notice: Option<RouteNotice>,
 }
 
-impl Link<'_> {
+impl RouteLink<'_> {
     /// Waits for the next line. Returns its news, if it has any.
-    async fn next(
+    async fn next_event(
         &mut self,
-        silence: Duration,
-        obeyed: &mut watch::Receiver<u64>,
-    ) -> Result<Option<News>, &'static str> {
+        peer_timeout: Duration,
+        acked_route: &mut watch::Receiver<u64>,
+    ) -> Result<Option<LinkEvent>, &'static str> {
         // A node with a longer timeout sends fewer lines.
-        let its_own = self.last.as_ref().map(|notice| Duration::from_millis(notice.silence_ms));
-        let silent_at = Instant::now() + silence.max(its_own.unwrap_or_default().min(SILENCE_MAX));
+        let node_timeout =
+            self.last_notice.as_ref().map(|notice| Duration::from_millis(notice.silence_ms));
+        let deadline = Instant::now()
+            + peer_timeout.max(node_timeout.unwrap_or_default().min(MAX_PEER_TIMEOUT));
         loop {
-            if let Some(end) = self.read.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.read.drain(..=end).collect();
-                return Ok(self.take(&line));
+            if let Some(line_end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=line_end).collect();
+                return Ok(self.handle_line(&line));
             }
-            if self.read.len() > LINE_MAX {
+            if self.buffer.len() > MAX_LINE_BYTES {
                 return Err("is no node of redis-hive");
             }
             tokio::select! {
-                read = timeout_at(silent_at, self.reader.read_buf(&mut self.read)) => match read {
+                result = timeout_at(deadline, self.reader.read_buf(&mut self.buffer)) => match result {
                     Ok(Ok(1..)) => {}
                     Ok(_) => return Err("closed the connection"),
                     Err(_) => {
                         // When a stopped process continues, its timers expire before it has read waiting data.
-                        let_others_read().await;
-                        if !self.reader.try_read_buf(&mut self.read).is_ok_and(|count| count > 0) {
+                        yield_to_readers().await;
+                        if !self.reader.try_read_buf(&mut self.buffer).is_ok_and(|count| count > 0) {
                             return Err("is silent");
                         }
                     }
                 },
-                changed = obeyed.changed() => {
+                changed = acked_route.changed() => {
                     changed.map_err(|_| "is not needed any more")?;
                 }
-                () = sleep_until(self.sign_at) => {}
+                () = sleep_until(self.next_ping_at) => {}
             }
-            let number = *obeyed.borrow_and_update();
-            if number != self.obeyed || self.sign_at <= Instant::now() {
-                self.sign(number).await?;
+            let number = *acked_route.borrow_and_update();
+            if number != self.acked_route || self.next_ping_at <= Instant::now() {
+                self.send_ping(number).await?;
             }
         }
     }
 
-    async fn sign(&mut self, number: u64) -> Result<(), &'static str> {
-        (self.sign_at, self.obeyed) = (Instant::now() + SIGN_EVERY, number);
-        let sign = Sign { at: boot_time(), number }.to_string();
+    async fn send_ping(&mut self, number: u64) -> Result<(), &'static str> {
+        (self.next_ping_at, self.acked_route) = (Instant::now() + PING_INTERVAL, number);
+        let ping = RoutePing { sent_at: boot_time_us(), acked_route: number }.to_string();
         // If the socket buffer is full, the node does not read.
         self.writer.writable().await.map_err(|_| "closed the connection")?;
-        match self.writer.try_write(sign.as_bytes()) {
-            Ok(sent) if sent == sign.len() => Ok(()),
+        match self.writer.try_write(ping.as_bytes()) {
+            Ok(sent) if sent == ping.len() => Ok(()),
             _ => Err("does not read"),
         }
     }
 
     /// Reports nothing before the clocks are related. Unknown lines of later versions are skipped.
-    fn take(&mut self, line: &[u8]) -> Option<News> {
+    fn handle_line(&mut self, line: &[u8]) -> Option<LinkEvent> {
         match serde_json::from_slice(line).ok()? {
-            Line::Route(notice) => {
-                self.last = Some(notice);
-                self.notice()
+            RouteMessage::Route(notice) => {
+                self.last_notice = Some(notice);
+                self.notice_event()
             }
-            Line::Lease(until) => {
-                self.last.as_mut()?.lease = Some(until);
-                self.clocks.local(until).map(News::Lease)
+            RouteMessage::Lease(until) => {
+                self.last_notice.as_mut()?.lease = Some(until);
+                self.clock_sync.to_local_time(until).map(LinkEvent::Lease)
             }
-            Line::Free(free) => Some(News::Free(free)),
-            Line::Heard(heard) => {
-                let first = self.clocks.relate(heard);
-                first.then(|| self.notice())?
+            RouteMessage::Free(free_connections) => {
+                Some(LinkEvent::FreeConnections(free_connections))
+            }
+            RouteMessage::Heard(pong) => {
+                let is_first = self.clock_sync.add_sample(pong);
+                is_first.then(|| self.notice_event())?
             }
         }
     }
 
-    fn notice(&self) -> Option<News> {
-        let mut notice = self.last.clone()?;
-        notice.started = self.clocks.local(notice.started)?;
-        notice.lease = notice.lease.and_then(|until| self.clocks.local(until));
+    fn notice_event(&self) -> Option<LinkEvent> {
+        let mut notice = self.last_notice.clone()?;
+        notice.started = self.clock_sync.to_local_time(notice.started)?;
+        notice.lease = notice.lease.and_then(|until| self.clock_sync.to_local_time(until));
         if let Some(moves) = &mut notice.moves {
-            moves.before = self.clocks.local(moves.before)?;
+            moves.before = self.clock_sync.to_local_time(moves.before)?;
         }
-        Some(News::Notice { notice, live: true })
+        Some(LinkEvent::Notice { notice, is_pushed: true })
     }
 }
 
 /// Relates the clock of a node to the clock of this machine.
 #[derive(Default)]
-struct Clocks(VecDeque<Heard>);
+struct ClockSync(VecDeque<RoutePong>);
 
-impl Clocks {
+impl ClockSync {
     /// Adds an answer of the node. Returns whether it is the first.
-    fn relate(&mut self, heard: Heard) -> bool {
-        if self.0.len() == HEARD_MAX {
+    fn add_sample(&mut self, pong: RoutePong) -> bool {
+        if self.0.len() == MAX_CLOCK_SAMPLES {
             self.0.pop_front();
         }
-        self.0.push_back(heard);
+        self.0.push_back(pong);
         self.0.len() == 1
     }
 
     /// Converts a time of the node. The result is never later than the real time: the node had read a sign before `at`, so
     /// that sign was sent earlier. The speed of the two clocks may differ by 0.1 %.
-    fn local(&self, at: u64) -> Option<u64> {
-        let before = self.0.iter().rev().find(|heard| heard.at <= at);
-        let heard = before.or(self.0.front())?;
-        Some(match at.checked_sub(heard.at) {
-            Some(later) => heard.sign.saturating_add(later - later / 1000),
-            None => {
-                heard.sign.saturating_sub((heard.at - at).saturating_add((heard.at - at) / 999))
-            }
+    fn to_local_time(&self, at: u64) -> Option<u64> {
+        let before = self.0.iter().rev().find(|pong| pong.at <= at);
+        let pong = before.or(self.0.front())?;
+        Some(match at.checked_sub(pong.at) {
+            Some(elapsed) => pong.sign.saturating_add(elapsed - elapsed / 1000),
+            None => pong.sign.saturating_sub((pong.at - at).saturating_add((pong.at - at) / 999)),
         })
     }
 }
@@ -282,19 +307,23 @@ mod tests {
     /// If the node did something after it had read a sign, the converted time must not be before that sign: sessions that
     /// were idle when the clients were held may continue on the next master.
     #[test]
-    fn moments_of_a_node_are_never_taken_for_later_than_they_were() {
-        let mut clocks = Clocks::default();
-        assert_eq!(clocks.local(5), None, "nothing is known yet");
-        assert!(clocks.relate(Heard { sign: 1_000_000, at: 50_000_000 }));
-        assert!(!clocks.relate(Heard { sign: 2_000_000, at: 51_000_400 }));
-        assert_eq!(clocks.local(51_000_400), Some(2_000_000));
-        assert_eq!(clocks.local(51_000_399), Some(1_999_399), "by the sign before");
-        assert_eq!(clocks.local(52_000_400), Some(2_999_000));
-        assert_eq!(clocks.local(49_000_000), Some(0), "more than a second before the first");
-        assert_eq!(clocks.local(49_500_000), Some(500_000 - 500));
+    fn converted_times_are_never_later_than_the_real_ones() {
+        let mut clock_sync = ClockSync::default();
+        assert_eq!(clock_sync.to_local_time(5), None, "nothing is known yet");
+        assert!(clock_sync.add_sample(RoutePong { sign: 1_000_000, at: 50_000_000 }));
+        assert!(!clock_sync.add_sample(RoutePong { sign: 2_000_000, at: 51_000_400 }));
+        assert_eq!(clock_sync.to_local_time(51_000_400), Some(2_000_000));
+        assert_eq!(clock_sync.to_local_time(51_000_399), Some(1_999_399), "by the sign before");
+        assert_eq!(clock_sync.to_local_time(52_000_400), Some(2_999_000));
+        assert_eq!(
+            clock_sync.to_local_time(49_000_000),
+            Some(0),
+            "more than a second before the first"
+        );
+        assert_eq!(clock_sync.to_local_time(49_500_000), Some(500_000 - 500));
         for number in 0..100 {
-            clocks.relate(Heard { sign: number, at: number });
+            clock_sync.add_sample(RoutePong { sign: number, at: number });
         }
-        assert_eq!(clocks.0.len(), HEARD_MAX);
+        assert_eq!(clock_sync.0.len(), MAX_CLOCK_SAMPLES);
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use hive_config::{BesideFlags, Flags, Outside, parse_duration};
-use hive_dataset::import::api::HOLD_MAX;
-use hive_election::PAUSE_MAX;
+use hive_dataset::import::api::MAX_HOLD_SECONDS;
+use hive_election::MAX_PAUSE;
 
 use super::dev::DevArgs;
 use super::{examples, outside};
@@ -17,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// High availability for Redis: one small binary beside every server.
 #[derive(Parser, Debug)]
 #[command(name = "redis-hive", version, about, arg_required_else_help = true)]
-#[command(after_help = examples::ALL, mut_subcommands(hide_values))]
+#[command(after_help = examples::MAIN_HELP, mut_subcommands(hide_env_values))]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]
@@ -25,57 +25,57 @@ pub struct Cli {
 }
 
 /// Keeps the values of variables out of `--help`: some are passwords.
-fn hide_values(command: clap::Command) -> clap::Command {
-    command.mut_args(|arg| arg.hide_env_values(true)).mut_subcommands(hide_values)
+fn hide_env_values(command: clap::Command) -> clap::Command {
+    command.mut_args(|arg| arg.hide_env_values(true)).mut_subcommands(hide_env_values)
 }
 
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub enum Command {
     /// Run the sidecar
-    #[command(after_help = examples::RUN)]
+    #[command(after_help = examples::RUN_HELP)]
     Run(Box<Flags>),
     /// Check the configuration for `run`, and suggest fixes; takes the same flags
-    #[command(after_help = examples::CHECK)]
+    #[command(after_help = examples::CHECK_HELP)]
     Check(Box<CheckArgs>),
     /// Run a proxy beside an application, which forwards its clients to the current master
-    #[command(after_help = examples::PROXY)]
+    #[command(after_help = examples::PROXY_HELP)]
     Proxy(Box<BesideFlags>),
     /// Show problems, the leader, the master, and the state of all nodes
-    #[command(after_help = examples::STATUS)]
+    #[command(after_help = examples::STATUS_HELP)]
     Status(StatusArgs),
     /// List the clients of a node, with their users, libraries and states
-    #[command(after_help = examples::CLIENTS)]
+    #[command(after_help = examples::CLIENTS_HELP)]
     Clients(ClientsArgs),
     /// Explain the last change of the master, or the change that began an epoch
-    #[command(after_help = examples::EXPLAIN)]
+    #[command(after_help = examples::EXPLAIN_HELP)]
     Explain(ExplainArgs),
     /// Move the master to another node without losing a write
-    #[command(after_help = examples::SWITCHOVER)]
+    #[command(after_help = examples::SWITCHOVER_HELP)]
     Switchover(SwitchoverArgs),
     /// Stop all failovers and switchovers for a while, for maintenance
-    #[command(after_help = examples::PAUSE)]
+    #[command(after_help = examples::PAUSE_HELP)]
     Pause(PauseArgs),
     /// Allow failovers again after `pause`
-    #[command(after_help = examples::RESUME)]
+    #[command(after_help = examples::RESUME_HELP)]
     Resume(ResumeArgs),
     /// Write a new copy of the data to a local file (RDB)
-    #[command(after_help = examples::BACKUP)]
+    #[command(after_help = examples::BACKUP_HELP)]
     Backup(BackupArgs),
     /// Replace the data of a running hive by a file (RDB)
-    #[command(after_help = examples::RESTORE)]
+    #[command(after_help = examples::RESTORE_HELP)]
     Restore(RestoreArgs),
     /// Take over the data of another server while it works: copy, follow, and cut over
-    #[command(after_help = examples::IMPORT)]
+    #[command(after_help = examples::IMPORT_HELP)]
     Import(ImportArgs),
     /// Run a whole hive on this machine, to try it out
-    #[command(after_help = examples::DEV)]
+    #[command(after_help = examples::DEV_HELP)]
     Dev(DevArgs),
     /// Print a completion script for a shell
-    #[command(after_help = examples::COMPLETIONS)]
+    #[command(after_help = examples::COMPLETIONS_HELP)]
     Completions(CompletionsArgs),
     /// Print the manual page of the program or of a command
-    #[command(after_help = examples::MAN)]
+    #[command(after_help = examples::MAN_HELP)]
     Man(ManArgs),
 }
 
@@ -154,7 +154,7 @@ pub struct ExplainArgs {
 pub struct SwitchoverArgs {
     /// Name, pod or IP address of the node whose Redis becomes the master [default: the healthy node that
     /// started last]
-    #[arg(long, value_name = "NODE", value_parser = node)]
+    #[arg(long, value_name = "NODE", value_parser = parse_node_name)]
     pub to: Option<String>,
     /// The request.
     #[command(flatten)]
@@ -166,7 +166,7 @@ pub struct SwitchoverArgs {
 pub struct PauseArgs {
     /// The pause ends by itself after this time, such as 30m: at most a week [default: it lasts until
     /// `redis-hive resume`]
-    #[arg(long = "for", value_name = "TIME", value_parser = lasting)]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_pause_duration)]
     pub lasting: Option<Duration>,
     /// The request.
     #[command(flatten)]
@@ -263,7 +263,7 @@ pub struct ImportArgs {
     pub discard: bool,
     /// For cutover: time for which the clients of the server wait with writes, up to 60 s, before they are disconnected
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
-    #[arg(value_parser = clap::value_parser!(u64).range(0..=HOLD_MAX))]
+    #[arg(value_parser = clap::value_parser!(u64).range(0..=MAX_HOLD_SECONDS))]
     pub hold: u64,
     /// For cutover: if the server does not return, take over what the hive has of it
     #[arg(long)]
@@ -303,17 +303,17 @@ impl Command {
 }
 
 /// An address or a name: which node has it, only the nodes know.
-fn node(text: &str) -> Result<String, String> {
-    let fits = |c: char| c.is_ascii_alphanumeric() || ".:-_[]".contains(c);
-    match text.chars().all(fits) && !text.is_empty() {
+fn parse_node_name(text: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".:-_[]".contains(c);
+    match text.chars().all(is_allowed) && !text.is_empty() {
         true => Ok(text.to_owned()),
         false => Err("give the name, the pod or the IP address of a node".to_owned()),
     }
 }
 
-fn lasting(text: &str) -> Result<Duration, String> {
-    let lasting = parse_duration(text).filter(|it| (SECOND..=PAUSE_MAX).contains(it));
-    lasting.ok_or_else(|| "give a time from 1s to 168h, such as 30m".to_owned())
+fn parse_pause_duration(text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text).filter(|it| (SECOND..=MAX_PAUSE).contains(it));
+    duration.ok_or_else(|| "give a time from 1s to 168h, such as 30m".to_owned())
 }
 
 /// Parses a command line and, for `run` and `check`, reads the environment and the files that flags name.
@@ -329,9 +329,15 @@ where
     let matches = Cli::command().try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let outside = match (&cli.command, matches.subcommand()) {
-        (Command::Run(flags), Some((_, given))) => outside::of_run(flags, given),
-        (Command::Check(args), Some((_, given))) => outside::of_run(&args.flags, given),
-        (Command::Proxy(flags), Some((_, given))) => outside::of_proxy(flags, given),
+        (Command::Run(flags), Some((_, sub_matches))) => {
+            outside::environment_for_run(flags, sub_matches)
+        }
+        (Command::Check(args), Some((_, sub_matches))) => {
+            outside::environment_for_run(&args.flags, sub_matches)
+        }
+        (Command::Proxy(flags), Some((_, sub_matches))) => {
+            outside::environment_for_proxy(flags, sub_matches)
+        }
         _ => Outside::default(),
     };
     Ok((cli, outside))
@@ -341,13 +347,13 @@ where
 mod tests {
     use super::*;
 
-    fn hides_values(command: &clap::Command) -> bool {
+    fn hides_env_values(command: &clap::Command) -> bool {
         command.get_arguments().all(|arg| arg.get_env().is_none() || arg.is_hide_env_values_set())
-            && command.get_subcommands().all(hides_values)
+            && command.get_subcommands().all(hides_env_values)
     }
 
     #[test]
     fn no_help_shows_the_value_of_a_variable() {
-        assert!(hides_values(&Cli::command()));
+        assert!(hides_env_values(&Cli::command()));
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hive_http::client;
-use hive_redis::rdb::{Draft, Reader};
+use hive_redis::rdb::{RdbValidator, RdbWriter};
 use secrecy::SecretString;
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -14,48 +14,56 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::args::BackupArgs;
-use super::fetch::{Failure, Fetched};
-use super::progress::Progress;
-use super::text::bytes;
-use super::{EXIT_FAILED, EXIT_USAGE, ask, fetch, say};
+use super::fetch::{CommandError, FetchedResponse};
+use super::progress::ProgressReporter;
+use super::text::format_bytes;
+use super::{EXIT_FAILED, EXIT_USAGE, ask, fetch, print_line};
 
 /// How long the node may take until it answers. It waits for Redis for up to 20 s.
-const BEGIN_MAX: Duration = Duration::from_secs(25);
+const BACKUP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long the node may send nothing.
-const STALL: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the command waits until another copy has ended.
-const PATIENCE: Duration = Duration::from_secs(60);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause before the node is asked again.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum size of an answer that explains why there is no copy.
-const REASON_MAX: u64 = 16 << 10;
+const MAX_ERROR_BODY_BYTES: u64 = 16 << 10;
 
 /// Receives the copy.
-pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
-    let secret = ask::secret(&args.hive)?;
-    let standard = args.file == Path::new("-");
-    if standard && io::stdout().is_terminal() {
-        let why = "the copy is binary: redirect standard output to a file, or name a file";
-        return Err((EXIT_USAGE, why.to_owned()));
+pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
+    let secret = ask::load_secret(&args.hive)?;
+    let to_stdout = args.file == Path::new("-");
+    if to_stdout && io::stdout().is_terminal() {
+        let reason = "the copy is binary: redirect standard output to a file, or name a file";
+        return Err((EXIT_USAGE, reason.to_owned()));
     }
     // Created first, so that a wrong path is noticed before Redis has any work.
-    let to = if standard { Target::Standard(Reader::default()) } else { Target::file(&args.file)? };
-    let mut progress = Progress::new();
-    let fetched = tokio::select! { biased;
+    let output = if to_stdout {
+        BackupOutput::Stdout(RdbValidator::default())
+    } else {
+        BackupOutput::create_file(&args.file)?
+    };
+    let mut progress = ProgressReporter::new();
+    let result = tokio::select! { biased;
         // Dropping the transfer deletes the unfinished file.
-        () = stopped(), if !standard => Err((EXIT_FAILED, "stopped: there is no new file".to_owned())),
-        fetched = fetch_into(&args.hive.http, secret.as_ref(), to, &mut progress) => fetched,
+        () = wait_for_stop_signal(), if !to_stdout => Err((EXIT_FAILED, "stopped: there is no new file".to_owned())),
+        result = download_backup(&args.hive.http, secret.as_ref(), output, &mut progress) => result,
     };
     progress.clear();
-    let count = fetched?;
-    if !standard {
-        say(&format!("wrote {}: {}, complete and checked", args.file.display(), bytes(count)));
+    let size = result?;
+    if !to_stdout {
+        print_line(&format!(
+            "wrote {}: {}, complete and checked",
+            args.file.display(),
+            format_bytes(size)
+        ));
     }
     Ok(())
 }
 
 /// Waits for SIGINT or SIGTERM, which would otherwise end the process at once.
-async fn stopped() {
+async fn wait_for_stop_signal() {
     match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
         (Ok(mut interrupt), Ok(mut terminate)) => tokio::select! {
             _ = interrupt.recv() => {}
@@ -65,111 +73,116 @@ async fn stopped() {
     }
 }
 
-async fn fetch_into(
+async fn download_backup(
     addr: &str,
     secret: Option<&SecretString>,
-    mut to: Target,
-    progress: &mut Progress,
-) -> Result<u64, Failure> {
-    let addr = fetch::normal(addr);
-    let mut stream = begin(&addr, secret, progress).await?;
-    let failed = |why: String| (EXIT_FAILED, format!("there is no new file: {why}"));
-    let mut piece = Vec::new();
+    mut output: BackupOutput,
+    progress: &mut ProgressReporter,
+) -> Result<u64, CommandError> {
+    let addr = fetch::normalize_addr(addr);
+    let mut stream = request_backup(&addr, secret, progress).await?;
+    let to_failure = |reason: String| (EXIT_FAILED, format!("there is no new file: {reason}"));
+    let mut chunk = Vec::new();
     loop {
-        piece.clear();
-        piece.reserve(64 << 10);
-        match timeout(STALL, stream.read_buf(&mut piece)).await {
+        chunk.clear();
+        chunk.reserve(64 << 10);
+        match timeout(STALL_TIMEOUT, stream.read_buf(&mut chunk)).await {
             Ok(Ok(0)) => break,
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => return Err(failed(format!("the copy broke off: {error}"))),
+            Ok(Err(error)) => return Err(to_failure(format!("the copy broke off: {error}"))),
             Err(_) => {
-                return Err(failed(format!("{addr} has sent nothing for {} s", STALL.as_secs())));
+                return Err(to_failure(format!(
+                    "{addr} has sent nothing for {} s",
+                    STALL_TIMEOUT.as_secs()
+                )));
             }
         }
-        to.write(&piece).map_err(|error| failed(error.to_string()))?;
-        progress.count("received", to.length());
+        output.write(&chunk).map_err(|error| to_failure(error.to_string()))?;
+        progress.show_bytes("received", output.length());
     }
-    to.finish().map_err(|error| failed(format!("the copy is not complete: {error}")))
+    output.finish().map_err(|error| to_failure(format!("the copy is not complete: {error}")))
 }
 
 /// Asks for a copy until the node sends one. The request is of HTTP/1.0, so that the copy ends with the connection.
-async fn begin(
+async fn request_backup(
     addr: &str,
     secret: Option<&SecretString>,
-    progress: &mut Progress,
-) -> Result<BufReader<TcpStream>, Failure> {
+    progress: &mut ProgressReporter,
+) -> Result<BufReader<TcpStream>, CommandError> {
     loop {
         let opened = async {
-            let sent = client::send(addr, "GET /backup?fresh HTTP/1.0", "", "", secret).await?;
-            let mut stream = BufReader::new(sent);
-            Ok(client::head(&mut stream).await?.map(|head| (head.code, stream)))
+            let connection =
+                client::send_request(addr, "GET /backup?fresh HTTP/1.0", "", "", secret).await?;
+            let mut stream = BufReader::new(connection);
+            Ok(client::read_head(&mut stream).await?.map(|head| (head.code, stream)))
         };
-        let opened = fetch::within(addr, BEGIN_MAX, opened).await;
-        let (code, stream) = opened.map_err(fetch::no_node)?;
+        let opened = fetch::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, opened).await;
+        let (code, stream) = opened.map_err(fetch::node_unavailable)?;
         if code == 200 {
             return Ok(stream);
         }
-        let why = reason(addr, code, stream).await;
-        if code != 503 || progress.elapsed() >= PATIENCE {
-            return Err((EXIT_FAILED, why));
+        let reason = read_refusal_reason(addr, code, stream).await;
+        if code != 503 || progress.elapsed() >= BUSY_TIMEOUT {
+            return Err((EXIT_FAILED, reason));
         }
-        progress.step(&why);
-        sleep(AGAIN).await;
+        progress.show_step(&reason);
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Why a node sends no copy.
-async fn reason(addr: &str, code: u16, stream: BufReader<TcpStream>) -> String {
-    let mut read = Vec::new();
+async fn read_refusal_reason(addr: &str, code: u16, stream: BufReader<TcpStream>) -> String {
+    let mut raw_body = Vec::new();
     // An answer that breaks off is shown as far as it came.
-    let _ = timeout(STALL, stream.take(REASON_MAX).read_to_end(&mut read)).await;
-    let body = String::from_utf8_lossy(&read).into_owned();
-    let fetched = Fetched { code, body, elsewhere: None };
-    fetch::outcome(addr, &fetched, "sends no copies").unwrap_or_else(|(_, why)| why)
+    let _ =
+        timeout(STALL_TIMEOUT, stream.take(MAX_ERROR_BODY_BYTES).read_to_end(&mut raw_body)).await;
+    let body = String::from_utf8_lossy(&raw_body).into_owned();
+    let response = FetchedResponse { code, body, redirect: None };
+    fetch::parse_outcome(addr, &response, "sends no copies").unwrap_or_else(|(_, reason)| reason)
 }
 
 /// Where the copy goes.
-enum Target {
-    File(Box<Draft>, PathBuf),
-    Standard(Reader),
+enum BackupOutput {
+    File(Box<RdbWriter>, PathBuf),
+    Stdout(RdbValidator),
 }
 
-impl Target {
-    fn file(path: &Path) -> Result<Target, Failure> {
-        let failed = |why: String| (EXIT_FAILED, why);
+impl BackupOutput {
+    fn create_file(path: &Path) -> Result<BackupOutput, CommandError> {
+        let to_failure = |reason: String| (EXIT_FAILED, reason);
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-        let name = name.ok_or_else(|| failed(format!("{} is not a file", path.display())))?;
+        let name = name.ok_or_else(|| to_failure(format!("{} is not a file", path.display())))?;
         let draft = path.with_file_name(format!("{name}.{}", std::process::id()));
-        let draft = Draft::create(draft)
-            .map_err(|error| failed(format!("cannot write to {}: {error}", path.display())))?;
-        Ok(Target::File(Box::new(draft), path.to_owned()))
+        let draft = RdbWriter::create(draft)
+            .map_err(|error| to_failure(format!("cannot write to {}: {error}", path.display())))?;
+        Ok(BackupOutput::File(Box::new(draft), path.to_owned()))
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Target::File(draft, _) => draft.write(bytes),
-            Target::Standard(reader) => {
-                let ready = reader.read(bytes).map_err(io::Error::other)?;
-                io::stdout().write_all(&ready)
+            BackupOutput::File(draft, _) => draft.write(bytes),
+            BackupOutput::Stdout(reader) => {
+                let verified = reader.push(bytes).map_err(io::Error::other)?;
+                io::stdout().write_all(&verified)
             }
         }
     }
 
     fn length(&self) -> u64 {
         match self {
-            Target::File(draft, _) => draft.length(),
-            Target::Standard(reader) => reader.length(),
+            BackupOutput::File(draft, _) => draft.length(),
+            BackupOutput::Stdout(reader) => reader.length(),
         }
     }
 
     /// Checks the end. Returns the length.
     fn finish(self) -> io::Result<u64> {
         match self {
-            Target::File(draft, path) => draft.finish(&path),
-            Target::Standard(reader) => {
+            BackupOutput::File(draft, path) => draft.finish(&path),
+            BackupOutput::Stdout(reader) => {
                 let length = reader.length();
                 let mut out = io::stdout();
-                out.write_all(&reader.end().map_err(io::Error::other)?)?;
+                out.write_all(&reader.finish().map_err(io::Error::other)?)?;
                 out.flush()?;
                 Ok(length)
             }

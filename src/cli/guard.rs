@@ -9,11 +9,11 @@ use rustix::thread::set_no_new_privs;
 /// Call this while there is only one thread, and before anything secret is read. Child processes
 /// inherit all protections except the first, which an `exec` resets. Returns a warning for each
 /// protection that the system refuses; the process works without it.
-pub(super) fn close() -> Vec<String> {
+pub(super) fn harden_process() -> Vec<String> {
     // The limit is needed on systems whose kernel also dumps protected processes
     // (fs.suid_dumpable).
     let no_core = Rlimit { current: Some(0), maximum: Some(0) };
-    let done = [
+    let results = [
         (
             set_dumpable_behavior(DumpableBehavior::NotDumpable),
             "other processes of this user can read its memory (PR_SET_DUMPABLE)",
@@ -21,8 +21,8 @@ pub(super) fn close() -> Vec<String> {
         (setrlimit(Resource::Core, no_core), "a crash may write a core file (RLIMIT_CORE)"),
         (set_no_new_privs(true), "what it starts may gain rights (PR_SET_NO_NEW_PRIVS)"),
     ];
-    let refused = |(outcome, means): (rustix::io::Result<()>, &str)| {
-        outcome.err().map(|error| format!("the process cannot be closed: {error}; {means}"))
+    let to_warning = |(result, consequence): (rustix::io::Result<()>, &str)| {
+        result.err().map(|error| format!("the process cannot be closed: {error}; {consequence}"))
     };
-    done.into_iter().filter_map(refused).collect()
+    results.into_iter().filter_map(to_warning).collect()
 }

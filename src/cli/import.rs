@@ -4,63 +4,66 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-use hive_dataset::import::api::{ABORT, CUTOVER, ImportStatus, PATH, Phase};
-use hive_dataset::import::source::{OldAddress, REOPEN};
+use hive_dataset::import::api::{ABORT_PATH, CUTOVER_PATH, IMPORT_PATH, ImportPhase, ImportStatus};
+use hive_dataset::import::source::{ExternalAddress, REOPEN_COMMANDS};
 use hive_http::client;
-use hive_redis::client::Passwords;
-use hive_secrets::reading::read_bytes;
-use hive_secrets::{SecretsError, variable};
+use hive_redis::client::PasswordList;
+use hive_secrets::reading::read_small_file;
+use hive_secrets::{SecretsError, secret_from_env};
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use super::args::{ImportArgs, ImportStep};
-use super::fetch::{Failure, Fetched, normal};
-use super::progress::Progress;
-use super::text::{WIDTH, bytes, clean, wrap};
-use super::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE, ask, fetch, say};
+use super::fetch::{CommandError, FetchedResponse, normalize_addr};
+use super::progress::ProgressReporter;
+use super::text::{DEFAULT_WIDTH, format_bytes, sanitize, wrap};
+use super::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE, ask, fetch, print_line};
 
 /// Interval between two questions for the progress.
-const POLL: Duration = Duration::from_millis(500);
+const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A cutover takes a second, and up to half a minute if an election fails.
-const DEADLINE: Duration = Duration::from_secs(60);
+const IMPORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node sends the request to a replica, which does not send it on unless the master moves.
-const REDIRECTS: usize = 3;
+const MAX_IMPORT_REDIRECTS: usize = 3;
 /// What versions without imports do not do.
-const LACKS: &str = "imports nothing";
+const IMPORT_UNSUPPORTED: &str = "imports nothing";
 /// The largest file with certificates.
-const CA_MAX: usize = 48 << 10;
+const MAX_CA_BYTES: usize = 48 << 10;
 /// The longest password from standard input.
-const PASSWORD_MAX: usize = 4 << 10;
+const MAX_PASSWORD_BYTES: usize = 4 << 10;
 /// How a certificate begins in a PEM file.
-const PEM: &str = "-----BEGIN ";
+const PEM_PREFIX: &str = "-----BEGIN ";
 
 /// A node, and what it says of its import.
-type Found = (String, ImportStatus);
+type NodeImportStatus = (String, ImportStatus);
 
 /// Runs one step.
-pub(super) async fn run(args: ImportArgs) -> Result<(), Failure> {
-    let secret = ask::secret(&args.change.hive)?;
-    check(&args).map_err(|why| (EXIT_USAGE, why))?;
-    let done = match args.step {
-        ImportStep::Start => start(&args, secret.as_ref()).await,
-        ImportStep::Status => status(&args, secret.as_ref()).await,
+pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
+    let secret = ask::load_secret(&args.change.hive)?;
+    validate_import_args(&args).map_err(|reason| (EXIT_USAGE, reason))?;
+    let result = match args.step {
+        ImportStep::Start => start_import(&args, secret.as_ref()).await,
+        ImportStep::Status => show_import_status(&args, secret.as_ref()).await,
         ImportStep::Cutover => {
             let hold = args.hold.to_string();
             let force = args.force.then_some("1");
-            let given = [("hold", Some(&*hold)), ("force", force)];
-            end(&args, CUTOVER, &given, secret.as_ref()).await
+            let params = [("hold", Some(&*hold)), ("force", force)];
+            end_import(&args, CUTOVER_PATH, &params, secret.as_ref()).await
         }
-        ImportStep::Abort => end(&args, ABORT, &[], secret.as_ref()).await,
+        ImportStep::Abort => end_import(&args, ABORT_PATH, &[], secret.as_ref()).await,
     };
-    let lines = done.map_err(|(code, why)| (code, clean(&why)))?;
-    lines.iter().flat_map(|line| wrap(&clean(line), WIDTH)).for_each(|line| say(&line));
+    let lines = result.map_err(|(code, reason)| (code, sanitize(&reason)))?;
+    lines
+        .iter()
+        .flat_map(|password_line| wrap(&sanitize(password_line), DEFAULT_WIDTH))
+        .for_each(|password_line| print_line(&password_line));
     Ok(())
 }
 
 /// Whether the arguments belong to the step.
-fn check(args: &ImportArgs) -> Result<(), String> {
-    let only_start = [
+fn validate_import_args(args: &ImportArgs) -> Result<(), String> {
+    let start_only_args = [
         ("ADDRESS", args.from.is_some()),
         ("--password-file", args.password_file.is_some()),
         ("--ca-file", args.ca_file.is_some()),
@@ -68,7 +71,7 @@ fn check(args: &ImportArgs) -> Result<(), String> {
         ("--discard", args.discard),
     ];
     if args.step != ImportStep::Start
-        && let Some((name, _)) = only_start.iter().find(|(_, given)| *given)
+        && let Some((name, _)) = start_only_args.iter().find(|(_, is_set)| *is_set)
     {
         return Err(format!("{name} belongs to `redis-hive import start`"));
     }
@@ -82,15 +85,19 @@ fn check(args: &ImportArgs) -> Result<(), String> {
 }
 
 /// Begins an import, and waits until the copy is complete.
-async fn start(args: &ImportArgs, secret: Option<&SecretString>) -> Result<Vec<String>, Failure> {
-    let usage = |why: String| (EXIT_USAGE, why);
+async fn start_import(
+    args: &ImportArgs,
+    secret: Option<&SecretString>,
+) -> Result<Vec<String>, CommandError> {
+    let usage_error = |reason: String| (EXIT_USAGE, reason);
     let from = args.from.as_deref().ok_or("name the old server: redis://HOST:PORT".to_owned());
-    let from = from.map_err(usage)?;
-    let address = OldAddress::parse(from).map_err(usage)?.to_string();
-    let (line, ca) = input(args).map_err(usage)?;
-    let password = password(args.password_file.as_deref(), &line).map_err(usage)?;
-    let ca = args.ca_file.as_deref().map(|file| certificates(file, ca)).transpose();
-    let ca = ca.map_err(|why| usage(format!("--ca-file: {why}")))?;
+    let from = from.map_err(usage_error)?;
+    let address = ExternalAddress::parse(from).map_err(usage_error)?.to_string();
+    let (password_line, ca) = read_stdin_credentials(args).map_err(usage_error)?;
+    let password =
+        read_import_password(args.password_file.as_deref(), &password_line).map_err(usage_error)?;
+    let ca = args.ca_file.as_deref().map(|file| read_ca_certificates(file, ca)).transpose();
+    let ca = ca.map_err(|reason| usage_error(format!("--ca-file: {reason}")))?;
     let body = Zeroizing::new(
         serde_json::json!({
             "from": from,
@@ -101,173 +108,193 @@ async fn start(args: &ImportArgs, secret: Option<&SecretString>) -> Result<Vec<S
         })
         .to_string(),
     );
-    let (addr, shown) = find(&args.change.hive.http, secret).await?;
-    let (addr, text) = match shown.state.runs() {
+    let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
+    let (addr, text) = match import.state.is_running() {
         false => {
-            let path = ask::path(PATH, &[], &args.change);
-            post(&args.change.hive.http, &path, &body, secret).await?
+            let path = ask::request_path(IMPORT_PATH, &[], &args.change);
+            post_following_redirects(&args.change.hive.http, &path, &body, secret).await?
         }
         // Somebody has interrupted this command.
-        true if shown.from == address => (addr, format!("the import from {address} runs already")),
+        true if import.from == address => (addr, format!("the import from {address} runs already")),
         true => {
-            let why = format!(
+            let reason = format!(
                 "{addr} imports from {} already: `redis-hive import status` shows the progress, and `redis-hive import abort` \
                  ends it",
-                shown.from
+                import.from
             );
-            return Err((EXIT_FAILED, why));
+            return Err((EXIT_FAILED, reason));
         }
     };
-    say(&clean(&text));
-    let mut progress = Progress::new();
+    print_line(&sanitize(&text));
+    let mut progress = ProgressReporter::new();
     loop {
-        let shown = ask_state(&addr, secret).await?;
-        match shown.state {
-            Phase::Following => {
+        let import = fetch_import_status(&addr, secret).await?;
+        match import.state {
+            ImportPhase::Following => {
                 progress.clear();
                 return Ok(vec![
-                    describe(&addr, &shown),
+                    describe_import(&addr, &import),
                     "next: `redis-hive import cutover`, when the clients can use the hive"
                         .to_owned(),
                 ]);
             }
-            state if state.runs() => progress.step(&step(&shown)),
+            state if state.is_running() => progress.show_step(&describe_import_progress(&import)),
             _ => {
                 progress.clear();
-                return Err((EXIT_FAILED, format!("nothing was imported: {}", shown.text)));
+                return Err((EXIT_FAILED, format!("nothing was imported: {}", import.text)));
             }
         }
-        sleep(POLL).await;
+        sleep(IMPORT_POLL_INTERVAL).await;
     }
 }
 
-fn step(shown: &ImportStatus) -> String {
-    match shown.state {
-        Phase::Saving => "saving the data of the hive".to_owned(),
-        _ => format!("copying: {} received", bytes(shown.received_bytes)),
+fn describe_import_progress(import: &ImportStatus) -> String {
+    match import.state {
+        ImportPhase::Saving => "saving the data of the hive".to_owned(),
+        _ => format!("copying: {} received", format_bytes(import.received_bytes)),
     }
 }
 
-fn describe(addr: &str, shown: &ImportStatus) -> String {
-    let ImportStatus { from, keys, lag_bytes, text, .. } = shown;
-    if let Some(since) = shown.away_since.as_ref().filter(|_| shown.state.runs()) {
-        let has = match shown.state {
-            Phase::Following => "a copy of its data",
+fn describe_import(addr: &str, import: &ImportStatus) -> String {
+    let ImportStatus { from, keys, lag_bytes, text, .. } = import;
+    if let Some(since) = import.away_since.as_ref().filter(|_| import.state.is_running()) {
+        let copy_state = match import.state {
+            ImportPhase::Following => "a copy of its data",
             _ => "no complete copy of its data",
         };
         return format!(
-            "{from} has been away since {since}, and {addr} has {has}. The import continues when that server returns ({text})"
+            "{from} has been away since {since}, and {addr} has {copy_state}. The import continues when that server returns ({text})"
         );
     }
-    let more = if text.is_empty() { String::new() } else { format!(" ({text})") };
-    match shown.state {
-        Phase::None if text.is_empty() => {
+    let details = if text.is_empty() { String::new() } else { format!(" ({text})") };
+    match import.state {
+        ImportPhase::None if text.is_empty() => {
             "no import runs. An import ends when its node restarts: then start it again".to_owned()
         }
-        Phase::None => format!("this hive is the standby site of {from}: {text}"),
-        Phase::Done => text.clone(),
-        Phase::Failed | Phase::Aborted => format!("nothing was imported from {from}: {text}"),
-        Phase::Saving | Phase::Copying => {
-            format!("{addr} imports from {from}: {}{more}", step(shown))
+        ImportPhase::None => format!("this hive is the standby site of {from}: {text}"),
+        ImportPhase::Done => text.clone(),
+        ImportPhase::Failed | ImportPhase::Aborted => {
+            format!("nothing was imported from {from}: {text}")
         }
-        Phase::Following => {
-            let lag = bytes(lag_bytes.unwrap_or_default());
+        ImportPhase::Saving | ImportPhase::Copying => {
+            format!("{addr} imports from {from}: {}{details}", describe_import_progress(import))
+        }
+        ImportPhase::Following => {
+            let lag = format_bytes(lag_bytes.unwrap_or_default());
             format!(
-                "{addr} has the {keys} keys of {from} and follows its writes: {lag} behind{more}"
+                "{addr} has the {keys} keys of {from} and follows its writes: {lag} behind{details}"
             )
         }
     }
 }
 
-async fn status(args: &ImportArgs, secret: Option<&SecretString>) -> Result<Vec<String>, Failure> {
-    let (addr, shown) = find(&args.change.hive.http, secret).await?;
-    match shown.state {
-        Phase::Failed | Phase::None => Err((EXIT_FAILED, describe(&addr, &shown))),
-        _ => Ok(vec![describe(&addr, &shown)]),
+async fn show_import_status(
+    args: &ImportArgs,
+    secret: Option<&SecretString>,
+) -> Result<Vec<String>, CommandError> {
+    let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
+    match import.state {
+        ImportPhase::Failed | ImportPhase::None => {
+            Err((EXIT_FAILED, describe_import(&addr, &import)))
+        }
+        _ => Ok(vec![describe_import(&addr, &import)]),
     }
 }
 
 /// Ends the import, with or without the data.
-async fn end(
+async fn end_import(
     args: &ImportArgs,
     path: &str,
-    given: &[(&str, Option<&str>)],
+    params: &[(&str, Option<&str>)],
     secret: Option<&SecretString>,
-) -> Result<Vec<String>, Failure> {
-    let (addr, shown) = find(&args.change.hive.http, secret).await?;
-    if !shown.state.runs() {
-        let last = describe(&addr, &shown);
-        let is_none = shown.state == Phase::None;
-        return Err((EXIT_FAILED, if is_none { last } else { format!("no import runs: {last}") }));
+) -> Result<Vec<String>, CommandError> {
+    let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
+    if !import.state.is_running() {
+        let description = describe_import(&addr, &import);
+        let is_none = import.state == ImportPhase::None;
+        return Err((
+            EXIT_FAILED,
+            if is_none { description } else { format!("no import runs: {description}") },
+        ));
     }
-    let asked = ask::path(path, given, &args.change);
-    match post(&addr, &asked, "", secret).await {
-        Err((EXIT_UNAVAILABLE, why)) if path == CUTOVER => {
-            let old = shown.from;
-            let next = "`redis-hive import status` shows in some seconds what has become of it";
-            let why = format!(
-                "{why}. The node was lost in the cutover of {old}: {next}. If the hive does not have the data, and {old} \
-                 still refuses writes then, run {REOPEN} there"
+    let full_path = ask::request_path(path, params, &args.change);
+    match post_following_redirects(&addr, &full_path, "", secret).await {
+        Err((EXIT_UNAVAILABLE, reason)) if path == CUTOVER_PATH => {
+            let source = import.from;
+            let hint = "`redis-hive import status` shows in some seconds what has become of it";
+            let reason = format!(
+                "{reason}. The node was lost in the cutover of {source}: {hint}. If the hive does not have the data, and {source} \
+                 still refuses writes then, run {REOPEN_COMMANDS} there"
             );
-            Err((EXIT_UNAVAILABLE, why))
+            Err((EXIT_UNAVAILABLE, reason))
         }
-        done => Ok(vec![done?.1]),
+        result => Ok(vec![result?.1]),
     }
 }
 
 /// Finds the node that imports, or else one that has done so.
-async fn find(asked: &str, secret: Option<&SecretString>) -> Result<Found, Failure> {
-    let first = normal(asked);
-    let own = ask_state(&first, secret).await?;
-    if own.state.runs() {
-        return Ok((first, own));
+async fn find_importing_node(
+    start_addr: &str,
+    secret: Option<&SecretString>,
+) -> Result<NodeImportStatus, CommandError> {
+    let first_addr = normalize_addr(start_addr);
+    let first_import = fetch_import_status(&first_addr, secret).await?;
+    if first_import.state.is_running() {
+        return Ok((first_addr, first_import));
     }
-    let status = fetch::status(&first).await;
-    let others = status.map(|status| fetch::neighbours(&first, &status)).unwrap_or_default();
-    let mut found = (first, own);
-    for addr in others.iter().map(ToString::to_string) {
+    let status = fetch::fetch_status(&first_addr).await;
+    let peers =
+        status.map(|status| fetch::peer_http_addrs(&first_addr, &status)).unwrap_or_default();
+    let mut best = (first_addr, first_import);
+    for addr in peers.iter().map(ToString::to_string) {
         // Another node may not answer, or run a version that imports nothing.
-        let Ok(shown) = ask_state(&addr, secret).await else { continue };
-        if rank(&shown) > rank(&found.1) {
-            found = (addr, shown);
+        let Ok(import) = fetch_import_status(&addr, secret).await else { continue };
+        if import_relevance(&import) > import_relevance(&best.1) {
+            best = (addr, import);
         }
-        if found.1.state.runs() {
+        if best.1.state.is_running() {
             break;
         }
     }
-    Ok(found)
+    Ok(best)
 }
 
 /// How much a node knows: of an import that runs, of what a standby site waits for, or of an earlier import.
-fn rank(shown: &ImportStatus) -> u8 {
-    match shown.state {
-        state if state.runs() => 3,
-        Phase::None if shown.text.is_empty() => 0,
-        Phase::None => 2,
+fn import_relevance(import: &ImportStatus) -> u8 {
+    match import.state {
+        state if state.is_running() => 3,
+        ImportPhase::None if import.text.is_empty() => 0,
+        ImportPhase::None => 2,
         _ => 1,
     }
 }
 
-async fn ask_state(addr: &str, secret: Option<&SecretString>) -> Result<ImportStatus, Failure> {
-    let fetched = fetch::get(addr, PATH, secret).await;
-    let fetched = fetched.map_err(|why| (EXIT_UNAVAILABLE, why))?;
-    fetch::shown(addr, &fetched, LACKS)
+async fn fetch_import_status(
+    addr: &str,
+    secret: Option<&SecretString>,
+) -> Result<ImportStatus, CommandError> {
+    let response = fetch::get(addr, IMPORT_PATH, secret).await;
+    let response = response.map_err(|reason| (EXIT_UNAVAILABLE, reason))?;
+    fetch::parse_success_json(addr, &response, IMPORT_UNSUPPORTED)
 }
 
 /// Sends a request to the node that can serve it. Returns that node and the result.
-async fn post(
+async fn post_following_redirects(
     addr: &str,
     path: &str,
     body: &str,
     secret: Option<&SecretString>,
-) -> Result<(String, String), Failure> {
-    let mut addr = normal(addr);
-    for _ in 0..REDIRECTS {
-        let asked = client::ask(&addr, "POST", path, body, secret);
-        match fetch::within(&addr, DEADLINE, asked).await.map_err(fetch::no_node)? {
-            Fetched { elsewhere: Some(node), .. } => addr = node,
-            fetched => {
-                let text = fetch::outcome(&addr, &fetched, LACKS)?;
+) -> Result<(String, String), CommandError> {
+    let mut addr = normalize_addr(addr);
+    for _ in 0..MAX_IMPORT_REDIRECTS {
+        let request = client::fetch(&addr, "POST", path, body, secret);
+        match fetch::with_timeout(&addr, IMPORT_REQUEST_TIMEOUT, request)
+            .await
+            .map_err(fetch::node_unavailable)?
+        {
+            FetchedResponse { redirect: Some(node), .. } => addr = node,
+            response => {
+                let text = fetch::parse_outcome(&addr, &response, IMPORT_UNSUPPORTED)?;
                 return Ok((addr, text));
             }
         }
@@ -276,56 +303,60 @@ async fn post(
 }
 
 /// What standard input has, if a flag names it: the password in the first line, and then certificates.
-fn input(args: &ImportArgs) -> Result<(Zeroizing<String>, String), String> {
-    let [password, ca] = [&args.password_file, &args.ca_file].map(|file| is_input(file.as_deref()));
+fn read_stdin_credentials(args: &ImportArgs) -> Result<(Zeroizing<String>, String), String> {
+    let [password, ca] = [&args.password_file, &args.ca_file].map(|file| is_stdin(file.as_deref()));
     let mut text = Zeroizing::new(String::new());
     if password || ca {
         // One byte more than a CA file may have. The text does not move in memory.
-        let max = PASSWORD_MAX + if ca { CA_MAX + 1 } else { 0 };
+        let max = MAX_PASSWORD_BYTES + if ca { MAX_CA_BYTES + 1 } else { 0 };
         text.reserve_exact(max);
-        let read = std::io::stdin().take(max as u64).read_to_string(&mut text);
-        read.map_err(|error| format!("standard input: {error}"))?;
+        let result = std::io::stdin().take(max as u64).read_to_string(&mut text);
+        result.map_err(|error| format!("standard input: {error}"))?;
     }
     // The password may have no line end.
-    let end = text.find(PEM).filter(|_| ca).unwrap_or(text.len());
-    let ca = text.split_off(end);
+    let pem_start = text.find(PEM_PREFIX).filter(|_| ca).unwrap_or(text.len());
+    let ca = text.split_off(pem_start);
     Ok((text, ca))
 }
 
 /// Whether a flag names standard input instead of a file.
-fn is_input(file: Option<&Path>) -> bool {
+fn is_stdin(file: Option<&Path>) -> bool {
     file == Some(Path::new("-"))
 }
 
 /// The CA certificates of the old server (PEM).
-fn certificates(file: &Path, input: String) -> Result<String, String> {
-    if !is_input(Some(file)) {
-        let read = read_bytes(file, CA_MAX).map_err(|error| error.to_string())?;
-        return Ok(String::from_utf8_lossy(&read).into_owned());
+fn read_ca_certificates(file: &Path, input: String) -> Result<String, String> {
+    if !is_stdin(Some(file)) {
+        let content = read_small_file(file, MAX_CA_BYTES).map_err(|error| error.to_string())?;
+        return Ok(String::from_utf8_lossy(&content).into_owned());
     }
     match input.len() {
         0 => Err("there is no certificate on standard input".to_owned()),
-        1..=CA_MAX => Ok(input),
-        _ => Err(SecretsError::FileTooLong(CA_MAX).to_string()),
+        1..=MAX_CA_BYTES => Ok(input),
+        _ => Err(SecretsError::FileTooLong(MAX_CA_BYTES).to_string()),
     }
 }
 
 /// The password of the old server. It is never an argument, because other users of the machine can read those.
-fn password(file: Option<&Path>, input: &str) -> Result<Option<SecretString>, String> {
-    let given = variable("HIVE_IMPORT_PASSWORD").transpose().map_err(|error| error.to_string())?;
-    match (file, given) {
+fn read_import_password(file: Option<&Path>, input: &str) -> Result<Option<SecretString>, String> {
+    let from_env =
+        secret_from_env("HIVE_IMPORT_PASSWORD").transpose().map_err(|error| error.to_string())?;
+    match (file, from_env) {
         (Some(_), Some(_)) => {
             Err("HIVE_IMPORT_PASSWORD is set too: give the password in one place only".to_owned())
         }
-        (None, given) => Ok(given),
-        (Some(_), None) if is_input(file) => {
-            let line = input.lines().next().filter(|line| !line.is_empty());
-            let line = line.ok_or("--password-file -: there is no password on standard input")?;
-            Ok(Some(SecretString::from(line)))
+        (None, from_env) => Ok(from_env),
+        (Some(_), None) if is_stdin(file) => {
+            let password_line =
+                input.lines().next().filter(|password_line| !password_line.is_empty());
+            let password_line =
+                password_line.ok_or("--password-file -: there is no password on standard input")?;
+            Ok(Some(SecretString::from(password_line)))
         }
         (Some(file), None) => {
-            let read = Passwords::read(file).map_err(|why| format!("--password-file: {why}"))?;
-            Ok(read.all.into_iter().next())
+            let passwords =
+                PasswordList::read(file).map_err(|reason| format!("--password-file: {reason}"))?;
+            Ok(passwords.passwords.into_iter().next())
         }
     }
 }

@@ -26,9 +26,9 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use args::{Cli, Command};
-use fetch::Failure;
-use hive_config::{BesideConfig, Config, ConfigErrors, Outside, ProcessConfig};
-use log::Repeats;
+use fetch::CommandError;
+use hive_config::{AppProxyConfig, Config, ConfigErrors, Outside, ProcessConfig};
+use log::LogDeduplicator;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::node;
@@ -46,9 +46,9 @@ where
     I: IntoIterator,
     I::Item: Into<OsString> + Clone,
 {
-    let open = guard::close();
+    let hardening_warnings = guard::harden_process();
     match args::parse(args) {
-        Ok((cli, outside)) => dispatch(cli, &outside, &open),
+        Ok((cli, outside)) => dispatch(cli, &outside, &hardening_warnings),
         Err(error) => {
             // A closed pipe is not an error.
             let _ = error.print();
@@ -58,44 +58,51 @@ where
 }
 
 /// `open` has warnings about protections of this process that the system refused.
-fn dispatch(mut cli: Cli, outside: &Outside, open: &[String]) -> ExitCode {
+fn dispatch(mut cli: Cli, outside: &Outside, hardening_warnings: &[String]) -> ExitCode {
     if !matches!(cli.command, Command::Run(_) | Command::Proxy(_)) {
-        open.iter().for_each(|warning| complain(warning));
+        hardening_warnings.iter().for_each(|warning| print_error(warning));
     }
     if let Some(http) = cli.command.http()
-        && let Some(name) = fetch::only_a_name(http)
-        && let Some(found) = wait_for(fetch::locate(name)).flatten()
+        && let Some(name) = fetch::as_node_name(http)
+        && let Some(addr) = block_on(fetch::resolve_node_name(name)).flatten()
     {
-        *http = found;
+        *http = addr;
     }
     if let Command::Dev(args) = cli.command {
         return dev::run(&args);
     }
-    match wait_for(execute(cli.command, outside, open)) {
+    match block_on(execute(cli.command, outside, hardening_warnings)) {
         None => ExitCode::from(EXIT_UNAVAILABLE),
         Some(Ok(())) => ExitCode::SUCCESS,
-        Some(Err((code, why))) => {
-            why.lines().for_each(complain);
+        Some(Err((code, reason))) => {
+            reason.lines().for_each(print_error);
             ExitCode::from(code)
         }
     }
 }
 
-async fn execute(command: Command, outside: &Outside, open: &[String]) -> Result<(), Failure> {
-    let refuse = |errors: ConfigErrors| (EXIT_USAGE, errors.to_string());
+async fn execute(
+    command: Command,
+    outside: &Outside,
+    hardening_warnings: &[String],
+) -> Result<(), CommandError> {
+    let usage_error = |errors: ConfigErrors| (EXIT_USAGE, errors.to_string());
     match command {
         Command::Run(flags) => {
-            let checked = Config::from_flags(&flags, outside).map_err(refuse)?;
-            let repeats = begin(&checked.config.process, open, &checked.warnings);
-            serve(node::run(checked.config), repeats).await
+            let checked = Config::from_flags(&flags, outside).map_err(usage_error)?;
+            let deduplicator =
+                init_logging(&checked.config.process, hardening_warnings, &checked.warnings);
+            run_service(node::run(checked.config), deduplicator).await
         }
         Command::Proxy(flags) => {
-            let (config, warnings) = BesideConfig::from_flags(&flags, outside).map_err(refuse)?;
-            let repeats = begin(&config.process, open, &warnings);
-            serve(hive_app_proxy::run(config), repeats).await
+            let (config, warnings) =
+                AppProxyConfig::from_flags(&flags, outside).map_err(usage_error)?;
+            let deduplicator = init_logging(&config.process, hardening_warnings, &warnings);
+            run_service(hive_app_proxy::run(config), deduplicator).await
         }
         Command::Check(args) => {
-            check::run(Config::from_flags(&args.flags, outside).map_err(refuse)?, args.json).await
+            check::run(Config::from_flags(&args.flags, outside).map_err(usage_error)?, args.json)
+                .await
         }
         Command::Status(args) => status::run(args).await,
         Command::Clients(args) => clients::run(args).await,
@@ -106,9 +113,9 @@ async fn execute(command: Command, outside: &Outside, open: &[String]) -> Result
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Import(args) => import::run(args).await,
-        Command::Man(args) => paper::man(&args),
+        Command::Man(args) => paper::print_man_page(&args),
         Command::Completions(args) => {
-            paper::completions(&args);
+            paper::print_completions(&args);
             Ok(())
         }
         // It has runtimes of its own.
@@ -117,49 +124,53 @@ async fn execute(command: Command, outside: &Outside, open: &[String]) -> Result
 }
 
 /// Starts the log, with warnings about the process and its settings.
-fn begin(process: &ProcessConfig, open: &[String], warnings: &[String]) -> Repeats {
-    let repeats = log::begin(process.log_format, process.log_level);
-    for what in open.iter().chain(warnings) {
-        tracing::warn!(event = "setting_warning", what, "a setting needs attention");
+fn init_logging(
+    process: &ProcessConfig,
+    hardening_warnings: &[String],
+    warnings: &[String],
+) -> LogDeduplicator {
+    let deduplicator = log::init_subscriber(process.log_format, process.log_level);
+    for warning in hardening_warnings.iter().chain(warnings) {
+        tracing::warn!(event = "setting_warning", what = warning, "a setting needs attention");
     }
-    repeats
+    deduplicator
 }
 
 /// Runs a node or a proxy until it is stopped.
-async fn serve(
+async fn run_service(
     service: impl Future<Output = anyhow::Result<()>>,
-    repeats: Repeats,
-) -> Result<(), Failure> {
-    let teller = AbortOnDropHandle::new(tokio::spawn(repeats.clone().tell_always()));
-    let ran = service.await;
-    drop(teller);
-    repeats.tell_rest();
-    ran.map_err(|error| (EXIT_FAILED, format!("{error:#}")))
+    deduplicator: LogDeduplicator,
+) -> Result<(), CommandError> {
+    let summary_task = AbortOnDropHandle::new(tokio::spawn(deduplicator.clone().run_summaries()));
+    let result = service.await;
+    drop(summary_task);
+    deduplicator.flush_summaries();
+    result.map_err(|error| (EXIT_FAILED, format!("{error:#}")))
 }
 
 /// Prints a line to standard error.
-fn complain(line: &str) {
+fn print_error(line: &str) {
     // A closed standard error is ignored.
     let _ = writeln!(std::io::stderr(), "redis-hive: {line}");
 }
 
 /// Prints a line to standard output.
-fn say(line: &str) {
+fn print_line(line: &str) {
     // A closed standard output is ignored: the exit code still has the result.
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
 /// Runs a task on the current thread. `None`: the system refuses what a runtime needs, which is printed.
-fn wait_for<T>(task: impl Future<Output = T>) -> Option<T> {
+fn block_on<T>(task: impl Future<Output = T>) -> Option<T> {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            complain(&format!("cannot start: {error}"));
+            print_error(&format!("cannot start: {error}"));
             return None;
         }
     };
-    let outcome = runtime.block_on(task);
+    let output = runtime.block_on(task);
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
-    Some(outcome)
+    Some(output)
 }

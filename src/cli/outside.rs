@@ -5,15 +5,18 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory};
-use hive_config::{BesideFlags, Flags, GivenSecret, Outside, is_quoted, quoted, unknown, variable};
-use hive_redis::client::{Access, AccessSettings, Passwords, TlsFiles};
+use hive_config::{
+    BesideFlags, Flags, GivenSecret, Outside, env_var_name, is_quoted, quoted_variable_warnings,
+    unknown_variable_warnings,
+};
+use hive_redis::client::{AccessSettings, PasswordList, RedisAccess, TlsFiles};
 use hive_secrets::Secrets;
 use secrecy::SecretString;
 
 use super::args::Cli;
 
 /// Variables without a flag, because secrets are never arguments.
-const SECRETS: [&str; 5] = [
+const SECRET_VARIABLES: [&str; 5] = [
     "HIVE_REDIS_PASSWORD",
     "HIVE_SECRET",
     "HIVE_CLIENT_SECRET",
@@ -22,117 +25,123 @@ const SECRETS: [&str; 5] = [
 ];
 
 /// For the flags of `run`.
-pub(super) fn of_run(flags: &Flags, given: &ArgMatches) -> Outside {
-    let password = hive_secrets::variable("HIVE_REDIS_PASSWORD");
-    let password_file = path(&flags.redis_password_file).map(|path| Passwords::read(&path));
-    let odd = match (&password_file, &password) {
-        (Some(Ok(found)), _) => found.odd.clone(),
-        (None, Some(Ok(value))) => Passwords::given(value).odd,
+pub(super) fn environment_for_run(flags: &Flags, matches: &ArgMatches) -> Outside {
+    let password = hive_secrets::secret_from_env("HIVE_REDIS_PASSWORD");
+    let password_file = flag_path(&flags.redis_password_file).map(|path| PasswordList::read(&path));
+    let warnings = match (&password_file, &password) {
+        (Some(Ok(passwords)), _) => passwords.warnings.clone(),
+        (None, Some(Ok(value))) => PasswordList::from_variable(value).warnings,
         _ => Vec::new(),
     };
-    let around = around(given, &flags.client_secret_file);
+    let common = common_environment(matches, &flags.client_secret_file);
     Outside {
         pod_ip: std::env::var("POD_IP").ok(),
         host_name: std::fs::read_to_string("/proc/sys/kernel/hostname").ok(),
         password,
-        password_file: password_file.map(|read| read.and_then(first)),
-        odd: [odd, around.odd].concat(),
+        password_file: password_file.map(|result| result.and_then(first_password)),
+        odd: [warnings, common.odd].concat(),
         redis_tls: tls_problems(flags),
-        secret: secret("HIVE_SECRET", &flags.secret_file),
-        view_secret: secret("HIVE_VIEW_SECRET", &flags.view_secret_file),
-        rescue_dir: path(&flags.rescue_dir).map(|dir| writable(&dir)),
-        ..around
+        secret: read_given_secret("HIVE_SECRET", &flags.secret_file),
+        view_secret: read_given_secret("HIVE_VIEW_SECRET", &flags.view_secret_file),
+        rescue_dir: flag_path(&flags.rescue_dir).map(|dir| check_writable(&dir)),
+        ..common
     }
 }
 
 /// For the flags of `proxy`.
-pub(super) fn of_proxy(flags: &BesideFlags, given: &ArgMatches) -> Outside {
-    around(given, &flags.client_secret_file)
+pub(super) fn environment_for_proxy(flags: &BesideFlags, matches: &ArgMatches) -> Outside {
+    common_environment(matches, &flags.client_secret_file)
 }
 
 /// What both need.
-fn around(given: &ArgMatches, client_secret_file: &Option<String>) -> Outside {
-    let from_env: BTreeSet<String> = given
+fn common_environment(matches: &ArgMatches, client_secret_file: &Option<String>) -> Outside {
+    let from_env: BTreeSet<String> = matches
         .ids()
-        .filter(|id| given.value_source(id.as_str()) == Some(ValueSource::EnvVariable))
+        .filter(|id| matches.value_source(id.as_str()) == Some(ValueSource::EnvVariable))
         .map(|id| id.as_str().replace('_', "-"))
         .collect();
-    let quoted =
-        |flag: &&String| std::env::var(variable(flag)).is_ok_and(|value| is_quoted(&value));
+    let has_quotes =
+        |flag: &&String| std::env::var(env_var_name(flag)).is_ok_and(|value| is_quoted(&value));
     Outside {
-        odd: odd_variables(),
-        quoted: from_env.iter().filter(quoted).cloned().collect(),
-        client_secret: secret("HIVE_CLIENT_SECRET", client_secret_file),
+        odd: variable_warnings(),
+        quoted: from_env.iter().filter(has_quotes).cloned().collect(),
+        client_secret: read_given_secret("HIVE_CLIENT_SECRET", client_secret_file),
         from_env,
-        in_container: in_container(),
+        in_container: is_in_container(),
         cpus: std::thread::available_parallelism().map_or(0, |cpus| cpus.get()),
         ..Outside::default()
     }
 }
 
-fn secret(variable: &'static str, file: &Option<String>) -> GivenSecret {
+fn read_given_secret(variable: &'static str, file: &Option<String>) -> GivenSecret {
     GivenSecret {
-        variable: hive_secrets::variable(variable),
-        file: path(file).map(|path| Secrets::read(&path)),
+        variable: hive_secrets::secret_from_env(variable),
+        file: flag_path(file).map(|path| Secrets::read(&path)),
     }
 }
 
 /// The path in a flag; an empty one counts as not given.
-fn path(flag: &Option<String>) -> Option<PathBuf> {
+fn flag_path(flag: &Option<String>) -> Option<PathBuf> {
     flag.as_deref().map(str::trim).filter(|text| !text.is_empty()).map(PathBuf::from)
 }
 
 /// The first password, which is the one in use.
-fn first(passwords: Passwords) -> Result<SecretString, String> {
-    passwords.all.into_iter().next().ok_or_else(|| "it is empty".to_owned())
+fn first_password(passwords: PasswordList) -> Result<SecretString, String> {
+    passwords.passwords.into_iter().next().ok_or_else(|| "it is empty".to_owned())
 }
 
 /// A warning for each variable that looks like one of redis-hive and that no command uses, or with quotes.
-fn odd_variables() -> Vec<String> {
+fn variable_warnings() -> Vec<String> {
     let command = Cli::command();
     let flags = command.get_subcommands().flat_map(clap::Command::get_arguments);
     let known = flags.filter_map(|flag| flag.get_env()?.to_str().map(str::to_owned));
-    let known = known.chain(SECRETS.map(str::to_owned)).collect();
-    let given = std::env::vars_os().map(|(name, value)| {
+    let known = known.chain(SECRET_VARIABLES.map(str::to_owned)).collect();
+    let variables = std::env::vars_os().map(|(name, value)| {
         (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
     });
-    let given: Vec<(String, String)> = given.filter(|(name, _)| name.len() > 4).collect();
-    let given = || given.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    [unknown(given(), &known), quoted(given(), &known)].concat()
+    let variables: Vec<(String, String)> = variables.filter(|(name, _)| name.len() > 4).collect();
+    let variables = || variables.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    [unknown_variable_warnings(variables(), &known), quoted_variable_warnings(variables(), &known)]
+        .concat()
 }
 
 /// Problems with the TLS files, if `--redis-tls` is on.
 fn tls_problems(flags: &Flags) -> Vec<(&'static str, String)> {
     let off = ["false", "no", "off", "0"];
-    let asked = path(&flags.redis_tls).filter(|it| !off.iter().any(|off| it.as_os_str() == *off));
-    let (Some(_), Some(ca)) = (asked, path(&flags.redis_ca)) else { return Vec::new() };
+    let enabled =
+        flag_path(&flags.redis_tls).filter(|it| !off.iter().any(|off| it.as_os_str() == *off));
+    let (Some(_), Some(ca)) = (enabled, flag_path(&flags.redis_ca)) else { return Vec::new() };
     let files = TlsFiles {
         ca,
-        pair: path(&flags.redis_cert).zip(path(&flags.redis_key)),
+        pair: flag_path(&flags.redis_cert).zip(flag_path(&flags.redis_key)),
         server_name: flags.redis_tls_server_name.as_ref().map(|name| name.trim().to_owned()),
     };
     let settings = AccessSettings { tls: Some(files), ..AccessSettings::default() };
-    let errors = Access::open(settings).err().unwrap_or_default();
+    let errors = RedisAccess::open(settings).err().unwrap_or_default();
     errors.into_iter().map(|error| (error.flag, error.problem)).collect()
 }
 
 /// Checks that a directory is writable by creating and deleting a file.
-fn writable(dir: &Path) -> Result<(), String> {
-    let shown = dir.display();
-    let meta = std::fs::metadata(dir).map_err(|e| format!("cannot find {shown}: {e}"))?;
+fn check_writable(dir: &Path) -> Result<(), String> {
+    let display = dir.display();
+    let meta = std::fs::metadata(dir).map_err(|error| format!("cannot find {display}: {error}"))?;
     if !meta.is_dir() {
-        return Err(format!("{shown} is not a directory"));
+        return Err(format!("{display} is not a directory"));
     }
-    let trial = dir.join(format!(".redis-hive-trial-{}", std::process::id()));
+    let probe_file = dir.join(format!(".redis-hive-trial-{}", std::process::id()));
     // A process that died here may have left the file. In a container every process has the same id.
-    let _ = std::fs::remove_file(&trial);
-    std::fs::File::create_new(&trial).map_err(|e| format!("cannot write to {shown}: {e}"))?;
-    std::fs::remove_file(&trial).map_err(|e| format!("cannot delete in {shown}: {e}"))
+    let _ = std::fs::remove_file(&probe_file);
+    std::fs::File::create_new(&probe_file)
+        .map_err(|error| format!("cannot write to {display}: {error}"))?;
+    std::fs::remove_file(&probe_file)
+        .map_err(|error| format!("cannot delete in {display}: {error}"))
 }
 
-fn in_container() -> bool {
+fn is_in_container() -> bool {
     std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
-        || ["/.dockerenv", "/run/.containerenv"].iter().any(|mark| Path::new(mark).exists())
+        || ["/.dockerenv", "/run/.containerenv"]
+            .iter()
+            .any(|marker_file| Path::new(marker_file).exists())
 }
 
 #[cfg(test)]

@@ -7,70 +7,70 @@ use clap_mangen::Man;
 
 use super::EXIT_USAGE;
 use super::args::{Cli, CompletionsArgs, ManArgs};
-use super::fetch::Failure;
+use super::fetch::CommandError;
 
-const NAME: &str = "redis-hive";
+const PROGRAM_NAME: &str = "redis-hive";
 
 /// Prints the completion script of a shell.
-pub(super) fn completions(args: &CompletionsArgs) {
+pub(super) fn print_completions(args: &CompletionsArgs) {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), NAME, &mut script);
+    clap_complete::generate(args.shell, &mut Cli::command(), PROGRAM_NAME, &mut script);
     // The generator writes the dash in the program name in two ways, and then completes nothing
     // after a command (clap issue 6421).
     let script = String::from_utf8_lossy(&script).replace("redis__subcmd__hive", "redis__hive");
-    write(script.as_bytes());
+    write_stdout(script.as_bytes());
 }
 
 /// Prints a manual page.
-pub(super) fn man(args: &ManArgs) -> Result<(), Failure> {
-    write(&page(args.command.as_deref()).map_err(|why| (EXIT_USAGE, why))?);
+pub(super) fn print_man_page(args: &ManArgs) -> Result<(), CommandError> {
+    write_stdout(&render_man_page(args.command.as_deref()).map_err(|reason| (EXIT_USAGE, reason))?);
     Ok(())
 }
 
 /// The page of the program, or of a command under its full name.
-fn page(command: Option<&str>) -> Result<Vec<u8>, String> {
+fn render_man_page(command: Option<&str>) -> Result<Vec<u8>, String> {
     let mut cli = Cli::command().disable_help_subcommand(true);
     cli.build();
     let page = match command {
         None => cli.clone(),
         Some(name) => {
-            let found = cli.find_subcommand(name);
-            let found =
-                found.ok_or_else(|| format!("'{name}' is no command: see `redis-hive --help`"))?;
-            found.clone().version(env!("CARGO_PKG_VERSION"))
+            let subcommand = cli.find_subcommand(name);
+            let subcommand = subcommand
+                .ok_or_else(|| format!("'{name}' is no command: see `redis-hive --help`"))?;
+            subcommand.clone().version(env!("CARGO_PKG_VERSION"))
         }
     };
     // Roff joins consecutive lines, but examples must keep their lines.
-    let below = page.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let subcommands = page.has_subcommands();
+    let examples = page.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let has_subcommands = page.has_subcommands();
     let man = Man::new(page);
     let mut roff = Vec::new();
-    let written = man.render_title(&mut roff).and_then(|()| {
+    let result = man.render_title(&mut roff).and_then(|()| {
         man.render_name_section(&mut roff)?;
         man.render_synopsis_section(&mut roff)?;
         man.render_description_section(&mut roff)?;
         man.render_options_section(&mut roff)?;
-        if subcommands {
+        if has_subcommands {
             man.render_subcommands_section(&mut roff)?;
         }
-        roff.write_all(unfilled(&below).as_bytes())
+        roff.write_all(examples_section(&examples).as_bytes())
     });
-    written.map(|()| roff).map_err(|error| error.to_string())
+    result.map(|()| roff).map_err(|error| error.to_string())
 }
 
 /// A section that keeps its lines.
-fn unfilled(text: &str) -> String {
+fn examples_section(text: &str) -> String {
     let mut roff = ".SH EXAMPLES\n.nf\n".to_owned();
     for line in text.lines().filter(|line| *line != "Examples:") {
         // At the start of a line, a point or a quote would be a roff command.
-        let guard = if line.starts_with(['.', '\'']) { "\\&" } else { "" };
-        roff.push_str(&format!("{guard}{}\n", line.replace('\\', "\\e").replace('-', "\\-")));
+        let escape = if line.starts_with(['.', '\'']) { "\\&" } else { "" };
+        roff.push_str(&format!("{escape}{}\n", line.replace('\\', "\\e").replace('-', "\\-")));
     }
     roff.push_str(".fi\n");
     roff
 }
 
-fn write(text: &[u8]) {
+fn write_stdout(text: &[u8]) {
     // A closed pipe is not an error.
     let _ = std::io::stdout().lock().write_all(text);
 }
@@ -84,18 +84,19 @@ mod tests {
         let cli = Cli::command();
         let names = cli.get_subcommands().map(clap::Command::get_name);
         for name in names.map(Some).chain([None]) {
-            let page = page(name).expect("a page");
+            let page = render_man_page(name).expect("a page");
             let page = String::from_utf8(page).expect("text");
-            let title = name.map_or(NAME.to_owned(), |name| format!("{NAME}-{name}"));
+            let title =
+                name.map_or(PROGRAM_NAME.to_owned(), |name| format!("{PROGRAM_NAME}-{name}"));
             assert!(page.contains(&format!(".TH {title} 1")), "{title}: {page}");
             assert!(page.contains(".SH EXAMPLES\n.nf\n  redis\\-hive"), "{title}: {page}");
         }
-        assert!(page(Some("nonsense")).is_err());
-        assert!(page(Some("help")).is_err());
+        assert!(render_man_page(Some("nonsense")).is_err());
+        assert!(render_man_page(Some("help")).is_err());
     }
 
     #[test]
-    fn no_line_of_an_example_is_a_request() {
-        assert_eq!(unfilled("Examples:\n.x \\"), ".SH EXAMPLES\n.nf\n\\&.x \\e\n.fi\n");
+    fn no_line_of_an_example_is_a_roff_request() {
+        assert_eq!(examples_section("Examples:\n.x \\"), ".SH EXAMPLES\n.nf\n\\&.x \\e\n.fi\n");
     }
 }

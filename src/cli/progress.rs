@@ -3,65 +3,65 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use super::text::{WIDTH, bytes, clean, span};
+use super::text::{DEFAULT_WIDTH, format_bytes, format_millis, sanitize};
 
 /// One line that is rewritten on a terminal, or one line for each step in other outputs.
-pub(super) struct Progress {
-    live: bool,
-    since: Instant,
-    said: String,
+pub(super) struct ProgressReporter {
+    is_terminal: bool,
+    started_at: Instant,
+    last_step: String,
 }
 
-impl Progress {
+impl ProgressReporter {
     /// Starts the clock.
-    pub(super) fn new() -> Progress {
-        let live = io::stderr().is_terminal();
-        Progress { live, since: Instant::now(), said: String::new() }
+    pub(super) fn new() -> ProgressReporter {
+        let is_terminal = io::stderr().is_terminal();
+        ProgressReporter { is_terminal, started_at: Instant::now(), last_step: String::new() }
     }
 
     /// Shows a step. A step that was shown already is repeated on a terminal only, to update the time.
-    pub(super) fn step(&mut self, what: &str) {
-        let text = line(what, self.since.elapsed());
-        let shown = match self.live {
+    pub(super) fn show_step(&mut self, description: &str) {
+        let text = format_progress_line(description, self.started_at.elapsed());
+        let output = match self.is_terminal {
             true => format!("\r{text}\x1b[K"),
-            false if what == self.said => return,
+            false if description == self.last_step => return,
             false => format!("{text}\n"),
         };
-        what.clone_into(&mut self.said);
+        description.clone_into(&mut self.last_step);
         // A closed standard error is ignored.
-        let _ = io::stderr().write_all(shown.as_bytes());
+        let _ = io::stderr().write_all(output.as_bytes());
     }
 
     /// Shows how much was received or sent.
-    pub(super) fn count(&mut self, what: &str, count: u64) {
-        let size = bytes(rounded(count, self.live));
-        self.step(&format!("{what} {size}"));
+    pub(super) fn show_bytes(&mut self, description: &str, count: u64) {
+        let size = format_bytes(round_for_display(count, self.is_terminal));
+        self.show_step(&format!("{description} {size}"));
     }
 
     /// Clears the line before other output.
     pub(super) fn clear(&self) {
-        if self.live && !self.said.is_empty() {
+        if self.is_terminal && !self.last_step.is_empty() {
             let _ = io::stderr().write_all(b"\r\x1b[K");
         }
     }
 
     /// Time since the start.
     pub(super) fn elapsed(&self) -> Duration {
-        self.since.elapsed()
+        self.started_at.elapsed()
     }
 }
 
 /// The size to show: outside of a terminal each power of two once, from 1 MiB.
-fn rounded(count: u64, live: bool) -> u64 {
-    let shown = if live || count == 0 { count } else { 1 << count.ilog2() };
-    if shown < 1 << 20 { 0 } else { shown }
+fn round_for_display(count: u64, is_terminal: bool) -> u64 {
+    let rounded = if is_terminal || count == 0 { count } else { 1 << count.ilog2() };
+    if rounded < 1 << 20 { 0 } else { rounded }
 }
 
 /// A line that is short enough not to wrap, so that it can be overwritten.
-fn line(what: &str, since: Duration) -> String {
-    let ms = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-    let text = format!("... {}: {}", span(ms), clean(what));
-    text.chars().take(WIDTH - 1).collect()
+fn format_progress_line(description: &str, elapsed: Duration) -> String {
+    let ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+    let text = format!("... {}: {}", format_millis(ms), sanitize(description));
+    text.chars().take(DEFAULT_WIDTH - 1).collect()
 }
 
 #[cfg(test)]
@@ -69,17 +69,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_gets_few_lines_and_a_person_the_size() {
-        let mib = |count: u64, live| rounded(count << 20, live) >> 20;
+    fn sizes_are_rounded_unless_on_a_terminal() {
+        let mib = |count: u64, is_terminal| round_for_display(count << 20, is_terminal) >> 20;
         assert_eq!((mib(70, true), mib(70, false), mib(127, false)), (70, 64, 64));
-        assert_eq!(rounded(900, false), 0);
+        assert_eq!(round_for_display(900, false), 0);
     }
 
     #[test]
-    fn a_step_is_one_line_whatever_it_says() {
-        assert_eq!(line("waiting", Duration::from_millis(5_210)), "... 5.2 s: waiting");
-        let long = line(&"\x1b[2J\n".repeat(40), Duration::ZERO);
-        assert_eq!(long.chars().count(), WIDTH - 1);
+    fn a_step_is_always_one_line() {
+        assert_eq!(
+            format_progress_line("waiting", Duration::from_millis(5_210)),
+            "... 5.2 s: waiting"
+        );
+        let long = format_progress_line(&"\x1b[2J\n".repeat(40), Duration::ZERO);
+        assert_eq!(long.chars().count(), DEFAULT_WIDTH - 1);
         assert!(!long.contains(['\x1b', '\n']), "{long}");
     }
 }

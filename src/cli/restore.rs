@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::time::Duration;
 
-use hive_dataset::restore::api::PATH;
+use hive_dataset::restore::api::RESTORE_PATH;
 use hive_http::client;
-use hive_redis::rdb::check;
+use hive_redis::rdb::validate_rdb;
 use secrecy::SecretString;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -16,110 +16,116 @@ use tokio::task::spawn_blocking;
 use tokio::time::interval;
 
 use super::args::RestoreArgs;
-use super::fetch::{Failure, Fetched};
-use super::progress::Progress;
-use super::text::{WIDTH, wrap};
-use super::{EXIT_FAILED, EXIT_USAGE, ask, fetch, say};
+use super::fetch::{CommandError, FetchedResponse};
+use super::progress::ProgressReporter;
+use super::text::{DEFAULT_WIDTH, wrap};
+use super::{EXIT_FAILED, EXIT_USAGE, ask, fetch, print_line};
 
 /// How long a node may take to accept the connection and the request.
-const BEGIN_MAX: Duration = Duration::from_secs(10);
+const RESTORE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of one read from the file, and the number of reads ahead of the network.
-const PIECE: usize = 64 << 10;
-const PIECES: usize = 4;
+const UPLOAD_CHUNK_BYTES: usize = 64 << 10;
+const READ_AHEAD_CHUNKS: usize = 4;
 /// How often the progress is shown.
-const SHOW: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// A node sends the request to a replica, which does not send it on unless the master moves.
-const REDIRECTS: usize = 3;
+const MAX_RESTORE_REDIRECTS: usize = 3;
 /// What versions without this request do not do.
-const LACKS: &str = "restores no files";
+const RESTORE_UNSUPPORTED: &str = "restores no files";
 /// The content follows in pieces, when the node asks for it.
-const HEADERS: &str = "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\nConnection: close\r\n";
+const UPLOAD_HEADERS: &str =
+    "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\nConnection: close\r\n";
 
 /// Restores the file.
-pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
-    let secret = ask::secret(&args.change.hive)?;
-    let standard = args.file == Path::new("-");
-    if standard && io::stdin().is_terminal() {
-        let why = "name a file, or redirect standard input from one";
-        return Err((EXIT_USAGE, why.to_owned()));
+pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
+    let secret = ask::load_secret(&args.change.hive)?;
+    let from_stdin = args.file == Path::new("-");
+    if from_stdin && io::stdin().is_terminal() {
+        let reason = "name a file, or redirect standard input from one";
+        return Err((EXIT_USAGE, reason.to_owned()));
     }
-    if !standard {
-        let checked = File::open(&args.file).and_then(check);
-        let wrong = |error| format!("nothing was restored: {}: {error}", args.file.display());
-        checked.map_err(|error| (EXIT_FAILED, wrong(error)))?;
+    if !from_stdin {
+        let checked = File::open(&args.file).and_then(validate_rdb);
+        let describe_error =
+            |error| format!("nothing was restored: {}: {error}", args.file.display());
+        checked.map_err(|error| (EXIT_FAILED, describe_error(error)))?;
     }
-    let mut progress = Progress::new();
-    let sent = send(&args, secret.as_ref(), &mut progress).await;
+    let mut progress = ProgressReporter::new();
+    let result = send_restore(&args, secret.as_ref(), &mut progress).await;
     progress.clear();
-    wrap(&sent?, WIDTH).iter().for_each(|line| say(line));
-    say("next: `redis-hive status` shows when all nodes have the data");
+    wrap(&result?, DEFAULT_WIDTH).iter().for_each(|line| print_line(line));
+    print_line("next: `redis-hive status` shows when all nodes have the data");
     Ok(())
 }
 
 /// Sends the file to the node that can load it, and returns the result as a sentence.
-async fn send(
+async fn send_restore(
     args: &RestoreArgs,
     secret: Option<&SecretString>,
-    progress: &mut Progress,
-) -> Result<String, Failure> {
+    progress: &mut ProgressReporter,
+) -> Result<String, CommandError> {
     let name = args.file.file_name().map_or("standard input".into(), |name| name.to_string_lossy());
-    let given = [
+    let params = [
         ("hive", Some(&*args.hive)),
         ("file", Some(&*name)),
         ("discard", args.discard.then_some("yes")),
     ];
-    let path = ask::path(PATH, &given, &args.change);
-    let mut addr = fetch::normal(&args.change.hive.http);
-    for _ in 0..REDIRECTS {
-        let (mut answers, requests) = begin(&addr, &path, secret).await?;
-        match next(&addr, &mut answers, progress, "the node prepares itself").await? {
-            Some(Fetched { elsewhere: Some(node), .. }) => {
+    let path = ask::request_path(RESTORE_PATH, &params, &args.change);
+    let mut addr = fetch::normalize_addr(&args.change.hive.http);
+    for _ in 0..MAX_RESTORE_REDIRECTS {
+        let (mut reader, writer) = open_upload(&addr, &path, secret).await?;
+        match read_response(&addr, &mut reader, progress, "the node prepares itself").await? {
+            Some(FetchedResponse { redirect: Some(node), .. }) => {
                 addr = node;
-                progress.step(&format!("sending the file to {addr}"));
+                progress.show_step(&format!("sending the file to {addr}"));
             }
-            Some(Fetched { code: 100, .. }) => {
-                return upload(&args.file, &addr, answers, requests, progress).await;
+            Some(FetchedResponse { code: 100, .. }) => {
+                return upload(&args.file, &addr, reader, writer, progress).await;
             }
-            Some(fetched) => return fetch::outcome(&addr, &fetched, LACKS),
-            None => return Err(fetch::no_node(fetch::foreign(&addr))),
+            Some(response) => return fetch::parse_outcome(&addr, &response, RESTORE_UNSUPPORTED),
+            None => return Err(fetch::node_unavailable(fetch::not_a_node_message(&addr))),
         }
     }
     Err((EXIT_FAILED, "the nodes do not agree which one can load the file: try again".to_owned()))
 }
 
-type Answers = BufReader<OwnedReadHalf>;
+type ResponseReader = BufReader<OwnedReadHalf>;
 
-async fn begin(
+async fn open_upload(
     addr: &str,
     path: &str,
     secret: Option<&SecretString>,
-) -> Result<(Answers, OwnedWriteHalf), Failure> {
-    let first = format!("PUT {path} HTTP/1.1");
-    let opened = async { client::send(addr, &first, HEADERS, "", secret).await.map(Some) };
-    let opened = fetch::within(addr, BEGIN_MAX, opened).await.map_err(fetch::no_node)?;
-    let (answers, requests) = opened.into_split();
-    Ok((BufReader::new(answers), requests))
+) -> Result<(ResponseReader, OwnedWriteHalf), CommandError> {
+    let request_line = format!("PUT {path} HTTP/1.1");
+    let stream = async {
+        client::send_request(addr, &request_line, UPLOAD_HEADERS, "", secret).await.map(Some)
+    };
+    let stream = fetch::with_timeout(addr, RESTORE_CONNECT_TIMEOUT, stream)
+        .await
+        .map_err(fetch::node_unavailable)?;
+    let (reader, writer) = stream.into_split();
+    Ok((BufReader::new(reader), writer))
 }
 
 /// Waits for the next answer. The node has limits for everything that it does meanwhile.
-async fn next(
+async fn read_response(
     addr: &str,
-    answers: &mut Answers,
-    progress: &mut Progress,
-    what: &str,
-) -> Result<Option<Fetched>, Failure> {
-    let mut shown = interval(SHOW);
+    reader: &mut ResponseReader,
+    progress: &mut ProgressReporter,
+    description: &str,
+) -> Result<Option<FetchedResponse>, CommandError> {
+    let mut ticker = interval(PROGRESS_INTERVAL);
     // The first tick comes at once, and most answers do too.
-    shown.tick().await;
-    let answer = client::answer(answers);
-    tokio::pin!(answer);
+    ticker.tick().await;
+    let reply = client::read_response(reader);
+    tokio::pin!(reply);
     loop {
         tokio::select! {
-            answer = &mut answer => {
-                let broken = |error| (EXIT_FAILED, format!("the connection to {addr} broke: {error}"));
-                return answer.map_err(broken);
+            reply = &mut reply => {
+                let to_failure = |error| (EXIT_FAILED, format!("the connection to {addr} broke: {error}"));
+                return reply.map_err(to_failure);
             }
-            _ = shown.tick() => progress.step(what),
+            _ = ticker.tick() => progress.show_step(description),
         }
     }
 }
@@ -128,61 +134,62 @@ async fn next(
 async fn upload(
     file: &Path,
     addr: &str,
-    mut answers: Answers,
-    mut requests: OwnedWriteHalf,
-    progress: &mut Progress,
-) -> Result<String, Failure> {
-    let (to, mut pieces) = mpsc::channel(PIECES);
+    mut reader: ResponseReader,
+    mut writer: OwnedWriteHalf,
+    progress: &mut ProgressReporter,
+) -> Result<String, CommandError> {
+    let (sender, mut chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
     let path = file.to_owned();
-    let read = spawn_blocking(move || read(&path, &to));
-    let mut sent = 0;
-    let writing = async {
-        while let Some(piece) = pieces.recv().await {
-            let piece: Vec<u8> = piece;
-            requests.write_all(&client::piece(&piece)).await?;
-            sent += piece.len() as u64;
-            progress.count("sent", sent);
+    let read_result = spawn_blocking(move || read_file_chunks(&path, &sender));
+    let mut sent_bytes = 0;
+    let send_chunks = async {
+        while let Some(chunk) = chunks.recv().await {
+            let chunk: Vec<u8> = chunk;
+            writer.write_all(&client::encode_chunk(&chunk)).await?;
+            sent_bytes += chunk.len() as u64;
+            progress.show_bytes("sent", sent_bytes);
         }
         Ok::<_, io::Error>(())
     };
-    let early = tokio::select! {
-        answer = client::answer(&mut answers) => Some(answer),
+    let early_reply = tokio::select! {
+        reply = client::read_response(&mut reader) => Some(reply),
         // If the node closed the connection, its answer says why.
-        _ = writing => None,
+        _ = send_chunks => None,
     };
-    drop(pieces);
-    let answer = match early {
-        Some(answer) => answer.map_err(|error| (EXIT_FAILED, error.to_string()))?,
+    drop(chunks);
+    let reply = match early_reply {
+        Some(reply) => reply.map_err(|error| (EXIT_FAILED, error.to_string()))?,
         None => {
             // Without the last piece the node discards the file.
-            let read = read.await.map_err(io::Error::other).and_then(|read| read);
-            read.map_err(|error| (EXIT_FAILED, format!("{}: {error}", file.display())))?;
+            let read_result =
+                read_result.await.map_err(io::Error::other).and_then(|read_result| read_result);
+            read_result.map_err(|error| (EXIT_FAILED, format!("{}: {error}", file.display())))?;
             // An error shows in the answer too.
-            let _ = requests.write_all(&client::piece(&[])).await;
-            next(addr, &mut answers, progress, "Redis loads the file").await?
+            let _ = writer.write_all(&client::encode_chunk(&[])).await;
+            read_response(addr, &mut reader, progress, "Redis loads the file").await?
         }
     };
-    match answer {
-        Some(fetched) => fetch::outcome(addr, &fetched, LACKS),
+    match reply {
+        Some(response) => fetch::parse_outcome(addr, &response, RESTORE_UNSUPPORTED),
         None => {
-            let why = format!(
+            let reason = format!(
                 "{addr} ended before it reported a result: ask another node with `redis-hive status`"
             );
-            Err((EXIT_FAILED, why))
+            Err((EXIT_FAILED, reason))
         }
     }
 }
 
-fn read(path: &Path, to: &mpsc::Sender<Vec<u8>>) -> io::Result<()> {
+fn read_file_chunks(path: &Path, sender: &mpsc::Sender<Vec<u8>>) -> io::Result<()> {
     let mut file: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
         false => Box::new(File::open(path)?),
     };
     loop {
-        let mut piece = vec![0; PIECE];
-        let count = file.read(&mut piece)?;
-        piece.truncate(count);
-        if count == 0 || to.blocking_send(piece).is_err() {
+        let mut chunk = vec![0; UPLOAD_CHUNK_BYTES];
+        let count = file.read(&mut chunk)?;
+        chunk.truncate(count);
+        if count == 0 || sender.blocking_send(chunk).is_err() {
             return Ok(());
         }
     }

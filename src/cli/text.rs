@@ -5,27 +5,29 @@ use std::io::{self, IsTerminal};
 use rustix::termios::tcgetwinsize;
 
 /// Width that every terminal has.
-pub(super) const WIDTH: usize = 80;
+pub(super) const DEFAULT_WIDTH: usize = 80;
 /// Its height.
-const HEIGHT: usize = 24;
+const DEFAULT_HEIGHT: usize = 24;
 
 /// Width and height of the terminal on standard output, as far as they are known.
-pub(super) fn terminal() -> (usize, usize) {
+pub(super) fn terminal_size() -> (usize, usize) {
     let size = tcgetwinsize(io::stdout()).ok();
-    let known = |count: u16, usual| if count == 0 { usual } else { usize::from(count) };
-    size.map_or((WIDTH, HEIGHT), |it| (known(it.ws_col, WIDTH), known(it.ws_row, HEIGHT)))
+    let or_default = |count: u16, default| if count == 0 { default } else { usize::from(count) };
+    size.map_or((DEFAULT_WIDTH, DEFAULT_HEIGHT), |it| {
+        (or_default(it.ws_col, DEFAULT_WIDTH), or_default(it.ws_row, DEFAULT_HEIGHT))
+    })
 }
 
 /// Whether to use colours on this stream: it is a terminal, and `NO_COLOR` is not set.
-pub(super) fn colours(stream: &impl IsTerminal) -> bool {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let dumb = set("TERM").is_some_and(|term| term == "dumb");
-    stream.is_terminal() && set("NO_COLOR").is_none() && !dumb
+pub(super) fn use_colours(stream: &impl IsTerminal) -> bool {
+    let env_value = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let dumb = env_value("TERM").is_some_and(|term| term == "dumb");
+    stream.is_terminal() && env_value("NO_COLOR").is_none() && !dumb
 }
 
 /// The style of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Style {
+pub(super) enum TextStyle {
     /// No style.
     Plain,
     /// A problem.
@@ -33,36 +35,36 @@ pub(super) enum Style {
     /// A good state.
     Good,
     /// A doubtful state.
-    Odd,
+    Warning,
     /// A heading.
     Bold,
     /// Less important text.
     Faint,
 }
 
-impl Style {
+impl TextStyle {
     /// The text with the codes of the style, if colours are on.
     pub(super) fn paint(self, text: &str, colours: bool) -> String {
         let code = match self {
             _ if !colours || text.is_empty() => return text.to_owned(),
-            Style::Plain => return text.to_owned(),
-            Style::Bad => "31",
-            Style::Good => "32",
-            Style::Odd => "33",
-            Style::Bold => "1",
-            Style::Faint => "2",
+            TextStyle::Plain => return text.to_owned(),
+            TextStyle::Bad => "31",
+            TextStyle::Good => "32",
+            TextStyle::Warning => "33",
+            TextStyle::Bold => "1",
+            TextStyle::Faint => "2",
         };
         format!("\x1b[{code}m{text}\x1b[0m")
     }
 }
 
 /// Replaces control characters, so that text from the network cannot control the terminal.
-pub(super) fn clean(text: &str) -> String {
+pub(super) fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
 /// Cuts a line that is too long.
-pub(super) fn fit(text: &str, width: usize) -> String {
+pub(super) fn truncate_line(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }
@@ -73,9 +75,9 @@ pub(super) fn fit(text: &str, width: usize) -> String {
 /// long. Returns at least one line.
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
-    for word in text.split_whitespace().flat_map(|word| pieces(word, width)) {
-        let room = lines.last().map_or(0, |line| line.chars().count());
-        if room > 0 && room + 1 + word.chars().count() > width {
+    for word in text.split_whitespace().flat_map(|word| split_word(word, width)) {
+        let line_len = lines.last().map_or(0, |line| line.chars().count());
+        if line_len > 0 && line_len + 1 + word.chars().count() > width {
             lines.push(String::new());
         }
         if let Some(line) = lines.last_mut() {
@@ -89,32 +91,34 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Wraps a text behind a label. `indent` is the column of the text in all lines.
-pub(super) fn hang(label: &str, indent: usize, text: &str, width: usize) -> Vec<String> {
-    let lines = wrap(&clean(text), width.saturating_sub(indent)).into_iter().enumerate();
-    lines.map(|(at, line)| format!("{:indent$}{line}", if at == 0 { label } else { "" })).collect()
+pub(super) fn wrap_with_label(label: &str, indent: usize, text: &str, width: usize) -> Vec<String> {
+    let lines = wrap(&sanitize(text), width.saturating_sub(indent)).into_iter().enumerate();
+    lines
+        .map(|(index, line)| format!("{:indent$}{line}", if index == 0 { label } else { "" }))
+        .collect()
 }
 
 /// Splits a word into parts of at most `width` characters.
-fn pieces(word: &str, width: usize) -> Vec<String> {
-    let letters: Vec<char> = word.chars().collect();
-    letters.chunks(width.max(1)).map(|part| part.iter().collect()).collect()
+fn split_word(word: &str, width: usize) -> Vec<String> {
+    let chars: Vec<char> = word.chars().collect();
+    chars.chunks(width.max(1)).map(|part| part.iter().collect()).collect()
 }
 
 /// Formats a size: `100 B`, `1.5 KiB`, `12 MiB`.
-pub(super) fn bytes(count: u64) -> String {
+pub(super) fn format_bytes(count: u64) -> String {
     let units = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let fits = |power: u32| count >> (10 * power) < 1024;
     let Some(power) = (1..=6).find(|power| fits(*power)).filter(|_| count >= 1024) else {
         return format!("{count} B");
     };
     let unit = units.get(power as usize - 1).unwrap_or(&"EiB");
-    let whole = count >> (10 * power);
+    let integer = count >> (10 * power);
     let tenth = ((count >> (10 * (power - 1))) & 1023) * 10 / 1024;
-    if whole < 10 { format!("{whole}.{tenth} {unit}") } else { format!("{whole} {unit}") }
+    if integer < 10 { format!("{integer}.{tenth} {unit}") } else { format!("{integer} {unit}") }
 }
 
 /// Formats a duration: `87 ms`, `5.2 s`, `12 min`, `3 h`.
-pub(super) fn span(ms: u64) -> String {
+pub(super) fn format_millis(ms: u64) -> String {
     match ms {
         0..1000 => format!("{ms} ms"),
         1000..60_000 => format!("{}.{} s", ms / 1000, ms % 1000 / 100),
@@ -136,24 +140,32 @@ mod tests {
     }
 
     #[test]
-    fn a_label_stands_before_the_first_line_alone() {
-        assert_eq!(hang("so: ", 6, "one two\x1b", 10), ["so:   one", "      two?"]);
+    fn only_the_first_line_has_the_label() {
+        assert_eq!(wrap_with_label("so: ", 6, "one two\x1b", 10), ["so:   one", "      two?"]);
     }
 
     #[test]
     fn amounts_are_short() {
-        let told: Vec<String> =
-            [0, 1023, 1024, 1536, 10 << 20, 1 << 50, u64::MAX].map(bytes).into();
-        assert_eq!(told, ["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "10 MiB", "1.0 PiB", "15 EiB"]);
-        assert_eq!([87, 5_210, 720_000, 10_800_000].map(span), ["87 ms", "5.2 s", "12 min", "3 h"]);
+        let formatted: Vec<String> =
+            [0, 1023, 1024, 1536, 10 << 20, 1 << 50, u64::MAX].map(format_bytes).into();
+        assert_eq!(
+            formatted,
+            ["0 B", "1023 B", "1.0 KiB", "1.5 KiB", "10 MiB", "1.0 PiB", "15 EiB"]
+        );
+        assert_eq!(
+            [87, 5_210, 720_000, 10_800_000].map(format_millis),
+            ["87 ms", "5.2 s", "12 min", "3 h"]
+        );
     }
 
     #[test]
     fn a_style_is_nothing_without_colours() {
-        assert_eq!(Style::Bad.paint("x", true), "\x1b[31mx\x1b[0m");
-        for style in [Style::Bad, Style::Good, Style::Odd, Style::Bold, Style::Faint] {
+        assert_eq!(TextStyle::Bad.paint("x", true), "\x1b[31mx\x1b[0m");
+        for style in
+            [TextStyle::Bad, TextStyle::Good, TextStyle::Warning, TextStyle::Bold, TextStyle::Faint]
+        {
             assert_eq!(style.paint("x", false), "x");
         }
-        assert_eq!(clean("\x1b[2J\n"), "?[2J?");
+        assert_eq!(sanitize("\x1b[2J\n"), "?[2J?");
     }
 }

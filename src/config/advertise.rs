@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use hive_net::is_local;
+use hive_net::is_local_ip;
 
 /// The IPv4 routes of this machine, as the kernel prints them.
-const ROUTES: &str = "/proc/net/fib_trie";
+const FIB_TRIE_PATH: &str = "/proc/net/fib_trie";
 
 /// The one address in `listed` that belongs to this machine, otherwise the source address of the
 /// default route; `None` if there is neither.
@@ -14,13 +14,13 @@ const ROUTES: &str = "/proc/net/fib_trie";
 /// `listed` has the addresses from DNS and the fixed peers. If two of them are local (dual stack,
 /// or several nodes on one machine), they are ignored. Nothing is sent, and the call takes
 /// microseconds.
-pub fn advertised(listed: &[IpAddr]) -> Option<IpAddr> {
+pub fn choose_advertised_ip(listed: &[IpAddr]) -> Option<IpAddr> {
     let mut local: Vec<IpAddr> =
-        listed.iter().map(IpAddr::to_canonical).filter(|ip| is_local(*ip)).collect();
+        listed.iter().map(IpAddr::to_canonical).filter(|ip| is_local_ip(*ip)).collect();
     local.sort_unstable();
     local.dedup();
     match local.as_slice() {
-        [one] => Some(*one),
+        [only] => Some(*only),
         _ => default_route_address(),
     }
 }
@@ -34,9 +34,9 @@ pub fn default_route_address() -> Option<IpAddr> {
         (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
         (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()),
     ];
-    targets.into_iter().find_map(|(from, to)| {
-        let socket = UdpSocket::bind(SocketAddr::new(from, 0)).ok()?;
-        socket.connect(SocketAddr::new(to, 9)).ok()?;
+    targets.into_iter().find_map(|(source, target)| {
+        let socket = UdpSocket::bind(SocketAddr::new(source, 0)).ok()?;
+        socket.connect(SocketAddr::new(target, 9)).ok()?;
         let ip = socket.local_addr().ok()?.ip();
         (!ip.is_unspecified()).then_some(ip)
     })
@@ -45,22 +45,23 @@ pub fn default_route_address() -> Option<IpAddr> {
 /// Whether other nodes could reach this machine at several IPv4 addresses. If not, the address of the
 /// default route is right, whatever DNS lists.
 pub fn has_several_addresses() -> bool {
-    std::fs::read_to_string(ROUTES).is_ok_and(|routes| own_addresses(&routes).len() > 1)
+    std::fs::read_to_string(FIB_TRIE_PATH)
+        .is_ok_and(|routes| parse_local_addresses(&routes).len() > 1)
 }
 
-/// The addresses of this machine among these [`ROUTES`], without those of loopback.
-fn own_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
-    let mut own = BTreeSet::new();
+/// The addresses of this machine among these [`FIB_TRIE_PATH`], without those of loopback.
+fn parse_local_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
+    let mut addresses = BTreeSet::new();
     let mut prefix: Option<Ipv4Addr> = None;
     for line in routes.lines().map(str::trim) {
         match line.strip_prefix("|-- ") {
             Some(address) => prefix = address.parse().ok(),
-            None if line == "/32 host LOCAL" => own.extend(prefix),
+            None if line == "/32 host LOCAL" => addresses.extend(prefix),
             None => {}
         }
     }
-    own.retain(|ip| !ip.is_loopback());
-    own
+    addresses.retain(|ip| !ip.is_loopback());
+    addresses
 }
 
 #[cfg(test)]
@@ -74,7 +75,7 @@ mod tests {
     #[test]
     fn the_one_local_address_in_the_answer_is_ours() {
         let listed = [ip("192.0.2.7"), ip("127.0.0.5"), ip("192.0.2.8")];
-        assert_eq!(advertised(&listed), Some(ip("127.0.0.5")));
+        assert_eq!(choose_advertised_ip(&listed), Some(ip("127.0.0.5")));
     }
 
     #[test]
@@ -94,14 +95,20 @@ mod tests {
         /32 host LOCAL
 ";
         let [overlay, gateway] = [Ipv4Addr::new(10, 0, 1, 3), Ipv4Addr::new(172, 18, 0, 3)];
-        assert_eq!(own_addresses(&routes.repeat(2)), BTreeSet::from([overlay, gateway]));
-        let real = std::fs::read_to_string(ROUTES).expect("the kernel lists its routes");
-        assert!(own_addresses(&real).into_iter().all(|ip| is_local(ip.into())), "{real}");
+        assert_eq!(parse_local_addresses(&routes.repeat(2)), BTreeSet::from([overlay, gateway]));
+        let real = std::fs::read_to_string(FIB_TRIE_PATH).expect("the kernel lists its routes");
+        assert!(
+            parse_local_addresses(&real).into_iter().all(|ip| is_local_ip(ip.into())),
+            "{real}"
+        );
     }
 
     #[test]
     fn two_local_addresses_decide_nothing() {
-        assert_eq!(advertised(&[ip("127.0.0.5"), ip("127.0.0.6")]), default_route_address());
-        assert_eq!(advertised(&[]), default_route_address());
+        assert_eq!(
+            choose_advertised_ip(&[ip("127.0.0.5"), ip("127.0.0.6")]),
+            default_route_address()
+        );
+        assert_eq!(choose_advertised_ip(&[]), default_route_address());
     }
 }

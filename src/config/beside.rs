@@ -7,10 +7,10 @@ use clap::Args;
 use hive_secrets::SecretSource;
 
 use crate::flags::{ForwardingFlags, ProcessFlags};
-use crate::read::Reader;
+use crate::read::FlagReader;
 use crate::{ConfigErrors, Forwarding, Outside, ProcessConfig, relations, values};
 
-/// The flags as text, which [`BesideConfig::from_flags`] validates.
+/// The flags as text, which [`AppProxyConfig::from_flags`] validates.
 #[derive(Args, Clone, Debug)]
 pub struct BesideFlags {
     /// Name of the headless Service that lists all nodes, in DNS or /etc/hosts; may be repeated
@@ -67,7 +67,7 @@ pub struct BesideFlags {
 
 /// The settings of a proxy beside an application: every value is in range.
 #[derive(Clone, Debug)]
-pub struct BesideConfig {
+pub struct AppProxyConfig {
     /// Headless Services that list the nodes, as given.
     pub services: Vec<String>,
     /// HTTP addresses of fixed nodes.
@@ -94,7 +94,7 @@ pub struct BesideConfig {
     pub process: ProcessConfig,
 }
 
-impl BesideConfig {
+impl AppProxyConfig {
     /// Validates the flags. The second value contains warnings.
     ///
     /// # Errors
@@ -103,32 +103,32 @@ impl BesideConfig {
     pub fn from_flags(
         flags: &BesideFlags,
         outside: &Outside,
-    ) -> Result<(BesideConfig, Vec<String>), ConfigErrors> {
-        let mut read = Reader::new::<BesideFlags>(outside);
-        let http_port = read.port("--http-port", &flags.http_port);
-        let listen = read.text("--listen", &flags.listen);
-        let listen = read.socket("--listen", &listen, Some(6379));
+    ) -> Result<(AppProxyConfig, Vec<String>), ConfigErrors> {
+        let mut reader = FlagReader::new::<BesideFlags>(outside);
+        let http_port = reader.port("--http-port", &flags.http_port);
+        let listen = reader.text("--listen", &flags.listen);
+        let listen = reader.socket_addr("--listen", &listen, Some(6379));
         let http_listen = flags.http_listen.as_ref().and_then(|text| match text.parse() {
             Ok(port @ 1_u16..) => Some(SocketAddr::from(([127, 0, 0, 1], port))),
-            _ => read.socket("--http-listen", text, None),
+            _ => reader.socket_addr("--http-listen", text, None),
         });
-        let mut time = |flag, text: &str, least| {
-            read.duration(flag, text, Duration::from_millis(least)..=values::HOUR)
+        let mut duration = |flag, text: &str, min_ms| {
+            reader.duration(flag, text, Duration::from_millis(min_ms)..=values::HOUR)
         };
-        let peer_timeout = time("--peer-timeout", &flags.peer_timeout, 20);
-        let hold_timeout = time("--hold-timeout", &flags.hold_timeout, 0);
-        let drain_timeout = time("--drain-timeout", &flags.drain_timeout, 0);
-        let config = BesideConfig {
-            services: values::services(&mut read, &flags.service),
-            peers: values::peers(&mut read, &flags.peer, http_port)
+        let peer_timeout = duration("--peer-timeout", &flags.peer_timeout, 20);
+        let hold_timeout = duration("--hold-timeout", &flags.hold_timeout, 0);
+        let drain_timeout = duration("--drain-timeout", &flags.drain_timeout, 0);
+        let config = AppProxyConfig {
+            services: values::parse_services(&mut reader, &flags.service),
+            peers: values::parse_peers(&mut reader, &flags.peer, http_port)
                 .into_iter()
                 .map(|peer| SocketAddr::new(peer.ip, peer.port))
                 .collect(),
             listen: listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 6379))),
             http_listen,
             http_port,
-            secrets: values::secrets(
-                &mut read,
+            secrets: values::parse_secrets(
+                &mut reader,
                 ["--client-secret-file", "HIVE_CLIENT_SECRET"],
                 &flags.client_secret_file,
                 &outside.client_secret,
@@ -136,13 +136,13 @@ impl BesideConfig {
             peer_timeout,
             hold_timeout,
             drain_timeout,
-            forwarding: values::forwarding(&mut read, &flags.forwarding, outside),
-            max_clients: read.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
-            process: values::process(&mut read, &flags.process, outside),
+            forwarding: values::parse_forwarding(&mut reader, &flags.forwarding, outside),
+            max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
+            process: values::parse_process_config(&mut reader, &flags.process, outside),
         };
-        let nobody = config.services.is_empty() && config.peers.is_empty();
-        relations::somebody_to_ask(&mut read, nobody);
-        let Reader { errors, warnings, .. } = read;
+        let has_no_peers = config.services.is_empty() && config.peers.is_empty();
+        relations::require_service_or_peer(&mut reader, has_no_peers);
+        let FlagReader { errors, warnings, .. } = reader;
         if errors.is_empty() { Ok((config, warnings)) } else { Err(ConfigErrors(errors)) }
     }
 }

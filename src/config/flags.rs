@@ -1,4 +1,4 @@
-//! The flags of `run` and `check`. All values are strings, which [`crate::Config::from_flags`] parses: clap would
+//! The flags of `run` and `check`. All values are strings, which [`crate::BincodeConfig::from_flags`] parses: clap would
 //! stop at the first invalid value, but users want to see all errors at once.
 
 use clap::Args;

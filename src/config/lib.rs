@@ -20,19 +20,19 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use advertise::{advertised, default_route_address, has_several_addresses};
-pub use beside::{BesideConfig, BesideFlags};
+pub use advertise::{choose_advertised_ip, default_route_address, has_several_addresses};
+pub use beside::{AppProxyConfig, BesideFlags};
 pub use flags::{Flags, ForwardingFlags, ProcessFlags};
 use hive_election::{Member, NodeId, Place};
 use hive_redis::client::TlsFiles;
 pub use hive_redis::rdb::Rescue;
 use hive_secrets::SecretSource;
 pub use outside::{GivenSecret, Outside};
-use read::Reader;
-pub use read::{ConfigError, parse_duration, parse_size, show_duration, variable};
+use read::FlagReader;
+pub use read::{ConfigError, env_var_name, format_duration, parse_duration, parse_size};
 use secrecy::SecretString;
 pub use standby::Standby;
-pub use variables::{is_quoted, quoted, unknown};
+pub use variables::{is_quoted, quoted_variable_warnings, unknown_variable_warnings};
 
 /// The name of a hive if neither `--name` nor `--service` is given.
 pub const DEFAULT_NAME: &str = "redis-hive";
@@ -44,7 +44,7 @@ pub struct Config {
     pub services: Vec<String>,
     /// Fixed peers.
     pub peers: Vec<NodeId>,
-    /// `--advertise`, else `POD_IP`. `None`: call [`advertised`] after the first DNS answer.
+    /// `--advertise`, else `POD_IP`. `None`: call [`choose_advertised_ip`] after the first DNS answer.
     pub advertise: Option<IpAddr>,
     /// Address of the listeners. `::` accepts IPv6 and IPv4, and becomes 0.0.0.0 on machines
     /// without IPv6.
@@ -221,8 +221,8 @@ pub struct ConfigErrors(pub Vec<ConfigError>);
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().enumerate().try_for_each(|(at, error)| {
-            if at > 0 {
+        self.0.iter().enumerate().try_for_each(|(index, error)| {
+            if index > 0 {
                 f.write_str("\n")?;
             }
             error.fmt(f)
@@ -235,14 +235,14 @@ impl std::error::Error for ConfigErrors {}
 impl Config {
     /// The ports of all listeners, each with its flag.
     pub fn ports(&self) -> Vec<(&'static str, u16)> {
-        let always = [
+        let required = [
             ("--peer-port", self.peer_port),
             ("--proxy-port", self.proxy_port),
             ("--http-port", self.http_port),
         ];
-        let read = self.read_port.map(|port| ("--read-port", port));
+        let read_port = self.read_port.map(|port| ("--read-port", port));
         let sentinel = self.sentinel.as_ref().map(|sentinel| ("--sentinel-port", sentinel.port));
-        always.into_iter().chain(read).chain(sentinel).collect()
+        required.into_iter().chain(read_port).chain(sentinel).collect()
     }
 
     /// Whether clients of Redis Sentinel connect to the master's Redis itself.
@@ -261,87 +261,87 @@ impl Config {
     ///
     /// All errors. Each names its flag and how to correct it.
     pub fn from_flags(flags: &Flags, outside: &Outside) -> Result<Checked, ConfigErrors> {
-        let mut read = Reader::new::<Flags>(outside);
-        let timing = values::timing(&mut read, flags);
-        let peer_port = read.port("--peer-port", &flags.peer_port);
-        let redis = values::redis_address(&mut read, flags);
-        let username = read.optional("--redis-username", flags.redis_username.as_ref());
+        let mut reader = FlagReader::new::<Flags>(outside);
+        let timing = values::parse_timing(&mut reader, flags);
+        let peer_port = reader.port("--peer-port", &flags.peer_port);
+        let redis = values::parse_redis_address(&mut reader, flags);
+        let username = reader.optional("--redis-username", flags.redis_username.as_ref());
         let config = Config {
-            services: values::services(&mut read, &flags.service),
-            peers: values::peers(&mut read, &flags.peer, peer_port),
-            advertise: values::advertise_given(&mut read, flags, outside),
-            bind: values::bind(&mut read, flags),
+            services: values::parse_services(&mut reader, &flags.service),
+            peers: values::parse_peers(&mut reader, &flags.peer, peer_port),
+            advertise: values::parse_advertise(&mut reader, flags, outside),
+            bind: values::parse_bind(&mut reader, flags),
             peer_port,
-            proxy_port: read.port("--proxy-port", &flags.proxy_port),
-            read_port: read.port_or_off("--read-port", &flags.read_port),
-            http_port: read.port("--http-port", &flags.http_port),
+            proxy_port: reader.port("--proxy-port", &flags.proxy_port),
+            read_port: reader.port_or_off("--read-port", &flags.read_port),
+            http_port: reader.port("--http-port", &flags.http_port),
             redis,
-            redis_memory_limit: read.size(
+            redis_memory_limit: reader.size(
                 "--redis-memory-limit",
                 &flags.redis_memory_limit,
                 0..=u64::MAX,
             ),
             redis_username: username.map(str::to_owned),
-            redis_password: values::password(&mut read, outside),
-            redis_password_file: read
+            redis_password: values::parse_redis_password(&mut reader, outside),
+            redis_password_file: reader
                 .file("--redis-password-file", flags.redis_password_file.as_ref()),
-            redis_tls: tls::redis_tls(&mut read, flags, outside),
-            secrets: values::secrets(
-                &mut read,
+            redis_tls: tls::parse_redis_tls(&mut reader, flags, outside),
+            secrets: values::parse_secrets(
+                &mut reader,
                 ["--secret-file", "HIVE_SECRET"],
                 &flags.secret_file,
                 &outside.secret,
             ),
-            client_secrets: values::secrets(
-                &mut read,
+            client_secrets: values::parse_secrets(
+                &mut reader,
                 ["--client-secret-file", "HIVE_CLIENT_SECRET"],
                 &flags.client_secret_file,
                 &outside.client_secret,
             ),
-            view_secrets: values::secrets(
-                &mut read,
+            view_secrets: values::parse_secrets(
+                &mut reader,
                 ["--view-secret-file", "HIVE_VIEW_SECRET"],
                 &flags.view_secret_file,
                 &outside.view_secret,
             ),
-            name: values::name(&mut read, flags),
+            name: values::parse_hive_name(&mut reader, flags),
             timing,
-            priority: read.number("--priority", &flags.priority, 0..=1_000_000),
-            quorum: read.number("--quorum", &flags.quorum, 1..=1001),
-            member_name: members::own_name(&mut read, flags, outside),
-            place: members::place(&mut read, flags),
-            members: members::members(&mut read, flags),
-            min_replicas: read.number(
+            priority: reader.number("--priority", &flags.priority, 0..=1_000_000),
+            quorum: reader.number("--quorum", &flags.quorum, 1..=1001),
+            member_name: members::parse_member_name(&mut reader, flags, outside),
+            place: members::parse_place(&mut reader, flags),
+            members: members::parse_members(&mut reader, flags),
+            min_replicas: reader.number(
                 "--min-replicas-to-write",
                 &flags.min_replicas_to_write,
                 0..=1000,
             ),
-            sync_replicas: read.number("--sync-replicas", &flags.sync_replicas, 0..=1000),
-            sync_preferred: !read.either(
+            sync_replicas: reader.number("--sync-replicas", &flags.sync_replicas, 0..=1000),
+            sync_preferred: !reader.is_first_choice(
                 "--sync-mode",
                 &flags.sync_mode,
                 ["required", "preferred"],
             ),
-            sync_reads: !read.either("--sync-reads", &flags.sync_reads, ["off", "on"]),
-            rescue: values::rescue(&mut read, flags, outside),
-            restore_from: values::restore_from(&mut read, flags),
-            standby: standby::standby(&mut read, flags),
-            backup: values::backup(&mut read, flags),
-            witness: read.yes("--witness", flags.witness.as_ref()),
-            forwarding: values::forwarding(&mut read, &flags.forwarding, outside),
-            max_clients: read.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
-            max_clients_per_user: read.number(
+            sync_reads: !reader.is_first_choice("--sync-reads", &flags.sync_reads, ["off", "on"]),
+            rescue: values::parse_rescue(&mut reader, flags, outside),
+            restore_from: values::parse_restore_from(&mut reader, flags),
+            standby: standby::parse_standby(&mut reader, flags),
+            backup: values::parse_backup(&mut reader, flags),
+            witness: reader.boolean("--witness", flags.witness.as_ref()),
+            forwarding: values::parse_forwarding(&mut reader, &flags.forwarding, outside),
+            max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
+            max_clients_per_user: reader.number(
                 "--max-clients-per-user",
                 &flags.max_clients_per_user,
                 0..=1_000_000,
             ) as usize,
-            sentinel: values::sentinel(&mut read, flags),
-            process: values::process(&mut read, &flags.process, outside),
+            sentinel: values::parse_sentinel(&mut reader, flags),
+            process: values::parse_process_config(&mut reader, &flags.process, outside),
         };
-        relations::judge(&mut read, &config);
-        members::judge(&mut read, &config);
-        standby::judge(&mut read, &config);
-        let Reader { errors, warnings, .. } = read;
+        relations::validate_flag_relations(&mut reader, &config);
+        members::validate_members(&mut reader, &config);
+        standby::validate_standby(&mut reader, &config);
+        let FlagReader { errors, warnings, .. } = reader;
         if errors.is_empty() { Ok(Checked { config, warnings }) } else { Err(ConfigErrors(errors)) }
     }
 }

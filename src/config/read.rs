@@ -27,7 +27,7 @@ impl fmt::Display for ConfigError {
 }
 
 /// The environment variable of a flag, which may lack its dashes.
-pub fn variable(flag: &str) -> String {
+pub fn env_var_name(flag: &str) -> String {
     format!("HIVE_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase())
 }
 
@@ -46,13 +46,13 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         _ => return None,
     };
     let seconds = number.parse::<f64>().ok()? * unit_s;
-    let whole_ms = (seconds * 1000.0).round();
-    (whole_ms <= 365.0 * 86_400_000.0).then(|| Duration::from_millis(whole_ms as u64))
+    let rounded_ms = (seconds * 1000.0).round();
+    (rounded_ms <= 365.0 * 86_400_000.0).then(|| Duration::from_millis(rounded_ms as u64))
 }
 
 /// Writes a duration in the form that [`parse_duration`] reads.
-pub fn show_duration(span: Duration) -> String {
-    let ms = span.as_millis();
+pub fn format_duration(duration: Duration) -> String {
+    let ms = duration.as_millis();
     match ms {
         0 => "0s".to_owned(),
         _ if ms.is_multiple_of(60_000) => format!("{}m", ms / 60_000),
@@ -100,7 +100,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
 
 /// Reads values one by one. A value that cannot be read is recorded as an error and replaced by the
 /// default.
-pub(super) struct Reader<'a> {
+pub(super) struct FlagReader<'a> {
     /// The flags (without dashes) whose value came from the environment.
     from_env: &'a BTreeSet<String>,
     /// Of these, the ones with quotes around their value.
@@ -113,15 +113,15 @@ pub(super) struct Reader<'a> {
     pub warnings: Vec<String>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> FlagReader<'a> {
     /// For these flags.
-    pub fn new<F: Args>(outside: &'a Outside) -> Reader<'a> {
+    pub fn new<F: Args>(outside: &'a Outside) -> FlagReader<'a> {
         let command = F::augment_args(clap::Command::new(""));
         let defaults = command.get_arguments().filter_map(|flag| {
             let default = flag.get_default_values().first()?.to_str()?;
             Some((flag.get_long()?.to_owned(), default.to_owned()))
         });
-        Reader {
+        FlagReader {
             from_env: &outside.from_env,
             quoted: &outside.quoted,
             defaults: defaults.collect(),
@@ -131,30 +131,30 @@ impl<'a> Reader<'a> {
     }
 
     /// Records an error. It names the variable, if the value came from there.
-    pub fn error(&mut self, flag: &'static str, problem: impl Into<String>) {
+    pub fn add_error(&mut self, flag: &'static str, problem: impl Into<String>) {
         let mut problem = problem.into();
-        if self.is_env(flag) {
+        if self.is_from_env(flag) {
             let quoted = self.quoted.contains(flag.trim_start_matches('-'));
-            let cure = if quoted { ": remove the quotes" } else { "" };
-            problem.push_str(&format!(" (from {}{cure})", variable(flag)));
+            let advice = if quoted { ": remove the quotes" } else { "" };
+            problem.push_str(&format!(" (from {}{advice})", env_var_name(flag)));
         }
         self.errors.push(ConfigError { flag, problem });
     }
 
     /// Whether the flag's value came from its environment variable.
-    pub fn is_env(&self, flag: &str) -> bool {
+    pub fn is_from_env(&self, flag: &str) -> bool {
         self.from_env.contains(flag.trim_start_matches('-'))
     }
 
     /// The default of a flag, as a user would write it.
-    pub fn default(&self, flag: &str) -> &str {
+    pub fn default_value(&self, flag: &str) -> &str {
         self.defaults.get(flag.trim_start_matches('-')).map_or("", String::as_str)
     }
 
     /// The value, or the default if the variable is set but empty (an unset template value).
     pub fn text(&self, flag: &str, text: &str) -> String {
-        let given = !text.trim().is_empty() || !self.is_env(flag);
-        if given { text.trim() } else { self.default(flag) }.to_owned()
+        let is_set = !text.trim().is_empty() || !self.is_from_env(flag);
+        if is_set { text.trim() } else { self.default_value(flag) }.to_owned()
     }
 
     /// An optional value; an empty variable counts as not given.
@@ -164,7 +164,7 @@ impl<'a> Reader<'a> {
         text: Option<&'t T>,
     ) -> Option<&'t str> {
         let text = text?.as_ref().trim();
-        (!text.is_empty() || !self.is_env(flag)).then_some(text)
+        (!text.is_empty() || !self.is_from_env(flag)).then_some(text)
     }
 
     /// The path of an optional file. A flag with an empty path is an error: ignoring it would
@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
     pub fn file(&mut self, flag: &'static str, text: Option<&String>) -> Option<PathBuf> {
         let path = self.optional(flag, text)?;
         if path.is_empty() {
-            self.error(flag, "give the path of a file, or leave the flag out");
+            self.add_error(flag, "give the path of a file, or leave the flag out");
             return None;
         }
         Some(PathBuf::from(path))
@@ -187,23 +187,23 @@ impl<'a> Reader<'a> {
     ) -> Duration {
         let text = self.text(flag, text);
         match parse_duration(&text) {
-            Some(span) if range.contains(&span) => return span,
-            Some(_) => self.error(
+            Some(duration) if range.contains(&duration) => return duration,
+            Some(_) => self.add_error(
                 flag,
                 format!(
                     "'{text}' is out of range: give {} to {}",
-                    show_duration(*range.start()),
-                    show_duration(*range.end())
+                    format_duration(*range.start()),
+                    format_duration(*range.end())
                 ),
             ),
-            None => self.error(
+            None => self.add_error(
                 flag,
                 format!(
                     "'{text}' is not a time: give a number and a unit, such as 200ms, 1.5s or 2m"
                 ),
             ),
         }
-        parse_duration(self.default(flag)).unwrap_or(*range.start())
+        parse_duration(self.default_value(flag)).unwrap_or(*range.start())
     }
 
     /// A whole number within `range`.
@@ -212,9 +212,9 @@ impl<'a> Reader<'a> {
         match text.parse::<u32>() {
             Ok(number) if range.contains(&number) => number,
             _ => {
-                let (low, high) = (range.start(), range.end());
-                self.error(flag, format!("'{text}' is not a number from {low} to {high}"));
-                self.default(flag).parse().unwrap_or(*low)
+                let (min, max) = (range.start(), range.end());
+                self.add_error(flag, format!("'{text}' is not a number from {min} to {max}"));
+                self.default_value(flag).parse().unwrap_or(*min)
             }
         }
     }
@@ -225,41 +225,41 @@ impl<'a> Reader<'a> {
         match parse_size(&text) {
             Some(bytes) if range.contains(&bytes) => return bytes,
             Some(_) => {
-                self.error(
+                self.add_error(
                     flag,
                     format!("'{text}' is too little: give at least {} bytes", range.start()),
                 );
             }
-            None => self.error(
+            None => self.add_error(
                 flag,
                 format!(
                     "'{text}' is not a size: give bytes, or a number and a unit, such as 512MB or 2GiB"
                 ),
             ),
         }
-        parse_size(self.default(flag)).unwrap_or(*range.start())
+        parse_size(self.default_value(flag)).unwrap_or(*range.start())
     }
 
     /// Yes or no; the default is no.
-    pub fn yes(&mut self, flag: &'static str, text: Option<&String>) -> bool {
+    pub fn boolean(&mut self, flag: &'static str, text: Option<&String>) -> bool {
         match self.optional(flag, text).map(str::to_ascii_lowercase).as_deref() {
             Some("true" | "yes" | "on" | "1") => true,
             None | Some("false" | "no" | "off" | "0") => false,
             Some(other) => {
-                self.error(flag, format!("'{other}' is neither true nor false"));
+                self.add_error(flag, format!("'{other}' is neither true nor false"));
                 false
             }
         }
     }
 
     /// One of two words. The first is the default and means true.
-    pub fn either(&mut self, flag: &'static str, text: &str, words: [&str; 2]) -> bool {
-        let [yes, no] = words;
+    pub fn is_first_choice(&mut self, flag: &'static str, text: &str, choices: [&str; 2]) -> bool {
+        let [first, second] = choices;
         match self.text(flag, text) {
-            text if text == yes => true,
-            text if text == no => false,
+            text if text == first => true,
+            text if text == second => false,
             other => {
-                self.error(flag, format!("'{other}' is unknown: give {yes} or {no}"));
+                self.add_error(flag, format!("'{other}' is unknown: give {first} or {second}"));
                 true
             }
         }
@@ -272,21 +272,24 @@ impl<'a> Reader<'a> {
         match text.parse::<u16>() {
             Ok(port) if port > 0 => port,
             _ => {
-                self.error(flag, format!("'{text}' is not a port: give a number from 1 to 65535"));
-                self.default(flag).parse().unwrap_or(1)
+                self.add_error(
+                    flag,
+                    format!("'{text}' is not a port: give a number from 1 to 65535"),
+                );
+                self.default_value(flag).parse().unwrap_or(1)
             }
         }
     }
 
-    /// A port as [`Reader::port`] reads it; 0 means `None`.
+    /// A port as [`FlagReader::port`] reads it; 0 means `None`.
     pub fn port_or_off(&mut self, flag: &'static str, text: &str) -> Option<u16> {
         let text = self.without_service_link(flag, text);
         match text.parse::<u16>() {
             Ok(port) => (port > 0).then_some(port),
             Err(_) => {
                 let problem = format!("'{text}' is not a port: give 1 to 65535, or 0 for none");
-                self.error(flag, problem);
-                self.default(flag).parse().ok()
+                self.add_error(flag, problem);
+                self.default_value(flag).parse().ok()
             }
         }
     }
@@ -294,16 +297,17 @@ impl<'a> Reader<'a> {
     /// The value. If the variable contains the address of a Service, the default and a warning.
     fn without_service_link(&mut self, flag: &'static str, text: &str) -> String {
         let text = self.text(flag, text);
-        let linked = ["tcp://", "udp://", "sctp://"].iter().any(|start| text.starts_with(start));
-        if !self.is_env(flag) || !linked {
+        let is_service_link =
+            ["tcp://", "udp://", "sctp://"].iter().any(|scheme| text.starts_with(scheme));
+        if !self.is_from_env(flag) || !is_service_link {
             return text;
         }
-        let variable = variable(flag);
+        let variable = env_var_name(flag);
         self.warnings.push(format!(
             "the variable {variable}={text} looks like a Kubernetes service link and is \
              ignored; set enableServiceLinks: false on the pod, or give {flag}"
         ));
-        self.default(flag).to_owned()
+        self.default_value(flag).to_owned()
     }
 
     /// An IP address; an IPv4 address mapped into IPv6 becomes the IPv4 address.
@@ -311,7 +315,7 @@ impl<'a> Reader<'a> {
         match text.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) => Some(ip.to_canonical()),
             Err(_) => {
-                self.error(
+                self.add_error(
                     flag,
                     format!("'{text}' is not an IP address such as 10.0.0.7 or fd00::7"),
                 );
@@ -321,7 +325,7 @@ impl<'a> Reader<'a> {
     }
 
     /// `IP:PORT`, or only `IP` if there is a default port. `localhost` means 127.0.0.1.
-    pub fn socket(
+    pub fn socket_addr(
         &mut self,
         flag: &'static str,
         text: &str,
@@ -331,18 +335,18 @@ impl<'a> Reader<'a> {
             Some(rest) => format!("127.0.0.1{rest}"),
             None => text.to_owned(),
         };
-        let whole = numeric.parse::<SocketAddr>().ok();
-        let bare = default_port.and_then(|port| {
+        let with_port = numeric.parse::<SocketAddr>().ok();
+        let without_port = default_port.and_then(|port| {
             let ip = numeric.trim_matches(['[', ']']).parse::<IpAddr>().ok()?;
             Some(SocketAddr::new(ip, port))
         });
-        match whole.or(bare) {
+        match with_port.or(without_port) {
             Some(addr) if addr.port() > 0 => {
                 Some(SocketAddr::new(addr.ip().to_canonical(), addr.port()))
             }
             _ => {
                 let form = if default_port.is_some() { "IP or IP:PORT" } else { "IP:PORT" };
-                self.error(
+                self.add_error(
                     flag,
                     format!("'{text}' is not an address: give {form}, IPv6 as [fd00::7]:6379"),
                 );
@@ -358,7 +362,7 @@ mod tests {
 
     #[test]
     fn durations_are_read_with_their_unit() {
-        let ms = |text| parse_duration(text).map(|span| span.as_millis());
+        let ms = |text| parse_duration(text).map(|duration| duration.as_millis());
         assert_eq!(ms("200ms"), Some(200));
         assert_eq!(ms("1s"), Some(1000));
         assert_eq!(ms("1.5s"), Some(1500));
@@ -400,8 +404,8 @@ mod tests {
     #[test]
     fn durations_are_written_as_they_are_read() {
         for text in ["0s", "200ms", "1s", "1.5s", "2m", "90s"] {
-            let span = parse_duration(text).expect(text);
-            assert_eq!(parse_duration(&show_duration(span)), Some(span), "{text}");
+            let duration = parse_duration(text).expect(text);
+            assert_eq!(parse_duration(&format_duration(duration)), Some(duration), "{text}");
         }
     }
 }

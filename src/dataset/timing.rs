@@ -5,24 +5,24 @@ use std::time::Duration;
 // Backups
 
 /// How often the backup directory and the state of the hive are compared.
-pub const BACKUPS_COMPARED: Duration = Duration::from_secs(2);
+pub const BACKUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the backup directory is tested by writing to it.
-pub const DIRECTORY_TESTED: Duration = Duration::from_secs(30);
+pub const DIRECTORY_TEST_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the backup directory may take to answer. Meanwhile the node answers no requests for backups.
-pub const DIRECTORY_ANSWERS: Duration = Duration::from_secs(5);
+pub const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a backup failed, unless `--backup-every` is shorter. Another node may try earlier.
-pub const BACKUP_AGAIN: Duration = Duration::from_secs(600);
+pub const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Time for the other nodes to notice that this one begins a backup: the next heartbeat reports it.
-pub const BACKUP_ANNOUNCED: Duration = Duration::from_secs(1);
+pub const BACKUP_ANNOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// How often a running backup is compared with the state of the hive.
-pub const BACKUP_WATCHED: Duration = Duration::from_millis(250);
+pub const BACKUP_CONFLICT_INTERVAL: Duration = Duration::from_millis(250);
 /// After Redis has received a file and closed the connection, its node needs a moment to see the new data.
 pub const RESTORE_GRACE: Duration = Duration::from_secs(5);
 
 // Imports
 
 /// How long the election may take to hear of a copy that the local Redis has just loaded, which the next `INFO` shows.
-pub const COPY_KNOWN: Duration = Duration::from_secs(2);
+pub const COPY_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
@@ -30,7 +30,10 @@ mod tests {
 
     #[test]
     fn intervals_fit_into_the_limits_that_they_serve() {
-        assert!(BACKUP_WATCHED < BACKUP_ANNOUNCED && BACKUP_ANNOUNCED < BACKUPS_COMPARED);
-        assert!(DIRECTORY_TESTED < BACKUP_AGAIN);
+        assert!(
+            BACKUP_CONFLICT_INTERVAL < BACKUP_ANNOUNCE_DELAY
+                && BACKUP_ANNOUNCE_DELAY < BACKUP_CHECK_INTERVAL
+        );
+        assert!(DIRECTORY_TEST_INTERVAL < BACKUP_RETRY_DELAY);
     }
 }

@@ -12,86 +12,88 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use crate::Failure;
+use crate::DnsFailure;
 
 /// A datagram may be lost, so the question is sent again after this time.
-const RESEND: Duration = Duration::from_secs(1);
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of an answer that passes all networks without fragmentation.
-const DATAGRAM: u16 = 1232;
+const MAX_UDP_PAYLOAD: u16 = 1232;
 
 /// The addresses of one family, or why there are none.
-pub(super) type Family = Result<Vec<IpAddr>, Failure>;
+pub(super) type DnsAnswer = Result<Vec<IpAddr>, DnsFailure>;
 
 /// Asks until there is an answer. The caller sets the time limit. Ends early if nothing listens.
-pub(super) async fn exchange(server: SocketAddr, query: Query, tcp: bool) -> Family {
+pub(super) async fn query_server(server: SocketAddr, query: Query, tcp: bool) -> DnsAnswer {
     let reply = if tcp {
-        over_tcp(server, &query).await
+        query_tcp(server, &query).await
     } else {
-        match over_udp(server, &query, false).await {
-            Some(short) if short.metadata.truncation => whole(server, &query).await,
+        match query_udp(server, &query, false).await {
+            Some(truncated) if truncated.metadata.truncation => {
+                retry_truncated(server, &query).await
+            }
             reply => reply,
         }
     };
-    reply.map_or(Err(Failure::Silence), |reply| judge(&reply))
+    reply.map_or(Err(DnsFailure::NoResponse), |reply| extract_addresses(&reply))
 }
 
 /// Repeats a question whose answer did not fit into a datagram. The faster way wins.
-async fn whole(server: SocketAddr, query: &Query) -> Option<Message> {
-    let large = async {
-        over_udp(server, query, true)
+async fn retry_truncated(server: SocketAddr, query: &Query) -> Option<Message> {
+    let with_edns = async {
+        query_udp(server, query, true)
             .await
-            .filter(|reply| !reply.metadata.truncation && !failed(reply))
+            .filter(|reply| !reply.metadata.truncation && !is_server_failure(reply))
     };
     tokio::select! {
-        Some(reply) = large => Some(reply),
-        Some(reply) = over_tcp(server, query) => Some(reply),
+        Some(reply) = with_edns => Some(reply),
+        Some(reply) = query_tcp(server, query) => Some(reply),
         else => None,
     }
 }
 
-fn request(query: &Query, edns: bool) -> Message {
+fn build_dns_request(query: &Query, edns: bool) -> Message {
     let mut request = Message::query();
     request.metadata.recursion_desired = true;
     request.add_query(query.clone());
     if edns {
         let mut edns = Edns::new();
-        edns.set_max_payload(DATAGRAM);
+        edns.set_max_payload(MAX_UDP_PAYLOAD);
         request.set_edns(edns);
     }
     request
 }
 
-async fn over_udp(server: SocketAddr, query: &Query, edns: bool) -> Option<Message> {
-    let request = request(query, edns);
+async fn query_udp(server: SocketAddr, query: &Query, edns: bool) -> Option<Message> {
+    let request = build_dns_request(query, edns);
     let bytes = request.to_vec().ok()?;
-    let any: IpAddr = match server {
+    let bind_ip: IpAddr = match server {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     // Every question has its own socket. An attacker would have to guess its port, and the socket
     // reports a closed port of the server.
-    let socket = UdpSocket::bind((any, 0)).await.ok()?;
+    let socket = UdpSocket::bind((bind_ip, 0)).await.ok()?;
     socket.connect(server).await.ok()?;
     let mut buffer = vec![0; 4096];
     loop {
         socket.send(&bytes).await.ok()?;
-        let answer = async {
+        let receiving = async {
             loop {
                 let size = socket.recv(&mut buffer).await.ok()?;
-                let reply = buffer.get(..size).and_then(|bytes| answer_to(&request, bytes));
+                let reply = buffer.get(..size).and_then(|bytes| parse_dns_reply(&request, bytes));
                 if reply.is_some() {
                     return reply;
                 }
             }
         };
-        if let Ok(reply) = timeout(RESEND, answer).await {
+        if let Ok(reply) = timeout(RESEND_INTERVAL, receiving).await {
             return reply;
         }
     }
 }
 
-async fn over_tcp(server: SocketAddr, query: &Query) -> Option<Message> {
-    let request = request(query, false);
+async fn query_tcp(server: SocketAddr, query: &Query) -> Option<Message> {
+    let request = build_dns_request(query, false);
     let bytes = request.to_vec().ok()?;
     let size = u16::try_from(bytes.len()).ok()?;
     let mut stream = TcpStream::connect(server).await.ok()?;
@@ -99,31 +101,32 @@ async fn over_tcp(server: SocketAddr, query: &Query) -> Option<Message> {
     let size = stream.read_u16().await.ok()?;
     let mut buffer = vec![0; usize::from(size)];
     stream.read_exact(&mut buffer).await.ok()?;
-    answer_to(&request, &buffer)
+    parse_dns_reply(&request, &buffer)
 }
 
 /// Parses the message, if it answers this request.
-fn answer_to(request: &Message, bytes: &[u8]) -> Option<Message> {
+fn parse_dns_reply(request: &Message, bytes: &[u8]) -> Option<Message> {
     let reply = Message::from_vec(bytes).ok()?;
-    let ours = reply.metadata.id == request.metadata.id
+    let id_matches = reply.metadata.id == request.metadata.id
         && reply.metadata.message_type == MessageType::Response;
     // A server that does not understand the question may omit it.
-    let same = reply.queries == request.queries || (reply.queries.is_empty() && failed(&reply));
-    (ours && same).then_some(reply)
+    let query_matches =
+        reply.queries == request.queries || (reply.queries.is_empty() && is_server_failure(&reply));
+    (id_matches && query_matches).then_some(reply)
 }
 
-fn failed(reply: &Message) -> bool {
+fn is_server_failure(reply: &Message) -> bool {
     !matches!(reply.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
 }
 
-fn judge(reply: &Message) -> Family {
+fn extract_addresses(reply: &Message) -> DnsAnswer {
     if reply.metadata.response_code == ResponseCode::NXDomain {
-        return Err(Failure::NoSuchName);
+        return Err(DnsFailure::NoSuchName);
     }
-    let known = reply.metadata.authoritative || reply.metadata.recursion_available;
-    let refers = reply.authorities.iter().any(|record| record.record_type() == RecordType::NS);
-    if failed(reply) || (reply.answers.is_empty() && refers && !known) {
-        return Err(Failure::ServerFailure);
+    let is_final = reply.metadata.authoritative || reply.metadata.recursion_available;
+    let is_referral = reply.authorities.iter().any(|record| record.record_type() == RecordType::NS);
+    if is_server_failure(reply) || (reply.answers.is_empty() && is_referral && !is_final) {
+        return Err(DnsFailure::ServerFailure);
     }
     // An answer may contain the CNAME records that led to it.
     let addresses = reply.answers.iter().filter_map(|record| match &record.data {
@@ -133,5 +136,5 @@ fn judge(reply: &Message) -> Family {
     });
     let addresses: Vec<IpAddr> =
         addresses.filter(|ip| !ip.is_unspecified() && !ip.is_multicast()).collect();
-    if addresses.is_empty() { Err(Failure::NoAddress) } else { Ok(addresses) }
+    if addresses.is_empty() { Err(DnsFailure::NoAddress) } else { Ok(addresses) }
 }

@@ -22,21 +22,21 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ask::Servers;
-pub use families::{has_ipv6, ipv6_of};
-use hive_election::{ADDRESSES_MAX, Input, NodeId};
-use hive_net::{is_local, lock};
-pub use names::{Search, absolute_name};
+use ask::NameServers;
+pub use families::{has_ipv6, ipv6_check_for};
+use hive_election::{Input, MAX_ADDRESSES, NodeId};
+use hive_net::{is_local_ip, lock};
+pub use names::{DnsSearch, absolute_name};
 pub use resolv_conf::ResolvConf;
-use service::Service;
+use service::ServiceResolver;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The file with fixed addresses of this machine.
-pub const HOSTS: &str = "/etc/hosts";
+pub const HOSTS_PATH: &str = "/etc/hosts";
 /// Minimum time between the starts of two rounds.
-const ROUND_GAP: Duration = Duration::from_millis(20);
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Which names to resolve, and how.
 #[derive(Clone, Debug)]
@@ -47,22 +47,22 @@ pub struct DiscoverySettings {
     pub peer_port: u16,
     /// Name servers to ask, in this order. If empty, the servers of the system are asked.
     pub nameservers: Vec<SocketAddr>,
-    /// The file that counts before DNS; [`HOSTS`] except in tests.
-    pub hosts: PathBuf,
+    /// The file that counts before DNS; [`HOSTS_PATH`] except in tests.
+    pub hosts_path: PathBuf,
     /// The address of this node, if it is already known.
-    pub own: Option<IpAddr>,
-    /// Whether nodes reach each other by IPv6: [`ipv6_of`] their `--bind`, except in tests. If not, IPv6 addresses are
+    pub own_ip: Option<IpAddr>,
+    /// Whether nodes reach each other by IPv6: [`ipv6_check_for`] their `--bind`, except in tests. If not, IPv6 addresses are
     /// ignored beside IPv4 addresses.
-    pub ipv6: fn() -> bool,
-    /// The search list; [`Search::system`] except in tests.
-    pub search: Search,
+    pub uses_ipv6: fn() -> bool,
+    /// The search list; [`DnsSearch::system`] except in tests.
+    pub search: DnsSearch,
     /// The time between the starts of two rounds.
     pub interval: Duration,
 }
 
 /// Why a name has no complete answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum DnsFailure {
     /// NXDOMAIN.
     NoSuchName,
     /// The name exists and has no address.
@@ -70,33 +70,33 @@ pub enum Failure {
     /// SERVFAIL, REFUSED and the like.
     ServerFailure,
     /// There was no answer in time, or no server could be reached.
-    Silence,
+    NoResponse,
     /// There are more addresses than a hive can have nodes.
-    TooMany,
+    TooManyAddresses,
 }
 
-impl Failure {
+impl DnsFailure {
     /// The end of a sentence such as "DNS: ...".
     pub fn describe(self) -> &'static str {
         match self {
-            Failure::NoSuchName => "no such name (NXDOMAIN)",
-            Failure::NoAddress => "the name has no address",
-            Failure::ServerFailure => "the DNS server reports a failure",
-            Failure::Silence => "no answer from the DNS server",
-            Failure::TooMany => "more addresses than a hive can have nodes",
+            DnsFailure::NoSuchName => "no such name (NXDOMAIN)",
+            DnsFailure::NoAddress => "the name has no address",
+            DnsFailure::ServerFailure => "the DNS server reports a failure",
+            DnsFailure::NoResponse => "no answer from the DNS server",
+            DnsFailure::TooManyAddresses => "more addresses than a hive can have nodes",
         }
     }
 }
 
 /// The result of a round for one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum LookupOutcome {
     /// At least one address, and no others exist.
     Complete,
     /// At least one address, but others may exist: these can only be added.
-    Partly(Failure),
+    Partial(DnsFailure),
     /// No information.
-    Failed(Failure),
+    Failed(DnsFailure),
 }
 
 /// What is known of one service.
@@ -105,37 +105,37 @@ pub struct ServiceState {
     /// The name as given.
     pub service: String,
     /// The absolute name that answered; `None` until one did.
-    pub name: Option<String>,
+    pub resolved_name: Option<String>,
     /// How the last round ended; `None` before the first.
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<LookupOutcome>,
     /// Why one address family has no answer although the other one has addresses. It does not
     /// affect redis-hive, but other programs may wait for it.
-    pub half: Option<Failure>,
+    pub family_failure: Option<DnsFailure>,
     /// The addresses of the last round.
     pub addresses: Vec<IpAddr>,
     /// The number of rounds with each result.
-    pub rounds: Rounds,
+    pub lookups: LookupCounts,
     /// When the last round ended.
-    pub at: Instant,
+    pub updated_at: Instant,
 }
 
 /// The number of rounds with each result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rounds {
-    /// [`Outcome::Complete`]
+pub struct LookupCounts {
+    /// [`LookupOutcome::Complete`]
     pub complete: u64,
-    /// [`Outcome::Partly`]
-    pub partly: u64,
-    /// [`Outcome::Failed`]
+    /// [`LookupOutcome::Partial`]
+    pub partial: u64,
+    /// [`LookupOutcome::Failed`]
     pub failed: u64,
 }
 
-impl Rounds {
-    fn count(&mut self, outcome: Outcome) {
+impl LookupCounts {
+    fn record(&mut self, outcome: LookupOutcome) {
         *match outcome {
-            Outcome::Complete => &mut self.complete,
-            Outcome::Partly(_) => &mut self.partly,
-            Outcome::Failed(_) => &mut self.failed,
+            LookupOutcome::Complete => &mut self.complete,
+            LookupOutcome::Partial(_) => &mut self.partial,
+            LookupOutcome::Failed(_) => &mut self.failed,
         } += 1;
     }
 }
@@ -144,7 +144,7 @@ impl Rounds {
 #[derive(Debug)]
 pub struct Discovery {
     wake: Arc<Notify>,
-    last: Arc<Mutex<Vec<ServiceState>>>,
+    states: Arc<Mutex<Vec<ServiceState>>>,
     _task: Option<AbortOnDropHandle<()>>,
 }
 
@@ -155,38 +155,40 @@ impl Discovery {
     }
 
     /// The state of every service, in the order given.
-    pub fn last(&self) -> Vec<ServiceState> {
-        lock(&self.last).clone()
+    pub fn service_states(&self) -> Vec<ServiceState> {
+        lock(&self.states).clone()
     }
 }
 
 /// Starts to resolve: at once, then at every interval, and on request.
 ///
-/// Every round sends [`Input::Dns`], [`Input::DnsPartly`] or [`Input::DnsFailed`] to `inputs`;
+/// Every round sends [`Input::DnsResolved`], [`Input::DnsPartiallyResolved`] or [`Input::DnsFailed`] to `inputs`;
 /// without services there are no rounds. Needs a tokio runtime.
 pub fn start(settings: DiscoverySettings, inputs: mpsc::Sender<Input>) -> Discovery {
     let wake = Arc::new(Notify::new());
-    let services = services(&settings);
-    let last = Arc::new(Mutex::new(services.iter().map(|s| s.state.clone()).collect()));
+    let services = service_resolvers(&settings);
+    let states = Arc::new(Mutex::new(services.iter().map(|s| s.state.clone()).collect()));
     if services.is_empty() {
-        return Discovery { wake, last, _task: None };
+        return Discovery { wake, states, _task: None };
     }
-    let worker = Worker {
-        servers: servers(&settings, true),
+    let discovery_task = DiscoveryTask {
+        servers: name_servers(&settings, true),
         services,
         settings,
         inputs,
         wake: Arc::clone(&wake),
-        last: Arc::clone(&last),
-        crowded: false,
+        states: Arc::clone(&states),
+        over_limit: false,
     };
-    let task = AbortOnDropHandle::new(tokio::spawn(worker.run()));
-    Discovery { wake, last, _task: Some(task) }
+    let task = AbortOnDropHandle::new(tokio::spawn(discovery_task.run()));
+    Discovery { wake, states, _task: Some(task) }
 }
 
 /// Resolves every service once, without starting anything. Takes about a second at most.
 pub async fn resolve_once(settings: &DiscoverySettings) -> Vec<ServiceState> {
-    let services = round(services(settings), &servers(settings, false), settings.own).await;
+    let services =
+        resolve_all(service_resolvers(settings), &name_servers(settings, false), settings.own_ip)
+            .await;
     services.into_iter().map(|service| service.state).collect()
 }
 
@@ -200,7 +202,7 @@ pub async fn resolve_until_listed(settings: &DiscoverySettings, limit: Duration)
     loop {
         let states = resolve_once(settings).await;
         let listed: Vec<IpAddr> = states.into_iter().flat_map(|state| state.addresses).collect();
-        let has_own = listed.iter().any(|ip| is_local(ip.to_canonical()));
+        let has_own = listed.iter().any(|ip| is_local_ip(ip.to_canonical()));
         if has_own || settings.services.is_empty() || Instant::now() >= deadline {
             return listed;
         }
@@ -208,55 +210,63 @@ pub async fn resolve_until_listed(settings: &DiscoverySettings, limit: Duration)
     }
 }
 
-fn services(settings: &DiscoverySettings) -> Vec<Service> {
-    settings.services.iter().map(|name| Service::new(name, settings)).collect()
+fn service_resolvers(settings: &DiscoverySettings) -> Vec<ServiceResolver> {
+    settings.services.iter().map(|name| ServiceResolver::new(name, settings)).collect()
 }
 
 /// The name servers to ask. `loud`: log the lines of the system's file that were skipped.
-fn servers(settings: &DiscoverySettings, loud: bool) -> Servers {
+fn name_servers(settings: &DiscoverySettings, log_warnings: bool) -> NameServers {
     if !settings.nameservers.is_empty() {
-        return Servers::given(settings.nameservers.clone());
+        return NameServers::new(settings.nameservers.clone());
     }
     let conf = ResolvConf::system();
-    for what in conf.odd.iter().filter(|_| loud) {
-        tracing::warn!(event = "resolv_conf_skipped", what, "ignoring a part of resolv.conf");
+    for warning in conf.warnings.iter().filter(|_| log_warnings) {
+        tracing::warn!(
+            event = "resolv_conf_skipped",
+            what = warning,
+            "ignoring a part of resolv.conf"
+        );
     }
-    Servers::of(conf)
+    NameServers::from_resolv_conf(conf)
 }
 
 /// Resolves all these services at the same time. The result has the same order.
-async fn round(services: Vec<Service>, servers: &Servers, own: Option<IpAddr>) -> Vec<Service> {
-    let mut rounds = tokio::task::JoinSet::new();
-    for (at, mut service) in services.into_iter().enumerate() {
+async fn resolve_all(
+    services: Vec<ServiceResolver>,
+    servers: &NameServers,
+    own_ip: Option<IpAddr>,
+) -> Vec<ServiceResolver> {
+    let mut lookups = tokio::task::JoinSet::new();
+    for (index, mut service) in services.into_iter().enumerate() {
         let servers = servers.clone();
-        rounds.spawn(async move {
-            service.round(&servers, own).await;
-            (at, service)
+        lookups.spawn(async move {
+            service.resolve(&servers, own_ip).await;
+            (index, service)
         });
     }
-    let mut done = rounds.join_all().await;
-    done.sort_by_key(|(at, _)| *at);
+    let mut done = lookups.join_all().await;
+    done.sort_by_key(|(index, _)| *index);
     done.into_iter().map(|(_, service)| service).collect()
 }
 
-struct Worker {
-    servers: Servers,
-    services: Vec<Service>,
+struct DiscoveryTask {
+    servers: NameServers,
+    services: Vec<ServiceResolver>,
     settings: DiscoverySettings,
     inputs: mpsc::Sender<Input>,
     wake: Arc<Notify>,
-    last: Arc<Mutex<Vec<ServiceState>>>,
+    states: Arc<Mutex<Vec<ServiceState>>>,
     /// There are more addresses than a hive can have nodes.
-    crowded: bool,
+    over_limit: bool,
 }
 
-impl Worker {
+impl DiscoveryTask {
     async fn run(mut self) {
         loop {
             let started = Instant::now();
-            self.round().await;
-            let input = verdict(&self.services, self.settings.peer_port);
-            self.tell_crowd(&input);
+            self.resolve().await;
+            let input = election_input(&self.services, self.settings.peer_port);
+            self.warn_if_over_limit(&input);
             if self.inputs.send(input).await.is_err() {
                 return; // The hive is gone.
             }
@@ -264,42 +274,44 @@ impl Worker {
                 () = tokio::time::sleep_until(started + self.settings.interval) => {}
                 () = self.wake.notified() => {}
             }
-            tokio::time::sleep_until(started + ROUND_GAP).await;
+            tokio::time::sleep_until(started + MIN_LOOKUP_INTERVAL).await;
         }
     }
 
     /// Logs once when there are more addresses than a hive can have nodes.
-    fn tell_crowd(&mut self, input: &Input) {
-        let (Input::Dns(nodes) | Input::DnsPartly(nodes)) = input else { return };
-        let (addresses, most) = (nodes.len(), ADDRESSES_MAX);
-        let crowded = addresses > most;
-        if crowded && !std::mem::replace(&mut self.crowded, crowded) {
+    fn warn_if_over_limit(&mut self, input: &Input) {
+        let (Input::DnsResolved(nodes) | Input::DnsPartiallyResolved(nodes)) = input else {
+            return;
+        };
+        let (addresses, max) = (nodes.len(), MAX_ADDRESSES);
+        let over_limit = addresses > max;
+        if over_limit && !std::mem::replace(&mut self.over_limit, over_limit) {
             tracing::warn!(
                 event = "dns_too_many",
                 addresses,
-                most,
+                most = max,
                 "DNS lists more addresses than a hive can have nodes"
             );
         }
-        self.crowded = crowded;
+        self.over_limit = over_limit;
     }
 
-    async fn round(&mut self) {
+    async fn resolve(&mut self) {
         let services = std::mem::take(&mut self.services);
-        self.services = round(services, &self.servers, self.settings.own).await;
-        self.services.iter_mut().for_each(Service::tell);
+        self.services = resolve_all(services, &self.servers, self.settings.own_ip).await;
+        self.services.iter_mut().for_each(ServiceResolver::log_outcome);
         let states: Vec<ServiceState> = self.services.iter().map(|it| it.state.clone()).collect();
-        if states.iter().any(|state| matches!(state.outcome, Some(Outcome::Failed(_)))) {
+        if states.iter().any(|state| matches!(state.outcome, Some(LookupOutcome::Failed(_)))) {
             // Like glibc, read the file again if it has changed, for example because the machine
             // has moved to another network.
-            self.servers = servers(&self.settings, false);
+            self.servers = name_servers(&self.settings, false);
         }
-        *lock(&self.last) = states;
+        *lock(&self.states) = states;
     }
 }
 
 /// Combines the results of all services.
-fn verdict(services: &[Service], peer_port: u16) -> Input {
+fn election_input(services: &[ServiceResolver], peer_port: u16) -> Input {
     let mut nodes: Vec<NodeId> = services
         .iter()
         .flat_map(|service| &service.state.addresses)
@@ -307,11 +319,11 @@ fn verdict(services: &[Service], peer_port: u16) -> Input {
         .collect();
     nodes.sort_unstable();
     nodes.dedup();
-    match (nodes.is_empty(), services.iter().all(Service::is_settled)) {
+    match (nodes.is_empty(), services.iter().all(ServiceResolver::is_final)) {
         // Even without any address: DNS knows none of the services, which counts as an answer if
         // there are fixed peers.
-        (_, true) => Input::Dns(nodes),
+        (_, true) => Input::DnsResolved(nodes),
         (true, false) => Input::DnsFailed,
-        (false, false) => Input::DnsPartly(nodes),
+        (false, false) => Input::DnsPartiallyResolved(nodes),
     }
 }

@@ -3,10 +3,10 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 
-const PATH: &str = "/etc/resolv.conf";
+const RESOLV_CONF_PATH: &str = "/etc/resolv.conf";
 const DNS_PORT: u16 = 53;
 /// glibc uses three. More cost nothing as long as one of the first answers.
-const SERVERS_MAX: usize = 8;
+const MAX_NAME_SERVERS: usize = 8;
 
 /// The relevant settings of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,18 +24,18 @@ pub struct ResolvConf {
     /// `options use-vc`: only use TCP.
     pub tcp: bool,
     /// A sentence for every line, or part of a line, that was ignored.
-    pub odd: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl ResolvConf {
     /// The file of this machine. If it cannot be read, the DNS server on this machine is used, as
     /// with glibc.
     pub fn system() -> ResolvConf {
-        match std::fs::read(PATH) {
+        match std::fs::read(RESOLV_CONF_PATH) {
             Ok(bytes) => ResolvConf::parse(&String::from_utf8_lossy(&bytes)),
             Err(error) => {
                 let mut conf = ResolvConf::parse("");
-                conf.odd.push(format!("{PATH}: {error}"));
+                conf.warnings.push(format!("{RESOLV_CONF_PATH}: {error}"));
                 conf
             }
         }
@@ -50,21 +50,23 @@ impl ResolvConf {
             ndots: 1,
             no_aaaa: false,
             tcp: false,
-            odd: Vec::new(),
+            warnings: Vec::new(),
         };
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.split(['#', ';']).next().unwrap_or_default();
-            let mut words = line.split_whitespace();
-            let odd = match words.next() {
-                Some("nameserver") => conf.server(words.next().unwrap_or_default()),
+            let mut tokens = line.split_whitespace();
+            let warning = match tokens.next() {
+                Some("nameserver") => conf.parse_nameserver(tokens.next().unwrap_or_default()),
                 // If there are several such lines, the last one counts.
-                Some("search") => conf.search(words),
-                Some("domain") => conf.search(words.take(1)),
-                Some("options") => conf.options(words),
+                Some("search") => conf.parse_search(tokens),
+                Some("domain") => conf.parse_search(tokens.take(1)),
+                Some("options") => conf.parse_options(tokens),
                 _ => None,
             };
-            conf.odd.extend(odd.map(|what| format!("{PATH}, line {number}: {what}")));
+            conf.warnings.extend(
+                warning.map(|message| format!("{RESOLV_CONF_PATH}, line {number}: {message}")),
+            );
         }
         if conf.servers.is_empty() {
             conf.no_server = true;
@@ -73,53 +75,57 @@ impl ResolvConf {
         conf
     }
 
-    fn server(&mut self, word: &str) -> Option<String> {
-        match address(word) {
-            Some(_) if self.servers.len() >= SERVERS_MAX => None,
+    fn parse_nameserver(&mut self, token: &str) -> Option<String> {
+        match parse_server_addr(token) {
+            Some(_) if self.servers.len() >= MAX_NAME_SERVERS => None,
             Some(server) => {
                 self.servers.push(server);
                 None
             }
-            None => {
-                Some(format!("`{}` is not an IP address, so no server is asked there", cut(word)))
-            }
+            None => Some(format!(
+                "`{}` is not an IP address, so no server is asked there",
+                truncate_for_log(token)
+            )),
         }
     }
 
-    fn search<'a>(&mut self, words: impl Iterator<Item = &'a str>) -> Option<String> {
-        let (good, bad): (Vec<&str>, Vec<&str>) = words.partition(|word| is_domain(word));
-        let plain = |word: &str| word.trim_end_matches('.').to_ascii_lowercase();
-        self.domains = good.into_iter().map(plain).filter(|domain| !domain.is_empty()).collect();
+    fn parse_search<'a>(&mut self, tokens: impl Iterator<Item = &'a str>) -> Option<String> {
+        let (good, bad): (Vec<&str>, Vec<&str>) = tokens.partition(|token| is_domain(token));
+        let normalize = |token: &str| token.trim_end_matches('.').to_ascii_lowercase();
+        self.domains =
+            good.into_iter().map(normalize).filter(|domain| !domain.is_empty()).collect();
         let bad = bad.first()?;
-        Some(format!("`{}` is no domain, so no name is completed with it", cut(bad)))
+        Some(format!("`{}` is no domain, so no name is completed with it", truncate_for_log(bad)))
     }
 
-    fn options<'a>(&mut self, words: impl Iterator<Item = &'a str>) -> Option<String> {
-        let mut odd = None;
-        for word in words {
-            match word.split_once(':') {
+    fn parse_options<'a>(&mut self, tokens: impl Iterator<Item = &'a str>) -> Option<String> {
+        let mut warning = None;
+        for token in tokens {
+            match token.split_once(':') {
                 Some(("ndots", number)) => match number.parse() {
                     Ok(ndots) => self.ndots = ndots,
-                    Err(_) => odd = Some(format!("`{}` has no number", cut(word))),
+                    Err(_) => {
+                        warning = Some(format!("`{}` has no number", truncate_for_log(token)))
+                    }
                 },
-                None if word == "no-aaaa" => self.no_aaaa = true,
-                None if word == "use-vc" => self.tcp = true,
+                None if token == "no-aaaa" => self.no_aaaa = true,
+                None if token == "use-vc" => self.tcp = true,
                 _ => {}
             }
         }
-        odd
+        warning
     }
 }
 
 /// An IP address. A link-local address has its interface after a `%`.
-fn address(word: &str) -> Option<SocketAddr> {
-    let (ip, interface) = match word.split_once('%') {
+fn parse_server_addr(token: &str) -> Option<SocketAddr> {
+    let (ip, interface) = match token.split_once('%') {
         Some((ip, interface)) => (ip, Some(interface)),
-        None => (word, None),
+        None => (token, None),
     };
     match (ip.parse().ok()?, interface) {
         (IpAddr::V6(ip), Some(interface)) => {
-            Some(SocketAddrV6::new(ip, DNS_PORT, 0, index(interface)?).into())
+            Some(SocketAddrV6::new(ip, DNS_PORT, 0, interface_index(interface)?).into())
         }
         (_, Some(_)) => None,
         (ip, None) => Some(SocketAddr::new(ip, DNS_PORT)),
@@ -127,7 +133,7 @@ fn address(word: &str) -> Option<SocketAddr> {
 }
 
 /// The number of a network interface, which may also be given as a number.
-fn index(interface: &str) -> Option<u32> {
+fn interface_index(interface: &str) -> Option<u32> {
     if let Ok(number) = interface.parse() {
         return Some(number);
     }
@@ -139,18 +145,18 @@ fn index(interface: &str) -> Option<u32> {
 }
 
 /// Whether the word is a valid domain. The root (`.`) is valid and completes nothing.
-fn is_domain(word: &str) -> bool {
-    let labels = word.strip_suffix('.').unwrap_or(word);
+fn is_domain(token: &str) -> bool {
+    let labels = token.strip_suffix('.').unwrap_or(token);
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label != "--"
             && label.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
     };
-    word == "." || (labels.len() <= 253 && labels.split('.').all(is_label))
+    token == "." || (labels.len() <= 253 && labels.split('.').all(is_label))
 }
 
-fn cut(word: &str) -> String {
-    word.chars().take(80).collect()
+fn truncate_for_log(token: &str) -> String {
+    token.chars().take(80).collect()
 }
 
 #[cfg(test)]
@@ -170,13 +176,13 @@ mod tests {
         assert_eq!(conf.servers, ["10.96.0.10:53".parse().expect("an address")]);
         assert_eq!(conf.domains, ["shop.svc.cluster.local", "svc.cluster.local", "cluster.local"]);
         assert_eq!((conf.ndots, conf.no_aaaa, conf.tcp), (5, false, false));
-        assert_eq!(conf.odd, [""; 0]);
+        assert_eq!(conf.warnings, [""; 0]);
     }
 
     #[test]
-    fn an_odd_line_costs_itself_only() {
+    fn only_the_invalid_line_is_ignored() {
         let long = "x".repeat(64);
-        for (odd, told) in [
+        for (invalid, expected) in [
             ("search foo..bar lan", "line 2: `foo..bar` is no domain"),
             ("search -- lan", "line 2: `--` is no domain"),
             ("search lan .bad", "line 2: `.bad` is no domain"),
@@ -191,16 +197,16 @@ mod tests {
             ("search lan\nnameserver 10.0.0.300", "line 3: `10.0.0.300` is not an IP address"),
             ("search lan\noptions ndots:many", "line 3: `ndots:many` has no number"),
         ] {
-            let conf = ResolvConf::parse(&format!("nameserver 10.0.0.1\n{odd}\n"));
-            assert_eq!(conf.domains, ["lan"], "{odd}");
-            assert_eq!(conf.servers.len(), 1, "{odd}");
-            assert_eq!(conf.odd.len(), 1, "{odd}");
-            assert!(conf.odd[0].contains(told), "{odd}: {}", conf.odd[0]);
+            let conf = ResolvConf::parse(&format!("nameserver 10.0.0.1\n{invalid}\n"));
+            assert_eq!(conf.domains, ["lan"], "{invalid}");
+            assert_eq!(conf.servers.len(), 1, "{invalid}");
+            assert_eq!(conf.warnings.len(), 1, "{invalid}");
+            assert!(conf.warnings[0].contains(expected), "{invalid}: {}", conf.warnings[0]);
         }
     }
 
     #[test]
-    fn what_editors_and_other_programs_leave_is_no_trouble() {
+    fn what_editors_and_other_programs_leave_causes_no_warning() {
         let text = "\u{feff}nameserver 10.0.0.1\r\n; comment\r\n  # \u{fffd}\r\nsortlist 10.0.0.0/8\r\n\
                     \tnameserver\t::1 # here\r\noptions edns0 trust-ad timeout:2 no-aaaa use-vc\r\n\
                     search old.example\r\ndomain New.Example.\r\nlookup file bind\r\n";
@@ -208,7 +214,7 @@ mod tests {
         assert_eq!(servers(text), ["10.0.0.1:53", "[::1]:53"]);
         assert_eq!(conf.domains, ["new.example"]);
         assert_eq!((conf.no_aaaa, conf.tcp), (true, true));
-        assert_eq!(conf.odd, [""; 0]);
+        assert_eq!(conf.warnings, [""; 0]);
         assert_eq!(ResolvConf::parse("search .\n").domains, [""; 0]);
     }
 

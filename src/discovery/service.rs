@@ -4,284 +4,293 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hickory_proto::rr::RecordType;
-use hive_net::Limiter;
+use hive_net::LogLimiter;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::ask::{Servers, lists_us, together};
-use crate::exchange::Family;
-use crate::families::usable;
-use crate::hosts::Hosts;
-use crate::{DiscoverySettings, Failure, Outcome, Rounds, ServiceState, names};
+use crate::ask::{NameServers, contains_own_ip, merge_families};
+use crate::exchange::DnsAnswer;
+use crate::families::usable_addresses;
+use crate::hosts::HostsFile;
+use crate::{DiscoverySettings, DnsFailure, LookupCounts, LookupOutcome, ServiceState, names};
 
 /// Maximum duration of a lookup. An unanswered question stays open for the next lookup.
-const ROUND: Duration = Duration::from_millis(800);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(800);
 /// When one address family has an answer, the other one has this much time left.
-const OTHER_FAMILY: Duration = Duration::from_millis(200);
+const OTHER_FAMILY_TIMEOUT: Duration = Duration::from_millis(200);
 /// If one family fails while the other answers, its previous addresses stay listed for this long.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const STALE_ANSWER_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of addresses of a service. More are not plausible as nodes.
-const ADDRESSES_MAX: usize = 1024;
+const MAX_SERVICE_ADDRESSES: usize = 1024;
 /// A name that DNS does not know for this long no longer delays the other services. Nodes behind it
 /// resolve the other names too, and have connected to this node by then.
-const MISSING: Duration = Duration::from_secs(3);
+const MISSING_NAME_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum interval between log lines about changed results. Changes in between are counted.
-const LOG_GAP: Duration = Duration::from_secs(5);
-const FIRST_WARNING: Duration = Duration::from_secs(10);
-const NEXT_WARNING: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A service: all its candidates until one has answered, then only that one.
-pub(super) struct Service {
-    hosts: Hosts,
-    ipv6: fn() -> bool,
-    candidates: Vec<Candidate>,
+pub(super) struct ServiceResolver {
+    hosts: HostsFile,
+    uses_ipv6: fn() -> bool,
+    candidates: Vec<CandidateName>,
     pub state: ServiceState,
     missing_since: Option<Instant>,
-    began: Instant,
-    next_warning: Instant,
-    told: Option<Outcome>,
-    log: Limiter<()>,
+    started_at: Instant,
+    next_warning_at: Instant,
+    logged_outcome: Option<LookupOutcome>,
+    log_limiter: LogLimiter<()>,
 }
 
-impl Service {
-    pub fn new(given: &str, settings: &DiscoverySettings) -> Service {
+impl ServiceResolver {
+    pub fn new(service: &str, settings: &DiscoverySettings) -> ServiceResolver {
         let now = Instant::now();
-        let candidates = names::candidates(given, &settings.search);
-        Service {
-            hosts: Hosts::new(settings.hosts.clone(), given),
-            ipv6: settings.ipv6,
-            candidates: candidates.into_iter().map(Candidate::new).collect(),
+        let candidates = names::candidate_names(service, &settings.search);
+        ServiceResolver {
+            hosts: HostsFile::new(settings.hosts_path.clone(), service),
+            uses_ipv6: settings.uses_ipv6,
+            candidates: candidates.into_iter().map(CandidateName::new).collect(),
             state: ServiceState {
-                service: given.to_owned(),
-                name: None,
+                service: service.to_owned(),
+                resolved_name: None,
                 outcome: None,
-                half: None,
+                family_failure: None,
                 addresses: Vec::new(),
-                rounds: Rounds::default(),
-                at: now,
+                lookups: LookupCounts::default(),
+                updated_at: now,
             },
             missing_since: None,
-            began: now,
-            next_warning: now + FIRST_WARNING,
-            told: None,
-            log: Limiter::new(LOG_GAP),
+            started_at: now,
+            next_warning_at: now + FIRST_WARNING_DELAY,
+            logged_outcome: None,
+            log_limiter: LogLimiter::new(LOG_INTERVAL),
         }
     }
 
     /// Whether the last lookup is final, if other services have addresses.
-    pub fn is_settled(&self) -> bool {
-        let missing = self.missing_since.is_some_and(|since| since.elapsed() >= MISSING);
-        missing || self.state.outcome == Some(Outcome::Complete)
+    pub fn is_final(&self) -> bool {
+        let missing =
+            self.missing_since.is_some_and(|since| since.elapsed() >= MISSING_NAME_TIMEOUT);
+        missing || self.state.outcome == Some(LookupOutcome::Complete)
     }
 
     /// If `/etc/hosts` does not have the name, asks for all candidates at the same time. The one that lists this node is the right one.
     /// Otherwise it is the first one with addresses, provided that all earlier ones are known not
     /// to exist: if a DNS server fails, the node must not choose the name of another hive. The
     /// choice is permanent.
-    pub async fn round(&mut self, servers: &Servers, own: Option<IpAddr>) {
-        if let Some(addresses) = self.hosts.find(own) {
-            return self.take(Ok(addresses), None);
+    pub async fn resolve(&mut self, servers: &NameServers, own_ip: Option<IpAddr>) {
+        if let Some(addresses) = self.hosts.lookup(own_ip) {
+            return self.record_answer(Ok(addresses), None);
         }
-        let mut asked = JoinSet::new();
-        for (at, mut candidate) in std::mem::take(&mut self.candidates).into_iter().enumerate() {
+        let mut lookups = JoinSet::new();
+        for (index, mut candidate) in std::mem::take(&mut self.candidates).into_iter().enumerate() {
             let servers = servers.clone();
-            asked.spawn(async move {
-                let answer = candidate.ask(&servers).await;
-                (at, candidate, answer)
+            lookups.spawn(async move {
+                let answer = candidate.resolve(&servers).await;
+                (index, candidate, answer)
             });
         }
-        let mut answers = asked.join_all().await;
-        answers.sort_by_key(|(at, ..)| *at);
+        let mut answers = lookups.join_all().await;
+        answers.sort_by_key(|(index, ..)| *index);
 
-        let ours = |answer: &Family| answer.as_ref().is_ok_and(|found| lists_us(found, own));
-        let missing =
-            |answer: &Family| matches!(answer, Err(Failure::NoSuchName | Failure::NoAddress));
+        let lists_this_node =
+            |answer: &DnsAnswer| answer.as_ref().is_ok_and(|found| contains_own_ip(found, own_ip));
+        let missing = |answer: &DnsAnswer| {
+            matches!(answer, Err(DnsFailure::NoSuchName | DnsFailure::NoAddress))
+        };
         let decisive = answers
             .iter()
-            .position(|(_, _, (answer, _))| ours(answer))
+            .position(|(_, _, (answer, _))| lists_this_node(answer))
             .or_else(|| answers.iter().position(|(_, _, (answer, _))| !missing(answer)));
-        let mut found = (Err(Failure::NoSuchName), None);
-        for (at, candidate, answer) in answers {
-            let decides = Some(at) == decisive;
-            if decides && answer.0.is_ok() && self.state.name.is_none() {
-                self.state.name = Some(candidate.name.clone());
+        let mut found = (Err(DnsFailure::NoSuchName), None);
+        for (index, candidate, answer) in answers {
+            let is_decisive = Some(index) == decisive;
+            if is_decisive && answer.0.is_ok() && self.state.resolved_name.is_none() {
+                self.state.resolved_name = Some(candidate.name.clone());
             }
-            if decides {
+            if is_decisive {
                 found = answer;
             }
             self.candidates.push(candidate);
         }
-        if let Some(name) = &self.state.name {
+        if let Some(name) = &self.state.resolved_name {
             self.candidates.retain(|candidate| candidate.name == *name);
         }
-        self.take(found.0, found.1);
+        self.record_answer(found.0, found.1);
     }
 
-    fn take(&mut self, answer: Family, half: Option<Failure>) {
+    fn record_answer(&mut self, answer: DnsAnswer, family_failure: Option<DnsFailure>) {
         let now = Instant::now();
-        let answer = answer.map(|all| usable(all, self.ipv6));
+        let answer = answer.map(|all| usable_addresses(all, self.uses_ipv6));
         let outcome = match &answer {
-            Ok(addresses) if addresses.len() > ADDRESSES_MAX => Outcome::Partly(Failure::TooMany),
-            Ok(_) => Outcome::Complete,
-            Err(why) => Outcome::Failed(*why),
+            Ok(addresses) if addresses.len() > MAX_SERVICE_ADDRESSES => {
+                LookupOutcome::Partial(DnsFailure::TooManyAddresses)
+            }
+            Ok(_) => LookupOutcome::Complete,
+            Err(failure) => LookupOutcome::Failed(*failure),
         };
-        let missing = matches!(answer, Err(Failure::NoSuchName | Failure::NoAddress));
+        let missing = matches!(answer, Err(DnsFailure::NoSuchName | DnsFailure::NoAddress));
         self.missing_since = missing.then(|| self.missing_since.unwrap_or(now));
-        self.state.rounds.count(outcome);
+        self.state.lookups.record(outcome);
         self.state.outcome = Some(outcome);
-        self.state.half = half;
+        self.state.family_failure = family_failure;
         self.state.addresses = answer.unwrap_or_default();
-        self.state.addresses.truncate(ADDRESSES_MAX);
-        self.state.at = now;
+        self.state.addresses.truncate(MAX_SERVICE_ADDRESSES);
+        self.state.updated_at = now;
     }
 
     /// Logs a changed result, and a warning while the name has never resolved.
-    pub fn tell(&mut self) {
+    pub fn log_outcome(&mut self) {
         let Some(outcome) = self.state.outcome else { return };
         let service = self.state.service.as_str();
-        let now = self.state.at;
-        if self.state.name.is_none() && now >= self.next_warning {
-            self.next_warning = now + NEXT_WARNING;
-            let (Outcome::Failed(why) | Outcome::Partly(why)) = outcome else { return };
+        let now = self.state.updated_at;
+        if self.state.resolved_name.is_none() && now >= self.next_warning_at {
+            self.next_warning_at = now + WARNING_INTERVAL;
+            let (LookupOutcome::Failed(failure) | LookupOutcome::Partial(failure)) = outcome else {
+                return;
+            };
             let names: Vec<&str> = self.candidates.iter().map(|it| it.name.as_str()).collect();
             tracing::warn!(
                 event = "service_unresolved",
                 service,
-                seconds = now.duration_since(self.began).as_secs(),
-                reason = why.describe(),
+                seconds = now.duration_since(self.started_at).as_secs(),
+                reason = failure.describe(),
                 asked_for = names.join(", "),
                 "cannot resolve --service: check the name, that DNS or /etc/hosts has it, and that the headless \
                  Service exists in this namespace with publishNotReadyAddresses: true and a \
                  matching selector",
             );
         }
-        if self.told == Some(outcome) {
+        if self.logged_outcome == Some(outcome) {
             return;
         }
-        let Some(untold) = self.log.due((), now) else { return };
+        let Some(suppressed) = self.log_limiter.try_log((), now) else { return };
         let addresses = self.state.addresses.len();
         match outcome {
-            Outcome::Complete => tracing::info!(
+            LookupOutcome::Complete => tracing::info!(
                 event = "dns_complete",
                 service,
                 addresses,
-                untold,
+                untold = suppressed,
                 "DNS lookup succeeded"
             ),
-            Outcome::Partly(why) => {
-                let reason = why.describe();
+            LookupOutcome::Partial(failure) => {
+                let reason = failure.describe();
                 tracing::warn!(
                     event = "dns_partial",
                     service,
                     addresses,
-                    untold,
+                    untold = suppressed,
                     reason,
                     "DNS lookup was incomplete"
                 );
             }
             // A new Service needs some time to appear in DNS. If it takes longer, a warning
             // follows.
-            Outcome::Failed(why) if self.state.name.is_none() => {
+            LookupOutcome::Failed(failure) if self.state.resolved_name.is_none() => {
                 tracing::info!(
                     event = "dns_awaited",
                     service,
-                    reason = why.describe(),
+                    reason = failure.describe(),
                     "waiting for DNS"
                 );
             }
-            Outcome::Failed(why) => {
-                let reason = why.describe();
+            LookupOutcome::Failed(failure) => {
+                let reason = failure.describe();
                 tracing::warn!(
                     event = "dns_failed",
                     service,
-                    untold,
+                    untold = suppressed,
                     reason,
                     "DNS lookup failed: known nodes are kept"
                 );
             }
         }
-        self.told = Some(outcome);
+        self.logged_outcome = Some(outcome);
     }
 }
 
 /// An absolute name.
-struct Candidate {
+struct CandidateName {
     name: String,
-    a: Question,
-    aaaa: Question,
+    a: FamilyQuery,
+    aaaa: FamilyQuery,
 }
 
-impl Candidate {
-    fn new(name: String) -> Candidate {
-        let (a, aaaa) = (Question::new(RecordType::A), Question::new(RecordType::AAAA));
-        Candidate { name, a, aaaa }
+impl CandidateName {
+    fn new(name: String) -> CandidateName {
+        let (a, aaaa) = (FamilyQuery::new(RecordType::A), FamilyQuery::new(RecordType::AAAA));
+        CandidateName { name, a, aaaa }
     }
 
     /// The result within a lookup, and why one family has no answer if the other one has addresses.
-    async fn ask(&mut self, servers: &Servers) -> (Family, Option<Failure>) {
-        self.a.put(servers, &self.name);
-        self.aaaa.put(servers, &self.name);
+    async fn resolve(&mut self, servers: &NameServers) -> (DnsAnswer, Option<DnsFailure>) {
+        self.a.start(servers, &self.name);
+        self.aaaa.start(servers, &self.name);
         let (mut a, mut aaaa) = (None, None);
-        let mut deadline = Instant::now() + ROUND;
+        let mut deadline = Instant::now() + LOOKUP_TIMEOUT;
         while a.is_none() || aaaa.is_none() {
             tokio::select! {
-                answer = self.a.answer(), if a.is_none() => a = Some(answer),
-                answer = self.aaaa.answer(), if aaaa.is_none() => aaaa = Some(answer),
+                answer = self.a.wait(), if a.is_none() => a = Some(answer),
+                answer = self.aaaa.wait(), if aaaa.is_none() => aaaa = Some(answer),
                 () = sleep_until(deadline) => break,
             }
             if matches!((&a, &aaaa), (Some(Ok(_)), _) | (_, Some(Ok(_)))) {
-                deadline = deadline.min(Instant::now() + OTHER_FAMILY);
+                deadline = deadline.min(Instant::now() + OTHER_FAMILY_TIMEOUT);
             }
         }
-        let silent = Err(Failure::Silence);
-        let (a, aaaa) = (a.unwrap_or(silent.clone()), aaaa.unwrap_or(silent));
+        let no_response = Err(DnsFailure::NoResponse);
+        let (a, aaaa) = (a.unwrap_or(no_response.clone()), aaaa.unwrap_or(no_response));
         if a.is_err() && aaaa.is_err() {
-            return (together(a, aaaa), None);
+            return (merge_families(a, aaaa), None);
         }
-        let half = a.as_ref().err().or(aaaa.as_ref().err()).copied();
-        let both = together(self.a.or_known(a), self.aaaa.or_known(aaaa));
-        (both, half.filter(|why| *why != Failure::NoAddress))
+        let family_failure = a.as_ref().err().or(aaaa.as_ref().err()).copied();
+        let both = merge_families(self.a.or_stale(a), self.aaaa.or_stale(aaaa));
+        (both, family_failure.filter(|failure| *failure != DnsFailure::NoAddress))
     }
 }
 
 /// One address family of a name.
-struct Question {
+struct FamilyQuery {
     kind: RecordType,
     /// A running question, possibly of an earlier lookup. A slow server is waited for, not asked
     /// again.
-    pending: Option<AbortOnDropHandle<Family>>,
-    known: Option<(Vec<IpAddr>, Instant)>,
+    pending: Option<AbortOnDropHandle<DnsAnswer>>,
+    last_addresses: Option<(Vec<IpAddr>, Instant)>,
 }
 
-impl Question {
-    fn new(kind: RecordType) -> Question {
-        Question { kind, pending: None, known: None }
+impl FamilyQuery {
+    fn new(kind: RecordType) -> FamilyQuery {
+        FamilyQuery { kind, pending: None, last_addresses: None }
     }
 
-    fn put(&mut self, servers: &Servers, name: &str) {
+    fn start(&mut self, servers: &NameServers, name: &str) {
         if self.pending.is_none() {
-            let asked = servers.clone().ask(name.to_owned(), self.kind);
-            self.pending = Some(AbortOnDropHandle::new(tokio::spawn(asked)));
+            let query = servers.clone().query(name.to_owned(), self.kind);
+            self.pending = Some(AbortOnDropHandle::new(tokio::spawn(query)));
         }
     }
 
-    async fn answer(&mut self) -> Family {
-        let Some(pending) = &mut self.pending else { return Err(Failure::Silence) };
-        let answer = pending.await.unwrap_or(Err(Failure::Silence));
+    async fn wait(&mut self) -> DnsAnswer {
+        let Some(pending) = &mut self.pending else { return Err(DnsFailure::NoResponse) };
+        let answer = pending.await.unwrap_or(Err(DnsFailure::NoResponse));
         self.pending = None;
         answer
     }
 
     /// This answer, or the previous one for a while if there is none.
-    fn or_known(&mut self, answer: Family) -> Family {
+    fn or_stale(&mut self, answer: DnsAnswer) -> DnsAnswer {
         match &answer {
-            Ok(addresses) => self.known = Some((addresses.clone(), Instant::now())),
-            Err(Failure::NoSuchName | Failure::NoAddress) => self.known = None,
+            Ok(addresses) => self.last_addresses = Some((addresses.clone(), Instant::now())),
+            Err(DnsFailure::NoSuchName | DnsFailure::NoAddress) => self.last_addresses = None,
             Err(_) => {}
         }
-        match &self.known {
-            Some((addresses, at)) if at.elapsed() < REMEMBERED => Ok(addresses.clone()),
+        match &self.last_addresses {
+            Some((addresses, answered_at)) if answered_at.elapsed() < STALE_ANSWER_TTL => {
+                Ok(addresses.clone())
+            }
             _ => answer,
         }
     }

@@ -1,8 +1,8 @@
 //! What ends leaderships.
 
-use crate::words;
+use crate::string_enum;
 
-words! {
+string_enum! {
     /// Why a leadership ended, as far as this node can see: a fixed set, for people and metrics.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub enum Cause {
@@ -10,28 +10,28 @@ words! {
         #[default]
         Started = "started",
         /// The leader is silent or gone.
-        Silent = "leader_silent",
+        LeaderSilent = "leader_silent",
         /// The leader was restarted or replaced.
-        Restarted = "leader_restarted",
+        LeaderRestarted = "leader_restarted",
         /// The leader resigned, or says that it does not lead. It knows why.
-        Resigned = "leader_resigned",
+        LeaderSteppedDown = "leader_resigned",
         /// The master's Redis is gone, hung, restarted or demoted.
-        Redis = "redis_lost",
+        RedisLost = "redis_lost",
         /// The leader slept longer than the peer timeout.
-        Slept = "slept",
+        Suspended = "slept",
         /// The leader's lease ended, or its quorum is too small.
-        Lease = "lease_ended",
+        LeaseExpired = "lease_ended",
         /// Another node has a better copy.
-        Better = "better_copy",
+        BetterCopy = "better_copy",
         /// There were two leaders.
-        Rivals = "two_leaders",
+        SplitBrain = "two_leaders",
         /// Another node reaches more nodes.
-        Reach = "reach",
+        BetterReach = "reach",
         /// An acting leader handed over to the node that has the master.
-        Regent = "regent",
+        ActingLeader = "regent",
         /// A planned change: asked for, or because the leader stops.
         Planned = "planned",
         /// None has ended: the leader continues in a new epoch.
-        Renewed = "new_epoch",
+        NewEpoch = "new_epoch",
     }
 }

@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::cause::Cause;
-use crate::types::{Copy, CopyState, Epoch, Leadership, Master, NodeId, RedisAddr, Wall};
+use crate::types::{CopyState, DataCopy, Epoch, Leadership, Master, NodeId, RedisAddr, WallTime};
 
 /// Something that happened on this node.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Event {
     /// When.
-    pub at: Wall,
+    pub at: WallTime,
     /// The epoch it belongs to.
     pub epoch: Epoch,
     /// What happened.
@@ -30,7 +30,7 @@ pub enum EventKind {
     /// A step of a switchover, or of stopping.
     SwitchoverStep,
     /// The switchover ended before the leadership was handed over. The master stays.
-    SwitchoverUndone,
+    SwitchoverRolledBack,
     /// Clients of this node wait from now on.
     ClientsHeld,
     /// This node has no leader: it lost it, or has just started.
@@ -43,42 +43,42 @@ pub enum EventKind {
         /// Why.
         cause: Cause,
         /// The size of the writes that only this leader's master has, if two leaders compared them.
-        discards: Option<u64>,
+        lost_bytes: Option<u64>,
     },
     /// This node requests votes.
     VotesRequested {
         /// The copies that it compared before.
-        offers: Vec<Offer>,
+        copies: Vec<CopySummary>,
     },
     /// The request was refused or taken back.
-    RequestWithdrawn,
+    VoteRequestWithdrawn,
     /// This node decided to vote for another one.
     VoteGranted {
         /// The copies that it compared before.
-        offers: Vec<Offer>,
+        copies: Vec<CopySummary>,
     },
     /// A vote request of this node was answered, or this node answered one.
-    Answered {
+    VoteAnswered {
         /// The node that answered.
-        by: NodeId,
+        voter: NodeId,
         /// The node that requested the vote.
-        to: NodeId,
+        candidate: NodeId,
         /// Why it refused; `None`: it voted.
         refusal: Option<String>,
         /// Its copy, which does not change any more.
-        offer: Option<Offer>,
+        copy: Option<CopySummary>,
     },
     /// The local Redis became a master.
     Promoted {
         /// Time since it was ordered.
-        took: Duration,
+        duration: Duration,
     },
     /// This node is the leader.
-    Leads(NewLeader),
+    BecameLeader(NewLeader),
     /// This node is still the leader, in a new epoch.
-    LeadsOn(NewLeader),
+    EpochRenewed(NewLeader),
     /// This node follows another leader, or another master of the same one.
-    Follows(NewLeader),
+    FollowedLeader(NewLeader),
     /// The new master lacks so many bytes that the old one had, as far as this node knows. Comes again
     /// if two leaders find out more.
     BytesLost {
@@ -90,7 +90,7 @@ pub enum EventKind {
         /// The master.
         master: RedisAddr,
         /// How long clients waited; `None`: they did not, or this node has just started.
-        held: Option<Duration>,
+        held_for: Option<Duration>,
     },
     /// Pause mode began or ended.
     Paused {
@@ -102,7 +102,7 @@ pub enum EventKind {
     /// There has been no leader for long.
     Leaderless {
         /// Since then.
-        since: Duration,
+        duration: Duration,
     },
     /// A person should know of this.
     Warning,
@@ -119,9 +119,9 @@ pub enum Phase {
     /// The successor takes over.
     Handover,
     /// Which nodes are reachable is asked.
-    Ask,
+    Campaign,
     /// Votes are collected.
-    Consent,
+    Vote,
     /// Copies are detached.
     Freeze,
     /// Redis becomes a master.
@@ -136,25 +136,26 @@ pub struct NewLeader {
     /// The new one.
     pub leadership: Leadership,
     /// The last master that this node knew.
-    pub before: Option<Master>,
+    pub previous_master: Option<Master>,
     /// The last leader named this one as its successor in a switchover.
     pub planned: bool,
     /// Why the last leadership ended.
     pub cause: Cause,
     /// Time without a leader.
-    pub took: Duration,
+    pub duration: Duration,
 }
 
 impl NewLeader {
     /// Whether the master is another one.
-    pub fn has_moved(&self) -> bool {
-        self.before.is_some_and(|before| before.run_id != self.leadership.master.run_id)
+    pub fn master_changed(&self) -> bool {
+        self.previous_master
+            .is_some_and(|previous| previous.run_id != self.leadership.master.run_id)
     }
 }
 
 /// What a node brings into an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Offer {
+pub struct CopySummary {
     /// The node.
     pub node: NodeId,
     /// The state of its copy; `None`: it has no Redis, or one that never answered.
@@ -167,14 +168,14 @@ pub struct Offer {
     pub priority: u32,
 }
 
-impl Offer {
+impl CopySummary {
     /// From the copy of this node.
-    pub(super) fn new(node: NodeId, copy: Option<Copy>, priority: u32) -> Offer {
-        Offer {
+    pub(super) fn new(node: NodeId, copy: Option<DataCopy>, priority: u32) -> CopySummary {
+        CopySummary {
             node,
             state: copy.map(|copy| copy.state),
             offset: copy.map_or(0, |copy| copy.offset),
-            keys: copy.map_or(0, |copy| copy.passport.keys),
+            keys: copy.map_or(0, |copy| copy.info.keys),
             priority,
         }
     }

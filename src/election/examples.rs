@@ -7,75 +7,76 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::{
-    Copy, CopyState, Epoch, Id, Incarnation, Leadership, Master as Leading, NodeId, NodeRole,
-    Passport, PeerView, RedisAddr, RedisRole, Route, Troubles, Version, View, Wait, Wall,
+    CopyState, DataCopy, ElectionStatus, Epoch, HexId, Incarnation, Leadership, Master as Leading,
+    NodeId, NodeProblems, NodeRole, PeerState, RedisAddr, RedisRole, ReplicationInfo, Route,
+    Version, WaitReason, WallTime,
 };
 
 /// The node 10.0.0.`host`.
-pub fn id_of(host: u8) -> NodeId {
+pub fn node_id(host: u8) -> NodeId {
     NodeId::new([10, 0, 0, host].into(), 6390)
 }
 
 /// Its Redis.
-pub fn redis(host: u8) -> RedisAddr {
+pub fn redis_addr(host: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, host].into(), 6379)
 }
 
 /// The copy state of that Redis: a replica of the Redis of `of`, or a master.
-pub fn passport(host: u8, of: Option<u8>) -> Passport {
-    Passport {
-        run_id: Id([host; 20]),
+pub fn replication_info(host: u8, replica_of: Option<u8>) -> ReplicationInfo {
+    ReplicationInfo {
+        run_id: HexId([host; 20]),
         version: Version::default(),
-        role: if of.is_some() { RedisRole::Replica } else { RedisRole::Master },
+        role: if replica_of.is_some() { RedisRole::Replica } else { RedisRole::Master },
         loading: false,
         loaded_bytes: 0,
-        backlog: true,
+        has_backlog: true,
         offset: 1_000,
         keys: 1,
         dataset_bytes: 1,
-        replid: Id([9; 20]),
-        replid2: Id::NONE,
+        replid: HexId([9; 20]),
+        replid2: HexId::NONE,
         second_offset: 0,
-        upstream: of.map(redis),
-        link_up: of.is_some(),
+        upstream: replica_of.map(redis_addr),
+        link_up: replica_of.is_some(),
         syncing: false,
         replicas: 0,
     }
 }
 
 /// A copy in sync.
-pub fn copy(host: u8, of: Option<u8>) -> Copy {
-    Copy {
-        passport: passport(host, of),
+pub fn copy(host: u8, replica_of: Option<u8>) -> DataCopy {
+    DataCopy {
+        info: replication_info(host, replica_of),
         state: CopyState::Complete,
-        root: None,
-        provisional: false,
+        lineage: None,
+        provisional_lineage: false,
         offset: 1_000,
-        current: true,
+        in_sync: true,
         term: None,
     }
 }
 
 /// A follower that was heard just now.
-pub fn peer(host: u8, of: Option<u8>) -> PeerView {
-    PeerView {
-        node: id_of(host),
+pub fn peer(host: u8, replica_of: Option<u8>) -> PeerState {
+    PeerState {
+        node: node_id(host),
         role: NodeRole::Follower,
         epoch: Epoch(3),
         silent_for: Duration::from_millis(50),
         reachable: true,
         heard: true,
-        redis: Some(redis(host)),
-        redis_answers: true,
+        redis: Some(redis_addr(host)),
+        redis_responsive: true,
         listed: true,
         in_dns_for: None,
-        copy: Some(copy(host, of)),
+        copy: Some(copy(host, replica_of)),
         priority: 100,
         witness: false,
         stopping: false,
         version: None,
         clock_ahead_ms: None,
-        troubles: Troubles::default(),
+        problems: NodeProblems::default(),
         membership: Arc::default(),
         place: Arc::default(),
     }
@@ -83,43 +84,47 @@ pub fn peer(host: u8, of: Option<u8>) -> PeerView {
 
 /// The state of 10.0.0.1. The leader is 10.0.0.`leader`, with the Redis of 10.0.0.`master`.
 /// 10.0.0.4 is a witness.
-pub fn view(leader: u8, master: u8) -> View {
+pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
     let epoch = Epoch(3);
-    let leading = Leading {
-        addr: redis(master),
-        run_id: Id([master; 20]),
-        replid: Id([9; 20]),
-        root: Id([9; 20]),
+    let elected_master = Leading {
+        addr: redis_addr(master),
+        run_id: HexId([master; 20]),
+        replid: HexId([9; 20]),
+        lineage: HexId([9; 20]),
     };
-    let leadership =
-        Leadership { epoch, leader: id_of(leader), incarnation: Incarnation(1), master: leading };
-    let of = |host| (host != master).then_some(master);
-    View {
+    let leadership = Leadership {
+        epoch,
+        leader: node_id(leader),
+        incarnation: Incarnation(1),
+        master: elected_master,
+    };
+    let master_of = |host| (host != master).then_some(master);
+    ElectionStatus {
         role: NodeRole::Follower,
         epoch,
         leadership: Some(leadership),
-        route: Route::Forward { epoch, master: redis(master), run_id: Id([master; 20]) },
+        route: Route::Forward { epoch, master: redis_addr(master), run_id: HexId([master; 20]) },
         copy: None,
-        redis_answers: false,
-        unheard: Vec::new(),
+        redis_responsive: false,
+        unheard_addresses: Vec::new(),
         peers: vec![
-            peer(2, of(2)),
-            peer(3, of(3)),
-            PeerView { redis: None, copy: None, ..peer(4, None) },
+            peer(2, master_of(2)),
+            peer(3, master_of(3)),
+            PeerState { redis: None, copy: None, ..peer(4, None) },
         ],
         stopping: false,
-        waiting: Wait::default(),
+        wait_reason: WaitReason::default(),
         master_offset: None,
-        election_timestamp: Wall(0),
+        election_timestamp: WallTime(0),
         paused: false,
         handed_over: false,
-        pause_ends: None,
+        pause_ends_at: None,
         lease: None,
-        change: String::new(),
+        activity: String::new(),
         witness: false,
-        shut: false,
-        of_use: true,
-        by_offset: false,
+        redis_unreachable: false,
+        is_usable: true,
+        ranks_by_offset: false,
         members: None,
         sync: None,
     }

@@ -8,268 +8,288 @@ use core::time::Duration;
 
 use crate::cause::Cause;
 use crate::events::EventKind;
-use crate::facts::copies::same_history;
-use crate::frame::{Order, Resignation, State};
-use crate::io::{Action, RedisView};
+use crate::facts::copies::directly_related;
+use crate::frame::{Heartbeat, StepDown, TransferLeadership};
+use crate::io::{Action, RedisState};
 use crate::outputs::speak::age_ms;
-use crate::state::{Because, Peer};
+use crate::state::{KnownPeer, TransitionReason};
 use crate::types::{
-    Copy, CopyState, Epoch, Leadership, Master, NodeId, NodeRole, RedisRole, Route, Time,
+    CopyState, DataCopy, Epoch, Leadership, Master, NodeId, NodeRole, RedisRole, Route, Time,
 };
-use crate::waits::{Wait, WaitsFor};
-use crate::{Core, Role};
+use crate::waits::{WaitKind, WaitReason};
+use crate::{Election, Role};
 
 /// What stands against following a leader at once.
-enum Obstacle {
+enum FollowObstacle {
     /// Its copy ranks above the copy of its master, which may step down (4.8).
-    Better,
+    BetterLocalCopy,
     /// The same, of another root: never (2.8).
-    Guarded,
+    ProtectedLineage,
 }
 
-impl Core {
+impl Election {
     /// One turn of a follower.
-    pub(super) fn following_turn(&mut self, gap: Duration) {
+    pub(super) fn tick_follower(&mut self, gap: Duration) {
         let Some(leadership) = self.leadership() else { return };
-        if gap >= self.set.peer_timeout {
+        if gap >= self.settings.peer_timeout {
             // Nothing is forwarded until the leader is heard again.
-            return self.start_anew();
+            return self.restart_after_suspend();
         }
-        if self.set.ablation.leave_heard_leader
-            && let Some(other) = self.leaders().into_iter().max_by(Leadership::precedence)
+        if self.settings.ablation.leave_heard_leader
+            && let Some(other) =
+                self.followable_leaders().into_iter().max_by(Leadership::precedence)
             && other.precedence(&leadership) == Ordering::Greater
         {
-            return self.adopt(other);
+            return self.follow(other);
         }
-        match self.lost(&leadership) {
-            Some((cause, why)) => self.lose_leader(cause, why),
+        match self.leader_loss_reason(&leadership) {
+            Some((cause, reason)) => self.lose_leader(cause, reason),
             None => {
-                let newest = self.newest(&leadership);
+                let newest = self.latest_leadership(&leadership);
                 if newest != leadership {
-                    self.adopt(newest);
+                    self.follow(newest);
                 } else {
                     self.open_route(leadership);
                 }
-                self.look_ahead(&leadership);
+                self.probe_if_leader_silent(&leadership);
             }
         }
     }
 
     /// A leader that has been silent for long is about to be lost: whether its master lives is asked
     /// early, so that the answers are there when it is.
-    fn look_ahead(&mut self, leadership: &Leadership) {
+    fn probe_if_leader_silent(&mut self, leadership: &Leadership) {
         let now = self.now();
-        let early = self.set.early_silence();
+        let delay = self.settings.early_probe_delay();
         let peer = self.peers.heard(leadership.leader, now);
-        if let Some(quiet) = peer.map(|peer| now.since(peer.heard)).filter(|quiet| *quiet >= early)
+        if let Some(silence) =
+            peer.map(|peer| now.since(peer.heard_at)).filter(|silence| *silence >= delay)
         {
-            self.probe_all(now - (quiet - early));
+            self.probe_all(now - (silence - delay));
         }
     }
 
     /// 4.1: why this leader is lost, if it is.
-    fn lost(&self, leadership: &Leadership) -> Option<(Cause, String)> {
+    fn leader_loss_reason(&self, leadership: &Leadership) -> Option<(Cause, String)> {
         let now = self.now();
         let leader = leadership.leader;
-        if self.resignations.has_ended(leadership) {
-            return Some((Cause::Resigned, format!("{leader} stepped down")));
+        if self.step_downs.has_ended(leadership) {
+            return Some((Cause::LeaderSteppedDown, format!("{leader} stepped down")));
         }
-        if self.peers.is_ghost(leader, leadership.incarnation) {
-            return Some((Cause::Restarted, format!("{leader} was restarted or replaced")));
+        if self.peers.is_stale_incarnation(leader, leadership.incarnation) {
+            return Some((Cause::LeaderRestarted, format!("{leader} was restarted or replaced")));
         }
         if let Some(peer) = self.peers.heard(leader, now) {
-            return match peer.leads(leader) {
+            return match peer.own_leadership(leader) {
                 Some(_) => None,
-                None => {
-                    Some((Cause::Resigned, format!("{leader} reports that it is not the leader")))
-                }
+                None => Some((
+                    Cause::LeaderSteppedDown,
+                    format!("{leader} reports that it is not the leader"),
+                )),
             };
         }
         // A broken connection between two nodes changes nothing. But if the leader was seen to die,
         // only later reports about it count.
-        let gone = self.peers.dead_since(leader);
-        let through = self.peers.reachable(now).any(|(_, peer, state)| {
-            gone.is_none_or(|gone| peer.received > gone)
+        let dead_since = self.peers.dead_since(leader);
+        let heard_indirectly = self.peers.reachable(now).any(|(_, peer, heartbeat)| {
+            dead_since.is_none_or(|dead_since| peer.heartbeat_at > dead_since)
                 && self
-                    .hears_directly(peer, state, now)
+                    .leadership_heard_by(peer, heartbeat, now)
                     .is_some_and(|other| other.leader == leader && other.epoch >= leadership.epoch)
         });
-        (!through).then(|| (Cause::Silent, format!("{leader} is silent or gone")))
+        (!heard_indirectly).then(|| (Cause::LeaderSilent, format!("{leader} is silent or gone")))
     }
 
     /// The leadership a peer follows, if it heard its leader directly within the peer timeout.
-    pub(super) fn hears_directly(
+    pub(super) fn leadership_heard_by(
         &self,
-        peer: &Peer,
-        state: &State,
+        peer: &KnownPeer,
+        heartbeat: &Heartbeat,
         now: Time,
     ) -> Option<Leadership> {
-        let follows = state.follows?;
-        let age = u64::from(follows.heard_ms?) + u64::from(age_ms(now, peer.received));
-        let fresh = Duration::from_millis(age) < self.set.peer_timeout;
-        (fresh && follows.leadership.leader != self.set.me).then_some(follows.leadership)
+        let following = heartbeat.following?;
+        let age = u64::from(following.heard_ago_ms?) + u64::from(age_ms(now, peer.heartbeat_at));
+        let fresh = Duration::from_millis(age) < self.settings.peer_timeout;
+        (fresh && following.leadership.leader != self.settings.me).then_some(following.leadership)
     }
 
     /// What this leader leads now: its epoch may have grown (5), its master's stream may have changed.
-    fn newest(&self, leadership: &Leadership) -> Leadership {
+    fn latest_leadership(&self, leadership: &Leadership) -> Leadership {
         let now = self.now();
         let leader = leadership.leader;
         if let Some(peer) = self.peers.heard(leader, now) {
-            return peer.leads(leader).unwrap_or(*leadership);
+            return peer.own_leadership(leader).unwrap_or(*leadership);
         }
-        let told = self.peers.reachable(now).filter_map(|(_, peer, state)| {
-            self.hears_directly(peer, state, now).filter(|other| {
+        let indirect = self.peers.reachable(now).filter_map(|(_, peer, heartbeat)| {
+            self.leadership_heard_by(peer, heartbeat, now).filter(|other| {
                 other.leader == leader && other.incarnation == leadership.incarnation
             })
         });
-        told.chain([*leadership]).max_by_key(|other| other.epoch).unwrap_or(*leadership)
+        indirect.chain([*leadership]).max_by_key(|other| other.epoch).unwrap_or(*leadership)
     }
 
     /// Becomes a candidate: a question that changes nothing (4.2).
-    fn lose_leader(&mut self, cause: Cause, why: String) {
-        self.out.push(Action::Resolve);
-        self.become_candidate(Because::LeaderLost, cause, why);
+    fn lose_leader(&mut self, cause: Cause, reason: String) {
+        self.actions.push(Action::Resolve);
+        self.become_candidate(TransitionReason::LeaderLost, cause, reason);
     }
 
     /// 4.7: follows a leader that is heard, if there is one to follow. `true`: it does now.
-    pub(super) fn follow_somebody(&mut self) -> bool {
-        let best = self.leaders().into_iter().max_by(Leadership::precedence);
+    pub(super) fn try_follow(&mut self) -> bool {
+        let best = self.followable_leaders().into_iter().max_by(Leadership::precedence);
         let Some(leadership) = best else { return false };
         if let Some(vote) = self.role.vote()
-            && (vote.to != leadership.leader || vote.epoch > leadership.epoch)
+            && (vote.candidate != leadership.leader || vote.epoch > leadership.epoch)
         {
             return false;
         }
-        match self.obstacle(&leadership) {
-            Some(Obstacle::Guarded) => {
-                let why = format!(
+        match self.follow_obstacle(&leadership) {
+            Some(FollowObstacle::ProtectedLineage) => {
+                let reason = format!(
                     "the local copy has another history and more data than the copy of {leader}: not following it",
                     leader = leadership.leader
                 );
-                self.warn(WaitsFor::History.because(why));
+                self.report_wait_reason(WaitKind::LineageConflict.with_text(reason));
                 return false;
             }
-            Some(Obstacle::Better) if !self.waited_to_be_chosen() => return false,
-            Some(Obstacle::Better) | None => {}
+            Some(FollowObstacle::BetterLocalCopy) if !self.has_waited_for_step_down() => {
+                return false;
+            }
+            Some(FollowObstacle::BetterLocalCopy) | None => {}
         }
-        self.adopt(leadership);
+        self.follow(leadership);
         true
     }
 
     /// The leaders that a node without a leader may follow: heard directly, or through a peer that
     /// hears the leader and has answered a question of this node about it.
-    pub(super) fn leaders(&self) -> Vec<Leadership> {
+    pub(super) fn followable_leaders(&self) -> Vec<Leadership> {
         let now = self.now();
-        let me = self.set.me;
+        let me = self.settings.me;
         // After a pause of the process, only messages since then count.
-        let direct = self.peers.all_heard(now).filter(|(_, peer)| self.heard_awake(peer));
+        let direct = self.peers.all_heard(now).filter(|(_, peer)| self.is_heard_since_wake(peer));
         let direct = direct.filter(|(node, _)| {
-            !self.set.ablation.no_one_way_deference || self.peers.reaches(*node, now)
+            !self.settings.ablation.no_one_way_deference || self.peers.is_reachable(*node, now)
         });
         let direct = direct.filter_map(|(node, peer)| {
-            peer.leads(node).filter(|led| self.may_act_in(peer, led.epoch))
+            peer.own_leadership(node)
+                .filter(|leadership| self.is_epoch_credible(peer, leadership.epoch))
         });
-        let asked = self.asked_number();
-        let told = self.peers.reachable(now).filter_map(|(_, peer, state)| {
+        let first_seq = self.campaign_first_seq();
+        let indirect = self.peers.reachable(now).filter_map(|(_, peer, heartbeat)| {
             let fresh =
-                self.peers.echo(state).is_some_and(|echo| echo >= asked) && self.heard_awake(peer);
-            let leadership = self.hears_directly(peer, state, now).filter(|_| fresh)?;
-            if !self.may_act_in(peer, leadership.epoch) {
+                self.peers.acked_seq(heartbeat).is_some_and(|acked_seq| acked_seq >= first_seq)
+                    && self.is_heard_since_wake(peer);
+            let leadership = self.leadership_heard_by(peer, heartbeat, now).filter(|_| fresh)?;
+            if !self.is_epoch_credible(peer, leadership.epoch) {
                 return None;
             }
             // One that is heard directly speaks for itself.
             self.peers.heard(leadership.leader, now).is_none().then_some(leadership)
         });
-        let possible = direct.chain(told).filter(|leadership| {
+        let possible = direct.chain(indirect).filter(|leadership| {
             leadership.leader != me
-                && !self.resignations.has_ended(leadership)
-                && !self.peers.is_ghost(leadership.leader, leadership.incarnation)
+                && !self.step_downs.has_ended(leadership)
+                && !self.peers.is_stale_incarnation(leadership.leader, leadership.incarnation)
         });
         possible.collect()
     }
 
     /// 4.10: whether a peer may lead, or ask to, in this epoch: one that was heard only for a moment may not
     /// lift the others to any height.
-    pub(super) fn may_act_in(&self, peer: &Peer, epoch: Epoch) -> bool {
-        self.epochs.believes(epoch) || peer.received.since(peer.first) >= self.set.heartbeat
+    pub(super) fn is_epoch_credible(&self, peer: &KnownPeer, epoch: Epoch) -> bool {
+        self.epochs.is_plausible(epoch)
+            || peer.heartbeat_at.since(peer.first_heard_at) >= self.settings.heartbeat_interval
     }
 
     /// 4.7 and 2.8: what stands against following this leader.
-    fn obstacle(&self, leadership: &Leadership) -> Option<Obstacle> {
+    fn follow_obstacle(&self, leadership: &Leadership) -> Option<FollowObstacle> {
         let own = self.local.copy().filter(|copy| copy.state == CopyState::Complete)?;
         let Master { addr, run_id, .. } = leadership.master;
-        let compared = own.passport.link_up || self.local.yields_to() == Some(run_id);
-        if self.local.replicates(addr) && compared {
+        let compared = own.info.link_up || self.local.replaceable_by() == Some(run_id);
+        if self.local.is_replica_of(addr) && compared {
             return None;
         }
-        if own.passport.run_id == run_id || self.resignations.preferred() == Some(run_id) {
+        if own.info.run_id == run_id || self.step_downs.preferred_master() == Some(run_id) {
             return None;
         }
         let Some(master) = self.copy_of_master(leadership) else {
             // Not known yet what is there: a copy that could be lost waits until it is.
-            let kin = own.root == Some(leadership.master.root);
-            let guards = !kin && !self.set.ablation.no_root_guard;
-            return Some(if guards { Obstacle::Guarded } else { Obstacle::Better });
+            let same_lineage = own.lineage == Some(leadership.master.lineage);
+            let protected = !same_lineage && !self.settings.ablation.no_lineage_guard;
+            return Some(if protected {
+                FollowObstacle::ProtectedLineage
+            } else {
+                FollowObstacle::BetterLocalCopy
+            });
         };
-        let reach = self.reach();
+        let ranking = self.ranking();
         // Histories are compared by a copy state that was read after the leader was lost.
-        let read = self.local.read_at().is_some_and(|read| read >= self.role.lost_at());
-        let foreign = !same_history(&own, &master);
-        let guarded = reach.guarded(&own, &master) || (foreign && !read);
-        if guarded && !self.set.ablation.no_root_guard {
-            return Some(Obstacle::Guarded);
+        let freshly_read = self
+            .local
+            .read_at()
+            .is_some_and(|freshly_read| freshly_read >= self.role.leader_lost_at());
+        let foreign = !directly_related(&own, &master);
+        let protected = ranking.is_protected_from(&own, &master) || (foreign && !freshly_read);
+        if protected && !self.settings.ablation.no_lineage_guard {
+            return Some(FollowObstacle::ProtectedLineage);
         }
-        let better = reach.by_data(&own, &master) == Ordering::Greater;
-        better.then_some(Obstacle::Better)
+        let better = ranking.compare(&own, &master) == Ordering::Greater;
+        better.then_some(FollowObstacle::BetterLocalCopy)
     }
 
     /// The copy of the master of a leadership, from the watched connection, a probe, or its node.
     /// The newest one counts, so one that was read after the promotion comes before others.
-    pub(super) fn copy_of_master(&self, leadership: &Leadership) -> Option<Copy> {
+    pub(super) fn copy_of_master(&self, leadership: &Leadership) -> Option<DataCopy> {
         let master = leadership.master;
-        let watched = self.copies.watched_passport();
-        let probed = self.look.at(master.addr, self.now()).and_then(|answer| match answer.view {
-            RedisView::Up(passport) => Some(passport),
-            _ => None,
-        });
-        let seen = watched.map(|(passport, _)| passport).into_iter().chain(probed);
-        let seen = seen.map(|passport| self.copy_of_run(passport, None));
-        let states = self.peers.states(self.now());
-        let told = states.filter_map(|(_, _, state)| state.copy);
-        let of_run = seen.chain(told).filter(|copy| copy.passport.run_id == master.run_id);
-        let newest =
-            of_run.max_by_key(|copy| (copy.passport.role == RedisRole::Master, copy.offset));
+        let watched = self.remote_copies.watched_info();
+        let probed =
+            self.probes.fresh(master.addr, self.now()).and_then(|probe| match probe.state {
+                RedisState::Up(info) => Some(info),
+                _ => None,
+            });
+        let observed = watched.map(|(info, _)| info).into_iter().chain(probed);
+        let observed = observed.map(|info| self.copy_from_info(info, None));
+        let heartbeats = self.peers.heartbeats(self.now());
+        let reported = heartbeats.filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let of_run = observed.chain(reported).filter(|copy| copy.info.run_id == master.run_id);
+        let newest = of_run.max_by_key(|copy| (copy.info.role == RedisRole::Master, copy.offset));
         let copy = newest?;
         // If no node reports the term, the stored one counts.
         let term = self.term_of(master.run_id).or(copy.term);
-        Some(Copy { root: Some(master.root), provisional: false, term, ..copy })
+        Some(DataCopy { lineage: Some(master.lineage), provisional_lineage: false, term, ..copy })
     }
 
     /// Follows this leadership from now on.
-    pub(super) fn adopt(&mut self, leadership: Leadership) {
-        let before = self.role.last();
-        self.follows_anew(leadership.leader, leadership.epoch);
+    pub(super) fn follow(&mut self, leadership: Leadership) {
+        let before = self.role.last_leadership();
+        self.reset_lost_until_for_leader(leadership.leader, leadership.epoch);
         self.epochs.join(leadership.epoch);
-        self.withdraw(None);
-        let news = before.is_none_or(|before| {
+        self.withdraw_vote_request(None);
+        let is_new = before.is_none_or(|before| {
             before.leader != leadership.leader || before.master.run_id != leadership.master.run_id
         });
-        if news || !self.role.follows() {
+        if is_new || !self.role.is_follower() {
             let reason = format!(
                 "following {leader} with master {master}",
                 leader = leadership.leader,
                 master = leadership.master.addr
             );
-            self.report_leader(EventKind::Follows, leadership, None, reason);
+            self.report_new_leader(EventKind::FollowedLeader, leadership, None, reason);
         }
-        let other =
-            before.is_some_and(|b| (b.leader, b.epoch) != (leadership.leader, leadership.epoch));
-        if other && self.lease_lapsed() {
+        let other = before.is_some_and(|previous| {
+            (previous.leader, previous.epoch) != (leadership.leader, leadership.epoch)
+        });
+        if other && self.is_lease_expired() {
             // A reply that waited for the old lease must not pass by a later one of the same master.
             self.set_route(Route::Hold);
         }
-        self.role.change(Role::Following(leadership), Because::HearsLeader, self.now());
-        self.speech.wait_for(Wait::default());
+        self.role.transition(
+            Role::Following(leadership),
+            TransitionReason::LeaderHeard,
+            self.now(),
+        );
+        self.heartbeats.set_wait_reason(WaitReason::default());
         self.open_route(leadership);
     }
 
@@ -277,14 +297,14 @@ impl Core {
     /// older epoch: if this node has already forwarded in a later epoch, the leader first continues
     /// in a new one (5).
     pub(super) fn open_route(&mut self, leadership: Leadership) {
-        if !self.route.may_forward(leadership.epoch) {
+        if !self.routing.try_advance_epoch(leadership.epoch) {
             return self.set_route(Route::Hold);
         }
         let (epoch, Master { addr: master, run_id, .. }) = (leadership.epoch, leadership.master);
-        let holds = self.holds_for(&leadership) || self.compares();
-        let route = if holds || self.awaits_replicas(&leadership) {
+        let should_hold = self.is_holding_for(&leadership) || self.is_holding_for_split_brain();
+        let route = if should_hold || self.should_wait_for_replicas(&leadership) {
             Route::Held { epoch, master, run_id }
-        } else if self.change_demotes() {
+        } else if self.switchover_may_have_demoted() {
             Route::Hold
         } else {
             Route::Forward { epoch, master, run_id }
@@ -294,69 +314,83 @@ impl Core {
 
     /// 4.3, 6: an order makes this node the leader, if it comes from the last leader and its epoch
     /// is above all known ones.
-    pub(super) fn obey_orders(&mut self) {
-        for (from, order, echo) in self.inbox.take_orders() {
-            if self.order_stands(from, &order) {
-                self.obey_order(from, order, echo);
+    pub(super) fn handle_transfers(&mut self) {
+        for (from, transfer, acked_seq) in self.inbox.take_transfers() {
+            if self.is_transfer_valid(from, &transfer) {
+                self.accept_transfer(from, transfer, acked_seq);
             }
         }
     }
 
-    fn obey_order(&mut self, from: NodeId, order: Order, echo: Option<u64>) {
-        let own = self.local.passport();
-        let own = own.filter(|own| own.run_id == order.master.run_id);
-        let Some(own) =
-            own.filter(|_| order.master.addr == self.set.redis && !self.stop.is_asked())
-        else {
+    fn accept_transfer(
+        &mut self,
+        from: NodeId,
+        transfer: TransferLeadership,
+        acked_seq: Option<u64>,
+    ) {
+        let own = self.local.info();
+        let own = own.filter(|own| own.run_id == transfer.master.run_id);
+        let Some(own) = own.filter(|_| {
+            transfer.master.addr == self.settings.redis && !self.shutdown.is_requested()
+        }) else {
             return;
         };
         // If the master stays the same (4.3), it must still be a master, because its data was not
         // frozen.
-        let stays = order.master.run_id == order.from.master.run_id;
-        if stays && own.role != RedisRole::Master {
+        let same_master = transfer.master.run_id == transfer.previous.master.run_id;
+        if same_master && own.role != RedisRole::Master {
             return;
         }
-        self.lease_from_order(&order, echo);
+        self.start_lease_from_transfer(&transfer, acked_seq);
         // The order is its leader's resignation, whatever that one said a moment before.
-        let resignation = Resignation {
-            epoch: order.from.epoch,
+        let step_down = StepDown {
+            epoch: transfer.previous.epoch,
             leader: from,
-            incarnation: order.from.incarnation,
-            successor: Some(self.set.me),
+            incarnation: transfer.previous.incarnation,
+            successor: Some(self.settings.me),
         };
         let now = self.now();
-        self.note_resignation(resignation, now);
+        self.record_step_down(step_down, now);
         if own.role == RedisRole::Replica {
-            return self.promote_by(order);
+            return self.promote_for_transfer(transfer);
         }
-        self.withdraw(None);
-        let since = self.clock.wall();
-        self.lead(order.epoch, order.master, since, "ordered by", Some(from));
+        self.withdraw_vote_request(None);
+        let election_timestamp = self.clock.wall();
+        self.become_leader(
+            transfer.epoch,
+            transfer.master,
+            election_timestamp,
+            "ordered by",
+            Some(from),
+        );
     }
 
-    fn order_stands(&self, from: NodeId, order: &Order) -> bool {
-        let followed = self.role.last().is_some_and(|last| {
-            last.leader == from && last.epoch == order.from.epoch && order.from.leader == from
+    fn is_transfer_valid(&self, from: NodeId, transfer: &TransferLeadership) -> bool {
+        let followed = self.role.last_leadership().is_some_and(|last| {
+            last.leader == from
+                && last.epoch == transfer.previous.epoch
+                && transfer.previous.leader == from
         });
-        let leads = self.role.leads();
+        let is_leader = self.role.is_leader();
         // The state that says "resigned in favour of you" comes right behind the order, and may be
         // read before the order is judged.
-        let named = self.resignations.all().any(|resignation| {
-            resignation.leader == from
-                && resignation.epoch == order.from.epoch
-                && resignation.incarnation == order.from.incarnation
-                && resignation.successor == Some(self.set.me)
+        let named_successor = self.step_downs.all().any(|step_down| {
+            step_down.leader == from
+                && step_down.epoch == transfer.previous.epoch
+                && step_down.incarnation == transfer.previous.incarnation
+                && step_down.successor == Some(self.settings.me)
         });
         // With --sync-replicas all members know the epoch before the order.
-        let known = named || self.sync.is_on();
-        let above =
-            order.epoch > self.epochs.highest() || (known && order.epoch == self.epochs.highest());
-        let epoch = above && order.epoch > self.epochs.joined();
-        followed && !leads && (epoch || self.set.ablation.no_order_epoch_check)
+        let known = named_successor || self.sync.is_enabled();
+        let is_above_highest = transfer.epoch > self.epochs.highest()
+            || (known && transfer.epoch == self.epochs.highest());
+        let epoch_valid = is_above_highest && transfer.epoch > self.epochs.joined();
+        followed && !is_leader && (epoch_valid || self.settings.ablation.no_transfer_epoch_check)
     }
 
     /// Whether a peer could be a candidate now: it has no leader.
-    pub(super) fn leaderless(state: &State) -> bool {
-        state.follows.is_none() && matches!(state.role, NodeRole::Candidate | NodeRole::Starting)
+    pub(super) fn is_leaderless(heartbeat: &Heartbeat) -> bool {
+        heartbeat.following.is_none()
+            && matches!(heartbeat.role, NodeRole::Candidate | NodeRole::Starting)
     }
 }

@@ -8,13 +8,13 @@ use core::fmt;
 
 use crate::members::Membership;
 use crate::settings::Place;
+use crate::string_enum;
 use crate::sync::SyncState;
-use crate::trouble::Troubles;
+use crate::trouble::NodeProblems;
 use crate::types::{
-    Copy, Epoch, Incarnation, Leadership, Master, NodeId, NodeRole, RedisAddr, Root, Term, Version,
-    Wall,
+    DataCopy, Epoch, Incarnation, Leadership, LineageId, Master, NodeId, NodeRole, RedisAddr, Term,
+    Version, WallTime,
 };
-use crate::words;
 
 /// A frame: its sender, its sequence number, and its message.
 #[derive(Clone, Debug, PartialEq, Hash)]
@@ -24,7 +24,7 @@ pub struct Frame {
     /// Which run of it.
     pub incarnation: Incarnation,
     /// Grows by one with every frame this incarnation makes; the same number goes to all peers.
-    pub number: u64,
+    pub seq: u64,
     /// The message.
     pub message: Message,
 }
@@ -33,32 +33,32 @@ pub struct Frame {
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub enum Message {
     /// Every heartbeat, at every change, and at once in answer to a campaign.
-    State(Box<State>),
+    Heartbeat(Box<Heartbeat>),
     /// "I ask to lead this epoch."
-    Claim(Claim),
+    VoteRequest(VoteRequest),
     /// Consent to a claim.
-    Grant(Grant),
+    Vote(Vote),
     /// A claim is refused.
-    Denial(Denial),
+    VoteRefusal(VoteRefusal),
     /// A claim is taken back.
-    Withdrawal(Withdrawal),
+    VoteRequestWithdrawal(VoteRequestWithdrawal),
     /// A leader orders the receiver to lead.
-    Order(Order),
+    TransferLeadership(TransferLeadership),
     /// Stop forwarding at request boundaries (planned change).
     Hold(Hold),
     /// Forwarding has stopped.
     Held(Held),
     /// Ask the leader for a planned change.
-    Request(Request),
+    SwitchoverRequest(SwitchoverRequest),
     /// The result of a request, if the new leadership does not show it.
-    Answer(Answer),
+    SwitchoverResponse(SwitchoverResponse),
     /// A marker of the receiver was read.
-    Confirm(Confirm),
+    MarkerAck(MarkerAck),
 }
 
 /// The state of a node, and what it knows.
 #[derive(Clone, Debug, PartialEq, Hash)]
-pub struct State {
+pub struct Heartbeat {
     /// The highest epoch it has seen.
     pub epoch: Epoch,
     /// Its role.
@@ -68,7 +68,7 @@ pub struct State {
     /// It is stopping.
     pub stopping: bool,
     /// It wants an answer now (a campaign began, or its question is repeated).
-    pub asks: bool,
+    pub wants_reply: bool,
     /// It never makes a master.
     pub witness: bool,
     /// `--priority`
@@ -78,48 +78,48 @@ pub struct State {
     /// Its own Redis.
     pub redis: Option<RedisAddr>,
     /// Its copy; `None` for a witness, and while its Redis has never answered or is gone.
-    pub copy: Option<Copy>,
+    pub copy: Option<DataCopy>,
     /// Whether its Redis answers now: a hung one keeps its copy's state but cannot be promoted.
-    pub redis_answers: bool,
+    pub redis_responsive: bool,
     /// The leadership it follows or leads.
-    pub follows: Option<Following>,
+    pub following: Option<FollowedLeadership>,
     /// Its election timestamp, while it has no leader.
-    pub since: Option<Wall>,
+    pub election_timestamp: Option<WallTime>,
     /// The claim it has promised not to disturb; its own, where it was ordered to lead.
-    pub promise: Option<Promise>,
+    pub voted_for: Option<VotedFor>,
     /// The living master it sees (4.3), while it has no leader.
-    pub living: Option<Living>,
+    pub surviving_master: Option<SurvivingMaster>,
     /// Leaderships known to have been resigned.
-    pub resignations: Vec<Resignation>,
+    pub step_downs: Vec<StepDown>,
     /// Leaders it hears directly or through others.
-    pub leaders: Vec<LeaderNews>,
+    pub leaders: Vec<KnownLeader>,
     /// Fact sheets of two leaders that compare themselves, its own and those it passes on.
-    pub sheets: Vec<FactSheet>,
+    pub summaries: Vec<LeaderSummary>,
     /// The nodes that it hears.
-    pub hears: Vec<Heard>,
+    pub heard_peers: Vec<HeardPeer>,
     /// The nodes whose Redis it can use.
-    pub usable: Vec<NodeId>,
+    pub usable_peers: Vec<NodeId>,
     /// Pause mode.
     pub pause: Option<Pause>,
     /// Number of nodes that could follow this one: those that it reaches directly or through one
     /// other node (4.11). Since protocol 1.1; 0 from an older node.
     pub reach: u16,
     /// Its clock at the time of sending; for people. Since protocol 1.2; 0 from an older node.
-    pub clock: Wall,
+    pub wall_time: WallTime,
     /// Its version of redis-hive; for people. Since protocol 1.2; 0.0.0 from an older node.
     pub version: Version,
     /// Its problems; for people. Since protocol 1.3; none from an older node.
-    pub troubles: Troubles,
+    pub problems: NodeProblems,
     /// It reports the term of its copy. Since protocol 1.4; `false` from an older node.
-    pub states_terms: bool,
+    pub supports_terms: bool,
     /// All nodes that it hears do that too.
-    pub hears_terms: bool,
+    pub peers_support_terms: bool,
     /// The term of its copy (2.6).
     pub term: Option<Term>,
     /// The term of the master's copy, where it leads.
     pub master_term: Option<Term>,
     /// The terms of its fact sheets, in their order.
-    pub sheet_terms: Vec<Option<Term>>,
+    pub summary_terms: Vec<Option<Term>>,
     /// Its settings about itself and the members (8.2). Since protocol 1.5; empty from an older
     /// node.
     pub membership: Arc<Membership>,
@@ -139,27 +139,27 @@ pub struct State {
 
 /// The leadership that a node follows.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Following {
+pub struct FollowedLeadership {
     /// Which.
     pub leadership: Leadership,
     /// Milliseconds since its leader was heard directly; 0 for the leader itself, `None` if never.
-    pub heard_ms: Option<u32>,
+    pub heard_ago_ms: Option<u32>,
     /// What is left of its lease, in milliseconds (ELECTION 8).
     pub lease_ms: Option<u32>,
 }
 
 /// A running consent.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Promise {
+pub struct VotedFor {
     /// The epoch granted.
     pub epoch: Epoch,
     /// The node that received the vote.
-    pub to: NodeId,
+    pub candidate: NodeId,
 }
 
 /// A master that answers as one while its leader is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Living {
+pub struct SurvivingMaster {
     /// The epoch it was last known to be master in; 0 if unknown.
     pub epoch: Epoch,
     /// The master.
@@ -174,7 +174,7 @@ pub struct Living {
 
 /// The end of a leadership whose leader stepped down.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Resignation {
+pub struct StepDown {
     /// Its number.
     pub epoch: Epoch,
     /// The leader that stepped down.
@@ -187,7 +187,7 @@ pub struct Resignation {
 
 /// A leader that was heard of.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct LeaderNews {
+pub struct KnownLeader {
     /// Its leadership.
     pub leadership: Leadership,
     /// Milliseconds since the leader itself said so.
@@ -196,17 +196,17 @@ pub struct LeaderNews {
 
 /// The frozen facts of one leader about to settle with another one (ELECTION 5).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct FactSheet {
+pub struct LeaderSummary {
     /// Whose facts.
     pub leadership: Leadership,
     /// The leader they were frozen for.
-    pub against: NodeId,
+    pub rival: NodeId,
     /// Which run of that leader.
-    pub against_incarnation: Incarnation,
+    pub rival_incarnation: Incarnation,
     /// The epoch of that leader's leadership.
-    pub against_epoch: Epoch,
+    pub rival_epoch: Epoch,
     /// The master's history.
-    pub root: Root,
+    pub lineage: LineageId,
     /// The master's `used_memory_dataset`, bytes.
     pub dataset_bytes: u64,
     /// The master's keys.
@@ -216,20 +216,20 @@ pub struct FactSheet {
     /// The master's offset.
     pub offset: u64,
     /// The election timestamp it was elected with.
-    pub since: Wall,
+    pub election_timestamp: WallTime,
     /// The term of the master's copy, where both leaders rank by terms.
     pub term: Option<Term>,
 }
 
 /// A node that is heard.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Heard {
+pub struct HeardPeer {
     /// Which.
     pub node: NodeId,
     /// Which run of it.
     pub incarnation: Incarnation,
     /// The newest frame number heard of it.
-    pub number: u64,
+    pub seq: u64,
 }
 
 /// Pause mode: (counter, node), the higher wins.
@@ -245,93 +245,93 @@ pub struct Pause {
 
 /// A candidate's request to lead.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Claim {
+pub struct VoteRequest {
     /// The epoch it wants.
     pub epoch: Epoch,
     /// Its election timestamp.
-    pub since: Wall,
+    pub election_timestamp: WallTime,
     /// Its copy.
-    pub copy: Option<Copy>,
+    pub copy: Option<DataCopy>,
     /// The living master for which it would be acting leader; `None`: a new master is needed.
-    pub living: Option<Living>,
+    pub surviving_master: Option<SurvivingMaster>,
     /// The sender ranks copies by their terms first. Since protocol 1.4; `false` from an older
     /// node.
-    pub by_term: bool,
+    pub ranks_by_term: bool,
     /// The term of its copy.
     pub term: Option<Term>,
 }
 
 /// Consent.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Grant {
+pub struct Vote {
     /// The epoch granted.
     pub epoch: Epoch,
     /// The copy of the voter. It is frozen, unless the request came from an acting leader.
-    pub copy: Option<Copy>,
+    pub copy: Option<DataCopy>,
     /// The term of that copy. Since protocol 1.4.
     pub term: Option<Term>,
 }
 
 /// Refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Denial {
+pub struct VoteRefusal {
     /// The epoch refused.
     pub epoch: Epoch,
     /// Why.
-    pub reason: DenialReason,
+    pub reason: VoteRefusalReason,
 }
 
 /// Why a claim is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub enum DenialReason {
+pub enum VoteRefusalReason {
     /// The denier has a leader: this one.
     HasLeader(Leadership),
     /// The sender ranks itself or another node higher: that node should request votes.
-    Better(NodeId),
+    BetterCandidate(NodeId),
     /// The epoch is not above all the denier granted or followed: this is the highest.
-    Epoch(Epoch),
+    StaleEpoch(Epoch),
     /// A promise to another claim is still running.
-    Promised(Promise),
+    AlreadyVoted(VotedFor),
     /// The denier sees this living master.
-    Living(Living),
+    SurvivingMaster(SurvivingMaster),
     /// The denier cannot judge yet (it has just started, or does not hear the claimer's state).
     NotReady,
 }
 
 /// What the denier does, without its name.
-impl fmt::Display for DenialReason {
+impl fmt::Display for VoteRefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DenialReason::HasLeader(led) => write!(f, "follows {}", led.leader),
-            DenialReason::Better(node) => write!(f, "ranks {node} higher"),
-            DenialReason::Epoch(epoch) => write!(f, "knows epoch {epoch}"),
-            DenialReason::Promised(promise) => {
-                write!(f, "has voted in epoch {} for {}", promise.epoch, promise.to)
+            VoteRefusalReason::HasLeader(leadership) => write!(f, "follows {}", leadership.leader),
+            VoteRefusalReason::BetterCandidate(node) => write!(f, "ranks {node} higher"),
+            VoteRefusalReason::StaleEpoch(epoch) => write!(f, "knows epoch {epoch}"),
+            VoteRefusalReason::AlreadyVoted(voted_for) => {
+                write!(f, "has voted in epoch {} for {}", voted_for.epoch, voted_for.candidate)
             }
-            DenialReason::Living(living) => {
-                write!(f, "sees the living master {}", living.master.addr)
+            VoteRefusalReason::SurvivingMaster(surviving) => {
+                write!(f, "sees the living master {}", surviving.master.addr)
             }
-            DenialReason::NotReady => f.write_str("cannot judge yet"),
+            VoteRefusalReason::NotReady => f.write_str("cannot judge yet"),
         }
     }
 }
 
 /// A claim taken back.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Withdrawal {
+pub struct VoteRequestWithdrawal {
     /// The epoch that was claimed.
     pub epoch: Epoch,
     /// The node that should request votes instead, if that is the reason.
-    pub in_favour: Option<NodeId>,
+    pub better_candidate: Option<NodeId>,
 }
 
 /// A leader gives its leadership to the receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Order {
+pub struct TransferLeadership {
     /// The epoch to lead: the highest seen + 1.
     pub epoch: Epoch,
     /// The leadership that ends with this order.
-    pub from: Leadership,
+    pub previous: Leadership,
     /// The master of the new one.
     pub master: Master,
     /// What is left of the lease, in milliseconds (ELECTION 8).
@@ -356,27 +356,27 @@ pub struct Held {
 
 /// Ask the leader for something (ELECTION 6).
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
-pub struct Request {
+pub struct SwitchoverRequest {
     /// The epoch the asker saw.
     pub epoch: Epoch,
     /// The successor wished for.
-    pub to: Option<NodeId>,
+    pub successor: Option<NodeId>,
 }
 
-/// The answer to a [`Request`] that did not lead to a change. Since protocol 1.1.
+/// The answer to a [`SwitchoverRequest`] that did not lead to a change. Since protocol 1.1.
 #[derive(Clone, Debug, PartialEq, Hash)]
-pub struct Answer {
+pub struct SwitchoverResponse {
     /// The epoch the asker had stated.
     pub epoch: Epoch,
     /// What became of it.
-    pub verdict: Verdict,
+    pub result: AdminResult,
     /// In words, for people; at most 255 bytes.
     pub reason: String,
 }
 
 /// The sender's copy has all that a marker followed. Since protocol 1.6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Confirm {
+pub struct MarkerAck {
     /// The run of the receiver that sent the marker.
     pub to: Incarnation,
     /// The epoch that both are in.
@@ -384,19 +384,19 @@ pub struct Confirm {
     /// The marker's number.
     pub number: u64,
     /// From the node that leads beside the master: the number of other copies that a write needs.
-    pub needs: Option<u32>,
+    pub required_copies: Option<u32>,
 }
 
-words! {
+string_enum! {
     /// What became of a request.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    pub enum Verdict {
+    pub enum AdminResult {
         /// It was done.
         Done = "done",
         /// It conflicts with what is: paused, another change is running, another epoch, not the leader.
         Conflict = "conflict",
         /// Nobody is fit, or the one asked for is not, or is unknown.
-        Unfit = "unfit",
+        Ineligible = "unfit",
         /// It was begun and undone, or nothing was heard of it in time.
         Failed = "failed",
     }

@@ -6,11 +6,12 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use crate::frame::{Frame, Message, Verdict};
+use crate::frame::{AdminResult, Frame, Message};
 use crate::markers::Marker;
-use crate::outputs::kept::Kept;
+use crate::outputs::kept::StoredMetadata;
 use crate::types::{
-    Epoch, Incarnation, Keep, Master, NodeId, Passport, RedisAddr, ReplId, Route, RunId, Time, Wall,
+    Epoch, Incarnation, Master, MovePolicy, NodeId, RedisAddr, ReplId, ReplicationInfo, Route,
+    RunId, Time, WallTime,
 };
 
 /// Something that happened. An input only records facts; [`Input::Tick`] decides.
@@ -19,17 +20,17 @@ pub enum Input {
     /// The deadline has come and no other input is waiting.
     Tick,
     /// DNS answered every question: these are the addresses (with the peer port) it lists.
-    Dns(Vec<NodeId>),
+    DnsResolved(Vec<NodeId>),
     /// One address family answered, the other failed: only additions can be believed.
-    DnsPartly(Vec<NodeId>),
+    DnsPartiallyResolved(Vec<NodeId>),
     /// SERVFAIL, timeout, NXDOMAIN or an empty answer: no information.
     DnsFailed,
     /// An attempt to reach the peer port of an address ended so.
-    Dialled {
+    DialResult {
         /// The address dialled.
         addr: NodeId,
         /// How it ended.
-        outcome: Dialled,
+        result: DialResult,
     },
     /// The last connection to this node has closed. A new one was started at once; `Dialled`
     /// reports its result.
@@ -42,52 +43,52 @@ pub enum Input {
     /// A frame came in.
     Frame(Box<Frame>),
     /// What the connection to the local Redis says: at every change, and every heartbeat.
-    Redis(RedisView),
+    LocalRedis(RedisState),
     /// What the identified connection to the watched master says: at every change, and every other heartbeat.
-    Watched {
+    WatchedMaster {
         /// The master watched.
         addr: RedisAddr,
         /// What is seen there.
-        view: RedisView,
+        state: RedisState,
     },
     /// The answer to [`Action::Probe`].
-    Probed {
+    ProbeResult {
         /// The address asked.
         addr: RedisAddr,
         /// What is there.
-        view: RedisView,
+        state: RedisState,
     },
     /// Whether the local Redis lets the user of the nodes replicate. It is assumed to, until this says otherwise.
-    Feeds {
+    ReplicationAccess {
         /// The run that was tested.
         run_id: RunId,
         /// Replicas can copy from it.
-        replicas: bool,
+        allowed: bool,
     },
-    /// What a Redis keeps for its node: comes before the first [`RedisView::Up`] of that run, and from
-    /// the local one again when it has executed an [`Action::Keep`] with [`Kept::sync`].
-    Kept {
+    /// What a Redis keeps for its node: comes before the first [`RedisState::Up`] of that run, and from
+    /// the local one again when it has executed an [`Action::StoreMetadata`] with [`MetadataRead::sync`].
+    MetadataRead {
         /// The run that answered.
         run_id: RunId,
         /// What it keeps, if anything of this run.
-        kept: Option<Kept>,
+        metadata: Option<StoredMetadata>,
         /// It is the local one.
-        own: bool,
+        is_local: bool,
     },
     /// All proxy threads have confirmed this route: none forwards by an older one.
-    Routed {
+    RouteConfirmed {
         /// The number given with [`Action::Route`].
         id: u64,
     },
     /// An order has ended.
-    Done {
+    OrderDone {
         /// The number given with [`Action::Redis`].
         id: u64,
         /// The copy state that was read after the order on the same connection, or an error.
-        outcome: Result<Passport, OrderError>,
+        result: Result<ReplicationInfo, OrderError>,
     },
-    /// The answer to [`Action::AskTended`]; none comes while that Redis does not answer.
-    Tended {
+    /// The answer to [`Action::CheckSidecar`]; none comes while that Redis does not answer.
+    SidecarChecked {
         /// The master asked.
         addr: RedisAddr,
         /// The run that answered.
@@ -95,7 +96,7 @@ pub enum Input {
         /// The node in question.
         node: NodeId,
         /// Whether it has a connection to that Redis.
-        tended: bool,
+        has_sidecar: bool,
     },
     /// The local Redis has passed on a marker.
     Marker {
@@ -104,13 +105,13 @@ pub enum Input {
         /// The replication id of the local Redis, read after that.
         replid: ReplId,
     },
-    /// A person asks for something; [`Action::Answer`] with `token` follows, at the latest after ten seconds
-    /// (except for [`Ask::Restore`] and [`Ask::Import`]).
-    Ask {
+    /// A person asks for something; [`Action::AdminResponse`] with `token` follows, at the latest after ten seconds
+    /// (except for [`AdminRequest::Restore`] and [`AdminRequest::Import`]).
+    AdminRequest {
         /// Returned with the answer.
         token: u64,
         /// What.
-        ask: Ask,
+        request: AdminRequest,
     },
     /// SIGTERM or SIGINT.
     Stop,
@@ -118,8 +119,8 @@ pub enum Input {
 
 /// With which data a hive begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FirstData {
-    /// A backup, as in [`Ask::Restore`].
+pub enum InitialData {
+    /// A backup, as in [`AdminRequest::Restore`].
     Backup {
         /// Where the local Redis receives it.
         from: RedisAddr,
@@ -129,12 +130,12 @@ pub enum FirstData {
     /// The keys that the local Redis has loaded from its disk.
     Disk,
     /// None.
-    Nothing,
+    Empty,
 }
 
 /// A request that a person may send to any node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum AdminRequest {
     /// A planned change of the master.
     Switchover {
         /// The node with this address, or the best one.
@@ -142,39 +143,39 @@ pub enum Ask {
     },
     /// Observe, do not fail over.
     Pause {
-        /// The pause ends by itself after this time, at most [`PAUSE_MAX`](crate::PAUSE_MAX).
-        lasting: Option<Duration>,
+        /// The pause ends by itself after this time, at most [`MAX_PAUSE`](crate::PAUSE_MAX).
+        duration: Option<Duration>,
     },
     /// End a pause; refused if another hive has taken over the data of this one.
     Resume,
     /// The same, not refused.
-    TakeBack,
+    ForceResume,
     /// Replace the data of the hive (2.11): the local Redis receives a file from this address. The answer comes when
     /// it has the data, or loading has failed.
     Restore {
-        /// At [`RedisAddr::FILE`].
+        /// At [`RedisAddr::LOADER_IP`].
         from: RedisAddr,
         /// The replication id that the data gets.
         replid: ReplId,
     },
     /// A hive that has no copy begins (2.13).
-    Begin(FirstData),
+    Bootstrap(InitialData),
     /// No file is sent any longer.
     EndRestore,
-    /// As [`Ask::Restore`], but the data comes from a server outside of the hive, and keeps changing until
-    /// [`Ask::Cutover`].
+    /// As [`AdminRequest::Restore`], but the data comes from a server outside of the hive, and keeps changing until
+    /// [`AdminRequest::Cutover`].
     Import {
-        /// At [`RedisAddr::FILE`].
+        /// At [`RedisAddr::LOADER_IP`].
         from: RedisAddr,
     },
-    /// Only ask whether [`Ask::Import`] would be accepted.
-    MayImport,
+    /// Only ask whether [`AdminRequest::Import`] would be accepted.
+    CheckImport,
     /// The local Redis has all data of that server, which accepts no more writes.
     Cutover {
         /// The replication id of the data.
         replid: ReplId,
         /// Only ask whether that would be accepted.
-        trial: bool,
+        dry_run: bool,
     },
 }
 
@@ -182,14 +183,14 @@ pub enum Ask {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
     /// The local one.
-    Own,
+    Local,
     /// The watched master, over the identified connection.
     Watched,
 }
 
 /// How a dial to a peer port ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialled {
+pub enum DialResult {
     /// A node of this hive answered. This is the address by which it identifies itself.
     Node {
         /// Its identity.
@@ -209,9 +210,9 @@ pub enum Dialled {
 
 /// What a connection to a Redis says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RedisView {
+pub enum RedisState {
     /// It answered `INFO`.
-    Up(Passport),
+    Up(ReplicationInfo),
     /// It answered `-BUSY` (or `-LOADING` to `INFO`): it is alive, and the last copy state stays
     /// valid.
     Busy,
@@ -220,20 +221,20 @@ pub enum RedisView {
     /// A new connection was refused.
     Gone,
     /// It answers and is of no use: wrong password, no Redis, a Cluster node, older than 6.2.
-    Unfit,
+    Unusable,
 }
 
 /// An order to a Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RedisOrder {
     /// `REPLICAOF 127.0.0.1 1`. A master that has keys and no backlog gets its backlog first (2.5).
-    Park,
+    Detach,
     /// `REPLICAOF host port`
     Follow(RedisAddr),
     /// `REPLICAOF NO ONE`; then, if the copy was blank, one `PSYNC ? -1` is opened and closed (2.5).
     Promote {
         /// First promotion of a blank Redis.
-        first: bool,
+        was_empty: bool,
     },
     /// `CLIENT PAUSE ms WRITE`: writes wait, replication continues.
     PauseWrites {
@@ -242,7 +243,7 @@ pub enum RedisOrder {
     },
     /// `CLIENT UNPAUSE`
     ResumeWrites,
-    /// Save the copy (`--rescue-dir`), then [`RedisOrder::Park`]. The writes of a master are paused
+    /// Save the copy (`--rescue-dir`), then [`RedisOrder::Detach`]. The writes of a master are paused
     /// first. This may take as long as the save makes progress. A failed save is reported, and
     /// Redis is detached anyway.
     Rescue,
@@ -255,7 +256,7 @@ impl RedisOrder {
     }
 
     /// Whether Redis keeps its role, master or replica, after this order.
-    pub fn leaves_role(self) -> bool {
+    pub fn preserves_role(self) -> bool {
         matches!(self, RedisOrder::PauseWrites { .. } | RedisOrder::ResumeWrites)
     }
 }
@@ -289,28 +290,28 @@ pub enum Action {
     Dial(Vec<NodeId>),
     /// Resolve the service now.
     Resolve,
-    /// Set the route of all proxies; [`Input::Routed`] with `id` follows when every thread has it.
+    /// Set the route of all proxies; [`Input::RouteConfirmed`] with `id` follows when every thread has it.
     Route {
         /// Returned with the confirmation.
         id: u64,
         /// The route.
         route: Route,
         /// Which sessions of the master before live on under it.
-        keep: Keep,
+        move_policy: MovePolicy,
     },
     /// An order for a Redis. Supersedes an order still out at the same one, whose connection is reset.
-    /// Repeated while Redis is busy or loading. [`Input::Done`] with `id` follows unless superseded.
+    /// Repeated while Redis is busy or loading. [`Input::OrderDone`] with `id` follows unless superseded.
     Redis {
         /// Returned with the outcome.
         id: u64,
         /// Which one.
-        at: Target,
+        target: Target,
         /// The run it is meant for.
         run_id: RunId,
         /// What.
         order: RedisOrder,
     },
-    /// Keep an identified connection to this master, and to no other ([`Input::Watched`]).
+    /// Keep an identified connection to this master, and to no other ([`Input::WatchedMaster`]).
     Watch(Option<Master>),
     /// Send the watched master `REPLICAOF to` over its identified connection and leave it standing
     /// there, unanswered if need be, until [`Action::LiftFence`].
@@ -322,34 +323,34 @@ pub enum Action {
     },
     /// Give up standing fences, by reset.
     LiftFence,
-    /// Probe the Redis at this address. [`Input::Probed`] follows within the election timeout.
+    /// Probe the Redis at this address. [`Input::ProbeResult`] follows within the election timeout.
     Probe(RedisAddr),
     /// Set `min-replicas-to-write` of a master, and repeat it until that run has taken it. The
     /// newest number counts.
-    MinReplicas {
+    SetMinReplicas {
         /// Which Redis.
-        at: Target,
+        target: Target,
         /// The run it is meant for.
         run_id: RunId,
         /// The number.
         replicas: u32,
     },
     /// Let a Redis keep this for its node, before any later order is executed there. The newest counts.
-    Keep {
+    StoreMetadata {
         /// Which Redis.
-        at: Target,
+        target: Target,
         /// The run it is meant for.
         run_id: RunId,
         /// What.
-        kept: Kept,
+        metadata: StoredMetadata,
     },
     /// Replies of this master wait until enough copies have what was written before them, and markers name
     /// this epoch; `None`: they do not wait.
     AwaitCopies(Option<(Epoch, Master)>),
     /// Enough copies have everything that was written before the marker with this number.
-    Confirmed(u64),
-    /// Ask the watched master whether this node is connected to it. [`Input::Tended`] follows.
-    AskTended {
+    MarkerConfirmed(u64),
+    /// Ask the watched master whether this node is connected to it. [`Input::SidecarChecked`] follows.
+    CheckSidecar {
         /// The master.
         addr: RedisAddr,
         /// The node.
@@ -358,19 +359,19 @@ pub enum Action {
     /// From now on nothing is passed on by the proxies, in either direction, after this moment on the
     /// boot-time clock; `None`: no lease. Comes before the route that it is for.
     Lease(Option<Time>),
-    /// The answer to [`Input::Ask`].
-    Answer {
+    /// The answer to [`Input::AdminRequest`].
+    AdminResponse {
         /// Given with the question.
         token: u64,
         /// What became of it.
-        verdict: Verdict,
+        result: AdminResult,
         /// In words, for people.
-        text: String,
+        message: String,
     },
     /// No other node needs this one: the process may exit when its clients are gone.
     Exit,
     /// Other nodes need this one again: the process must stay and serve clients until the next [`Action::Exit`].
-    Stay,
+    CancelExit,
 }
 
 /// One input with the clocks at its arrival.
@@ -381,14 +382,14 @@ pub struct Clocks {
     /// `CLOCK_BOOTTIME`, microseconds: runs through every sleep. Leases (ELECTION 8) count in it.
     pub boot: Time,
     /// Wall clock.
-    pub wall: Wall,
+    pub wall: WallTime,
 }
 
 impl Frame {
     /// The state this frame carries, if it is one.
-    pub fn state(&self) -> Option<&crate::frame::State> {
+    pub fn heartbeat(&self) -> Option<&crate::frame::Heartbeat> {
         match &self.message {
-            Message::State(state) => Some(state),
+            Message::Heartbeat(heartbeat) => Some(heartbeat),
             _ => None,
         }
     }

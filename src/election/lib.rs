@@ -20,11 +20,11 @@
 //! | `events` | what people hear of all this |
 //!
 //! The contract with the driver:
-//! 1. Call [`Core::handle`] with one input and the clocks, then execute all actions in their order.
-//! 2. Read all input that waits; when none is left and [`Core::deadline`] has come, hand in [`Input::Tick`].
+//! 1. Call [`Election::handle`] with one input and the clocks, then execute all actions in their order.
+//! 2. Read all input that waits; when none is left and [`Election::deadline`] has come, hand in [`Input::Tick`].
 //! 3. Sleep until the next input or the deadline.
 //!
-//! [`Core::take_events`] returns what people should hear of. The driver has to call it after every turn.
+//! [`Election::take_events`] returns what people should hear of. The driver has to call it after every turn.
 //!
 //! An input only records facts; the tick judges them, so that all waiting input is read before any
 //! timer is judged (ELECTION 3).
@@ -64,55 +64,57 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 pub use cause::Cause;
-pub use facts::copies::{given_up, state_of};
-use facts::outside::Outside;
-pub use frame::{Frame, Message, Verdict};
+pub use facts::copies::{copy_state, lost_bytes};
+use facts::outside::RedisReachability;
+pub use frame::{AdminResult, Frame, Message};
 pub use io::{
-    Action, Ask, Clocks, Dialled, FirstData, Input, OrderError, RedisOrder, RedisView, Target,
+    Action, AdminRequest, Clocks, DialResult, InitialData, Input, OrderError, RedisOrder,
+    RedisState, Target,
 };
-use leader::reach::ReachTimer;
+use leader::reach::ReachTracker;
 use lease::Lease;
-pub use markers::{Marker, SyncView};
-pub use members::{Member, MembersView, Membership};
-pub use outputs::kept::{Kept, KeptCopy, KeptSync};
-pub use outputs::view::{PeerView, View};
+pub use markers::{Marker, SyncStatus};
+pub use members::{Member, Membership, MembershipStatus};
+pub use outputs::kept::{StoredCopy, StoredMetadata, StoredSyncState};
+pub use outputs::view::{ElectionStatus, PeerState};
 pub use settings::*;
-pub use state::ADDRESSES_MAX;
+pub use state::MAX_ADDRESSES;
 use state::{
-    Clock, Confirms, Copies, Epochs, Holds, Inbox, Local, Look, Members, Orders, Pausing, Peers,
-    Requests, Resignations, Role, RoleState, Roster, Routing, Sessions, Speech, Stopping, Stored,
-    Story, Syncing,
+    ElectionClock, Epochs, EventLog, HeartbeatTracker, HoldState, Inbox, KnownPeers, LocalRedis,
+    MarkerAcks, MembershipState, MetadataCache, OrderTracker, PauseState, PeerAddresses,
+    PendingSwitchovers, ProbeCache, RemoteCopies, Role, RoleState, RoutingState, SessionTracker,
+    StepDownLog, StopState, SyncTracker,
 };
 pub use sync::SyncState;
-use timing::PEER_FORGOTTEN;
-pub use timing::{LATE, PAUSE_MAX};
-pub use trouble::{BackupNote, Trouble, Troubles};
+use timing::PEER_RETENTION;
+pub use timing::{MAX_LATENESS, MAX_PAUSE};
+pub use trouble::{BackupFlag, NodeProblem, NodeProblems};
 pub use types::*;
-pub use waits::{Wait, WaitsFor};
+pub use waits::{WaitKind, WaitReason};
 
 /// The state of the election on one node.
 #[derive(Debug)]
-pub struct Core {
-    set: Settings,
+pub struct Election {
+    settings: Settings,
     /// Time without the sleeps of this process, and when the next turn is due.
-    clock: Clock,
+    clock: ElectionClock,
 
     /// Other nodes: whether they are heard, and their last messages.
-    peers: Peers,
+    peers: KnownPeers,
     /// The addresses at which nodes may be found.
-    roster: Roster,
+    addresses: PeerAddresses,
     /// The own settings of `--members`, and settings of other nodes that outvote them (8.2).
-    members: Members,
+    members: MembershipState,
     /// The own Redis and its copy.
-    local: Local,
+    local: LocalRedis,
     /// The texts that nodes store in their Redis (2.6).
-    kept: Stored,
+    metadata: MetadataCache,
     /// Copies elsewhere: the copy of the watched master, and when any copy was last known.
-    copies: Copies,
+    remote_copies: RemoteCopies,
     /// Probes of Redis servers, and their answers (4.3).
-    look: Look,
+    probes: ProbeCache,
     /// Whether other nodes can use the own Redis.
-    outside: Outside,
+    reachability: RedisReachability,
     /// What came in and waits for a turn.
     inbox: Inbox,
 
@@ -121,203 +123,208 @@ pub struct Core {
     /// The epochs that are known.
     epochs: Epochs,
     /// The leaders that stepped down, and in whose favour.
-    resignations: Resignations,
+    step_downs: StepDownLog,
     /// Which follower reaches more nodes, and since when (4.11).
-    reach_timer: ReachTimer,
+    reach: ReachTracker,
     /// How long the master may accept writes (8).
     lease: Lease,
     /// Which copies count with `--sync-replicas` (8.3).
-    sync: Syncing,
+    sync: SyncTracker,
     /// Which writes these copies have.
-    confirms: Confirms,
+    marker_acks: MarkerAcks,
 
     /// Switchovers that people asked for, until they have a result.
-    requests: Requests,
+    pending_switchovers: PendingSwitchovers,
     /// For whom clients are held in a switchover, and when the next one may begin.
-    holds: Holds,
+    hold: HoldState,
     /// Pause mode.
-    pause: Pausing,
+    pause: PauseState,
     /// How far a shutdown is.
-    stop: Stopping,
+    shutdown: StopState,
 
     /// Where the proxies send clients.
-    route: Routing,
+    routing: RoutingState,
     /// What the clients of the proxies can have seen.
-    sessions: Sessions,
+    sessions: SessionTracker,
     /// The orders to the own Redis, and their results.
-    orders: Orders,
+    orders: OrderTracker,
     /// A file that the own Redis loads (2.11).
-    restoring: Option<restore::Restoring>,
+    restore: Option<restore::PendingRestore>,
     /// What it has loaded, until a leader takes it.
-    restored: Option<restore::Restored>,
+    restored: Option<restore::RestoredCopy>,
     /// With `--restore-from`: no node has a backup (2.13).
-    begins_empty: bool,
+    bootstrap_empty: bool,
     /// What was said to other nodes, and what is due.
-    speech: Speech,
+    heartbeats: HeartbeatTracker,
     /// Events that were not reported yet.
-    story: Story,
+    event_log: EventLog,
     /// What the driver has to do, in this order.
-    out: Vec<Action>,
+    actions: Vec<Action>,
 }
 
-impl Core {
+impl Election {
     /// A node that has just started.
-    pub fn new(set: Settings, clocks: Clocks) -> Core {
-        let clock = Clock::new(clocks, !set.ablation.no_gap_counting, set.seed);
+    pub fn new(settings: Settings, clocks: Clocks) -> Election {
+        let clock = ElectionClock::new(clocks, !settings.ablation.no_gap_counting, settings.seed);
         let now = clock.awake();
-        Core {
-            peers: Peers::new(set.me, set.incarnation, set.peer_timeout),
-            roster: Roster::new(set.me, &set.fixed_peers, set.service, now),
-            local: Local::default(),
-            kept: Stored::default(),
-            copies: Copies::new(now),
-            sessions: Sessions::default(),
-            look: Look::default(),
-            outside: Outside::default(),
-            epochs: Epochs::new(set.ablation.believes_any_epoch),
+        Election {
+            peers: KnownPeers::new(settings.me, settings.incarnation, settings.peer_timeout),
+            addresses: PeerAddresses::new(
+                settings.me,
+                &settings.fixed_peers,
+                settings.uses_dns,
+                now,
+            ),
+            local: LocalRedis::default(),
+            metadata: MetadataCache::default(),
+            remote_copies: RemoteCopies::new(now),
+            sessions: SessionTracker::default(),
+            probes: ProbeCache::default(),
+            reachability: RedisReachability::default(),
+            epochs: Epochs::new(settings.ablation.accepts_any_epoch),
             role: RoleState::new(now, clocks.wall),
-            resignations: Resignations::default(),
-            route: Routing::new(),
+            step_downs: StepDownLog::default(),
+            routing: RoutingState::new(),
             inbox: Inbox::default(),
-            orders: Orders::default(),
-            restoring: None,
+            orders: OrderTracker::default(),
+            restore: None,
             restored: None,
-            begins_empty: false,
-            speech: Speech::new(now),
-            story: Story::default(),
-            out: Vec::new(),
-            stop: Stopping::default(),
-            requests: Requests::default(),
-            holds: Holds::default(),
-            pause: Pausing::default(),
-            lease: Lease::born_at(clocks.boot),
-            members: Members::new(Membership {
-                name: set.member_name.clone(),
-                quorum: set.quorum,
-                members: set.members.clone(),
+            bootstrap_empty: false,
+            heartbeats: HeartbeatTracker::new(now),
+            event_log: EventLog::default(),
+            actions: Vec::new(),
+            shutdown: StopState::default(),
+            pending_switchovers: PendingSwitchovers::default(),
+            hold: HoldState::default(),
+            pause: PauseState::default(),
+            lease: Lease::new(clocks.boot),
+            members: MembershipState::new(Membership {
+                name: settings.member_name.clone(),
+                quorum: settings.quorum,
+                members: settings.members.clone(),
             }),
-            sync: Syncing::new(),
-            confirms: Confirms::default(),
-            reach_timer: ReachTimer::default(),
+            sync: SyncTracker::new(),
+            marker_acks: MarkerAcks::default(),
+            reach: ReachTracker::default(),
             clock,
-            set,
+            settings,
         }
     }
 
     /// Takes one input in. Whatever has to be done is pushed to `out`, in the order to do it.
-    pub fn handle(&mut self, clocks: Clocks, input: Input, out: &mut Vec<Action>) {
+    pub fn handle(&mut self, clocks: Clocks, input: Input, actions: &mut Vec<Action>) {
         self.clock.advance(clocks);
         match input {
             Input::Tick => {
-                self.clock.begin_turn();
+                self.clock.begin_tick();
                 self.tick();
-                self.check();
+                self.check_invariants();
             }
             // Clients wait for these, and they change nothing: no turn follows.
-            Input::Marker { marker, replid } => self.read_marker(marker, replid),
-            Input::Frame(frame) if matches!(frame.message, Message::Confirm(_)) => {
-                self.take_confirm(*frame);
+            Input::Marker { marker, replid } => self.handle_marker(marker, replid),
+            Input::Frame(frame) if matches!(frame.message, Message::MarkerAck(_)) => {
+                self.handle_marker_ack(*frame);
             }
             input => {
-                self.clock.want_turn();
-                self.record(input);
+                self.clock.request_tick();
+                self.record_input(input);
             }
         }
-        let next = self.next_turn();
-        self.clock.ask(next);
-        out.append(&mut self.out);
+        let deadline = self.next_deadline();
+        self.clock.set_deadline(deadline);
+        actions.append(&mut self.actions);
     }
 
     /// When a tick is wanted, on the driver's clock; at once after an input.
     pub fn deadline(&self) -> Time {
-        self.clock.asked()
+        self.clock.deadline()
     }
 
     /// The copy of the local Redis, and whether that answers now.
-    pub fn copy(&self) -> (Option<Copy>, bool) {
-        (self.local.copy(), self.local.answers())
+    pub fn local_copy(&self) -> (Option<DataCopy>, bool) {
+        (self.local.copy(), self.local.is_responsive())
     }
 
     /// When the local Redis answered last, on the driver's clock. `None`: not since this process was last suspended for
     /// long. The first answer after that does not count: it may have waited in the socket.
-    pub fn answered(&self) -> Option<Time> {
-        let at = self.local.read_since(self.clock.woke())?;
-        Some(self.clock.raw(at))
+    pub fn redis_answered_at(&self) -> Option<Time> {
+        let at = self.local.read_since(self.clock.woke_at())?;
+        Some(self.clock.to_raw(at))
     }
 
     fn tick(&mut self) {
         let mut gap = self.clock.take_gap();
-        self.refresh();
-        self.obey_holds();
-        self.serve_asks();
-        self.heed_handover();
-        self.note_handover();
-        self.tell_pause();
+        self.refresh_derived_state();
+        self.handle_holds();
+        self.handle_admin_requests();
+        self.pause_if_handed_over();
+        self.refresh_handed_over();
+        self.refresh_pause();
         // A turn may end in a role that has something to do at once: three is a leader that resigns,
         // becomes a candidate and follows its successor.
         for _ in 0..3 {
-            let before = self.role.name();
-            match self.role.now() {
-                Role::Starting => self.starting_turn(),
-                Role::Candidate(_) => self.candidate_turn(gap),
-                Role::Following(_) => self.following_turn(gap),
-                Role::Leading(_) => self.leading_turn(gap),
+            let before = self.role.kind();
+            match self.role.current() {
+                Role::Starting => self.tick_starting(),
+                Role::Candidate(_) => self.tick_candidate(gap),
+                Role::Following(_) => self.tick_follower(gap),
+                Role::Leading(_) => self.tick_leader(gap),
             }
-            if self.role.name() == before {
+            if self.role.kind() == before {
                 break;
             }
             gap = Duration::ZERO;
         }
-        if self.stop.is_asked() {
-            self.stop();
+        if self.shutdown.is_requested() {
+            self.tick_shutdown();
         }
-        self.obey_orders();
-        self.report_loss();
+        self.handle_transfers();
+        self.report_lost_bytes();
         self.report_leaderless();
-        self.answer_claims();
-        self.keep_promise();
-        self.try_ports();
-        self.steer();
-        self.keep();
-        self.renew_lease();
-        self.await_copies();
-        self.speak();
+        self.handle_vote_requests();
+        self.advance_vote();
+        self.probe_peer_redis();
+        self.reconcile();
+        self.store_metadata();
+        self.publish_lease();
+        self.publish_awaited_master();
+        self.send_heartbeat_if_due();
     }
 
     /// Brings what is derived from the facts up to date.
-    fn refresh(&mut self) {
+    fn refresh_derived_state(&mut self) {
         let now = self.now();
-        if self.roster.begin_refresh(now) {
-            self.refresh_roster(now);
+        if self.addresses.begin_refresh(now) {
+            self.refresh_addresses(now);
         }
-        self.resignations.forget_old(self.pause.is_on(), now);
+        self.step_downs.expire(self.pause.is_on(), now);
         self.refresh_members();
         self.refresh_restore();
         self.refresh_copy(now);
         self.refresh_term(now);
         self.refresh_sync();
-        self.mind_outside();
+        self.refresh_reachability();
     }
 
     /// Updates which addresses to connect to, and which nodes are remembered.
-    fn refresh_roster(&mut self, now: Time) {
+    fn refresh_addresses(&mut self, now: Time) {
         let heard: Vec<NodeId> = self
             .peers
             .reachable(now)
-            .flat_map(|(_, _, state)| state.hears.iter().map(|heard| heard.node))
+            .flat_map(|(_, _, heartbeat)| heartbeat.heard_peers.iter().map(|heard| heard.node))
             .collect();
-        self.roster.told(heard.into_iter(), now);
-        self.roster.prune(|node| self.peers.heard(node, now).is_some());
-        if let Some(wanted) = self.roster.new_targets() {
-            self.out.push(Action::Dial(wanted));
+        self.addresses.record_gossiped(heard.into_iter(), now);
+        self.addresses.prune(|node| self.peers.heard(node, now).is_some());
+        if let Some(targets) = self.addresses.take_changed_targets() {
+            self.actions.push(Action::Dial(targets));
         }
-        self.forget_silent(now);
+        self.forget_silent_peers(now);
     }
 
     /// Hives that are gone for good and no longer listed leave the record.
-    fn forget_silent(&mut self, now: Time) {
-        let gone = self.peers.every().filter(|(node, peer)| {
-            now.since(peer.heard) > PEER_FORGOTTEN && !self.roster.dials(*node)
+    fn forget_silent_peers(&mut self, now: Time) {
+        let gone = self.peers.iter().filter(|(node, peer)| {
+            now.since(peer.heard_at) > PEER_RETENTION && !self.addresses.is_target(*node)
         });
         for node in gone.map(|(node, _)| node).collect::<Vec<_>>() {
             self.peers.forget(node);

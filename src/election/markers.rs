@@ -3,8 +3,8 @@
 
 use alloc::string::String;
 
-use crate::Core;
-use crate::frame::{Confirm, Frame, Message};
+use crate::Election;
+use crate::frame::{Frame, MarkerAck, Message};
 use crate::io::Action;
 use crate::types::{CopyState, Epoch, Incarnation, Leadership, NodeId, ReplId, RunId};
 
@@ -25,135 +25,146 @@ pub struct Marker {
 
 /// The copies that a write has now, for people.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SyncView {
+pub struct SyncStatus {
     /// `--sync-replicas`
     pub replicas: u32,
     /// The number of other copies that a write needs now.
-    pub needed: u32,
+    pub required_copies: u32,
     /// The number of other copies that confirm writes now.
     pub confirming: u32,
     /// No election can forget an acknowledged write.
     pub in_force: bool,
 }
 
-impl Core {
+impl Election {
     /// The own Redis has passed a marker on; its stream was `replid` after that.
-    pub(super) fn read_marker(&mut self, marker: Marker, replid: ReplId) {
-        let Some(led) = self.leadership().filter(|_| self.sync.is_on()) else { return };
-        let always = self.set.ablation.sync_confirms_always;
-        let newest = led.epoch == marker.epoch && self.epochs.highest() == led.epoch;
-        if led.master.run_id != marker.run_id || !(newest && self.has_say() || always) {
+    pub(super) fn handle_marker(&mut self, marker: Marker, replid: ReplId) {
+        let Some(leadership) = self.leadership().filter(|_| self.sync.is_enabled()) else { return };
+        let always = self.settings.ablation.sync_confirms_always;
+        let newest = leadership.epoch == marker.epoch && self.epochs.highest() == leadership.epoch;
+        if leadership.master.run_id != marker.run_id
+            || !(newest && self.is_voting_data_member() || always)
+        {
             return;
         }
-        let own = self.local.run_id() == Some(marker.run_id);
-        if !own && newest {
-            self.take_part_by(marker.epoch, replid == led.master.replid);
+        let is_local_master = self.local.run_id() == Some(marker.run_id);
+        if !is_local_master && newest {
+            self.adopt_term_from_marker(marker.epoch, replid == leadership.master.replid);
         }
-        let needs = if own { self.master_confirms(&led) } else { None };
-        if needs.is_none() && (own || !(self.replica_confirms(&led, replid) || always)) {
+        let required_copies =
+            if is_local_master { self.master_ack_requirement(&leadership) } else { None };
+        if required_copies.is_none()
+            && (is_local_master || !(self.may_ack_as_replica(&leadership, replid) || always))
+        {
             return;
         }
         let Marker { incarnation, epoch, number, .. } = marker;
-        let confirm = Confirm { to: incarnation, epoch, number, needs };
-        if marker.node == self.set.me {
+        let ack = MarkerAck { to: incarnation, epoch, number, required_copies };
+        if marker.node == self.settings.me {
             let name = self.members.own().name.clone();
-            self.note_confirm(name, confirm);
+            self.record_marker_ack(name, ack);
         } else {
-            self.send(marker.node, Message::Confirm(confirm));
+            self.send(marker.node, Message::MarkerAck(ack));
         }
     }
 
     /// The master's data of this epoch is here: the copy takes part in the epoch (2.4). A marker shows this
     /// sooner than the offsets in heartbeats.
-    fn take_part_by(&mut self, epoch: Epoch, same_stream: bool) {
+    fn adopt_term_from_marker(&mut self, epoch: Epoch, same_stream: bool) {
         let complete = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
         // No replica takes part before its master does.
-        let master = self.leadership().and_then(|led| self.term_of(led.master.run_id));
-        let takes_part = master.is_some_and(|term| term.epoch == epoch);
-        if complete && same_stream && takes_part && self.local.term() < master {
+        let master =
+            self.leadership().and_then(|leadership| self.term_of(leadership.master.run_id));
+        let has_term = master.is_some_and(|term| term.epoch == epoch);
+        if complete && same_stream && has_term && self.local.term() < master {
             self.local.raise_term(master);
-            self.clock.want_turn();
+            self.clock.request_tick();
         }
     }
 
     /// For the node beside the master: whether it leads the newest epoch that it knows, and its Redis has stored
     /// that its copy took part.
-    fn master_confirms(&self, led: &Leadership) -> Option<u32> {
-        let needs = self.writes_need();
-        let leads = self.role.leads() && !self.lease_lapsed();
-        let kept = needs == 0 || self.keeps_term(led.epoch);
-        (leads && self.sync.lost().is_none() && kept).then_some(needs)
+    fn master_ack_requirement(&self, leadership: &Leadership) -> Option<u32> {
+        let required_copies = self.required_copies();
+        let is_leader = self.role.is_leader() && !self.is_lease_expired();
+        let term_stored = required_copies == 0 || self.has_stored_term(leadership.epoch);
+        (is_leader && self.sync.lost_until().is_none() && term_stored).then_some(required_copies)
     }
 
     /// Whether the copy counts, belongs to this stream, and a restarted sidecar would know that it took part in
     /// this epoch.
-    fn replica_confirms(&self, led: &Leadership, replid: ReplId) -> bool {
+    fn may_ack_as_replica(&self, leadership: &Leadership, replid: ReplId) -> bool {
         let copy = self.local.copy().filter(|copy| copy.state == CopyState::Complete);
-        let takes_part =
-            copy.is_some_and(|copy| copy.takes_part(led.epoch)) && self.keeps_term(led.epoch);
-        takes_part && self.sync.lost().is_none() && replid == led.master.replid
+        let has_term = copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
+            && self.has_stored_term(leadership.epoch);
+        has_term && self.sync.lost_until().is_none() && replid == leadership.master.replid
     }
 
     /// Another node has confirmed a marker of this one.
-    pub(super) fn take_confirm(&mut self, mut frame: Frame) {
+    pub(super) fn handle_marker_ack(&mut self, mut frame: Frame) {
         let now = self.now();
         if !self.peers.accept(&mut frame, now) {
             return;
         }
-        self.note_led_on(frame.node);
-        let Message::Confirm(confirm) = frame.message else { return };
-        let state = self.peers.state(frame.node, now);
-        if let Some(name) = state.map(|state| state.membership.name.clone()) {
-            self.note_confirm(name, confirm);
+        self.extend_leader_lease(frame.node);
+        let Message::MarkerAck(ack) = frame.message else { return };
+        let heartbeat = self.peers.heartbeat(frame.node, now);
+        if let Some(name) = heartbeat.map(|heartbeat| heartbeat.membership.name.clone()) {
+            self.record_marker_ack(name, ack);
         }
     }
 
-    fn note_confirm(&mut self, name: String, confirm: Confirm) {
-        if confirm.to != self.set.incarnation || !self.is_data_member(&name) {
+    fn record_marker_ack(&mut self, name: String, ack: MarkerAck) {
+        if ack.to != self.settings.incarnation || !self.is_data_member(&name) {
             return;
         }
-        if let Some(number) = self.confirms.add(name, &confirm) {
-            self.out.push(Action::Confirmed(number));
+        if let Some(number) = self.marker_acks.add(name, &ack) {
+            self.actions.push(Action::MarkerConfirmed(number));
         }
     }
 
     /// Informs the proxies which master's replies have to wait, when that changes.
-    pub(super) fn await_copies(&mut self) {
-        if self.set.sync_replicas == 0 {
+    pub(super) fn publish_awaited_master(&mut self) {
+        if self.settings.sync_replicas == 0 {
             return;
         }
         // Without a leader the latest instruction stays valid. At the start, replies wait.
-        let Some(led) = self.leadership() else { return };
-        let awaited = self.sync.is_on().then_some((led.epoch, led.master));
-        if self.confirms.wait_for(awaited.map(|(epoch, master)| (epoch, master.run_id))) {
-            self.out.push(Action::AwaitCopies(awaited));
+        let Some(leadership) = self.leadership() else { return };
+        let awaited = self.sync.is_enabled().then_some((leadership.epoch, leadership.master));
+        if self
+            .marker_acks
+            .set_awaited_master(awaited.map(|(epoch, master)| (epoch, master.run_id)))
+        {
+            self.actions.push(Action::AwaitCopies(awaited));
         }
     }
 
     /// The figures for `status` and metrics; `None` without `--sync-replicas`.
-    pub(super) fn sync_view(&self) -> Option<SyncView> {
-        let replicas = self.set.sync_replicas;
+    pub(super) fn sync_status(&self) -> Option<SyncStatus> {
+        let replicas = self.settings.sync_replicas;
         if replicas == 0 {
             return None;
         }
-        let led = self.leadership();
-        let heard = self.heard_members();
-        let confirming = heard.iter().filter(|(_, state)| {
-            let takes_part = |led: Leadership| {
-                let copy = state.copy.filter(|copy| copy.passport.run_id != led.master.run_id);
-                copy.is_some_and(|copy| copy.takes_part(led.epoch)) && state.epoch <= led.epoch
+        let leadership = self.leadership();
+        let heard = self.heard_data_members();
+        let confirming = heard.iter().filter(|(_, heartbeat)| {
+            let has_term = |leadership: Leadership| {
+                let copy =
+                    heartbeat.copy.filter(|copy| copy.info.run_id != leadership.master.run_id);
+                copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
+                    && heartbeat.epoch <= leadership.epoch
             };
-            state.sync.lost.is_none() && led.is_some_and(takes_part)
+            heartbeat.sync.lost_until.is_none() && leadership.is_some_and(has_term)
         });
-        let own = led.is_some_and(|led| {
-            self.local.run_id() != Some(led.master.run_id)
-                && self.replica_confirms(&led, led.master.replid)
+        let own = leadership.is_some_and(|leadership| {
+            self.local.run_id() != Some(leadership.master.run_id)
+                && self.may_ack_as_replica(&leadership, leadership.master.replid)
         });
-        Some(SyncView {
+        Some(SyncStatus {
             replicas,
-            needed: self.writes_need(),
+            required_copies: self.required_copies(),
             confirming: confirming.count() as u32 + u32::from(own),
-            in_force: self.sync.is_on() && self.sync.spared() > 0,
+            in_force: self.sync.is_enabled() && self.sync.tolerated_losses() > 0,
         })
     }
 }

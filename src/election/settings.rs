@@ -35,9 +35,9 @@ pub struct Settings {
     /// `--peer` addresses: the list that never leaves.
     pub fixed_peers: Vec<NodeId>,
     /// Whether a `--service` is resolved: then a successful answer is waited for.
-    pub service: bool,
+    pub uses_dns: bool,
     /// `--heartbeat`
-    pub heartbeat: Duration,
+    pub heartbeat_interval: Duration,
     /// `--peer-timeout`
     pub peer_timeout: Duration,
     /// `--redis-timeout`
@@ -63,9 +63,9 @@ pub struct Settings {
     /// `--sync-mode preferred`: copies that are lost are not waited for.
     pub sync_preferred: bool,
     /// `--rescue-dir` is given: a diverged copy is saved before it is overwritten.
-    pub rescue: bool,
+    pub has_rescue_dir: bool,
     /// `--restore-from` is given: an empty hive begins with a backup.
-    pub restores: bool,
+    pub has_restore_source: bool,
     /// Seeds the few random waits (5 to 40 ms between two claims).
     pub seed: u64,
     /// Rules switched off, to show that the simulator notices.
@@ -77,11 +77,11 @@ pub struct Settings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ablation {
     /// 4.3: no living master is looked for.
-    pub no_living_master: bool,
+    pub no_surviving_master: bool,
     /// 4.5: grants are given without cutting the route and parking.
-    pub no_park_before_grant: bool,
+    pub no_detach_before_vote: bool,
     /// 4.6b: copy states in votes are not compared.
-    pub no_frozen_passports: bool,
+    pub no_frozen_copies: bool,
     /// 3: gaps count as silence.
     pub no_gap_counting: bool,
     /// 4.7: only leaders that also hear this node are followed.
@@ -89,9 +89,9 @@ pub struct Ablation {
     /// 4.7: a leader that is heard is left for one of a higher epoch.
     pub leave_heard_leader: bool,
     /// 4.8: a leader does not step down for a candidate with better data.
-    pub no_giving_way: bool,
+    pub no_step_down_for_better_copy: bool,
     /// 2.8: a copy is pointed at a smaller one of another root.
-    pub no_root_guard: bool,
+    pub no_lineage_guard: bool,
     /// 2.8: a copy follows whatever leader there is, also when it ranks before that one's.
     pub discard_unread: bool,
     /// 2.6: this node uses no terms, like nodes of the first release.
@@ -101,11 +101,11 @@ pub struct Ablation {
     /// 2.4: nor the lineage.
     pub forget_lineages: bool,
     /// 4.5: promises never end by themselves.
-    pub no_promise_expiry: bool,
+    pub no_vote_expiry: bool,
     /// 6: orders of any epoch are obeyed.
-    pub no_order_epoch_check: bool,
+    pub no_transfer_epoch_check: bool,
     /// 4.10: every epoch that is mentioned is believed.
-    pub believes_any_epoch: bool,
+    pub accepts_any_epoch: bool,
     /// 8: leases do not end.
     pub no_lease: bool,
     /// 8.2: settings that allow two quorums without a common member are not noted.
@@ -121,15 +121,15 @@ pub struct Ablation {
     /// 8.3: votes and confirmations do not wait until Redis has stored them.
     pub sync_forgets: bool,
     /// Added bug: an epoch is granted to every node that asks.
-    pub grant_twice: bool,
+    pub vote_twice: bool,
     /// Planted: data do not count in the rank.
-    pub ignore_passports: bool,
+    pub ignore_data_in_rank: bool,
     /// Planted: addresses are compared as text.
     pub ips_as_text: bool,
     /// Planted: the Redis is promoted before the grants are in.
-    pub promote_before_grants: bool,
+    pub promote_before_votes: bool,
     /// Planted: a leader does not notice that its Redis restarted.
     pub keep_leading_after_restart: bool,
     /// Added bug: an empty node leads without looking for copies.
-    pub blank_bootstraps_at_once: bool,
+    pub empty_bootstraps_at_once: bool,
 }

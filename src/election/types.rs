@@ -9,10 +9,10 @@ use core::net::{IpAddr, Ipv4Addr};
 use core::ops::{Add, Sub};
 use core::time::Duration;
 
-pub use passport::Passport;
+pub use passport::ReplicationInfo;
 
 pub use crate::facts::terms::Term;
-use crate::words;
+use crate::string_enum;
 
 /// A time on the monotonic clock of this node, in microseconds since an arbitrary origin.
 ///
@@ -29,22 +29,22 @@ impl Time {
 
 impl Add<Duration> for Time {
     type Output = Time;
-    fn add(self, span: Duration) -> Time {
-        Time(self.0.saturating_add(span.as_micros() as u64))
+    fn add(self, duration: Duration) -> Time {
+        Time(self.0.saturating_add(duration.as_micros() as u64))
     }
 }
 
 impl Sub<Duration> for Time {
     type Output = Time;
-    fn sub(self, span: Duration) -> Time {
-        Time(self.0.saturating_sub(span.as_micros() as u64))
+    fn sub(self, duration: Duration) -> Time {
+        Time(self.0.saturating_sub(duration.as_micros() as u64))
     }
 }
 
 /// The wall clock, in milliseconds since the Unix epoch. It is only compared between nodes as the
 /// election timestamp (ELECTION 2.6), and never used to measure a duration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Wall(pub u64);
+pub struct WallTime(pub u64);
 
 /// The address of a node: IP address and peer port. Ordered as a number, IPv4 before IPv6, then by
 /// port, so that 127.0.0.9 comes before 127.0.0.10.
@@ -85,16 +85,17 @@ impl RedisAddr {
     }
 
     /// The master address of a detached Redis. Nothing listens there.
-    pub const PARKED: RedisAddr = RedisAddr { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
+    pub const DETACHED: RedisAddr = RedisAddr { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
     /// The same for a master whose data another hive has taken over (2.14).
-    pub const HANDED_OVER: RedisAddr = RedisAddr { port: 2, ..RedisAddr::PARKED };
+    pub const HANDED_OVER: RedisAddr = RedisAddr { port: 2, ..RedisAddr::DETACHED };
     /// Where a sidecar sends a file to its own Redis. Nothing else uses this address. So it shows that a copy is not
     /// complete, also to a sidecar that has restarted.
-    pub const FILE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 68, 66));
+    pub const LOADER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 68, 66));
 
     /// Whether a master of the hive can be there: not where a detached Redis points, nor where a sidecar sends data.
     pub fn may_be_master(self) -> bool {
-        ![RedisAddr::PARKED, RedisAddr::HANDED_OVER].contains(&self) && self.ip != RedisAddr::FILE
+        ![RedisAddr::DETACHED, RedisAddr::HANDED_OVER].contains(&self)
+            && self.ip != RedisAddr::LOADER_IP
     }
 }
 
@@ -139,21 +140,21 @@ impl fmt::Display for Epoch {
 
 /// Forty hexadecimal digits as Redis prints them, kept as 20 bytes: a run id, a replication id, a root.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Id(pub [u8; 20]);
+pub struct HexId(pub [u8; 20]);
 
 /// The id of one run of a Redis process.
-pub type RunId = Id;
+pub type RunId = HexId;
 /// The id of one replication stream (`master_replid`).
-pub type ReplId = Id;
+pub type ReplId = HexId;
 /// The id of a history (ELECTION 2.4).
-pub type Root = Id;
+pub type LineageId = HexId;
 
-impl Id {
+impl HexId {
     /// All zeros: how Redis prints an absent `master_replid2`.
-    pub const NONE: Id = Id([0; 20]);
+    pub const NONE: HexId = HexId([0; 20]);
 
     /// Reads 40 hexadecimal digits; anything else is `None`.
-    pub fn parse(text: &str) -> Option<Id> {
+    pub fn parse(text: &str) -> Option<HexId> {
         let digits = text.as_bytes();
         if digits.len() != 40 {
             return None;
@@ -164,22 +165,22 @@ impl Id {
             let low = (pair[1] as char).to_digit(16)?;
             *byte = (high * 16 + low) as u8;
         }
-        Some(Id(id))
+        Some(HexId(id))
     }
 
-    /// Whether this is [`Id::NONE`].
+    /// Whether this is [`HexId::NONE`].
     pub fn is_none(self) -> bool {
-        self == Id::NONE
+        self == HexId::NONE
     }
 }
 
-impl fmt::Display for Id {
+impl fmt::Display for HexId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
-impl fmt::Debug for Id {
+impl fmt::Debug for HexId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:02x}{:02x}{:02x}{:02x}", self.0[0], self.0[1], self.0[2], self.0[3])
     }
@@ -211,14 +212,14 @@ pub enum RedisRole {
     Replica,
 }
 
-words! {
+string_enum! {
     /// The state of a copy (ELECTION 2.2), worst first.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum CopyState {
         /// No data that counts, whatever keys it has.
-        Blank = "blank",
+        Empty = "blank",
         /// Loading a whole file: will be complete even if the master is gone.
-        Coming = "coming",
+        Loading = "coming",
         /// A whole copy.
         Complete = "complete",
     }
@@ -226,19 +227,19 @@ words! {
 
 /// A copy as its node reports it: the state that Redis reports, and what only the node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Copy {
+pub struct DataCopy {
     /// What Redis said.
-    pub passport: Passport,
+    pub info: ReplicationInfo,
     /// Blank, coming or complete.
     pub state: CopyState,
     /// The history it belongs to; `None` while blank.
-    pub root: Option<Root>,
+    pub lineage: Option<LineageId>,
     /// Whether the lineage was only derived from the replication id, because it was unknown.
-    pub provisional: bool,
+    pub provisional_lineage: bool,
     /// The offset it ranks with: `master_repl_offset`, or for a coming copy what its leader stated when the sync began.
     pub offset: u64,
     /// Current as ELECTION 2.3 says.
-    pub current: bool,
+    pub in_sync: bool,
     /// `None`: not known.
     pub term: Option<Term>,
 }
@@ -253,7 +254,7 @@ pub struct Master {
     /// Its stream.
     pub replid: ReplId,
     /// Its history.
-    pub root: Root,
+    pub lineage: LineageId,
 }
 
 /// Epoch, leader and master (ELECTION 1).
@@ -324,23 +325,23 @@ pub enum Route {
 /// "Sessions"). A client that may have seen data which the next master does not have is
 /// disconnected. Times are on the driver's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Keep {
+pub enum MovePolicy {
     /// None.
     #[default]
     None,
     /// The master failed, or is lost from sight.
-    Crash {
+    Failover {
         /// Those whose last reply was passed on before this.
-        before: Time,
+        replied_before: Time,
     },
     /// The master was changed as planned.
-    Planned {
+    Switchover {
         /// Those whose last reply was passed on before this.
-        before: Time,
+        replied_before: Time,
     },
     /// The same, and the next master has all that the old one had when it was demoted: replies of the old one may still
     /// be passed on.
-    Whole,
+    Lossless,
 }
 
 impl Route {

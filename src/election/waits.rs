@@ -4,7 +4,7 @@ use alloc::string::String;
 
 /// What a node without a leader waits for, or what keeps it from leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum WaitsFor {
+pub enum WaitKind {
     /// Nothing that is known.
     #[default]
     Nothing,
@@ -13,31 +13,31 @@ pub enum WaitsFor {
     /// Another node, which holds or may hold data.
     Node,
     /// Its own Redis, or the end of a lease.
-    Itself,
+    LocalNode,
     /// More nodes in reach.
     Quorum,
     /// More copies in reach (8.3).
     Copies,
     /// A person has to choose between two data sets.
-    History,
+    LineageConflict,
     /// Epochs: there are none left.
     Epoch,
     /// The end of pause mode.
     Resume,
 }
 
-impl WaitsFor {
+impl WaitKind {
     /// The reason, in words.
-    pub(super) fn because(self, text: impl Into<String>) -> Wait {
-        Wait { what: self, text: text.into() }
+    pub(super) fn with_text(self, text: impl Into<String>) -> WaitReason {
+        WaitReason { kind: self, text: text.into() }
     }
 }
 
 /// A reason, in words.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Wait {
+pub struct WaitReason {
     /// Its kind.
-    pub what: WaitsFor,
+    pub kind: WaitKind,
     /// For people; empty where there is none.
     pub text: String,
 }

@@ -2,7 +2,7 @@
 
 /// Declares an enum with the word of each variant in JSON, metrics and the journal.
 #[macro_export]
-macro_rules! words {
+macro_rules! string_enum {
     (
         $(#[$about:meta])*
         pub enum $name:ident {
@@ -19,7 +19,7 @@ macro_rules! words {
             pub const ALL: [$name; [$($word),+].len()] = [$($name::$variant),+];
 
             /// The word for it.
-            pub fn word(self) -> &'static str {
+            pub fn as_str(self) -> &'static str {
                 match self {
                     $($name::$variant => $word,)+
                 }

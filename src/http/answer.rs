@@ -13,89 +13,89 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 
-use crate::serve::Visit;
+use crate::serve::HttpContext;
 
 /// An answer: a text, or pieces that come one after the other.
-pub type Answer = Response<Either<Full<Bytes>, Pieces>>;
-type Pieces = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
+pub type HttpResponse = Response<Either<Full<Bytes>, ChunkedBody>>;
+type ChunkedBody = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
 
 /// The first value of this name in a query, decoded; other parameters are ignored.
-pub fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
+pub fn query_parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
     let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
     let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
     pairs.find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
 /// Sends the client to another node. All nodes use the same port.
-pub fn elsewhere(visit: &Visit, ip: IpAddr, path: &str) -> Answer {
-    let at = SocketAddr::new(ip, visit.local.map_or(6391, |local| local.port()));
-    let mut answer = text(StatusCode::TEMPORARY_REDIRECT, &format!("ask {at}\n"));
-    if let Ok(location) = HeaderValue::from_str(&format!("http://{at}{path}")) {
-        answer.headers_mut().insert(LOCATION, location);
+pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpResponse {
+    let addr = SocketAddr::new(ip, context.local.map_or(6391, |local| local.port()));
+    let mut response = text_response(StatusCode::TEMPORARY_REDIRECT, &format!("ask {addr}\n"));
+    if let Ok(location) = HeaderValue::from_str(&format!("http://{addr}{path}")) {
+        response.headers_mut().insert(LOCATION, location);
     }
-    answer
+    response
 }
 
-pub fn probe(outcome: Result<(), String>) -> Answer {
-    match outcome {
-        Ok(()) => text(StatusCode::OK, "ok\n"),
-        Err(why) => text(StatusCode::SERVICE_UNAVAILABLE, &format!("{why}\n")),
+pub fn probe_response(result: Result<(), String>) -> HttpResponse {
+    match result {
+        Ok(()) => text_response(StatusCode::OK, "ok\n"),
+        Err(reason) => text_response(StatusCode::SERVICE_UNAVAILABLE, &format!("{reason}\n")),
     }
 }
 
-pub fn not_allowed(methods: &'static str) -> Answer {
-    let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, &format!("only {methods}\n"));
-    answer.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
-    answer
+pub fn method_not_allowed(methods: &'static str) -> HttpResponse {
+    let mut response = text_response(StatusCode::METHOD_NOT_ALLOWED, &format!("only {methods}\n"));
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(methods));
+    response
 }
 
 /// JSON on one line, for programs.
-pub fn compact(value: &impl serde::Serialize) -> Answer {
+pub fn compact_json_response(value: &impl serde::Serialize) -> HttpResponse {
     match serde_json::to_vec(value) {
-        Ok(body) => answer(StatusCode::OK, "application/json", body.into()),
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
+        Ok(body) => build_response(StatusCode::OK, "application/json", body.into()),
+        Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
     }
 }
 
-pub fn json(code: StatusCode, value: &impl serde::Serialize) -> Answer {
+pub fn json_response(code: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
     match serde_json::to_vec_pretty(value) {
         Ok(mut body) => {
             body.push(b'\n');
-            answer(code, "application/json", body.into())
+            build_response(code, "application/json", body.into())
         }
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
+        Err(error) => text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n")),
     }
 }
 
-pub fn text(code: StatusCode, body: &str) -> Answer {
-    answer(code, "text/plain; charset=utf-8", Bytes::copy_from_slice(body.as_bytes()))
+pub fn text_response(code: StatusCode, body: &str) -> HttpResponse {
+    build_response(code, "text/plain; charset=utf-8", Bytes::copy_from_slice(body.as_bytes()))
 }
 
-pub fn answer(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
-    let mut answer = Response::new(Either::Left(Full::new(body)));
-    *answer.status_mut() = code;
-    let headers = answer.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+pub fn build_response(code: StatusCode, content_type: &'static str, body: Bytes) -> HttpResponse {
+    let mut response = Response::new(Either::Left(Full::new(body)));
+    *response.status_mut() = code;
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    answer
+    response
 }
 
 /// An answer whose pieces come as the client reads them. The connection ends with it, and early with an error.
-pub fn streamed(
-    kind: &'static str,
-    pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-) -> Answer {
+pub fn streamed_response(
+    content_type: &'static str,
+    chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+) -> HttpResponse {
     // A stream may panic if it is polled after its end, and a fused one does not.
-    let pieces = pieces.map(|piece| piece.map(Frame::data)).fuse().boxed();
-    let mut answer = Response::new(Either::Right(StreamBody::new(pieces)));
-    let headers = answer.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    let chunks = chunks.map(|chunk| chunk.map(Frame::data)).fuse().boxed();
+    let mut response = Response::new(Either::Right(StreamBody::new(chunks)));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(CONNECTION, HeaderValue::from_static("close"));
-    answer
+    response
 }
 
-pub fn not_found() -> Answer {
-    text(StatusCode::NOT_FOUND, "there is no such page\n")
+pub fn not_found() -> HttpResponse {
+    text_response(StatusCode::NOT_FOUND, "there is no such page\n")
 }

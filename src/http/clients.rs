@@ -11,23 +11,23 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
-use crate::{Answer, answer, parameter, text};
+use crate::{HttpResponse, build_response, query_parameter, text_response};
 
 /// The path of the request.
-pub const PATH: &str = "/clients";
+pub const CLIENTS_PATH: &str = "/clients";
 /// Number of clients in an answer without `limit`, and the largest `limit`.
-pub const LIMIT: usize = 1_000;
-const LIMIT_MAX: usize = 10_000;
+pub const DEFAULT_CLIENT_LIMIT: usize = 1_000;
+const MAX_CLIENT_LIMIT: usize = 10_000;
 /// Number of users in an answer: those with the most clients.
-const USERS_MAX: usize = 100;
+const MAX_LISTED_USERS: usize = 100;
 /// Time limit for the proxies.
-const DEADLINE: Duration = Duration::from_secs(2);
+const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of clients that are encoded before other tasks get their turn.
-const BATCH: usize = 100;
+const ENCODE_BATCH: usize = 100;
 
 /// The clients of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clients {
+pub struct ClientList {
     /// The node that answers.
     pub node: IpAddr,
     /// Number of clients of both endpoints.
@@ -35,14 +35,14 @@ pub struct Clients {
     /// How many of them `clients` lacks, because of the limit or because they are just being connected or closed.
     pub left_out: u64,
     /// The users with the most clients.
-    pub users: Vec<User>,
+    pub users: Vec<UserClientCount>,
     /// The first clients by address.
-    pub clients: Vec<Client>,
+    pub clients: Vec<ClientListEntry>,
 }
 
 /// How many clients a user has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct User {
+pub struct UserClientCount {
     /// The name of the user.
     pub user: String,
     /// Its clients.
@@ -51,7 +51,7 @@ pub struct User {
 
 /// A client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Client {
+pub struct ClientListEntry {
     /// Its address.
     pub addr: SocketAddr,
     /// `write` or `read`.
@@ -83,68 +83,69 @@ pub struct Client {
 
 /// What the proxies know.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct ClientsSnapshot {
     /// Number of all clients.
     pub total: u64,
     /// Users and their numbers of clients, in any order.
-    pub users: Vec<User>,
+    pub users: Vec<UserClientCount>,
     /// At most as many clients as asked for.
-    pub clients: Vec<Client>,
+    pub clients: Vec<ClientListEntry>,
 }
 
 /// A request for the proxies.
 #[derive(Debug)]
-pub struct List {
+pub struct ClientListRequest {
     /// Maximum number of clients.
     pub limit: usize,
     /// The channel for the answer.
-    pub to: oneshot::Sender<Found>,
+    pub reply: oneshot::Sender<ClientsSnapshot>,
 }
 
 /// Where requests are sent. Without a receiver, there is no list.
 #[derive(Clone, Debug)]
-pub struct Lists(pub mpsc::Sender<List>);
+pub struct ClientsEndpoint(pub mpsc::Sender<ClientListRequest>);
 
-impl Lists {
+impl ClientsEndpoint {
     /// Answers an allowed request to this node.
-    pub async fn answer(&self, node: IpAddr, query: Option<&str>) -> Answer {
-        let limit = parameter(query, "limit").map_or(Ok(LIMIT), |limit| limit.parse());
-        let Some(limit) = limit.ok().filter(|limit| *limit <= LIMIT_MAX) else {
-            let why = format!("limit must be a number from 0 to {LIMIT_MAX}\n");
-            return text(StatusCode::BAD_REQUEST, &why);
+    pub async fn handle(&self, node: IpAddr, query: Option<&str>) -> HttpResponse {
+        let limit =
+            query_parameter(query, "limit").map_or(Ok(DEFAULT_CLIENT_LIMIT), |limit| limit.parse());
+        let Some(limit) = limit.ok().filter(|limit| *limit <= MAX_CLIENT_LIMIT) else {
+            let reason = format!("limit must be a number from 0 to {MAX_CLIENT_LIMIT}\n");
+            return text_response(StatusCode::BAD_REQUEST, &reason);
         };
-        let (to, found) = oneshot::channel();
-        let asked = self.0.try_send(List { limit, to }).is_ok();
-        match tokio::time::timeout(DEADLINE, found).await {
-            Ok(Ok(found)) if asked => encode(node, found).await,
-            _ => text(StatusCode::SERVICE_UNAVAILABLE, "the proxy is busy: try again\n"),
+        let (reply, snapshot) = oneshot::channel();
+        let sent = self.0.try_send(ClientListRequest { limit, reply }).is_ok();
+        match tokio::time::timeout(CLIENT_LIST_TIMEOUT, snapshot).await {
+            Ok(Ok(snapshot)) if sent => client_list_response(node, snapshot).await,
+            _ => text_response(StatusCode::SERVICE_UNAVAILABLE, "the proxy is busy: try again\n"),
         }
     }
 }
 
 /// Encodes in steps, because the event loop of the node uses the same thread.
-async fn encode(node: IpAddr, found: Found) -> Answer {
-    let Found { total, mut users, clients } = found;
+async fn client_list_response(node: IpAddr, snapshot: ClientsSnapshot) -> HttpResponse {
+    let ClientsSnapshot { total, mut users, clients } = snapshot;
     users.sort_by(|one, other| (other.clients, &one.user).cmp(&(one.clients, &other.user)));
-    users.truncate(USERS_MAX);
+    users.truncate(MAX_LISTED_USERS);
     let left_out = total.saturating_sub(clients.len() as u64);
-    let frame = Clients { node, total, left_out, users, clients: Vec::new() };
-    let Ok(mut body) = serde_json::to_vec(&frame) else { return failed() };
+    let envelope = ClientList { node, total, left_out, users, clients: Vec::new() };
+    let Ok(mut body) = serde_json::to_vec(&envelope) else { return encoding_failed_response() };
     // The list comes last, and is still empty.
     body.truncate(body.len() - "]}".len());
-    for (at, client) in clients.iter().enumerate() {
-        body.extend_from_slice(if at == 0 { b"\n" } else { b",\n" });
+    for (index, client) in clients.iter().enumerate() {
+        body.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });
         if serde_json::to_writer(&mut body, client).is_err() {
-            return failed();
+            return encoding_failed_response();
         }
-        if at % BATCH == BATCH - 1 {
+        if index % ENCODE_BATCH == ENCODE_BATCH - 1 {
             yield_now().await;
         }
     }
     body.extend_from_slice(b"]}\n");
-    answer(StatusCode::OK, "application/json", body.into())
+    build_response(StatusCode::OK, "application/json", body.into())
 }
 
-fn failed() -> Answer {
-    text(StatusCode::INTERNAL_SERVER_ERROR, "the list cannot be encoded\n")
+fn encoding_failed_response() -> HttpResponse {
+    text_response(StatusCode::INTERNAL_SERVER_ERROR, "the list cannot be encoded\n")
 }

@@ -9,62 +9,75 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_net::Limiter;
+use hive_net::LogLimiter;
 use hive_secrets::{Keyring, Secrets};
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, ORIGIN};
 use tokio::time::Instant;
 
-use crate::Answer;
-use crate::asks::refused;
-use crate::serve::Visit;
+use crate::HttpResponse;
+use crate::asks::refusal_response;
+use crate::serve::HttpContext;
 
 /// Minimum interval between log lines about requests without the secret.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Checks the secrets of requests.
 #[derive(Clone)]
-pub struct Door {
+pub struct Authorizer {
     /// The secrets of the hive.
     pub keyring: Keyring,
-    viewers: Keyring,
+    view_keyring: Keyring,
     /// For log lines about refused requests.
-    refused: Arc<Limiter<()>>,
+    refusal_log: Arc<LogLimiter<()>>,
 }
 
-impl Door {
-    pub fn new(keyring: Keyring, viewers: Keyring) -> Door {
-        Door { keyring, viewers, refused: Arc::new(Limiter::new(COMPLAIN_EVERY)) }
+impl Authorizer {
+    pub fn new(keyring: Keyring, view_keyring: Keyring) -> Authorizer {
+        Authorizer {
+            keyring,
+            view_keyring,
+            refusal_log: Arc::new(LogLimiter::new(REFUSAL_LOG_INTERVAL)),
+        }
     }
 
     /// Whether a request that only looks is allowed; otherwise the answer that refuses it.
-    pub fn admit_viewer(&self, visit: &Visit, headers: &HeaderMap) -> Result<(), Box<Answer>> {
-        let viewer = bearer(headers).is_some_and(|it| self.viewers.secrets().accepts(it));
-        if viewer && !headers.contains_key(ORIGIN) {
+    pub fn authorize_view(
+        &self,
+        context: &HttpContext,
+        headers: &HeaderMap,
+    ) -> Result<(), Box<HttpResponse>> {
+        let is_viewer =
+            bearer_token(headers).is_some_and(|it| self.view_keyring.secrets().accepts(it));
+        if is_viewer && !headers.contains_key(ORIGIN) {
             return Ok(());
         }
-        self.admit(visit, headers)
+        self.authorize(context, headers)
     }
 
     /// Whether a request that changes something or copies the data is allowed; otherwise the answer that refuses
     /// it.
-    pub fn admit(&self, visit: &Visit, headers: &HeaderMap) -> Result<(), Box<Answer>> {
-        let (secrets, viewers) = (self.keyring.secrets(), self.viewers.secrets());
-        admit(visit.local, headers, &secrets, &viewers).map_err(|(code, why)| {
+    pub fn authorize(
+        &self,
+        context: &HttpContext,
+        headers: &HeaderMap,
+    ) -> Result<(), Box<HttpResponse>> {
+        let (secrets, view_secrets) = (self.keyring.secrets(), self.view_keyring.secrets());
+        check_access(context.local, headers, &secrets, &view_secrets).map_err(|(code, reason)| {
             if code == StatusCode::UNAUTHORIZED {
-                self.complain(visit);
+                self.log_refusal(context);
             }
-            Box::new(refused(code, &why))
+            Box::new(refusal_response(code, &reason))
         })
     }
 
     /// Logs requests without the secret, at most once a minute.
-    fn complain(&self, visit: &Visit) {
-        let Some(untold) = self.refused.due((), Instant::now()) else { return };
-        let from = visit.remote.map_or_else(String::new, |ip| ip.to_canonical().to_string());
+    fn log_refusal(&self, context: &HttpContext) {
+        let Some(suppressed) = self.refusal_log.try_log((), Instant::now()) else { return };
+        let from = context.remote.map_or_else(String::new, |ip| ip.to_canonical().to_string());
         tracing::warn!(
             event = "http_refused",
-            count = untold + 1,
+            count = suppressed + 1,
             from,
             "refused HTTP requests without the secret"
         );
@@ -72,48 +85,51 @@ impl Door {
 }
 
 /// Whether a request that looks is allowed where there are no secrets; otherwise the answer that refuses it.
-pub fn admit_without_secret(visit: &Visit, headers: &HeaderMap) -> Result<(), Box<Answer>> {
-    let none = Secrets::default();
-    let admitted = admit(visit.local, headers, &none, &none);
-    admitted.map_err(|(code, why)| Box::new(refused(code, &why)))
+pub fn authorize_without_secret(
+    context: &HttpContext,
+    headers: &HeaderMap,
+) -> Result<(), Box<HttpResponse>> {
+    let no_secrets = Secrets::default();
+    let result = check_access(context.local, headers, &no_secrets, &no_secrets);
+    result.map_err(|(code, reason)| Box::new(refusal_response(code, &reason)))
 }
 
 /// Whether the request is allowed; otherwise the answer that refuses it.
-fn admit(
+fn check_access(
     local: Option<SocketAddr>,
     headers: &HeaderMap,
     secrets: &Secrets,
-    viewers: &Secrets,
+    view_secrets: &Secrets,
 ) -> Result<(), (StatusCode, String)> {
-    let why = if headers.contains_key(ORIGIN) {
+    let reason = if headers.contains_key(ORIGIN) {
         "requests with an Origin header come from web pages and are refused"
     } else if !secrets.is_empty() {
-        if bearer(headers).is_some_and(|bearer| secrets.accepts(bearer)) {
+        if bearer_token(headers).is_some_and(|token| secrets.accepts(token)) {
             return Ok(());
         }
-        if bearer(headers).is_some_and(|bearer| viewers.accepts(bearer)) {
-            let why = "this is a view secret, which changes nothing and copies no data: the request needs the \
+        if bearer_token(headers).is_some_and(|token| view_secrets.accepts(token)) {
+            let reason = "this is a view secret, which changes nothing and copies no data: the request needs the \
                        secret of the hive (--secret-file)";
-            return Err((StatusCode::FORBIDDEN, why.to_owned()));
+            return Err((StatusCode::FORBIDDEN, reason.to_owned()));
         }
-        let why = "the request needs the secret of the hive (Authorization: Bearer): run redis-hive with \
+        let reason = "the request needs the secret of the hive (Authorization: Bearer): run redis-hive with \
                    the same --secret-file or HIVE_SECRET as this node";
-        return Err((StatusCode::UNAUTHORIZED, why.to_owned()));
+        return Err((StatusCode::UNAUTHORIZED, reason.to_owned()));
     } else if local.is_some_and(|local| local.ip().to_canonical().is_loopback()) {
         return Ok(());
     } else {
         "without a secret, this request is only allowed on a loopback address: run redis-hive in \
          the pod (kubectl exec), or forward the port to it (kubectl port-forward)"
     };
-    Err((StatusCode::FORBIDDEN, why.to_owned()))
+    Err((StatusCode::FORBIDDEN, reason.to_owned()))
 }
 
 /// The bearer token, if the request has exactly one `Authorization` header.
-pub fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let mut given = headers.get_all(AUTHORIZATION).into_iter();
-    let (Some(only), None) = (given.next(), given.next()) else { return None };
-    let (scheme, bearer) = only.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("Bearer").then_some(bearer.trim())
+pub fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let mut values = headers.get_all(AUTHORIZATION).into_iter();
+    let (Some(value), None) = (values.next(), values.next()) else { return None };
+    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("Bearer").then_some(token.trim())
 }
 
 #[cfg(test)]
@@ -123,39 +139,39 @@ mod tests {
     use super::*;
 
     const SECRET: &str = "the-secret-of-this-test";
-    const VIEW: &str = "the-view-secret-of-this-test";
+    const VIEW_SECRET: &str = "the-view-secret-of-this-test";
 
-    fn admitted(local: &str) -> bool {
-        let none = Secrets::default();
-        admit(local.parse().ok(), &HeaderMap::new(), &none, &none).is_ok()
+    fn is_allowed(local: &str) -> bool {
+        let no_secrets = Secrets::default();
+        check_access(local.parse().ok(), &HeaderMap::new(), &no_secrets, &no_secrets).is_ok()
     }
 
     #[test]
     fn only_a_loopback_destination_is_trusted() {
         for local in ["127.0.0.1:6391", "127.7.7.7:1", "[::1]:6391", "[::ffff:127.0.0.1]:6391"] {
-            assert!(admitted(local), "{local}");
+            assert!(is_allowed(local), "{local}");
         }
         for local in ["10.0.0.1:6391", "[fd00::1]:6391", "[::ffff:10.0.0.1]:6391", "unknown"] {
-            assert!(!admitted(local), "{local}");
+            assert!(!is_allowed(local), "{local}");
         }
     }
 
-    fn with(lines: &[&str]) -> Result<(), StatusCode> {
+    fn check_headers(lines: &[&str]) -> Result<(), StatusCode> {
         let mut headers = HeaderMap::new();
         for line in lines {
             headers.append(AUTHORIZATION, HeaderValue::from_str(line).expect("a value"));
         }
         let secrets = Secrets::parse(SECRET).expect("a secret");
         let local = "127.0.0.1:6391".parse().ok();
-        let viewers = Secrets::parse(VIEW).expect("a secret");
-        admit(local, &headers, &secrets, &viewers).map_err(|(code, _)| code)
+        let view_secrets = Secrets::parse(VIEW_SECRET).expect("a secret");
+        check_access(local, &headers, &secrets, &view_secrets).map_err(|(code, _)| code)
     }
 
     #[test]
-    fn with_a_secret_it_alone_counts() {
+    fn with_a_secret_nothing_else_grants_access() {
         let right = format!("Bearer {SECRET}");
-        assert_eq!(with(&[&right]), Ok(()));
-        assert_eq!(with(&[&format!("bearer  {SECRET}")]), Ok(()));
+        assert_eq!(check_headers(&[&right]), Ok(()));
+        assert_eq!(check_headers(&[&format!("bearer  {SECRET}")]), Ok(()));
         let wrong: [&[&str]; 7] = [
             &[],
             &[""],
@@ -166,9 +182,9 @@ mod tests {
             &[&right, &right],
         ];
         for lines in wrong {
-            assert_eq!(with(lines), Err(StatusCode::UNAUTHORIZED), "{lines:?}");
+            assert_eq!(check_headers(lines), Err(StatusCode::UNAUTHORIZED), "{lines:?}");
         }
-        assert_eq!(with(&[&right[..right.len() - 1]]), Err(StatusCode::UNAUTHORIZED));
-        assert_eq!(with(&[&format!("Bearer {VIEW}")]), Err(StatusCode::FORBIDDEN));
+        assert_eq!(check_headers(&[&right[..right.len() - 1]]), Err(StatusCode::UNAUTHORIZED));
+        assert_eq!(check_headers(&[&format!("Bearer {VIEW_SECRET}")]), Err(StatusCode::FORBIDDEN));
     }
 }

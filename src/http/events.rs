@@ -26,136 +26,150 @@ use hyper::header::{HeaderMap, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::press::{Detail, Press};
-use crate::serve::Visit;
-use crate::{Answer, streamed, text};
+use crate::press::{EventDetail, EventEncoder};
+use crate::serve::HttpContext;
+use crate::{HttpResponse, streamed_response, text_response};
 
 /// Maximum number of listeners, so that connections remain for probes.
-const LISTENERS_MAX: usize = 128;
+const MAX_SUBSCRIBERS: usize = 128;
 /// After this time without an event a comment is sent, so that proxies do not close the connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum duration of a stream. It ends before its connection is closed.
-const STREAM_MAX: Duration = Duration::from_secs(55);
+const MAX_STREAM_DURATION: Duration = Duration::from_secs(55);
 /// Time that remains to end the stream properly.
-const CUT_MARGIN: Duration = Duration::from_secs(3);
+const CLOSE_MARGIN: Duration = Duration::from_secs(3);
 /// After how many milliseconds a client reconnects.
 const RETRY_MS: u32 = 1000;
 /// Interval between status events.
-const STATUS_EVERY: Duration = Duration::from_secs(1);
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay of the status event after a transition. By then the consequences of the transition are
 /// visible.
-const STATUS_AFTER: Duration = Duration::from_millis(250);
+const STATUS_DELAY: Duration = Duration::from_millis(250);
 
 /// The journal and its listeners.
 #[derive(Clone)]
-pub struct Events {
+pub struct EventsEndpoint {
     journal: Journal,
-    press: Press,
-    seats: Arc<Semaphore>,
+    encoder: EventEncoder,
+    permits: Arc<Semaphore>,
 }
 
-impl Events {
+impl EventsEndpoint {
     /// Creates it for this journal, with this status between the events.
-    pub fn new(journal: Journal, status: watch::Receiver<Arc<Status>>) -> Events {
-        let press = Press::new(journal.run().to_owned(), status);
-        Events { journal, press, seats: Arc::new(Semaphore::new(LISTENERS_MAX)) }
+    pub fn new(journal: Journal, status: watch::Receiver<Arc<Status>>) -> EventsEndpoint {
+        let encoder = EventEncoder::new(journal.run_id().to_owned(), status);
+        EventsEndpoint { journal, encoder, permits: Arc::new(Semaphore::new(MAX_SUBSCRIBERS)) }
     }
 
     /// The current number of listeners.
-    pub fn listeners(&self) -> usize {
-        LISTENERS_MAX - self.seats.available_permits()
+    pub fn subscriber_count(&self) -> usize {
+        MAX_SUBSCRIBERS - self.permits.available_permits()
     }
 
     /// The stream after the event that the header or the query names.
-    pub fn answer(&self, visit: &Visit, headers: &HeaderMap, query: Option<&str>) -> Answer {
-        let Ok(seat) = Arc::clone(&self.seats).try_acquire_owned() else {
-            return text(StatusCode::SERVICE_UNAVAILABLE, "too many listen already\n");
+    pub fn handle(
+        &self,
+        context: &HttpContext,
+        headers: &HeaderMap,
+        query: Option<&str>,
+    ) -> HttpResponse {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            return text_response(StatusCode::SERVICE_UNAVAILABLE, "too many listen already\n");
         };
         let header = headers.get("last-event-id").and_then(|id| id.to_str().ok());
-        let named = header.map(Cow::from).or_else(|| crate::parameter(query, "last"));
-        let mut words = query.unwrap_or_default().split('&');
-        let brief = words.any(|word| word.split('=').next() == Some("brief"));
-        let listener = Listener {
-            seen: self.place(named.as_deref()),
-            changes: self.journal.changes(),
+        let last_event_id = header.map(Cow::from).or_else(|| crate::query_parameter(query, "last"));
+        let mut parameters = query.unwrap_or_default().split('&');
+        let brief = parameters.any(|parameter| parameter.split('=').next() == Some("brief"));
+        let subscriber = EventSubscriber {
+            last_sent: self.resume_position(last_event_id.as_deref()),
+            changes: self.journal.subscribe(),
             journal: self.journal.clone(),
-            press: self.press.clone(),
-            detail: if brief { Detail::Brief } else { Detail::Whole },
-            status_at: brief.then(Instant::now),
-            until: until(Instant::now(), visit.cut_at),
-            greeted: false,
-            _seat: seat,
+            encoder: self.encoder.clone(),
+            detail: if brief { EventDetail::Brief } else { EventDetail::Full },
+            next_status_at: brief.then(Instant::now),
+            deadline: stream_deadline(Instant::now(), context.close_at),
+            sent_retry: false,
+            _permit: permit,
         };
         // The next stream needs a new connection, which lives as long as the stream.
-        let mut answer = streamed("text/event-stream", unfold(listener, Listener::next).map(Ok));
+        let mut response = streamed_response(
+            "text/event-stream",
+            unfold(subscriber, EventSubscriber::next_event).map(Ok),
+        );
         let nosniff = HeaderValue::from_static("nosniff");
-        answer.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
-        answer
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
+        response
     }
 
     /// The change after which this listener continues.
-    fn place(&self, named: Option<&str>) -> u64 {
-        let forgotten = self.journal.forgotten();
-        let parts = named.and_then(|id| id.split_once('-'));
-        let known = parts.filter(|(run, _)| *run == self.journal.run());
-        let change = known.and_then(|(_, change)| change.parse::<u64>().ok());
+    fn resume_position(&self, last_event_id: Option<&str>) -> u64 {
+        let last_evicted = self.journal.last_evicted();
+        let parts = last_event_id.and_then(|id| id.split_once('-'));
+        let same_run = parts.filter(|(run, _)| *run == self.journal.run_id());
+        let change = same_run.and_then(|(_, change)| change.parse::<u64>().ok());
         // A number that does not exist yet is not waited for.
         change
-            .filter(|change| *change <= *self.journal.changes().borrow())
-            .map_or(forgotten, |change| change.max(forgotten))
+            .filter(|change| *change <= *self.journal.subscribe().borrow())
+            .map_or(last_evicted, |change| change.max(last_evicted))
     }
 }
 
 /// When a new stream ends: before its connection is closed, which may have served earlier requests.
-fn until(now: Instant, cut_at: Option<Instant>) -> Instant {
-    let end = now + STREAM_MAX;
-    cut_at.and_then(|at| at.checked_sub(CUT_MARGIN)).map_or(end, |at| at.min(end))
+fn stream_deadline(now: Instant, close_at: Option<Instant>) -> Instant {
+    let end = now + MAX_STREAM_DURATION;
+    close_at.and_then(|at| at.checked_sub(CLOSE_MARGIN)).map_or(end, |at| at.min(end))
 }
 
-struct Listener {
+struct EventSubscriber {
     journal: Journal,
-    press: Press,
+    encoder: EventEncoder,
     changes: watch::Receiver<u64>,
     /// The last change that was sent.
-    seen: u64,
-    detail: Detail,
+    last_sent: u64,
+    detail: EventDetail,
     /// Time of the next status event; `None`: never.
-    status_at: Option<Instant>,
-    until: Instant,
-    greeted: bool,
-    _seat: OwnedSemaphorePermit,
+    next_status_at: Option<Instant>,
+    deadline: Instant,
+    sent_retry: bool,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl Listener {
+impl EventSubscriber {
     /// The next event, which is only requested when the previous one was written; `None`: the stream ends.
-    async fn next(mut self) -> Option<(Bytes, Listener)> {
-        if !self.greeted {
-            self.greeted = true;
-            let hello = format!("retry: {RETRY_MS}\n\n");
-            return Some((hello.into(), self));
+    async fn next_event(mut self) -> Option<(Bytes, EventSubscriber)> {
+        if !self.sent_retry {
+            self.sent_retry = true;
+            let retry = format!("retry: {RETRY_MS}\n\n");
+            return Some((retry.into(), self));
         }
-        let quiet_at = Instant::now() + KEEP_ALIVE;
+        let keep_alive_at = Instant::now() + KEEP_ALIVE_INTERVAL;
         loop {
             let now = Instant::now();
-            if now >= self.until {
+            if now >= self.deadline {
                 return None;
             }
-            if self.status_at.is_some_and(|at| at <= now) {
-                self.status_at = Some(now + STATUS_EVERY);
-                return Some((self.press.status(now), self));
+            if self.next_status_at.is_some_and(|at| at <= now) {
+                self.next_status_at = Some(now + STATUS_INTERVAL);
+                return Some((self.encoder.encode_status(now), self));
             }
-            if now >= quiet_at {
+            if now >= keep_alive_at {
                 return Some((Bytes::from_static(b": still here\n\n"), self));
             }
             self.changes.mark_unchanged();
-            if let Some((change, transition)) = self.journal.next(self.seen).ok()? {
-                self.seen = change;
-                self.status_at = self.status_at.map(|at| at.min(now + STATUS_AFTER));
-                return Some((self.press.event(change, &transition, self.detail), self));
+            if let Some((change, transition)) = self.journal.next_change(self.last_sent).ok()? {
+                self.last_sent = change;
+                self.next_status_at = self.next_status_at.map(|at| at.min(now + STATUS_DELAY));
+                return Some((
+                    self.encoder.encode_transition(change, &transition, self.detail),
+                    self,
+                ));
             }
-            let wake = self.status_at.map_or(quiet_at, |at| at.min(quiet_at)).min(self.until);
+            let wake_at = self
+                .next_status_at
+                .map_or(keep_alive_at, |at| at.min(keep_alive_at))
+                .min(self.deadline);
             // The node is stopping: the journal gets no entries from now on.
-            if let Ok(Err(_)) = timeout_at(wake, self.changes.changed()).await {
+            if let Ok(Err(_)) = timeout_at(wake_at, self.changes.changed()).await {
                 return None;
             }
         }
@@ -170,8 +184,12 @@ mod tests {
     fn a_stream_ends_before_its_connection() {
         let now = Instant::now();
         let after = |seconds| now + Duration::from_secs(seconds);
-        assert_eq!(until(now, None), after(55));
-        assert_eq!(until(now, Some(after(85))), after(55), "a new connection");
-        assert_eq!(until(now, Some(after(26))), after(23), "one that polled for a minute");
+        assert_eq!(stream_deadline(now, None), after(55));
+        assert_eq!(stream_deadline(now, Some(after(85))), after(55), "a new connection");
+        assert_eq!(
+            stream_deadline(now, Some(after(26))),
+            after(23),
+            "one that polled for a minute"
+        );
     }
 }

@@ -1,20 +1,25 @@
 //! `GET /metrics`: OpenMetrics if the client accepts it, otherwise the older text format.
 
-use hive_status::metrics::{Measured, Page};
+use hive_status::metrics::{MetricsPage, MetricsSource};
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, HeaderMap};
 
-use crate::{Answer, answer};
+use crate::{HttpResponse, build_response};
 
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The metrics in the requested format.
-pub fn page(metrics: &impl Measured, headers: &HeaderMap) -> Answer {
-    let open = wants_open_metrics(headers);
-    let mut page = Page::new(open);
+pub fn metrics_response(metrics: &impl MetricsSource, headers: &HeaderMap) -> HttpResponse {
+    let open_metrics = wants_open_metrics(headers);
+    let mut page = MetricsPage::new(open_metrics);
     metrics.write(&mut page);
-    answer(StatusCode::OK, if open { OPEN_METRICS } else { CLASSIC }, page.end().into())
+    build_response(
+        StatusCode::OK,
+        if open_metrics { OPEN_METRICS_CONTENT_TYPE } else { PROMETHEUS_CONTENT_TYPE },
+        page.finish().into(),
+    )
 }
 
 /// Whether the client accepts OpenMetrics (`q=0` means that it does not).

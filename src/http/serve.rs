@@ -24,162 +24,168 @@ use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use crate::Answer;
+use crate::HttpResponse;
 
 /// Time limit for the head of a request, and for the next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time a connection accepts no further request. This also limits clients that send or
 /// read slowly.
-const CONNECTION_MAX: Duration = Duration::from_secs(60);
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 /// Time that remains for the current request: more than any request may take.
-const LAST_ANSWER_MAX: Duration = Duration::from_secs(25);
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
 /// Above this number of connections one of them is closed, so that silent ones cannot block probes.
-const CONNECTIONS_MAX: usize = 256;
+const MAX_CONNECTIONS: usize = 256;
 /// Maximum size of the head of a request, and of data that is read ahead of a body.
-const HEAD_MAX_BYTES: usize = 16 * 1024;
-const HEADERS_MAX: usize = 64;
+const MAX_HEAD_BYTES: usize = 16 * 1024;
+const MAX_HEADERS: usize = 64;
 /// After an answer the rest of the request is read, up to this size and time. Closing with unread
 /// data would reset the connection, and the client could lose the answer.
-const REST_MAX_BYTES: usize = 256 * 1024;
-const REST_MAX: Duration = Duration::from_millis(500);
+const MAX_LINGER_BYTES: usize = 256 * 1024;
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// hyper does not send this answer by itself.
-const HEAD_TOO_SLOW: &[u8] =
+const REQUEST_TIMEOUT_RESPONSE: &[u8] =
     b"HTTP/1.1 408 Request Timeout\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
 /// What answers requests.
-pub trait Answers: Clone + Send + Sync + Unpin + 'static {
+pub trait HttpHandler: Clone + Send + Sync + Unpin + 'static {
     /// Answers a request.
-    fn answer(
+    fn handle(
         &self,
-        visit: &Visit,
+        context: &HttpContext,
         request: Request<Incoming>,
-    ) -> impl Future<Output = Answer> + Send;
+    ) -> impl Future<Output = HttpResponse> + Send;
 
-    /// Takes a connection after [`Visit::upgrade`], with the bytes that were already read from it.
-    fn take(&self, _: TcpStream, _: Bytes) {}
+    /// Takes a connection after [`HttpContext::mark_upgraded`], with the bytes that were already read from it.
+    fn take_upgraded(&self, _: TcpStream, _: Bytes) {}
 }
 
 /// The connection of a request.
 #[derive(Clone, Debug, Default)]
-pub struct Visit {
+pub struct HttpContext {
     /// The local address.
     pub local: Option<SocketAddr>,
     /// The IP address of the client.
     pub remote: Option<IpAddr>,
     /// When the connection is closed, even during a request.
-    pub cut_at: Option<Instant>,
+    pub close_at: Option<Instant>,
     waiting: Arc<AtomicBool>,
     upgraded: Arc<AtomicBool>,
     /// Part of a download was sent since this was last read.
-    moved: Arc<AtomicBool>,
+    made_progress: Arc<AtomicBool>,
 }
 
-impl Visit {
+impl HttpContext {
     /// While the returned value exists, the client waits for a result of the node, and its
     /// connection is not the first to be closed. The client must not be able to prolong this state.
-    pub fn wait(&self) -> Waiting<'_> {
+    pub fn mark_waiting(&self) -> WaitingGuard<'_> {
         self.waiting.store(true, Ordering::Relaxed);
-        Waiting(&self.waiting)
+        WaitingGuard(&self.waiting)
     }
 
     /// This connection sends a part of a download. It may live for as long as that continues, and is
     /// not the first to be closed.
-    pub fn download(&self) {
+    pub fn mark_progress(&self) {
         self.waiting.store(true, Ordering::Relaxed);
-        self.moved.store(true, Ordering::Relaxed);
+        self.made_progress.store(true, Ordering::Relaxed);
     }
 
     /// After this answer the connection speaks another protocol, and is not this server's any more.
-    pub fn upgrade(&self) {
+    pub fn mark_upgraded(&self) {
         self.upgraded.store(true, Ordering::Relaxed);
     }
 }
 
-/// See [`Visit::wait`].
-pub struct Waiting<'a>(&'a AtomicBool);
+/// See [`HttpContext::mark_waiting`].
+pub struct WaitingGuard<'a>(&'a AtomicBool);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }
 }
 
 /// Accepts and serves connections, forever.
-pub(super) async fn accept(mut listener: Listener, site: impl Answers) {
+pub(super) async fn accept_connections(mut listener: Listener, handler: impl HttpHandler) {
     let mut connections = JoinSet::new();
-    let mut by_age: VecDeque<(Visit, AbortHandle)> = VecDeque::new();
+    let mut by_age: VecDeque<(HttpContext, AbortHandle)> = VecDeque::new();
     loop {
         let (stream, remote) = listener.accept().await;
         while connections.try_join_next().is_some() {}
         by_age.retain(|(_, connection)| !connection.is_finished());
-        if by_age.len() >= CONNECTIONS_MAX {
-            make_room(&mut by_age);
+        if by_age.len() >= MAX_CONNECTIONS {
+            evict_connection(&mut by_age);
         }
         let local = stream.local_addr().ok();
-        let cut_at = Some(Instant::now() + CONNECTION_MAX + LAST_ANSWER_MAX);
-        let visit = Visit { local, remote: Some(remote.ip()), cut_at, ..Visit::default() };
-        let connection = connections.spawn(serve(stream, visit.clone(), site.clone()));
-        by_age.push_back((visit, connection));
+        let close_at = Some(Instant::now() + MAX_CONNECTION_AGE + LAST_RESPONSE_TIMEOUT);
+        let context =
+            HttpContext { local, remote: Some(remote.ip()), close_at, ..HttpContext::default() };
+        let connection =
+            connections.spawn(serve_connection(stream, context.clone(), handler.clone()));
+        by_age.push_back((context, connection));
     }
 }
 
 /// Closes the oldest connection that does not wait for the node, otherwise the oldest of all.
-fn make_room(by_age: &mut VecDeque<(Visit, AbortHandle)>) {
-    let idle = by_age.iter().position(|(visit, _)| !visit.waiting.load(Ordering::Relaxed));
+fn evict_connection(by_age: &mut VecDeque<(HttpContext, AbortHandle)>) {
+    let idle = by_age.iter().position(|(context, _)| !context.waiting.load(Ordering::Relaxed));
     if let Some((_, connection)) = by_age.remove(idle.unwrap_or_default()) {
         connection.abort();
     }
 }
 
 /// Serves one connection until its end.
-async fn serve(stream: TcpStream, visit: Visit, site: impl Answers) {
-    let (upgraded, moved) = (visit.upgraded.clone(), visit.moved.clone());
-    let pages = site.clone();
+async fn serve_connection(stream: TcpStream, context: HttpContext, handler: impl HttpHandler) {
+    let (upgraded, made_progress) = (context.upgraded.clone(), context.made_progress.clone());
+    let service_handler = handler.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let (site, visit) = (pages.clone(), visit.clone());
-        Box::pin(async move { Ok::<Answer, Infallible>(site.answer(&visit, request).await) })
+        let (handler, context) = (service_handler.clone(), context.clone());
+        Box::pin(
+            async move { Ok::<HttpResponse, Infallible>(handler.handle(&context, request).await) },
+        )
     });
     let mut connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_MAX_BYTES)
-        .max_headers(HEADERS_MAX)
+        .max_buf_size(MAX_HEAD_BYTES)
+        .max_headers(MAX_HEADERS)
         .serve_connection(TokioIo::new(stream), service);
-    let mut ended =
-        timeout(CONNECTION_MAX, poll_fn(|cx| connection.poll_without_shutdown(cx))).await;
-    if ended.is_err() {
+    let mut result =
+        timeout(MAX_CONNECTION_AGE, poll_fn(|cx| connection.poll_without_shutdown(cx))).await;
+    if result.is_err() {
         Pin::new(&mut connection).graceful_shutdown();
-        ended = timeout(LAST_ANSWER_MAX, poll_fn(|cx| connection.poll_without_shutdown(cx))).await;
+        result = timeout(LAST_RESPONSE_TIMEOUT, poll_fn(|cx| connection.poll_without_shutdown(cx)))
+            .await;
     }
-    while ended.is_err() && moved.swap(false, Ordering::Relaxed) {
-        ended = timeout(LAST_ANSWER_MAX, poll_fn(|cx| connection.poll_without_shutdown(cx))).await;
+    while result.is_err() && made_progress.swap(false, Ordering::Relaxed) {
+        result = timeout(LAST_RESPONSE_TIMEOUT, poll_fn(|cx| connection.poll_without_shutdown(cx)))
+            .await;
     }
-    let Ok(ended) = ended else { return };
-    let left = connection.into_parts();
-    let mut stream = left.io.into_inner();
-    if ended.is_ok() && upgraded.load(Ordering::Relaxed) {
-        return site.take(stream, left.read_buf);
+    let Ok(result) = result else { return };
+    let parts = connection.into_parts();
+    let mut stream = parts.io.into_inner();
+    if result.is_ok() && upgraded.load(Ordering::Relaxed) {
+        return handler.take_upgraded(stream, parts.read_buf);
     }
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!("HTTP: a connection ended early: {error}");
-        if error.is_timeout() && !left.read_buf.is_empty() {
+        if error.is_timeout() && !parts.read_buf.is_empty() {
             // This fits into the buffer of the socket, unless the client reads nothing.
-            let _ = stream.try_write(HEAD_TOO_SLOW);
+            let _ = stream.try_write(REQUEST_TIMEOUT_RESPONSE);
         }
     }
     // Whatever the result is, the connection closes.
-    let _ = timeout(REST_MAX, finish(&mut stream)).await;
+    let _ = timeout(LINGER_TIMEOUT, lingering_close(&mut stream)).await;
 }
 
 /// Shuts down the sending side, and reads the rest of the request.
-async fn finish(stream: &mut TcpStream) -> io::Result<()> {
+async fn lingering_close(stream: &mut TcpStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut unread = [0; 1024];
-    let mut left = REST_MAX_BYTES;
-    while left > 0 {
+    let mut remaining = MAX_LINGER_BYTES;
+    while remaining > 0 {
         match stream.read(&mut unread).await? {
             0 => break,
-            count => left = left.saturating_sub(count),
+            count => remaining = remaining.saturating_sub(count),
         }
     }
     Ok(())
@@ -190,21 +196,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_waits_for_the_hive_is_not_the_first_to_go() {
-        let mut all = JoinSet::new();
-        let mut by_age: VecDeque<(Visit, AbortHandle)> =
-            (0..3).map(|_| (Visit::default(), all.spawn(std::future::pending::<()>()))).collect();
+    async fn a_connection_that_waits_for_the_node_is_evicted_last() {
+        let mut tasks = JoinSet::new();
+        let mut by_age: VecDeque<(HttpContext, AbortHandle)> = (0..3)
+            .map(|_| (HttpContext::default(), tasks.spawn(std::future::pending::<()>())))
+            .collect();
         let oldest = by_age[0].0.clone();
-        let waiting = oldest.wait();
-        make_room(&mut by_age);
+        let waiting = oldest.mark_waiting();
+        evict_connection(&mut by_age);
         assert_eq!(by_age.len(), 2);
         assert!(Arc::ptr_eq(&by_age[0].0.waiting, &oldest.waiting), "the second one has gone");
         drop(waiting);
-        make_room(&mut by_age);
+        evict_connection(&mut by_age);
         assert!(!Arc::ptr_eq(&by_age[0].0.waiting, &oldest.waiting));
-        let others: Vec<Visit> = by_age.iter().map(|(visit, _)| visit.clone()).collect();
-        let _all_wait: Vec<Waiting<'_>> = others.iter().map(Visit::wait).collect();
-        make_room(&mut by_age);
+        let others: Vec<HttpContext> = by_age.iter().map(|(context, _)| context.clone()).collect();
+        let _all_wait: Vec<WaitingGuard<'_>> =
+            others.iter().map(HttpContext::mark_waiting).collect();
+        evict_connection(&mut by_age);
         assert!(by_age.is_empty(), "there is always room for one more");
     }
 }

@@ -17,65 +17,73 @@ use tokio::time::sleep_until;
 
 /// Alarms fire at whole milliseconds, like the timers of the runtime, so that nearly simultaneous
 /// ones cost one wake-up.
-const GRAIN: u64 = 1_000_000;
-const SECOND: u64 = 1_000_000_000;
+const RESOLUTION_NANOS: u64 = 1_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 /// One kernel timer, which is set again and again.
-pub struct Alarm {
+pub struct DeadlineTimer {
     /// `None`: the system provides no timer, and the runtime's timers are used. It is not a pipe,
     /// but `Receiver` is the type of the runtime that waits for any descriptor without unsafe code.
     /// Nothing is read from it.
-    timer: Option<Receiver>,
+    timer_fd: Option<Receiver>,
     /// The time for which it is set.
-    set: Option<Instant>,
+    armed_for: Option<Instant>,
 }
 
-impl Alarm {
+impl Default for DeadlineTimer {
+    fn default() -> DeadlineTimer {
+        DeadlineTimer::new()
+    }
+}
+
+impl DeadlineTimer {
     /// Creates an alarm that is not set. Must be called within a tokio runtime.
-    pub fn new() -> Alarm {
+    pub fn new() -> DeadlineTimer {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags).ok();
         let timer = timer.and_then(|timer| Receiver::from_owned_fd_unchecked(timer).ok());
-        Alarm { timer, set: None }
+        DeadlineTimer { timer_fd: timer, armed_for: None }
     }
 
     /// Waits until this time, at most about a millisecond longer. Returns at once if the time has
     /// passed. If the future is dropped, the alarm can wait for another time.
-    pub async fn reached(&mut self, moment: Instant) {
-        while Instant::now() < moment {
-            let timer = self.timer.as_ref();
-            let timer = timer.filter(|it| self.set == Some(moment) || set(it, moment));
-            let Some(timer) = timer else { return sleep_until(moment.into()).await };
-            self.set = Some(moment);
+    pub async fn wait_until(&mut self, deadline: Instant) {
+        while Instant::now() < deadline {
+            let timer = self.timer_fd.as_ref();
+            let timer =
+                timer.filter(|it| self.armed_for == Some(deadline) || arm_timer(it, deadline));
+            let Some(timer) = timer else { return sleep_until(deadline.into()).await };
+            self.armed_for = Some(deadline);
             if timer.readable().await.is_err() {
-                return sleep_until(moment.into()).await;
+                return sleep_until(deadline.into()).await;
             }
             // The descriptor may still be ready from an earlier alarm. Clear that state without
             // reading: setting the timer makes it ready again when it expires. This also covers a
             // clock that is slightly behind the timer.
             let _ = timer.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
-            self.set = None;
+            self.armed_for = None;
         }
     }
 }
 
 /// Whether the timer was set.
-fn set(timer: &Receiver, moment: Instant) -> bool {
-    let left = moment.saturating_duration_since(Instant::now());
-    let at = whole(nanos(clock_gettime(ClockId::Monotonic)), left);
-    let it_value = Timespec { tv_sec: (at / SECOND) as i64, tv_nsec: (at % SECOND) as _ };
+fn arm_timer(timer: &Receiver, deadline: Instant) -> bool {
+    let remaining = deadline.saturating_duration_since(Instant::now());
+    let at = rounded_deadline(to_nanos(clock_gettime(ClockId::Monotonic)), remaining);
+    let it_value =
+        Timespec { tv_sec: (at / NANOS_PER_SECOND) as i64, tv_nsec: (at % NANOS_PER_SECOND) as _ };
     let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value };
     timerfd_settime(timer, TimerfdTimerFlags::ABSTIME, &once).is_ok()
 }
 
-fn nanos(time: Timespec) -> u64 {
-    (time.tv_sec as u64).saturating_mul(SECOND).saturating_add(time.tv_nsec as u64)
+fn to_nanos(time: Timespec) -> u64 {
+    (time.tv_sec as u64).saturating_mul(NANOS_PER_SECOND).saturating_add(time.tv_nsec as u64)
 }
 
-/// The first multiple of [`GRAIN`] at or after `now` plus `left`.
-fn whole(now: u64, left: Duration) -> u64 {
-    let left = u64::try_from(left.as_nanos()).unwrap_or(u64::MAX / 4);
-    now.saturating_add(left).div_ceil(GRAIN).saturating_mul(GRAIN)
+/// The first multiple of [`RESOLUTION_NANOS`] at or after `now` plus `left`.
+fn rounded_deadline(now: u64, remaining: Duration) -> u64 {
+    let remaining = u64::try_from(remaining.as_nanos()).unwrap_or(u64::MAX / 4);
+    now.saturating_add(remaining).div_ceil(RESOLUTION_NANOS).saturating_mul(RESOLUTION_NANOS)
 }
 
 #[cfg(test)]
@@ -88,88 +96,94 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[test]
-    fn an_alarm_is_never_early_and_less_than_a_grain_late() {
-        assert_eq!(whole(5 * GRAIN, 2 * MS), 7 * GRAIN);
-        assert_eq!(whole(5 * GRAIN + 1, 2 * MS), 8 * GRAIN);
-        assert_eq!(whole(5 * GRAIN - 1, Duration::ZERO), 5 * GRAIN);
+    fn the_timer_is_never_early_and_less_than_its_resolution_late() {
+        assert_eq!(rounded_deadline(5 * RESOLUTION_NANOS, 2 * MS), 7 * RESOLUTION_NANOS);
+        assert_eq!(rounded_deadline(5 * RESOLUTION_NANOS + 1, 2 * MS), 8 * RESOLUTION_NANOS);
+        assert_eq!(
+            rounded_deadline(5 * RESOLUTION_NANOS - 1, Duration::ZERO),
+            5 * RESOLUTION_NANOS
+        );
     }
 
     /// Set to a later moment and to an earlier one, with and without having gone off between, also
     /// while nobody waited for it.
     #[tokio::test]
-    async fn the_moment_it_was_set_to_last_counts() {
-        let mut alarm = Alarm::new();
-        assert!(alarm.timer.is_some(), "every Linux has this timer");
-        for (first, second, unheard) in [
+    async fn the_last_deadline_counts() {
+        let mut timer = DeadlineTimer::new();
+        assert!(timer.timer_fd.is_some(), "every Linux has this timer");
+        for (first, second, fires_unobserved) in [
             (60 * MS, 5 * MS, false),
             (5 * MS, 60 * MS, false),
             (LONG, 5 * MS, false),
             (5 * MS, 60 * MS, true),
         ] {
-            let begun = Instant::now();
-            let _ = timeout(MS, alarm.reached(begun + first)).await;
-            if unheard {
-                sleep_until((begun + first + 10 * MS).into()).await;
+            let started = Instant::now();
+            let _ = timeout(MS, timer.wait_until(started + first)).await;
+            if fires_unobserved {
+                sleep_until((started + first + 10 * MS).into()).await;
             }
-            let reached = alarm.reached(begun + second);
-            timeout(LONG / 2, reached).await.expect("it goes off");
-            assert!(begun.elapsed() >= second, "{first:?}, {second:?}, {unheard}");
+            let waiting = timer.wait_until(started + second);
+            timeout(LONG / 2, waiting).await.expect("it goes off");
+            assert!(started.elapsed() >= second, "{first:?}, {second:?}, {fires_unobserved}");
         }
     }
 
     /// As if the clock were behind the timer.
     #[tokio::test]
-    async fn what_goes_off_too_early_goes_off_again() {
-        let (mut alarm, begun) = (Alarm::new(), Instant::now());
-        let moment = begun + 60 * MS;
-        assert!(alarm.timer.as_ref().is_some_and(|it| set(it, begun + 5 * MS)));
-        alarm.set = Some(moment);
-        timeout(LONG / 20, alarm.reached(moment)).await.expect("it goes off");
-        assert!(Instant::now() >= moment);
+    async fn a_timer_that_fires_early_is_armed_again() {
+        let (mut timer, started) = (DeadlineTimer::new(), Instant::now());
+        let deadline = started + 60 * MS;
+        assert!(timer.timer_fd.as_ref().is_some_and(|it| arm_timer(it, started + 5 * MS)));
+        timer.armed_for = Some(deadline);
+        timeout(LONG / 20, timer.wait_until(deadline)).await.expect("it goes off");
+        assert!(Instant::now() >= deadline);
     }
 
     /// How often this thread has waited for something.
-    fn waits() -> u64 {
+    fn context_switches() -> u64 {
         let status = std::fs::read_to_string("/proc/thread-self/status").expect("readable");
         let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
         line.expect("stated").trim().parse().expect("a number")
     }
 
     /// How long this thread has worked, nanoseconds.
-    fn work() -> u64 {
-        nanos(clock_gettime(ClockId::ThreadCPUTime))
+    fn cpu_nanos() -> u64 {
+        to_nanos(clock_gettime(ClockId::ThreadCPUTime))
     }
 
     /// The runtime's timers take two for moments that are so far away. A busy machine adds waits for
     /// other things, but hardly to each of three rounds.
     #[tokio::test]
-    async fn a_moment_costs_one_wake_up() {
-        const MOMENTS: u64 = 6;
-        let (mut alarm, mut woken) = (Alarm::new(), Vec::new());
-        while woken.len() < 3 && woken.iter().all(|woken| *woken >= MOMENTS * 3 / 2) {
-            let (waited, worked) = (waits(), work());
-            for _ in 0..MOMENTS {
-                alarm.reached(Instant::now() + 100 * MS).await;
+    async fn a_deadline_costs_one_wake_up() {
+        const DEADLINES: u64 = 6;
+        let (mut timer, mut wake_ups) = (DeadlineTimer::new(), Vec::new());
+        while wake_ups.len() < 3 && wake_ups.iter().all(|wake_ups| *wake_ups >= DEADLINES * 3 / 2) {
+            let (switches, cpu) = (context_switches(), cpu_nanos());
+            for _ in 0..DEADLINES {
+                timer.wait_until(Instant::now() + 100 * MS).await;
             }
-            let (waited, worked) = (waits() - waited, work() - worked);
-            assert!(worked < MOMENTS * 5 * GRAIN, "it does not wait but spins: {worked} ns");
-            woken.push(waited);
+            let (switches, cpu) = (context_switches() - switches, cpu_nanos() - cpu);
+            assert!(cpu < DEADLINES * 5 * RESOLUTION_NANOS, "it does not wait but spins: {cpu} ns");
+            wake_ups.push(switches);
         }
-        assert!(woken.iter().any(|woken| *woken < MOMENTS * 3 / 2), "{woken:?} for {MOMENTS}");
+        assert!(
+            wake_ups.iter().any(|wake_ups| *wake_ups < DEADLINES * 3 / 2),
+            "{wake_ups:?} for {DEADLINES}"
+        );
     }
 
     #[tokio::test]
-    async fn a_moment_that_has_come_is_not_waited_for() {
-        let mut alarm = Alarm::new();
-        alarm.reached(Instant::now()).await;
-        assert_eq!(alarm.set, None);
+    async fn a_past_deadline_returns_at_once() {
+        let mut timer = DeadlineTimer::new();
+        timer.wait_until(Instant::now()).await;
+        assert_eq!(timer.armed_for, None);
     }
 
     #[tokio::test]
-    async fn without_the_timer_the_runtimes_does() {
-        let mut alarm = Alarm { timer: None, set: None };
-        let moment = Instant::now() + 5 * MS;
-        alarm.reached(moment).await;
-        assert!(Instant::now() >= moment);
+    async fn without_a_timer_fd_the_runtime_timer_is_used() {
+        let mut timer = DeadlineTimer { timer_fd: None, armed_for: None };
+        let deadline = Instant::now() + 5 * MS;
+        timer.wait_until(deadline).await;
+        assert!(Instant::now() >= deadline);
     }
 }

@@ -9,11 +9,11 @@ mod waiting;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use alarm::Alarm;
-pub use limiter::Limiter;
-pub use listener::{Listener, bind, instead, open};
+pub use alarm::DeadlineTimer;
+pub use limiter::LogLimiter;
+pub use listener::{Listener, bind_socket, fallback_ip, open_listener};
 use rustix::time::{ClockId, clock_gettime};
-pub use waiting::let_others_read;
+pub use waiting::yield_to_readers;
 
 /// Locks a mutex, also after a panic of another thread that held it: all values behind a mutex are
 /// valid at any moment.
@@ -22,18 +22,18 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The boot-time clock, in microseconds. It also runs while the machine sleeps.
-pub fn boot_time() -> u64 {
+pub fn boot_time_us() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
 }
 
 /// Whether this address belongs to this machine: only such an address can be bound.
-pub fn is_local(ip: IpAddr) -> bool {
+pub fn is_local_ip(ip: IpAddr) -> bool {
     !ip.is_unspecified() && UdpSocket::bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
 /// A random number.
-pub fn random() -> u64 {
+pub fn random_u64() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()
 }

@@ -8,16 +8,16 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
 
 /// Pause after an accept that failed for lack of a resource, such as file descriptors or memory.
-const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A listener in the current runtime.
 #[derive(Debug)]
 pub struct Listener {
     listener: tokio::net::TcpListener,
     /// Its purpose, for the log.
-    port: &'static str,
+    purpose: &'static str,
     /// The last accept failed for lack of a resource.
-    short: bool,
+    out_of_resources: bool,
 }
 
 impl Listener {
@@ -26,9 +26,9 @@ impl Listener {
     /// # Errors
     ///
     /// An error of the system.
-    pub fn new(listener: TcpListener, port: &'static str) -> io::Result<Listener> {
+    pub fn new(listener: TcpListener, purpose: &'static str) -> io::Result<Listener> {
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        Ok(Listener { listener, port, short: false })
+        Ok(Listener { listener, purpose, out_of_resources: false })
     }
 
     /// Waits for a connection. Errors are temporary: they concern one client, or end with a shortage.
@@ -37,20 +37,20 @@ impl Listener {
         loop {
             match self.listener.accept().await {
                 Ok(accepted) => {
-                    self.short = false;
+                    self.out_of_resources = false;
                     return accepted;
                 }
-                Err(error) if is_of_the_client(&error) => {}
+                Err(error) if is_client_error(&error) => {}
                 Err(error) => {
                     // The client stays in the queue, so the listener stays ready: wait instead of
                     // spinning.
-                    if !std::mem::replace(&mut self.short, true) {
+                    if !std::mem::replace(&mut self.out_of_resources, true) {
                         tracing::warn!(
-                            event = "accept_failed", port = self.port, %error,
+                            event = "accept_failed", port = self.purpose, %error,
                             "cannot accept a client, retrying"
                         );
                     }
-                    tokio::time::sleep(SHORTAGE_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -67,7 +67,7 @@ impl Listener {
 }
 
 /// Whether the error only concerns the client, which has already disconnected.
-fn is_of_the_client(error: &io::Error) -> bool {
+fn is_client_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted};
     matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted)
 }
@@ -78,11 +78,11 @@ fn is_of_the_client(error: &io::Error) -> bool {
 /// # Errors
 ///
 /// The error of the system for the last address that was tried.
-pub fn open(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListener> {
-    let bind = |ip| bind(SocketAddr::new(ip, port), false);
+pub fn open_listener(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListener> {
+    let bind = |ip| bind_socket(SocketAddr::new(ip, port), false);
     let bound = bind(ip);
-    let socket = match bound.as_ref().err().and_then(|error| instead(ip, error)) {
-        Some(other) => bind(other),
+    let socket = match bound.as_ref().err().and_then(|error| fallback_ip(ip, error)) {
+        Some(fallback) => bind(fallback),
         None => bound,
     }?;
     socket.listen(backlog)?;
@@ -90,11 +90,11 @@ pub fn open(ip: IpAddr, port: u16, backlog: i32) -> io::Result<TcpListener> {
 }
 
 /// The address to try instead of one that failed: `0.0.0.0` for `::` on a machine without IPv6.
-pub fn instead(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
+pub fn fallback_ip(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
     // The kernel reports a missing address family in several ways. But if the port is in use or not
     // allowed, listening on IPv4 only would hide the problem.
-    let other = [io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied];
-    let no_ipv6 = ip == IpAddr::from(Ipv6Addr::UNSPECIFIED) && !other.contains(&error.kind());
+    let unrelated = [io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied];
+    let no_ipv6 = ip == IpAddr::from(Ipv6Addr::UNSPECIFIED) && !unrelated.contains(&error.kind());
     no_ipv6.then_some(Ipv4Addr::UNSPECIFIED.into())
 }
 
@@ -103,7 +103,7 @@ pub fn instead(ip: IpAddr, error: &io::Error) -> Option<IpAddr> {
 /// # Errors
 ///
 /// An error of the system.
-pub fn bind(addr: SocketAddr, only_v6: bool) -> io::Result<Socket> {
+pub fn bind_socket(addr: SocketAddr, only_v6: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(only_v6)?;
@@ -120,23 +120,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dual_stack_takes_ipv4_and_a_taken_port_is_not_taken_half() {
-        let all = IpAddr::from(Ipv6Addr::UNSPECIFIED);
-        let listener = open(all, 0, 8).expect("a free port");
+    fn the_dual_stack_accepts_ipv4_and_a_used_port_causes_no_fallback() {
+        let unspecified = IpAddr::from(Ipv6Addr::UNSPECIFIED);
+        let listener = open_listener(unspecified, 0, 8).expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("IPv4 is taken too");
-        let taken = open(all, port, 8).expect_err("it is taken");
-        assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+        let in_use = open_listener(unspecified, port, 8).expect_err("it is taken");
+        assert_eq!(in_use.kind(), io::ErrorKind::AddrInUse);
     }
 
     #[test]
     fn only_a_missing_ipv6_leads_to_another_address() {
-        let (all, one) = (IpAddr::from(Ipv6Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::LOCALHOST));
+        let (unspecified, localhost) =
+            (IpAddr::from(Ipv6Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::LOCALHOST));
         let missing = io::Error::from(io::ErrorKind::AddrNotAvailable);
-        assert_eq!(instead(all, &missing), Some(Ipv4Addr::UNSPECIFIED.into()));
-        assert_eq!(instead(one, &missing), None);
+        assert_eq!(fallback_ip(unspecified, &missing), Some(Ipv4Addr::UNSPECIFIED.into()));
+        assert_eq!(fallback_ip(localhost, &missing), None);
         for kind in [io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied] {
-            assert_eq!(instead(all, &kind.into()), None);
+            assert_eq!(fallback_ip(unspecified, &kind.into()), None);
         }
     }
 }

@@ -5,7 +5,7 @@
 /// The event loop is the main future of its runtime. After the first `yield_now` the runtime has
 /// polled the kernel, but continues with the main future before the tasks that are ready. The
 /// second call lets these run.
-pub async fn let_others_read() {
+pub async fn yield_to_readers() {
     for _ in 0..2 {
         tokio::task::yield_now().await;
     }
@@ -24,25 +24,25 @@ mod tests {
 
     /// The bytes come while the main future is busy.
     #[tokio::test(flavor = "current_thread")]
-    async fn who_has_something_to_read_has_read_it() {
-        let (mut far, near) = Std::pair().expect("a pair");
-        near.set_nonblocking(true).expect("set");
-        let mut near = UnixStream::from_std(near).expect("taken");
-        let (read, mut inputs) = mpsc::channel(8);
+    async fn tasks_with_pending_data_have_read_it() {
+        let (mut writer, stream) = Std::pair().expect("a pair");
+        stream.set_nonblocking(true).expect("set");
+        let mut stream = UnixStream::from_std(stream).expect("taken");
+        let (sender, mut inputs) = mpsc::channel(8);
         let reader = tokio::spawn(async move {
             let mut byte = [0];
-            while near.read_exact(&mut byte).await.is_ok() {
-                read.send(byte[0]).await.expect("somebody listens");
+            while stream.read_exact(&mut byte).await.is_ok() {
+                sender.send(byte[0]).await.expect("somebody listens");
             }
         });
-        let_others_read().await;
+        yield_to_readers().await;
         assert!(inputs.try_recv().is_err(), "it waits");
         for byte in 0..3 {
-            far.write_all(&[byte]).expect("written");
-            let_others_read().await;
+            writer.write_all(&[byte]).expect("written");
+            yield_to_readers().await;
             assert_eq!(inputs.try_recv(), Ok(byte));
         }
-        drop(far);
+        drop(writer);
         reader.await.expect("it ends");
     }
 }

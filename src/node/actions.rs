@@ -2,48 +2,50 @@
 
 use std::time::Instant;
 
-use hive_election::{Action, Keep, RedisAddr, Route, Target, View};
+use hive_election::{Action, ElectionStatus, MovePolicy, RedisAddr, Route, Target};
 
 use super::Node;
-use super::reads::Reads;
+use super::reads::ReadEndpoint;
 
 impl Node {
     pub(super) fn execute(&mut self, action: Action) {
         match action {
             Action::Broadcast(frame) => self.peers.broadcast(&frame),
             Action::Send { to, frame } => self.peers.send(to, &frame),
-            Action::Dial(addresses) => self.peers.dial(addresses),
+            Action::Dial(addresses) => self.peers.set_dial_targets(addresses),
             Action::Resolve => self.discovery.resolve_now(),
-            Action::Route { id, route, keep } => self.route(id, route, keep),
-            Action::Redis { id, at, run_id, order } => {
-                tracing::debug!(?at, ?order, "order to a Redis");
-                let local = self.local_copy();
-                if let (Some(reads), Target::Own) = (&mut self.reads, at) {
-                    reads.ordered(&order, local);
+            Action::Route { id, route, move_policy } => self.handle_route(id, route, move_policy),
+            Action::Redis { id, target, run_id, order } => {
+                tracing::debug!(at = ?target, ?order, "order to a Redis");
+                let local_copy = self.local_copy();
+                if let (Some(read_endpoint), Target::Local) = (&mut self.read_endpoint, target) {
+                    read_endpoint.handle_order(&order, local_copy);
                 }
-                self.redis.order(id, at, run_id, order);
+                self.redis.send_order(id, target, run_id, order);
             }
-            Action::MinReplicas { at, run_id, replicas } => {
-                self.redis.min_replicas(at, run_id, replicas);
+            Action::SetMinReplicas { target, run_id, replicas } => {
+                self.redis.set_min_replicas(target, run_id, replicas);
             }
-            Action::Keep { at, run_id, kept } => self.redis.keep(at, run_id, kept),
+            Action::StoreMetadata { target, run_id, metadata } => {
+                self.redis.store_metadata(target, run_id, metadata)
+            }
             Action::AwaitCopies(master) => {
-                self.proxy.await_copies(master.is_some());
-                self.markers.iter().for_each(|markers| markers.send_to(master));
+                self.proxy.set_sync_replicas(master.is_some());
+                self.markers.iter().for_each(|markers| markers.set_target(master));
             }
-            Action::Confirmed(number) => self.proxy.confirmed(number),
-            Action::AskTended { addr, node } => self.redis.ask_tended(addr, node),
+            Action::MarkerConfirmed(number) => self.proxy.confirm_marker(number),
+            Action::CheckSidecar { addr, node } => self.redis.check_sidecar(addr, node),
             Action::Lease(until) => {
-                self.proxy.lease(until);
-                self.routes.lease(until);
-                if let Some(reads) = &mut self.reads {
-                    reads.leased(until);
+                self.proxy.set_lease(until);
+                self.route_publisher.set_lease(until);
+                if let Some(read_endpoint) = &mut self.read_endpoint {
+                    read_endpoint.handle_lease(until);
                 }
             }
-            Action::Answer { token, verdict, text } => {
-                let epoch = self.core.view().epoch;
-                if let Some(request) = self.asks.answer(token, verdict, text.clone()) {
-                    self.journal.requested(request, &text, epoch);
+            Action::AdminResponse { token, result, message: text } => {
+                let epoch = self.election.status().epoch;
+                if let Some(request) = self.pending_requests.complete(token, result, text.clone()) {
+                    self.journal.record_request(request, &text, epoch);
                 }
             }
             Action::Watch(master) => self.redis.watch(master),
@@ -55,18 +57,18 @@ impl Node {
                 self.redis.fence(master, to);
             }
             Action::LiftFence => self.redis.lift_fence(),
-            Action::Probe(addr) if addr == self.local => self.redis.try_outside(addr),
+            Action::Probe(addr) if addr == self.local_redis => self.redis.probe_own_address(addr),
             Action::Probe(addr) => self.redis.probe(addr),
-            Action::Exit => self.stopping.release(Instant::now()),
-            Action::Stay => self.stay(),
+            Action::Exit => self.shutdown.release(Instant::now()),
+            Action::CancelExit => self.cancel_shutdown(),
         }
     }
 
     /// Other nodes need this one again: it serves clients as before.
-    fn stay(&mut self) {
-        self.stopping.keep();
-        let reads = self.reads.as_ref().map_or(Ok(()), Reads::reopen);
-        if let Err(error) = self.proxy.reopen().and(reads) {
+    fn cancel_shutdown(&mut self) {
+        self.shutdown.cancel_release();
+        let reads_reopened = self.read_endpoint.as_ref().map_or(Ok(()), ReadEndpoint::reopen);
+        if let Err(error) = self.proxy.reopen().and(reads_reopened) {
             tracing::warn!(
                 event = "reopen_failed", %error,
                 "this node is needed again, but cannot accept new clients"
@@ -75,26 +77,32 @@ impl Node {
     }
 
     /// Sends a route to all endpoints.
-    pub(super) fn send_route(&mut self, (id, route, keep): (u64, Route, Keep)) {
-        tracing::debug!(id, ?route, ?keep, "route");
-        self.route_due = true;
-        self.direct.iter_mut().for_each(|direct| direct.routed(&route));
-        let local = self.local_copy();
-        if let Some(reads) = &mut self.reads {
-            reads.routed(id, &route, local);
+    pub(super) fn send_route(&mut self, (id, route, move_policy): (u64, Route, MovePolicy)) {
+        tracing::debug!(id, ?route, keep = ?move_policy, "route");
+        self.route_changed = true;
+        self.direct_clients
+            .iter_mut()
+            .for_each(|direct_clients| direct_clients.handle_route(&route));
+        let local_copy = self.local_copy();
+        if let Some(read_endpoint) = &mut self.read_endpoint {
+            read_endpoint.handle_route(id, &route, local_copy);
         }
         match &self.markers {
-            Some(_) => self.routes.set(id, &self.through_leader(route.clone()), keep),
-            None => self.routes.set(id, &route, keep),
+            Some(_) => self.route_publisher.set_route(
+                id,
+                &self.route_via_leader(route.clone()),
+                move_policy,
+            ),
+            None => self.route_publisher.set_route(id, &route, move_policy),
         }
-        self.proxy.route(id, route, keep);
+        self.proxy.set_route(id, route, move_policy);
     }
 
     /// With `--sync-replicas`, proxies beside applications connect to the write port of the leader, because only nodes
     /// know when a write is confirmed.
-    fn through_leader(&self, mut route: Route) -> Route {
-        let (_, _, leadership) = self.core.position();
-        let leader = leadership.map_or(self.local.ip, |leadership| leadership.leader.ip);
+    fn route_via_leader(&self, mut route: Route) -> Route {
+        let (_, _, leadership) = self.election.role_summary();
+        let leader = leadership.map_or(self.local_redis.ip, |leadership| leadership.leader.ip);
         if let Route::Forward { master, .. } | Route::Held { master, .. } = &mut route
             && let Some(addr) = self.proxy.addresses().first()
         {
@@ -106,16 +114,16 @@ impl Node {
 
 impl Node {
     /// Sends a new route to all endpoints, or what they get instead.
-    pub(super) fn route(&mut self, id: u64, route: Route, keep: Keep) {
-        self.shown.routed(&route);
-        let ordered = self.standby.order((id, route, keep), &self.core.view());
-        self.send_route(ordered);
+    pub(super) fn handle_route(&mut self, id: u64, route: Route, move_policy: MovePolicy) {
+        self.status_builder.record_route(&route);
+        let update = self.standby.handle_route((id, route, move_policy), &self.election.status());
+        self.send_route(update);
     }
 
     /// Serves clients, or refuses them, if that has changed without a new route.
-    pub(super) fn review_route(&mut self, view: &View) {
-        if let Some(ordered) = self.standby.review(view) {
-            self.send_route(ordered);
+    pub(super) fn reevaluate_route(&mut self, view: &ElectionStatus) {
+        if let Some(update) = self.standby.reevaluate(view) {
+            self.send_route(update);
         }
     }
 }

@@ -5,108 +5,114 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use hive_config::{Announce, Config};
-use hive_election::{Incarnation, NodeId, Passport, PeerView, RedisAddr, Route, View};
-use hive_redis::client::Access;
+use hive_election::{
+    ElectionStatus, Incarnation, NodeId, PeerState, RedisAddr, ReplicationInfo, Route,
+};
+use hive_redis::client::RedisAccess;
 use hive_secrets::Keyring;
-use hive_sentinel::{Limits, Master, Node, RedisPassword, Replica, Sentinel, Topology};
+use hive_sentinel::{
+    RedisPasswordCheck, SentinelLimits, SentinelServer, Topology, TopologyInstance, TopologyMaster,
+    TopologyReplica,
+};
 
-use super::journal::socket;
+use super::journal::redis_socket_addr;
 
 /// Length of the accept queue.
-const BACKLOG: i32 = 1024;
+const SENTINEL_BACKLOG: i32 = 1024;
 
 /// The running port, and the rules for addresses.
-pub(super) struct Announcer {
-    sentinel: Sentinel,
-    places: Places,
+pub(super) struct SentinelAnnouncer {
+    sentinel: SentinelServer,
+    builder: TopologyBuilder,
 }
 
 /// The ports, which are the same on all nodes.
-struct Places {
+struct TopologyBuilder {
     me: NodeId,
     /// The local Redis; `None` for a witness.
     redis: Option<RedisAddr>,
     priority: u32,
-    hive: String,
+    hive_name: String,
     announce: Announce,
     sentinel_port: u16,
     proxy_port: u16,
     read_port: Option<u16>,
     /// The Sentinel ids of the other nodes.
-    ids: BTreeMap<NodeId, String>,
+    sentinel_ids: BTreeMap<NodeId, String>,
 }
 
-impl Announcer {
+impl SentinelAnnouncer {
     /// Opens the port, if it is configured.
     pub fn start(
         config: &Config,
         me: NodeId,
         incarnation: Incarnation,
-        hive: String,
+        hive_name: String,
         keyring: Keyring,
-        access: Access,
-    ) -> anyhow::Result<Option<Announcer>> {
-        let Some(wanted) = &config.sentinel else { return Ok(None) };
-        let listener = hive_net::open(config.bind, wanted.port, BACKLOG).map_err(|error| {
-            anyhow::anyhow!("--sentinel-port {}: cannot listen: {error}", wanted.port)
-        })?;
-        let settings = hive_sentinel::Settings {
-            name: wanted.name.clone(),
-            id: id(&hive, me),
+        access: RedisAccess,
+    ) -> anyhow::Result<Option<SentinelAnnouncer>> {
+        let Some(sentinel_config) = &config.sentinel else { return Ok(None) };
+        let listener = hive_net::open_listener(config.bind, sentinel_config.port, SENTINEL_BACKLOG)
+            .map_err(|error| {
+                anyhow::anyhow!("--sentinel-port {}: cannot listen: {error}", sentinel_config.port)
+            })?;
+        let settings = hive_sentinel::SentinelSettings {
+            name: sentinel_config.name.clone(),
+            id: sentinel_id(&hive_name, me),
             run_id: format!("{:040x}", incarnation.0),
             quorum: config.quorum,
             down_after: config.timing.peer_timeout,
             failover_timeout: config.timing.hold_timeout,
             keyring,
-            redis: RedisPassword::new(move |password| access.accepts(password)),
-            limits: Limits::default(),
+            redis_password: RedisPasswordCheck::new(move |password| access.accepts(password)),
+            limits: SentinelLimits::default(),
         };
-        let places = Places {
+        let builder = TopologyBuilder {
             me,
             redis: (!config.witness).then(|| RedisAddr::new(me.ip, config.redis.port())),
             priority: config.priority,
-            hive,
-            announce: wanted.announce,
-            sentinel_port: wanted.port,
+            hive_name,
+            announce: sentinel_config.announce,
+            sentinel_port: sentinel_config.port,
             proxy_port: config.proxy_port,
             read_port: config.read_port,
-            ids: BTreeMap::new(),
+            sentinel_ids: BTreeMap::new(),
         };
-        Ok(Some(Announcer { sentinel: hive_sentinel::start(listener, settings)?, places }))
+        Ok(Some(SentinelAnnouncer { sentinel: hive_sentinel::start(listener, settings)?, builder }))
     }
 
     /// Publishes the current state.
-    pub fn publish(&mut self, view: &View) {
-        self.sentinel.publish(self.places.topology(view));
+    pub fn publish(&mut self, view: &ElectionStatus) {
+        self.sentinel.publish(self.builder.build(view));
     }
 }
 
-impl Places {
-    fn topology(&mut self, view: &View) -> Topology {
-        self.know(&view.peers);
+impl TopologyBuilder {
+    fn build(&mut self, view: &ElectionStatus) -> Topology {
+        self.update_sentinel_ids(&view.peers);
         Topology {
             master: self.master(view),
             replicas: self
-                .own(view)
+                .local_replica(view)
                 .into_iter()
-                .chain(view.peers.iter().filter_map(|peer| self.replica(peer)))
+                .chain(view.peers.iter().filter_map(|peer| self.peer_replica(peer)))
                 .collect(),
-            nodes: view.peers.iter().map(|peer| self.hive(peer)).collect(),
+            sentinels: view.peers.iter().map(|peer| self.peer_sentinel(peer)).collect(),
         }
     }
 
     /// Keeps the ids of these nodes only.
-    fn know(&mut self, peers: &[PeerView]) {
+    fn update_sentinel_ids(&mut self, peers: &[PeerState]) {
         for node in peers.iter().map(|peer| peer.node) {
-            self.ids.entry(node).or_insert_with(|| id(&self.hive, node));
+            self.sentinel_ids.entry(node).or_insert_with(|| sentinel_id(&self.hive_name, node));
         }
-        if self.ids.len() > peers.len() {
-            self.ids.retain(|node, _| peers.iter().any(|peer| peer.node == *node));
+        if self.sentinel_ids.len() > peers.len() {
+            self.sentinel_ids.retain(|node, _| peers.iter().any(|peer| peer.node == *node));
         }
     }
 
     /// The master to which this node forwards clients.
-    fn master(&self, view: &View) -> Option<Master> {
+    fn master(&self, view: &ElectionStatus) -> Option<TopologyMaster> {
         let (Route::Forward { epoch, master, run_id } | Route::Held { epoch, master, run_id }) =
             view.route
         else {
@@ -114,162 +120,174 @@ impl Places {
         };
         let leadership = view.leadership.filter(|leadership| leadership.epoch == epoch)?;
         let addr = match self.announce {
-            Announce::Master => socket(master),
+            Announce::Master => redis_socket_addr(master),
             // The leader is alive even if the sidecar of the master is not, and all nodes name the
             // same one.
             Announce::Proxy => SocketAddr::new(leadership.leader.ip, self.proxy_port),
         };
-        let node = node(addr, run_id.to_string(), true, Duration::ZERO);
-        Some(Master { node, redis: master, epoch: epoch.0 })
+        let node = sentinel_instance(addr, run_id.to_string(), true, Duration::ZERO);
+        Some(TopologyMaster { instance: node, redis: master, epoch: epoch.0 })
     }
 
     /// The local Redis.
-    fn own(&self, view: &View) -> Option<Replica> {
-        let passport = view.copy.map(|copy| copy.passport);
-        Some(self.reader(Seen {
+    fn local_replica(&self, view: &ElectionStatus) -> Option<TopologyReplica> {
+        let info = view.copy.map(|copy| copy.info);
+        Some(self.to_replica(ObservedReplica {
             redis: self.redis?,
-            hive: self.me.ip,
+            node_ip: self.me.ip,
             connected: true,
-            answers: view.redis_answers,
-            passport,
+            redis_answers: view.redis_responsive,
+            info,
             silent_for: Duration::ZERO,
             priority: self.priority,
         }))
     }
 
     /// The Redis of another node.
-    fn replica(&self, peer: &PeerView) -> Option<Replica> {
-        Some(self.reader(Seen {
+    fn peer_replica(&self, peer: &PeerState) -> Option<TopologyReplica> {
+        Some(self.to_replica(ObservedReplica {
             redis: peer.redis?,
-            hive: peer.node.ip,
+            node_ip: peer.node.ip,
             connected: peer.reachable,
-            answers: peer.redis_answers,
-            passport: peer.copy.map(|copy| copy.passport),
+            redis_answers: peer.redis_responsive,
+            info: peer.copy.map(|copy| copy.info),
             silent_for: peer.silent_for,
             priority: peer.priority,
         }))
     }
 
     /// A Redis that readers may use.
-    fn reader(&self, seen: Seen) -> Replica {
+    fn to_replica(&self, observed: ObservedReplica) -> TopologyReplica {
         let addr = match (self.announce, self.read_port) {
-            (Announce::Proxy, Some(port)) => SocketAddr::new(seen.hive, port),
-            _ => socket(seen.redis),
+            (Announce::Proxy, Some(port)) => SocketAddr::new(observed.node_ip, port),
+            _ => redis_socket_addr(observed.redis),
         };
-        let passport = seen.passport;
-        let up = seen.connected && seen.answers && passport.is_some();
-        let id = passport.map(|passport| passport.run_id.to_string()).unwrap_or_default();
-        let node = node(addr, id, up, seen.silent_for);
-        Replica {
-            redis: seen.redis,
-            connected: seen.connected,
-            link_up: up && passport.is_some_and(|passport| passport.link_up),
-            link_since: node.since,
-            node,
-            upstream: passport.and_then(|passport| passport.upstream),
-            priority: seen.priority,
-            offset: passport.map_or(0, |passport| passport.offset),
+        let info = observed.info;
+        let up = observed.connected && observed.redis_answers && info.is_some();
+        let id = info.map(|info| info.run_id.to_string()).unwrap_or_default();
+        let node = sentinel_instance(addr, id, up, observed.silent_for);
+        TopologyReplica {
+            redis: observed.redis,
+            sidecar_reachable: observed.connected,
+            link_up: up && info.is_some_and(|info| info.link_up),
+            link_changed_at: node.changed_at,
+            instance: node,
+            upstream: info.and_then(|info| info.upstream),
+            priority: observed.priority,
+            offset: info.map_or(0, |info| info.offset),
         }
     }
 
     /// Another node as a Sentinel.
-    fn hive(&self, peer: &PeerView) -> Node {
+    fn peer_sentinel(&self, peer: &PeerState) -> TopologyInstance {
         let addr = SocketAddr::new(peer.node.ip, self.sentinel_port);
-        let id = self.ids.get(&peer.node).cloned().unwrap_or_default();
-        node(addr, id, peer.reachable, peer.silent_for)
+        let id = self.sentinel_ids.get(&peer.node).cloned().unwrap_or_default();
+        sentinel_instance(addr, id, peer.reachable, peer.silent_for)
     }
 }
 
 /// The state of a Redis, as its own node or this one sees it.
-struct Seen {
+struct ObservedReplica {
     redis: RedisAddr,
-    hive: IpAddr,
+    node_ip: IpAddr,
     /// The node is reachable.
     connected: bool,
     /// The Redis answers its sidecar.
-    answers: bool,
-    passport: Option<Passport>,
+    redis_answers: bool,
+    info: Option<ReplicationInfo>,
     silent_for: Duration,
     priority: u32,
 }
 
-fn node(addr: SocketAddr, id: String, up: bool, silent_for: Duration) -> Node {
+fn sentinel_instance(
+    addr: SocketAddr,
+    id: String,
+    up: bool,
+    silent_for: Duration,
+) -> TopologyInstance {
     let now = Instant::now();
-    let heard = now.checked_sub(silent_for).unwrap_or(now);
-    Node { addr, id, up, heard, since: now }
+    let heard_at = now.checked_sub(silent_for).unwrap_or(now);
+    TopologyInstance { addr, id, up, last_heard_at: heard_at, changed_at: now }
 }
 
 /// The `SENTINEL MYID` of a node: the same on every node, and after a restart at the same address.
-fn id(hive: &str, node: NodeId) -> String {
-    sha1_smol::Sha1::from(format!("{hive} {node}")).digest().to_string()
+fn sentinel_id(hive_name: &str, node: NodeId) -> String {
+    sha1_smol::Sha1::from(format!("{hive_name} {node}")).digest().to_string()
 }
 
 #[cfg(test)]
 mod tests {
-    use hive_election::examples::{id_of, redis, view};
+    use hive_election::examples::{election_status, node_id, redis_addr};
 
     use super::*;
 
-    fn places(announce: Announce, read_port: Option<u16>) -> Places {
-        Places {
-            me: id_of(1),
-            redis: Some(redis(1)),
+    fn builder(announce: Announce, read_port: Option<u16>) -> TopologyBuilder {
+        TopologyBuilder {
+            me: node_id(1),
+            redis: Some(redis_addr(1)),
             priority: 100,
-            hive: "shop".to_owned(),
+            hive_name: "shop".to_owned(),
             announce,
             sentinel_port: 26379,
             proxy_port: 6380,
             read_port,
-            ids: BTreeMap::new(),
+            sentinel_ids: BTreeMap::new(),
         }
     }
 
-    fn told(announce: Announce, read_port: Option<u16>, view: &View) -> (String, Vec<String>) {
-        let topology = places(announce, read_port).topology(view);
-        let master = topology.master.map(|master| master.node.addr.to_string());
-        let replicas = topology.replicas.iter().map(|replica| replica.node.addr.to_string());
+    fn announced(
+        announce: Announce,
+        read_port: Option<u16>,
+        view: &ElectionStatus,
+    ) -> (String, Vec<String>) {
+        let topology = builder(announce, read_port).build(view);
+        let master = topology.master.map(|master| master.instance.addr.to_string());
+        let replicas = topology.replicas.iter().map(|replica| replica.instance.addr.to_string());
         (master.unwrap_or_default(), replicas.collect())
     }
 
     #[test]
-    fn servers_or_endpoints_are_told() {
-        let all = |port: u16| (1..=3).map(|host| format!("10.0.0.{host}:{port}")).collect();
-        let view = view(2, 3);
-        let servers = ("10.0.0.3:6379".to_owned(), all(6379));
-        assert_eq!(told(Announce::Master, Some(6381), &view), servers);
+    fn servers_or_endpoints_are_announced() {
+        let all_addresses =
+            |port: u16| (1..=3).map(|host| format!("10.0.0.{host}:{port}")).collect();
+        let view = election_status(2, 3);
+        let servers = ("10.0.0.3:6379".to_owned(), all_addresses(6379));
+        assert_eq!(announced(Announce::Master, Some(6381), &view), servers);
         // A regent: its own endpoint lives, that of the master's hive may not.
-        let endpoints = ("10.0.0.2:6380".to_owned(), all(6381));
-        assert_eq!(told(Announce::Proxy, Some(6381), &view), endpoints);
-        assert_eq!(told(Announce::Proxy, None, &view).1, servers.1);
+        let endpoints = ("10.0.0.2:6380".to_owned(), all_addresses(6381));
+        assert_eq!(announced(Announce::Proxy, Some(6381), &view), endpoints);
+        assert_eq!(announced(Announce::Proxy, None, &view).1, servers.1);
     }
 
     #[test]
-    fn only_a_master_with_a_route_is_one() {
+    fn a_master_without_a_route_is_not_announced() {
         for route in [Route::Hold, Route::Refuse { reason: "no".to_owned() }] {
-            let closed = View { route, ..view(2, 2) };
-            assert_eq!(told(Announce::Proxy, Some(6381), &closed).0, "");
+            let closed = ElectionStatus { route, ..election_status(2, 2) };
+            assert_eq!(announced(Announce::Proxy, Some(6381), &closed).0, "");
         }
-        let unled = View { leadership: None, ..view(2, 2) };
-        assert_eq!(told(Announce::Master, Some(6381), &unled).0, "");
+        let leaderless = ElectionStatus { leadership: None, ..election_status(2, 2) };
+        assert_eq!(announced(Announce::Master, Some(6381), &leaderless).0, "");
     }
 
     #[test]
-    fn who_is_not_heard_is_down() {
-        let mut view = view(2, 2);
-        (view.peers[0].reachable, view.peers[1].redis_answers) = (false, false);
-        let mut places = places(Announce::Master, None);
-        let topology = places.topology(&view);
-        let up = |replica: &Replica| (replica.connected, replica.node.up, replica.link_up);
+    fn unreachable_nodes_are_announced_as_down() {
+        let mut view = election_status(2, 2);
+        (view.peers[0].reachable, view.peers[1].redis_responsive) = (false, false);
+        let mut builder = builder(Announce::Master, None);
+        let topology = builder.build(&view);
+        let up = |replica: &TopologyReplica| {
+            (replica.sidecar_reachable, replica.instance.up, replica.link_up)
+        };
         let replicas: Vec<_> = topology.replicas.iter().map(up).collect();
         // The local one has not answered yet.
         let down = (true, false, false);
         assert_eq!(replicas, [down, (false, false, false), down]);
-        let up: Vec<_> = topology.nodes.iter().map(|node| node.up).collect();
+        let up: Vec<_> = topology.sentinels.iter().map(|node| node.up).collect();
         assert_eq!(up, [false, true, true]);
-        assert_eq!(topology.nodes[0].id, id("shop", id_of(2)));
-        assert_eq!(topology.nodes[0].id.len(), 40);
+        assert_eq!(topology.sentinels[0].id, sentinel_id("shop", node_id(2)));
+        assert_eq!(topology.sentinels[0].id.len(), 40);
         view.peers.remove(0);
-        assert_eq!(places.topology(&view).nodes.len(), 2);
-        assert_eq!(places.ids.len(), 2, "who has gone is forgotten");
+        assert_eq!(builder.build(&view).sentinels.len(), 2);
+        assert_eq!(builder.sentinel_ids.len(), 2, "who has gone is forgotten");
     }
 }

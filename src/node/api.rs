@@ -5,26 +5,27 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use hive_app_proxy::routes::api::Upgrades;
+use hive_app_proxy::routes::api::RouteEndpoint;
 use hive_app_proxy::routes::{self};
-use hive_dataset::backup::api::Backups;
+use hive_dataset::backup::api::BackupEndpoint;
 use hive_dataset::backup::{self};
-use hive_dataset::import::api::Imports;
+use hive_dataset::import::api::ImportEndpoint;
 use hive_dataset::import::{self};
-use hive_dataset::restore::api::Restores;
+use hive_dataset::restore::api::RestoreEndpoint;
 use hive_dataset::restore::{self};
 use hive_http::answer::{
-    Answer, answer, compact, json, not_allowed, not_found, parameter, probe, text,
+    HttpResponse, build_response, compact_json_response, json_response, method_not_allowed,
+    not_found, probe_response, query_parameter, text_response,
 };
-use hive_http::asks::Asks;
-use hive_http::door::Door;
-use hive_http::events::Events;
-use hive_http::serve::{Answers, Visit};
-use hive_http::{Asked, Http, Pulse, clients, help, page};
+use hive_http::asks::AdminEndpoint;
+use hive_http::door::Authorizer;
+use hive_http::events::EventsEndpoint;
+use hive_http::serve::{HttpContext, HttpHandler};
+use hive_http::{AdminCall, HttpServer, Liveness, clients, help, page};
 use hive_secrets::Keyring;
-use hive_status::history::History;
+use hive_status::history::ChartHistory;
 use hive_status::journal::Journal;
-use hive_status::metrics::{Measured, Moment};
+use hive_status::metrics::{MetricsSource, NodeScrape};
 use hive_status::{Status, ready};
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
@@ -33,9 +34,9 @@ use tokio::sync::{mpsc, watch};
 
 /// Maximum size of an answer of `/transitions`, except for the end of its last entry. The journal
 /// of a large hive has megabytes, and encoding all of it would block the event loop.
-const TRANSITIONS_BYTES: usize = 64 * 1024;
+const MAX_TRANSITIONS_BYTES: usize = 64 * 1024;
 /// The methods of pages.
-const READ: &str = "GET, HEAD";
+const READ_METHODS: &str = "GET, HEAD";
 
 /// The listener cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -50,29 +51,29 @@ pub struct HttpError {
 
 /// The data for all answers.
 #[derive(Clone, Debug)]
-pub struct Sources {
+pub struct HttpSources {
     /// For `/status`.
     pub status: watch::Receiver<Arc<Status>>,
     /// For `/metrics`, in addition to the status.
-    pub measured: watch::Receiver<Arc<dyn Measured>>,
+    pub metrics: watch::Receiver<Arc<dyn MetricsSource>>,
     /// For `/transitions` and `/events`.
     pub journal: Journal,
     /// For the charts of the web page.
-    pub history: History,
+    pub history: ChartHistory,
     /// Updated by the control loop.
-    pub pulse: Arc<Pulse>,
+    pub liveness: Arc<Liveness>,
     /// Where proxies beside applications get their routes.
-    pub upgrades: Upgrades,
+    pub routes: RouteEndpoint,
     /// Where backups come from.
-    pub backups: Backups,
+    pub backups: BackupEndpoint,
     /// Where files are restored.
-    pub restores: Restores,
+    pub restores: RestoreEndpoint,
     /// Where the data of other servers is imported.
-    pub imports: Imports,
+    pub imports: ImportEndpoint,
     /// For `/clients`.
-    pub clients: clients::Lists,
+    pub clients: clients::ClientsEndpoint,
     /// The view secrets, which allow reading but no changes.
-    pub viewers: Keyring,
+    pub view_keyring: Keyring,
 }
 
 /// Starts the server. Requires a tokio runtime.
@@ -87,144 +88,160 @@ pub struct Sources {
 pub fn start(
     bind: IpAddr,
     port: u16,
-    sources: Sources,
-    asks: mpsc::Sender<Asked>,
+    sources: HttpSources,
+    admin_calls: mpsc::Sender<AdminCall>,
     keyring: Keyring,
-) -> Result<Http, HttpError> {
-    let events = Events::new(sources.journal.clone(), sources.status.clone());
-    let door = Door::new(keyring, sources.viewers.clone());
-    let site = Site { sources, events, door, asks: Asks(asks) };
-    hive_http::listen(bind, port, site).map_err(|source| HttpError { port, source })
+) -> Result<HttpServer, HttpError> {
+    let events = EventsEndpoint::new(sources.journal.clone(), sources.status.clone());
+    let authorizer = Authorizer::new(keyring, sources.view_keyring.clone());
+    let router = NodeRouter { sources, events, authorizer, admin: AdminEndpoint(admin_calls) };
+    hive_http::listen(bind, port, router).map_err(|source| HttpError { port, source })
 }
 
 /// What a request must have.
-enum Needs {
-    Nothing,
+enum RequiredSecret {
+    None,
     /// The secret of the hive, or a view secret.
-    ViewSecret,
+    View,
     /// The secret of the hive.
-    Secret,
+    Hive,
 }
 
 /// The methods of a path, and what this request needs; `None`: there is no such path.
-fn rule(method: &Method, path: &str) -> Option<(&'static str, Needs)> {
+fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSecret)> {
     Some(match path {
         "/livez" | "/readyz" | "/readyz/read" | "/status" | "/metrics" | "/transitions" => {
-            (READ, Needs::Nothing)
+            (READ_METHODS, RequiredSecret::None)
         }
-        "/events" | "/page/history" | help::PATH | routes::api::PATH => (READ, Needs::Nothing),
-        clients::PATH => (READ, Needs::ViewSecret),
-        "/switchover" | "/pause" | "/resume" => ("POST", Needs::Secret),
-        backup::api::PATH => ("GET", Needs::Secret),
-        restore::api::PATH => ("PUT", Needs::Secret),
-        import::api::PATH if method == Method::GET => ("GET, POST", Needs::ViewSecret),
-        import::api::PATH => ("GET, POST", Needs::Secret),
-        import::api::CUTOVER | import::api::ABORT | import::api::WATCH => ("POST", Needs::Secret),
-        _ => page::file(path).map(|_| (READ, Needs::Nothing))?,
+        "/events" | "/page/history" | help::HELP_PATH | routes::api::ROUTE_PATH => {
+            (READ_METHODS, RequiredSecret::None)
+        }
+        clients::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
+        "/switchover" | "/pause" | "/resume" => ("POST", RequiredSecret::Hive),
+        backup::api::BACKUP_PATH => ("GET", RequiredSecret::Hive),
+        restore::api::RESTORE_PATH => ("PUT", RequiredSecret::Hive),
+        import::api::IMPORT_PATH if method == Method::GET => ("GET, POST", RequiredSecret::View),
+        import::api::IMPORT_PATH => ("GET, POST", RequiredSecret::Hive),
+        import::api::CUTOVER_PATH | import::api::ABORT_PATH | import::api::WATCH_PATH => {
+            ("POST", RequiredSecret::Hive)
+        }
+        _ => page::find_asset(path).map(|_| (READ_METHODS, RequiredSecret::None))?,
     })
 }
 
 /// Everything that answers depend on.
 #[derive(Clone)]
-pub(super) struct Site {
-    pub sources: Sources,
-    pub events: Events,
-    pub door: Door,
-    pub asks: Asks,
+pub(super) struct NodeRouter {
+    pub sources: HttpSources,
+    pub events: EventsEndpoint,
+    pub authorizer: Authorizer,
+    pub admin: AdminEndpoint,
 }
 
-impl Answers for Site {
-    async fn answer(&self, visit: &Visit, request: Request<Incoming>) -> Answer {
+impl HttpHandler for NodeRouter {
+    async fn handle(&self, context: &HttpContext, request: Request<Incoming>) -> HttpResponse {
         let (method, path) = (request.method(), request.uri().path());
         let (query, headers) = (request.uri().query(), request.headers());
-        let Some((methods, needs)) = rule(method, path) else { return not_found() };
+        let Some((methods, required)) = access_rule(method, path) else { return not_found() };
         if !methods.split(", ").any(|allowed| method == allowed) {
-            return not_allowed(methods);
+            return method_not_allowed(methods);
         }
-        let admitted = match needs {
-            Needs::Nothing => Ok(()),
-            Needs::ViewSecret => self.door.admit_viewer(visit, headers),
-            Needs::Secret => self.door.admit(visit, headers),
+        let authorized = match required {
+            RequiredSecret::None => Ok(()),
+            RequiredSecret::View => self.authorizer.authorize_view(context, headers),
+            RequiredSecret::Hive => self.authorizer.authorize(context, headers),
         };
-        if let Err(refused) = admitted {
-            return *refused;
+        if let Err(refusal) = authorized {
+            return *refusal;
         }
         let sources = &self.sources;
         let status = || Arc::clone(&sources.status.borrow());
         match path {
-            "/livez" => probe(self.alive()),
-            "/readyz" => probe(self.alive().and_then(|()| ready::ready(&status().readiness))),
+            "/livez" => probe_response(self.check_alive()),
+            "/readyz" => probe_response(
+                self.check_alive().and_then(|()| ready::check_ready(&status().readiness)),
+            ),
             "/readyz/read" => {
-                match parameter(query, "max_lag_bytes").map(|max| max.parse()).transpose() {
-                    Ok(max) => {
-                        probe(self.alive().and_then(|()| ready::ready_to_read(&status(), max)))
-                    }
+                match query_parameter(query, "max_lag_bytes").map(|max| max.parse()).transpose() {
+                    Ok(max) => probe_response(
+                        self.check_alive()
+                            .and_then(|()| ready::check_ready_to_read(&status(), max)),
+                    ),
                     Err(_) => {
-                        let why = "max_lag_bytes must be a whole number of bytes\n";
-                        text(StatusCode::BAD_REQUEST, why)
+                        let reason = "max_lag_bytes must be a whole number of bytes\n";
+                        text_response(StatusCode::BAD_REQUEST, reason)
                     }
                 }
             }
-            "/status" => json(StatusCode::OK, &*status()),
+            "/status" => json_response(StatusCode::OK, &*status()),
             "/metrics" => {
-                let measured = Arc::clone(&sources.measured.borrow());
-                let listeners = self.events.listeners();
-                hive_http::metrics::page(&Moment { status: status(), measured, listeners }, headers)
+                let source = Arc::clone(&sources.metrics.borrow());
+                let event_subscribers = self.events.subscriber_count();
+                hive_http::metrics::metrics_response(
+                    &NodeScrape { status: status(), source, event_subscribers },
+                    headers,
+                )
             }
-            "/transitions" => self.transitions(query),
-            "/events" => self.events.answer(visit, headers, query),
-            "/page/history" => {
-                compact(&sources.history.told(&status().incarnation, Instant::now()))
+            "/transitions" => self.transitions_response(query),
+            "/events" => self.events.handle(context, headers, query),
+            "/page/history" => compact_json_response(
+                &sources.history.snapshot(&status().incarnation, Instant::now()),
+            ),
+            help::HELP_PATH => {
+                help::help_response(&query_parameter(query, "problem").unwrap_or_default())
             }
-            help::PATH => help::answer(&parameter(query, "problem").unwrap_or_default()),
-            routes::api::PATH => {
-                sources.upgrades.answer(visit, headers, &self.door.keyring.secrets())
+            routes::api::ROUTE_PATH => {
+                sources.routes.handle(context, headers, &self.authorizer.keyring.secrets())
             }
-            clients::PATH => {
+            clients::CLIENTS_PATH => {
                 let node = status().node;
-                sources.clients.answer(node, query).await
+                sources.clients.handle(node, query).await
             }
-            backup::api::PATH => sources.backups.answer(visit, query).await,
-            restore::api::PATH => sources.restores.answer(visit, request).await,
-            import::api::PATH | import::api::CUTOVER | import::api::ABORT | import::api::WATCH => {
-                sources.imports.answer(visit, request).await
-            }
+            backup::api::BACKUP_PATH => sources.backups.handle(context, query).await,
+            restore::api::RESTORE_PATH => sources.restores.handle(context, request).await,
+            import::api::IMPORT_PATH
+            | import::api::CUTOVER_PATH
+            | import::api::ABORT_PATH
+            | import::api::WATCH_PATH => sources.imports.handle(context, request).await,
             "/switchover" | "/pause" | "/resume" => {
                 let status = status();
-                self.asks.answer(visit, request, &status).await
+                self.admin.handle(context, request, &status).await
             }
-            _ => page::file(path).map_or_else(not_found, page::answer),
+            _ => page::find_asset(path).map_or_else(not_found, page::asset_response),
         }
     }
 
-    fn take(&self, stream: TcpStream, read: Bytes) {
-        self.sources.upgrades.pass_on(stream, read);
+    fn take_upgraded(&self, stream: TcpStream, buffered: Bytes) {
+        self.sources.routes.hand_over(stream, buffered);
     }
 }
 
-impl Site {
+impl NodeRouter {
     /// The oldest entries with a number above `since`, as many as fit into one answer.
-    fn transitions(&self, query: Option<&str>) -> Answer {
-        let Ok(since) = parameter(query, "since").map_or(Ok(0), |since| since.parse()) else {
-            return text(StatusCode::BAD_REQUEST, "since must be the number of a transition\n");
+    fn transitions_response(&self, query: Option<&str>) -> HttpResponse {
+        let Ok(since) = query_parameter(query, "since").map_or(Ok(0), |since| since.parse()) else {
+            return text_response(
+                StatusCode::BAD_REQUEST,
+                "since must be the number of a transition\n",
+            );
         };
         let mut body = vec![b'['];
-        for transition in self.sources.journal.after(since) {
-            if body.len() >= TRANSITIONS_BYTES {
+        for transition in self.sources.journal.entries_after(since) {
+            if body.len() >= MAX_TRANSITIONS_BYTES {
                 break;
             }
             if body.len() > 1 {
                 body.push(b',');
             }
             if let Err(error) = serde_json::to_writer(&mut body, &*transition) {
-                return text(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n"));
+                return text_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error}\n"));
             }
         }
         body.push(b']');
-        answer(StatusCode::OK, "application/json", body.into())
+        build_response(StatusCode::OK, "application/json", body.into())
     }
 
-    fn alive(&self) -> Result<(), String> {
-        self.sources.pulse.alive()
+    fn check_alive(&self) -> Result<(), String> {
+        self.sources.liveness.check()
     }
 }

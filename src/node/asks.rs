@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use hive_election::{Ask, Epoch, Input, Verdict};
-use hive_http::{Asked, Reply};
+use hive_election::{AdminRequest, AdminResult, Epoch, Input};
+use hive_http::{AdminCall, AdminReply};
 use hive_status::requester::Requester;
 use tokio::sync::oneshot;
 
 /// Maximum number of waiting requests.
-const WAITING_MAX: usize = 64;
+const MAX_PENDING_REQUESTS: usize = 64;
 
 /// A request of a person.
-pub(super) struct Request {
-    pub ask: Ask,
+pub(super) struct PendingRequest {
+    pub request: AdminRequest,
     pub requester: Requester,
     /// The epoch in which it came.
     pub epoch: Epoch,
@@ -20,35 +20,42 @@ pub(super) struct Request {
 
 /// The running requests, by the token that the election answers with.
 #[derive(Default)]
-pub(super) struct Asks {
-    waiting: BTreeMap<u64, (Request, oneshot::Sender<Reply>)>,
-    token: u64,
+pub(super) struct PendingRequests {
+    by_token: BTreeMap<u64, (PendingRequest, oneshot::Sender<AdminReply>)>,
+    last_token: u64,
 }
 
-impl Asks {
+impl PendingRequests {
     /// Accepts a request in this epoch; `None`: it was refused and answered.
-    pub fn take(&mut self, asked: Asked, epoch: Epoch) -> Option<Input> {
-        if self.waiting.len() >= WAITING_MAX {
-            self.waiting.retain(|_, (_, reply)| !reply.is_closed());
+    pub fn register(&mut self, call: AdminCall, epoch: Epoch) -> Option<Input> {
+        if self.by_token.len() >= MAX_PENDING_REQUESTS {
+            self.by_token.retain(|_, (_, reply)| !reply.is_closed());
         }
-        if self.waiting.len() >= WAITING_MAX {
-            let text = format!("{WAITING_MAX} questions wait for an answer already: ask again");
+        if self.by_token.len() >= MAX_PENDING_REQUESTS {
+            let text =
+                format!("{MAX_PENDING_REQUESTS} questions wait for an answer already: ask again");
             // The client may have disconnected.
-            let _ = asked.reply.send(Err((Verdict::Conflict, text)));
+            let _ = call.reply.send(Err((AdminResult::Conflict, text)));
             return None;
         }
-        self.token += 1;
-        let Asked { ask, requester, reply } = asked;
-        self.waiting.insert(self.token, (Request { ask, requester, epoch }, reply));
-        Some(Input::Ask { token: self.token, ask })
+        self.last_token += 1;
+        let AdminCall { request, requester, reply } = call;
+        self.by_token
+            .insert(self.last_token, (PendingRequest { request, requester, epoch }, reply));
+        Some(Input::AdminRequest { token: self.last_token, request })
     }
 
     /// Forwards the answer, if the client still waits. Returns the request.
-    pub fn answer(&mut self, token: u64, verdict: Verdict, text: String) -> Option<Request> {
-        let (request, reply) = self.waiting.remove(&token)?;
-        let _ = reply.send(match verdict {
-            Verdict::Done => Ok(text),
-            _ => Err((verdict, text)),
+    pub fn complete(
+        &mut self,
+        token: u64,
+        result: AdminResult,
+        text: String,
+    ) -> Option<PendingRequest> {
+        let (request, reply) = self.by_token.remove(&token)?;
+        let _ = reply.send(match result {
+            AdminResult::Done => Ok(text),
+            _ => Err((result, text)),
         });
         Some(request)
     }
@@ -58,40 +65,44 @@ impl Asks {
 mod tests {
     use super::*;
 
-    fn ask(asks: &mut Asks) -> (Option<u64>, oneshot::Receiver<Reply>) {
-        let (reply, answer) = oneshot::channel();
-        let asked =
-            Asked { ask: Ask::Pause { lasting: None }, requester: Requester::default(), reply };
-        let token = match asks.take(asked, Epoch(1)) {
-            Some(Input::Ask { token, .. }) => Some(token),
+    fn submit(pending: &mut PendingRequests) -> (Option<u64>, oneshot::Receiver<AdminReply>) {
+        let (reply, response) = oneshot::channel();
+        let call = AdminCall {
+            request: AdminRequest::Pause { duration: None },
+            requester: Requester::default(),
+            reply,
+        };
+        let token = match pending.register(call, Epoch(1)) {
+            Some(Input::AdminRequest { token, .. }) => Some(token),
             _ => None,
         };
-        (token, answer)
+        (token, response)
     }
 
     #[test]
-    fn everybody_gets_the_answer_to_their_own_question() {
-        let mut asks = Asks::default();
-        let (first, mut one) = ask(&mut asks);
-        let (second, mut two) = ask(&mut asks);
-        asks.answer(second.expect("taken"), Verdict::Done, "two".to_owned());
-        asks.answer(99, Verdict::Done, "nobody asked".to_owned());
-        assert!(one.try_recv().is_err(), "not answered yet");
-        assert_eq!(two.try_recv().expect("answered"), Ok("two".to_owned()));
-        asks.answer(first.expect("taken"), Verdict::Failed, "one".to_owned());
-        let refused = Err((Verdict::Failed, "one".to_owned()));
-        assert_eq!(one.try_recv().expect("answered"), refused);
+    fn each_request_gets_its_own_response() {
+        let mut pending = PendingRequests::default();
+        let (first, mut first_response) = submit(&mut pending);
+        let (second, mut second_response) = submit(&mut pending);
+        pending.complete(second.expect("taken"), AdminResult::Done, "two".to_owned());
+        pending.complete(99, AdminResult::Done, "nobody asked".to_owned());
+        assert!(first_response.try_recv().is_err(), "not answered yet");
+        assert_eq!(second_response.try_recv().expect("answered"), Ok("two".to_owned()));
+        pending.complete(first.expect("taken"), AdminResult::Failed, "one".to_owned());
+        let refused = Err((AdminResult::Failed, "one".to_owned()));
+        assert_eq!(first_response.try_recv().expect("answered"), refused);
     }
 
     #[test]
-    fn questions_are_bounded_and_those_who_left_make_room() {
-        let mut asks = Asks::default();
-        let mut waiting: Vec<_> = (0..WAITING_MAX).map(|_| ask(&mut asks).1).collect();
-        let (token, mut answer) = ask(&mut asks);
+    fn pending_requests_are_bounded_and_abandoned_ones_are_dropped() {
+        let mut pending = PendingRequests::default();
+        let mut waiting: Vec<_> =
+            (0..MAX_PENDING_REQUESTS).map(|_| submit(&mut pending).1).collect();
+        let (token, mut response) = submit(&mut pending);
         assert_eq!(token, None);
-        let refused = answer.try_recv().expect("answered at once");
-        assert!(matches!(refused, Err((Verdict::Conflict, _))), "{refused:?}");
+        let refused = response.try_recv().expect("answered at once");
+        assert!(matches!(refused, Err((AdminResult::Conflict, _))), "{refused:?}");
         waiting.pop();
-        assert!(ask(&mut asks).0.is_some());
+        assert!(submit(&mut pending).0.is_some());
     }
 }

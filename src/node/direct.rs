@@ -4,61 +4,71 @@
 use std::collections::BTreeSet;
 
 use hive_election::{RedisAddr, RedisRole, Route};
-use hive_proxy::Lister;
+use hive_proxy::ClientLister;
 use hive_redis::DirectClients;
-use hive_redis::client::WireError;
+use hive_redis::client::StreamingError;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::timing::{DIRECT_AGAIN, SESSIONS_LEAVE};
+use super::timing::{DIRECT_CLOSE_DELAY, DIRECT_CLOSE_RETRY_DELAY};
 
 /// Disconnects the direct clients of the local Redis, once after each time as a master.
-pub(super) struct Direct {
+pub(super) struct DirectClientCloser {
     clients: DirectClients,
     /// Lists the clients of the read endpoint, whose sessions stay at this Redis.
-    readers: Option<Lister>,
-    local: RedisAddr,
-    past: Past,
+    readers: Option<ClientLister>,
+    local_redis: RedisAddr,
+    tenure: MasterTenure,
     /// Is cancelled when the local Redis becomes a master again.
     task: Option<AbortOnDropHandle<()>>,
 }
 
 /// Whether the local Redis has direct clients from its time as the master.
 #[derive(Default)]
-struct Past {
+struct MasterTenure {
     /// It is a master, or has been one and still has these clients.
     was_master: bool,
     /// Clients of Sentinel receive the address of another master.
     replaced: bool,
 }
 
-impl Direct {
+impl DirectClientCloser {
     /// `local` is the address of the local Redis in routes.
-    pub fn new(clients: DirectClients, readers: Option<Lister>, local: RedisAddr) -> Direct {
-        Direct { clients, readers, local, past: Past::default(), task: None }
+    pub fn new(
+        clients: DirectClients,
+        readers: Option<ClientLister>,
+        local_redis: RedisAddr,
+    ) -> DirectClientCloser {
+        DirectClientCloser {
+            clients,
+            readers,
+            local_redis,
+            tenure: MasterTenure::default(),
+            task: None,
+        }
     }
 
     /// The write endpoint has a new route.
-    pub fn routed(&mut self, route: &Route) {
-        self.past.replaced =
-            matches!(route, Route::Forward { master, .. } if *master != self.local);
+    pub fn handle_route(&mut self, route: &Route) {
+        self.tenure.replaced =
+            matches!(route, Route::Forward { master, .. } if *master != self.local_redis);
     }
 
     /// The role of the local Redis in its latest answer. Must be called within a tokio runtime.
-    pub fn look(&mut self, role: RedisRole) {
+    pub fn handle_role(&mut self, role: RedisRole) {
         if role == RedisRole::Master {
             self.task = None;
         }
-        if self.past.ends(role) {
-            let work = disconnect(self.clients.clone(), self.readers.clone());
-            self.task = Some(AbortOnDropHandle::new(tokio::spawn(work)));
+        if self.tenure.should_disconnect(role) {
+            let task = disconnect_direct_clients(self.clients.clone(), self.readers.clone());
+            self.task = Some(AbortOnDropHandle::new(tokio::spawn(task)));
         }
     }
 }
 
-impl Past {
+impl MasterTenure {
     /// Whether the clients have to leave now. True once after each time as a master.
-    fn ends(&mut self, role: RedisRole) -> bool {
+    fn should_disconnect(&mut self, role: RedisRole) -> bool {
         match role {
             RedisRole::Master => {
                 self.was_master = true;
@@ -70,10 +80,10 @@ impl Past {
 }
 
 /// Disconnects all clients but those of the read endpoint. Those of other proxies have left before.
-async fn disconnect(clients: DirectClients, readers: Option<Lister>) {
-    sleep(SESSIONS_LEAVE).await;
+async fn disconnect_direct_clients(clients: DirectClients, readers: Option<ClientLister>) {
+    sleep(DIRECT_CLOSE_DELAY).await;
     loop {
-        match attempt(&clients, readers.as_ref()).await {
+        match try_disconnect(&clients, readers.as_ref()).await {
             Ok(0) => return,
             Ok(count) => {
                 return tracing::info!(
@@ -82,26 +92,36 @@ async fn disconnect(clients: DirectClients, readers: Option<Lister>) {
                     "disconnected the direct clients of the old master"
                 );
             }
-            Err(WireError::Refused(reason)) => {
-                let what = format!(
+            Err(StreamingError::Refused(reason)) => {
+                let message = format!(
                     "cannot disconnect the direct clients of the old master, so they cannot write: {reason}"
                 );
-                return tracing::warn!(event = "redis_warning", what, "Redis needs attention");
+                return tracing::warn!(
+                    event = "redis_warning",
+                    what = message,
+                    "Redis needs attention"
+                );
             }
-            Err(WireError::Busy | WireError::Broken(_)) => sleep(DIRECT_AGAIN).await,
+            Err(StreamingError::Busy | StreamingError::Failed(_)) => {
+                sleep(DIRECT_CLOSE_RETRY_DELAY).await
+            }
         }
     }
 }
 
-async fn attempt(clients: &DirectClients, readers: Option<&Lister>) -> Result<usize, WireError> {
+async fn try_disconnect(
+    clients: &DirectClients,
+    readers: Option<&ClientLister>,
+) -> Result<usize, StreamingError> {
     let connected = clients.list().await?;
     // Listed later, so that no reader is missing here that Redis has listed.
     let sessions = match readers {
         Some(readers) => readers.list(usize::MAX).await.clients,
         None => Vec::new(),
     };
-    let kept: BTreeSet<_> = sessions.iter().filter_map(|client| client.upstream).collect();
-    connected.close_except(&kept).await
+    let read_upstreams: BTreeSet<_> =
+        sessions.iter().filter_map(|client| client.upstream).collect();
+    connected.close_except(&read_upstreams).await
 }
 
 #[cfg(test)]
@@ -112,8 +132,8 @@ mod tests {
     #[test]
     fn clients_leave_once_when_their_master_is_a_replica_and_another_one_is_known() {
         use RedisRole::{Master, Replica};
-        let mut past = Past::default();
-        for (step, (replaced, role, leave)) in [
+        let mut tenure = MasterTenure::default();
+        for (step, (replaced, role, should_disconnect)) in [
             (true, Replica, false),
             (false, Master, false),
             (false, Replica, false),
@@ -128,8 +148,8 @@ mod tests {
         .into_iter()
         .enumerate()
         {
-            past.replaced = replaced;
-            assert_eq!(past.ends(role), leave, "step {step}");
+            tenure.replaced = replaced;
+            assert_eq!(tenure.should_disconnect(role), should_disconnect, "step {step}");
         }
     }
 }

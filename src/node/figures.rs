@@ -5,73 +5,82 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hive_app_proxy::traffic::write_metrics;
-use hive_dataset::backup::Newest;
-use hive_discovery::{Rounds, ServiceState};
+use hive_dataset::backup::BackupMetrics;
+use hive_discovery::{LookupCounts, ServiceState};
 use hive_peer::PeerCounts;
-use hive_proxy::Counters;
-use hive_redis::client::AccessAges;
-use hive_redis::{BootFence, Facts};
+use hive_proxy::ProxyCounters;
+use hive_redis::client::CredentialMetrics;
+use hive_redis::{BootFenceState, LocalRedisStatus};
 use hive_secrets::{Keyring, Secrets};
-use hive_status::metrics::{About, Measured, PEERS_MAX, Page, by, one};
+use hive_status::metrics::{
+    MAX_PEER_SERIES, MetricFamily, MetricsPage, MetricsSource, by_label, unlabelled,
+};
 use tokio::sync::watch;
 
-use super::journal::Counts;
-use super::show::Sources;
+use super::journal::ElectionCounters;
+use super::show::StatusSources;
 
 /// Takes all measurements at once, for later requests.
-pub(super) struct Meter {
+pub(super) struct MetricsCollector {
     started_at: f64,
     keyring: Keyring,
     /// The current secrets, and when they were loaded.
     secrets: (Arc<Secrets>, Instant),
-    sender: watch::Sender<Arc<dyn Measured>>,
+    sender: watch::Sender<Arc<dyn MetricsSource>>,
 }
 
 /// What was measured at one moment.
 #[derive(Debug)]
-struct Measurements {
+struct MetricsSnapshot {
     /// When the sidecar started, in seconds since the Unix epoch.
     started_at: f64,
-    elections: Counts,
-    links: PeerCounts,
-    redis: Arc<Facts>,
+    elections: ElectionCounters,
+    peers: PeerCounts,
+    redis: Arc<LocalRedisStatus>,
     /// DNS lookups of all services together.
-    dns: Rounds,
-    write: Counters,
-    read: Option<Counters>,
+    dns: LookupCounts,
+    write: ProxyCounters,
+    read: Option<ProxyCounters>,
     /// Time since the secrets of the hive were loaded, and since their file was last read successfully.
-    secrets: [Option<Duration>; 2],
-    access: AccessAges,
-    backup: Option<Newest>,
+    secret_ages: [Option<Duration>; 2],
+    access_ages: CredentialMetrics,
+    backup: Option<BackupMetrics>,
     /// Copies that this node has requested from a Redis for backups.
-    copies: u64,
+    backup_copies: u64,
 }
 
-impl Meter {
+impl MetricsCollector {
     /// Creates a meter, and the channel with its measurements.
-    pub fn new(keyring: Keyring) -> (Meter, watch::Receiver<Arc<dyn Measured>>) {
-        let (sender, receiver) = watch::channel(Arc::new(()) as Arc<dyn Measured>);
+    pub fn new(keyring: Keyring) -> (MetricsCollector, watch::Receiver<Arc<dyn MetricsSource>>) {
+        let (sender, receiver) = watch::channel(Arc::new(()) as Arc<dyn MetricsSource>);
         let secrets = (keyring.secrets(), Instant::now());
         let started_at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started_at = started_at.as_secs_f64();
-        (Meter { started_at, keyring, secrets, sender }, receiver)
+        (MetricsCollector { started_at, keyring, secrets, sender }, receiver)
     }
 
     /// Publishes the current measurements.
-    pub fn read(&mut self, from: &Sources<'_>, links: PeerCounts, access: AccessAges) {
-        let secrets = self.secret_ages();
-        self.sender.send_replace(Arc::new(Measurements {
+    pub fn publish(
+        &mut self,
+        sources: &StatusSources<'_>,
+        peers: PeerCounts,
+        access_ages: CredentialMetrics,
+    ) {
+        let secret_ages = self.secret_ages();
+        self.sender.send_replace(Arc::new(MetricsSnapshot {
             started_at: self.started_at,
-            elections: from.journal.counts().clone(),
-            links,
-            redis: from.facts.clone(),
-            dns: lookups(&from.dns),
-            write: from.proxy,
-            read: from.reads.map(|(counters, _)| counters),
-            secrets,
-            access,
-            copies: from.backup.copies,
-            backup: from.backup.newest(from.view.copy.is_some_and(|copy| copy.passport.keys > 0)),
+            elections: sources.journal.counters().clone(),
+            peers,
+            redis: sources.redis.clone(),
+            dns: sum_dns_lookups(&sources.dns),
+            write: sources.write_counters,
+            read: sources.reads.map(|(counters, _)| counters),
+            secret_ages,
+            access_ages,
+            backup_copies: sources.backup.copies_requested,
+            backup: sources
+                .backup
+                .metrics(sources.view.copy.is_some_and(|copy| copy.info.keys > 0)),
         }));
     }
 
@@ -85,78 +94,80 @@ impl Meter {
     }
 }
 
-fn lookups(services: &[ServiceState]) -> Rounds {
-    services.iter().fold(Rounds::default(), |sum, service| Rounds {
-        complete: sum.complete + service.rounds.complete,
-        partly: sum.partly + service.rounds.partly,
-        failed: sum.failed + service.rounds.failed,
+fn sum_dns_lookups(services: &[ServiceState]) -> LookupCounts {
+    services.iter().fold(LookupCounts::default(), |sum, service| LookupCounts {
+        complete: sum.complete + service.lookups.complete,
+        partial: sum.partial + service.lookups.partial,
+        failed: sum.failed + service.lookups.failed,
     })
 }
 
-impl Measured for Measurements {
-    fn write(&self, page: &mut Page) {
-        let about = About::seconds("start_timestamp", "When the sidecar started");
-        page.gauge(about, one(Some(self.started_at)));
-        self.elections.write(page);
-        self.links(page);
-        self.redis(page);
-        let Rounds { complete, partly, failed } = self.dns;
+impl MetricsSource for MetricsSnapshot {
+    fn write(&self, page: &mut MetricsPage) {
+        let descriptor = MetricFamily::seconds("start_timestamp", "When the sidecar started");
+        page.gauge(descriptor, unlabelled(Some(self.started_at)));
+        self.elections.write_metrics(page);
+        self.write_peers(page);
+        self.write_redis(page);
+        let LookupCounts { complete, partial: partly, failed } = self.dns;
         let outcomes = [("complete", complete), ("partly", partly), ("failed", failed)];
-        let about = About::of("dns_lookups", "DNS lookups of --service");
-        page.counter(about, by("outcome", outcomes));
-        self.secrets(page);
-        self.backups(page);
+        let descriptor = MetricFamily::new("dns_lookups", "DNS lookups of --service");
+        page.counter(descriptor, by_label("outcome", outcomes));
+        self.write_secrets(page);
+        self.write_backups(page);
         write_metrics(page, &self.write, self.read.as_ref())
     }
 }
 
-impl Measurements {
-    fn links(&self, page: &mut Page) {
-        let links = &self.links;
-        page.single("peer_links", "Open connections to other nodes", links.links as u64);
-        let both = |received, sent| by("direction", [("in", received), ("out", sent)]);
+impl MetricsSnapshot {
+    fn write_peers(&self, page: &mut MetricsPage) {
+        let peers = &self.peers;
+        page.simple_gauge("peer_links", "Open connections to other nodes", peers.links as u64);
+        let by_direction =
+            |received, sent| by_label("direction", [("in", received), ("out", sent)]);
         page.counter(
-            About::of("peer_frames", "Messages of the peer protocol"),
-            both(links.frames_in, links.frames_out),
+            MetricFamily::new("peer_frames", "Messages of the peer protocol"),
+            by_direction(peers.frames_in, peers.frames_out),
         );
         page.counter(
-            About::bytes("peer", "Bytes of the peer protocol, without handshakes"),
-            both(links.bytes_in, links.bytes_out),
+            MetricFamily::bytes("peer", "Bytes of the peer protocol, without handshakes"),
+            by_direction(peers.bytes_in, peers.bytes_out),
         );
         let closed = [
-            ("foreign", links.foreign),
-            ("malformed", links.malformed),
-            ("mute", links.mute),
-            ("has_secret", links.has_secret),
-            ("no_secret", links.no_secret),
-            ("wrong_secret", links.wrong_secret),
-            ("forged", links.forged),
-            ("truncated", links.truncated),
-            ("old_secret", links.old_secret),
-            ("turned_away", links.turned_away),
-            ("duplicate", links.duplicates),
-            ("overflowed", links.overflowed),
-            ("idle", links.idle),
+            ("foreign", peers.foreign),
+            ("malformed", peers.malformed),
+            ("mute", peers.mute),
+            ("has_secret", peers.has_secret),
+            ("no_secret", peers.no_secret),
+            ("wrong_secret", peers.wrong_secret),
+            ("forged", peers.forged),
+            ("truncated", peers.truncated),
+            ("old_secret", peers.old_secret),
+            ("turned_away", peers.turned_away),
+            ("duplicate", peers.duplicates),
+            ("overflowed", peers.overflowed),
+            ("idle", peers.idle),
         ];
-        let about = About::of("peer_connections_closed", "Closed connections on the peer port");
-        page.counter(about, by("reason", closed))
+        let descriptor =
+            MetricFamily::new("peer_connections_closed", "Closed connections on the peer port");
+        page.counter(descriptor, by_label("reason", closed))
     }
 
-    fn redis(&self, page: &mut Page) {
+    fn write_redis(&self, page: &mut MetricsPage) {
         let fence = match self.redis.boot_fence {
-            BootFence::Unknown => None,
-            BootFence::Present => Some(1_u64),
-            BootFence::Missing => Some(0),
+            BootFenceState::Unknown => None,
+            BootFenceState::Present => Some(1_u64),
+            BootFenceState::Missing => Some(0),
         };
         let help = "Whether the local Redis was started with --replicaof 127.0.0.1 1";
-        page.gauge(About::of("boot_fence", help), one(fence));
-        let silent = self.redis.master_silent.map(|span| span.as_secs_f64());
+        page.gauge(MetricFamily::new("boot_fence", help), unlabelled(fence));
+        let silent = self.redis.master_silence.map(|duration| duration.as_secs_f64());
         let help = "On a replica: time since the master sent anything";
-        page.gauge(About::seconds("master_silence", help), one(silent));
-        let ages = youngest(&self.redis.acknowledged).take(PEERS_MAX);
+        page.gauge(MetricFamily::seconds("master_silence", help), unlabelled(silent));
+        let ages = newest_ack_ages(&self.redis.replica_ack_ages).take(MAX_PEER_SERIES);
         let ages = ages.map(|(replica, age)| (replica, age.as_secs_f64()));
         let help = "On a master: time since a replica's acknowledgement";
-        page.gauge(About::seconds("replica_ack_age", help), by("replica", ages));
+        page.gauge(MetricFamily::seconds("replica_ack_age", help), by_label("replica", ages));
         // A 0 before the first answer would look like a restart of Redis.
         let kinds = self.redis.syncs.map(|syncs| {
             [
@@ -166,53 +177,63 @@ impl Measurements {
             ]
         });
         let help = "Syncs of replicas with the local Redis, since it started";
-        page.counter(About::of("resyncs", help), by("kind", kinds.into_iter().flatten()))
+        page.counter(
+            MetricFamily::new("resyncs", help),
+            by_label("kind", kinds.into_iter().flatten()),
+        )
     }
 
-    fn secrets(&self, page: &mut Page) {
-        let ([in_force, read], access) = (self.secrets, &self.access);
+    fn write_secrets(&self, page: &mut MetricsPage) {
+        let ([loaded_age, read_age], access_ages) = (self.secret_ages, &self.access_ages);
         for (name, help, hive, redis) in [
-            ("secret_age", "Time since a secret was loaded", in_force, access.in_force),
+            ("secret_age", "Time since a secret was loaded", loaded_age, access_ages.since_change),
             (
                 "secret_read_age",
                 "Time since the files of a secret were last read successfully",
-                read,
-                access.read,
+                read_age,
+                access_ages.since_read,
             ),
         ] {
             let ages = [("hive", hive), ("redis", redis)];
             let ages =
-                ages.into_iter().filter_map(|(whose, age)| Some((whose, age?.as_secs_f64())));
-            page.gauge(About::seconds(name, help), by("secret", ages));
+                ages.into_iter().filter_map(|(label, age)| Some((label, age?.as_secs_f64())));
+            page.gauge(MetricFamily::seconds(name, help), by_label("secret", ages));
         }
         let help = "Whether a Redis rejects the new password or certificate";
-        page.single("redis_credentials_refused", help, access.refused.into());
-        let about = About::seconds("certificate_expiry_timestamp", "When a certificate expires");
-        page.gauge(about, by("certificate", access.certificates.iter().copied()))
+        page.simple_gauge("redis_credentials_refused", help, access_ages.refused.into());
+        let descriptor =
+            MetricFamily::seconds("certificate_expiry_timestamp", "When a certificate expires");
+        page.gauge(
+            descriptor,
+            by_label("certificate", access_ages.certificate_expiries.iter().copied()),
+        )
     }
 
-    fn backups(&self, page: &mut Page) {
+    fn write_backups(&self, page: &mut MetricsPage) {
         let help = "Copies that this node has requested from a Redis for backups";
-        page.counter(About::of("backup_copies", help), one(Some(self.copies)));
+        page.counter(
+            MetricFamily::new("backup_copies", help),
+            unlabelled(Some(self.backup_copies)),
+        );
         let help = "When the newest backup in --backup-dir was begun; 0 if there is none";
-        let at = self.backup.and_then(|backup| backup.at);
-        page.gauge(About::seconds("backup_timestamp", help), one(at));
+        let at = self.backup.and_then(|backup| backup.started_at);
+        page.gauge(MetricFamily::seconds("backup_timestamp", help), unlabelled(at));
         let help = "The size of the newest backup in --backup-dir";
         let bytes = self.backup.and_then(|backup| backup.bytes);
-        page.gauge(About::bytes("backup_size", help), one(bytes));
-        let every = self.backup.map(|backup| backup.every.as_secs_f64());
-        page.gauge(About::seconds("backup_interval", "--backup-every"), one(every))
+        page.gauge(MetricFamily::bytes("backup_size", help), unlabelled(bytes));
+        let interval = self.backup.map(|backup| backup.interval.as_secs_f64());
+        page.gauge(MetricFamily::seconds("backup_interval", "--backup-every"), unlabelled(interval))
     }
 }
 
 /// The age of each replica's last acknowledgement. A master may list a replica twice, because old connections end late.
-fn youngest(ages: &[(String, Duration)]) -> impl Iterator<Item = (&str, Duration)> {
-    let mut youngest = BTreeMap::new();
+fn newest_ack_ages(ages: &[(String, Duration)]) -> impl Iterator<Item = (&str, Duration)> {
+    let mut newest = BTreeMap::new();
     for (name, age) in ages {
-        let kept = youngest.entry(name.as_str()).or_insert(*age);
-        *kept = (*age).min(*kept);
+        let smallest = newest.entry(name.as_str()).or_insert(*age);
+        *smallest = (*age).min(*smallest);
     }
-    youngest.into_iter()
+    newest.into_iter()
 }
 
 #[cfg(test)]

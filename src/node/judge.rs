@@ -2,312 +2,371 @@
 
 use std::time::{Duration, Instant};
 
-use hive_election::{Copy, CopyState, RedisRole, Route, RunId};
+use hive_election::{CopyState, DataCopy, RedisRole, Route, RunId};
 
-use crate::node::timing::{BATCH_EVERY, READERS_RETURN, STEADY_COPY};
+use crate::node::timing::{MIN_STABLE_TIME, READER_RETURN_INTERVAL, READER_RETURN_WINDOW};
 
 /// The state of the local Redis, as far as it matters here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Local {
+pub(super) struct LocalCopyState {
     /// Its run id.
     pub run_id: RunId,
-    replica: bool,
-    complete: bool,
+    is_replica: bool,
+    is_complete: bool,
     /// It is in sync, and answers.
-    fit: bool,
+    is_usable: bool,
     /// It has not answered since this process was last suspended for long.
-    has_slept: bool,
+    was_suspended: bool,
     /// When it last answered, if it no longer does.
     silent_since: Option<Instant>,
 }
 
-impl Local {
+impl LocalCopyState {
     /// From the view of the election. `answered`: when it last answered; `None`: not since this process was last suspended
     /// for long.
-    pub fn of((copy, answers): (Option<Copy>, bool), answered: Option<Instant>) -> Option<Local> {
+    pub fn new(
+        (copy, redis_answers): (Option<DataCopy>, bool),
+        answered_at: Option<Instant>,
+    ) -> Option<LocalCopyState> {
         let copy = copy?;
-        Some(Local {
-            run_id: copy.passport.run_id,
-            replica: copy.passport.role == RedisRole::Replica,
-            complete: copy.state == CopyState::Complete,
-            fit: copy.current && answers && answered.is_some(),
-            has_slept: answered.is_none(),
-            silent_since: answered.filter(|_| !answers),
+        Some(LocalCopyState {
+            run_id: copy.info.run_id,
+            is_replica: copy.info.role == RedisRole::Replica,
+            is_complete: copy.state == CopyState::Complete,
+            is_usable: copy.in_sync && redis_answers && answered_at.is_some(),
+            was_suspended: answered_at.is_none(),
+            silent_since: answered_at.filter(|_| !redis_answers),
         })
     }
 }
 
 /// Where the read endpoint forwards its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ReadTarget {
     /// The local Redis is the master: the route and the lease of the write endpoint apply.
-    Master,
+    LocalMaster,
     /// The local Redis, which is a replica.
-    Copy,
+    LocalReplica,
     /// The local Redis is or may be a master without a route, or may have been suspended: clients stay connected, and
     /// no request is forwarded.
-    Waiting,
+    Held,
     /// The write endpoint.
-    Away,
+    WriteEndpoint,
 }
 
-impl Place {
+impl ReadTarget {
     /// A text for the log.
-    pub fn text(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
-            Place::Master => "the local Redis, which is the master",
-            Place::Copy => "the local Redis",
-            Place::Waiting => "nowhere until the state of the local Redis is known",
-            Place::Away => "the master: the local copy is not in sync",
+            ReadTarget::LocalMaster => "the local Redis, which is the master",
+            ReadTarget::LocalReplica => "the local Redis",
+            ReadTarget::Held => "nowhere until the state of the local Redis is known",
+            ReadTarget::WriteEndpoint => "the master: the local copy is not in sync",
         }
     }
 }
 
 /// Decides where reads go. They leave a lost copy at once, and a copy that is not in sync after a
 /// while. They return only to a copy that has been in sync for a while.
-pub(super) struct Judge {
+pub(super) struct ReadTargetSelector {
     grace: Duration,
-    run: Option<RunId>,
-    home: bool,
+    run_id: Option<RunId>,
+    uses_local: bool,
     /// Clients had to leave the local Redis once. From then on a copy has to be stable before they
     /// return.
-    left: bool,
+    has_left_local: bool,
     /// The local Redis was ordered to become master.
     promoting: bool,
     /// The copy may be as old as a suspension of this process, until it is in sync again.
-    old: bool,
-    fit_since: Option<Instant>,
-    unfit_since: Option<Instant>,
+    maybe_stale: bool,
+    usable_since: Option<Instant>,
+    unusable_since: Option<Instant>,
 }
 
-impl Judge {
+impl ReadTargetSelector {
     /// `grace`: how long a copy is used after it was last in sync.
-    pub fn new(grace: Duration) -> Judge {
-        Judge {
+    pub fn new(grace: Duration) -> ReadTargetSelector {
+        ReadTargetSelector {
             grace,
-            run: None,
-            home: false,
-            left: false,
+            run_id: None,
+            uses_local: false,
+            has_left_local: false,
             promoting: false,
-            old: false,
-            fit_since: None,
-            unfit_since: None,
+            maybe_stale: false,
+            usable_since: None,
+            unusable_since: None,
         }
     }
 
     /// The local Redis was ordered to become a master or a replica.
-    pub fn promoted(&mut self, master: bool) {
-        self.promoting = master;
+    pub fn set_promoting(&mut self, promoting: bool) {
+        self.promoting = promoting;
     }
 
     /// Where reads go now. `write` is the route of the write endpoint. `local` is `None` if nothing
     /// is known about a local Redis.
-    pub fn judge(&mut self, now: Instant, local: Option<Local>, write: &Route) -> Place {
-        let Some(local) = local else { return self.leave() };
-        if self.run != Some(local.run_id) {
-            self.leave();
-            self.run = Some(local.run_id);
-            (self.fit_since, self.unfit_since) = (None, None);
+    pub fn select(
+        &mut self,
+        now: Instant,
+        local: Option<LocalCopyState>,
+        write_route: &Route,
+    ) -> ReadTarget {
+        let Some(local) = local else { return self.leave_local() };
+        if self.run_id != Some(local.run_id) {
+            self.leave_local();
+            self.run_id = Some(local.run_id);
+            (self.usable_since, self.unusable_since) = (None, None);
         }
-        if write.run_id() == self.run {
-            (self.home, self.promoting, self.old) = (true, false, false);
-            (self.fit_since, self.unfit_since) = (None, None);
-            return Place::Master;
+        if write_route.run_id() == self.run_id {
+            (self.uses_local, self.promoting, self.maybe_stale) = (true, false, false);
+            (self.usable_since, self.unusable_since) = (None, None);
+            return ReadTarget::LocalMaster;
         }
-        let replica = local.replica && !self.promoting;
-        self.old = (self.old || local.has_slept) && !local.fit;
-        if replica && local.fit {
-            self.fit_since.get_or_insert(now);
-            self.unfit_since = None;
+        let is_replica = local.is_replica && !self.promoting;
+        self.maybe_stale = (self.maybe_stale || local.was_suspended) && !local.is_usable;
+        if is_replica && local.is_usable {
+            self.usable_since.get_or_insert(now);
+            self.unusable_since = None;
         } else {
-            self.fit_since = None;
+            self.usable_since = None;
             // The time counts from the last answer, not from the moment at which the silence was
             // detected.
-            self.unfit_since.get_or_insert(local.silent_since.unwrap_or(now));
+            self.unusable_since.get_or_insert(local.silent_since.unwrap_or(now));
         }
-        let longer = |since: Option<Instant>, span| since.is_some_and(|at| now >= at + span);
-        if self.home && (!local.complete || longer(self.unfit_since, self.grace)) {
-            return self.leave();
+        let has_lasted =
+            |since: Option<Instant>, duration| since.is_some_and(|at| now >= at + duration);
+        if self.uses_local && (!local.is_complete || has_lasted(self.unusable_since, self.grace)) {
+            return self.leave_local();
         }
-        let steady = if self.left { STEADY_COPY } else { Duration::ZERO };
-        self.home |= longer(self.fit_since, steady);
-        match self.home {
-            false => Place::Away,
-            true if replica && !self.old => Place::Copy,
-            true => Place::Waiting,
+        let min_stable_time = if self.has_left_local { MIN_STABLE_TIME } else { Duration::ZERO };
+        self.uses_local |= has_lasted(self.usable_since, min_stable_time);
+        match self.uses_local {
+            false => ReadTarget::WriteEndpoint,
+            true if is_replica && !self.maybe_stale => ReadTarget::LocalReplica,
+            true => ReadTarget::Held,
         }
     }
 
     /// The chance, 1 in N, with which each redirected reader is to be disconnected now.
-    pub fn send_home(&self, now: Instant) -> Option<u32> {
-        let begin = self.fit_since.filter(|_| self.home)? + STEADY_COPY;
-        let left = (begin + READERS_RETURN).saturating_duration_since(now);
-        let batches = left.as_millis().div_ceil(BATCH_EVERY.as_millis());
-        (now >= begin).then(|| u32::try_from(batches).unwrap_or(u32::MAX).max(1))
+    pub fn reader_return_odds(&self, now: Instant) -> Option<u32> {
+        let starts_at = self.usable_since.filter(|_| self.uses_local)? + MIN_STABLE_TIME;
+        let remaining = (starts_at + READER_RETURN_WINDOW).saturating_duration_since(now);
+        let batches = remaining.as_millis().div_ceil(READER_RETURN_INTERVAL.as_millis());
+        (now >= starts_at).then(|| u32::try_from(batches).unwrap_or(u32::MAX).max(1))
     }
 
-    fn leave(&mut self) -> Place {
-        self.left |= self.home;
-        self.home = false;
-        Place::Away
+    fn leave_local(&mut self) -> ReadTarget {
+        self.has_left_local |= self.uses_local;
+        self.uses_local = false;
+        ReadTarget::WriteEndpoint
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hive_election::{Epoch, Id, RedisAddr};
+    use hive_election::{Epoch, HexId, RedisAddr};
 
     use super::*;
 
-    const S: Duration = Duration::from_secs(1);
-    const RUN: Id = Id([1; 20]);
-    const REPLICA: Local = Local {
-        run_id: RUN,
-        replica: true,
-        complete: true,
-        fit: true,
-        has_slept: false,
+    const SECOND: Duration = Duration::from_secs(1);
+    const RUN_ID: HexId = HexId([1; 20]);
+    const REPLICA: LocalCopyState = LocalCopyState {
+        run_id: RUN_ID,
+        is_replica: true,
+        is_complete: true,
+        is_usable: true,
+        was_suspended: false,
         silent_since: None,
     };
-    const STALE: Local = Local { fit: false, ..REPLICA };
-    const MASTER: Local = Local { replica: false, ..REPLICA };
+    const STALE: LocalCopyState = LocalCopyState { is_usable: false, ..REPLICA };
+    const MASTER: LocalCopyState = LocalCopyState { is_replica: false, ..REPLICA };
 
-    fn to(run: u8) -> Route {
+    fn forward_to(run: u8) -> Route {
         let master = RedisAddr::new([127, 0, 0, 1].into(), 6379);
-        Route::Forward { epoch: Epoch(1), master, run_id: Id([run; 20]) }
+        Route::Forward { epoch: Epoch(1), master, run_id: HexId([run; 20]) }
     }
 
     /// A judge with a grace of two seconds, and a clock that is told.
-    struct Told(Judge, Instant);
+    struct TestSelector(ReadTargetSelector, Instant);
 
-    impl Told {
-        fn new() -> Told {
-            Told(Judge::new(2 * S), Instant::now())
+    impl TestSelector {
+        fn new() -> TestSelector {
+            TestSelector(ReadTargetSelector::new(2 * SECOND), Instant::now())
         }
 
-        fn at(&mut self, tenths: u32, local: Option<Local>, write: Route) -> Place {
-            self.0.judge(self.1 + S / 10 * tenths, local, &write)
+        fn select_at(
+            &mut self,
+            tenths: u32,
+            local: Option<LocalCopyState>,
+            write_route: Route,
+        ) -> ReadTarget {
+            self.0.select(self.1 + SECOND / 10 * tenths, local, &write_route)
         }
 
-        fn home(&self, tenths: u32) -> Option<u32> {
-            self.0.send_home(self.1 + S / 10 * tenths)
+        fn return_odds_at(&self, tenths: u32) -> Option<u32> {
+            self.0.reader_return_odds(self.1 + SECOND / 10 * tenths)
         }
     }
 
     #[test]
-    fn the_first_current_copy_is_read_at_once() {
-        let mut told = Told::new();
-        assert_eq!(told.at(0, None, Route::Hold), Place::Away, "nothing is known, or a witness");
-        assert_eq!(told.at(1, Some(STALE), to(2)), Place::Away);
-        assert_eq!(told.at(2, Some(REPLICA), to(2)), Place::Copy);
+    fn the_first_copy_in_sync_is_read_at_once() {
+        let mut selector = TestSelector::new();
+        assert_eq!(
+            selector.select_at(0, None, Route::Hold),
+            ReadTarget::WriteEndpoint,
+            "nothing is known, or a witness"
+        );
+        assert_eq!(selector.select_at(1, Some(STALE), forward_to(2)), ReadTarget::WriteEndpoint);
+        assert_eq!(selector.select_at(2, Some(REPLICA), forward_to(2)), ReadTarget::LocalReplica);
     }
 
     #[test]
     fn a_short_break_is_not_noticed_and_a_longer_one_needs_a_steady_copy() {
-        let mut told = Told::new();
-        told.at(0, Some(REPLICA), to(2));
-        assert_eq!(told.at(10, Some(STALE), Route::Hold), Place::Copy);
-        assert_eq!(told.at(29, Some(STALE), to(3)), Place::Copy);
-        assert_eq!(told.at(29, Some(REPLICA), to(3)), Place::Copy);
-        assert_eq!(told.at(40, Some(STALE), to(3)), Place::Copy, "the grace begins anew");
-        assert_eq!(told.at(60, Some(STALE), to(3)), Place::Away);
-        assert_eq!(told.at(61, Some(REPLICA), to(3)), Place::Away);
-        assert_eq!(told.at(110, Some(REPLICA), to(3)), Place::Away);
-        assert_eq!(told.at(110, Some(STALE), to(3)), Place::Away, "it flaps");
-        assert_eq!(told.at(111, Some(REPLICA), to(3)), Place::Away);
-        assert_eq!(told.at(160, Some(REPLICA), to(3)), Place::Away);
-        assert_eq!(told.at(161, Some(REPLICA), to(3)), Place::Copy);
+        let mut selector = TestSelector::new();
+        selector.select_at(0, Some(REPLICA), forward_to(2));
+        assert_eq!(selector.select_at(10, Some(STALE), Route::Hold), ReadTarget::LocalReplica);
+        assert_eq!(selector.select_at(29, Some(STALE), forward_to(3)), ReadTarget::LocalReplica);
+        assert_eq!(selector.select_at(29, Some(REPLICA), forward_to(3)), ReadTarget::LocalReplica);
+        assert_eq!(
+            selector.select_at(40, Some(STALE), forward_to(3)),
+            ReadTarget::LocalReplica,
+            "the grace begins anew"
+        );
+        assert_eq!(selector.select_at(60, Some(STALE), forward_to(3)), ReadTarget::WriteEndpoint);
+        assert_eq!(selector.select_at(61, Some(REPLICA), forward_to(3)), ReadTarget::WriteEndpoint);
+        assert_eq!(
+            selector.select_at(110, Some(REPLICA), forward_to(3)),
+            ReadTarget::WriteEndpoint
+        );
+        assert_eq!(
+            selector.select_at(110, Some(STALE), forward_to(3)),
+            ReadTarget::WriteEndpoint,
+            "it flaps"
+        );
+        assert_eq!(
+            selector.select_at(111, Some(REPLICA), forward_to(3)),
+            ReadTarget::WriteEndpoint
+        );
+        assert_eq!(
+            selector.select_at(160, Some(REPLICA), forward_to(3)),
+            ReadTarget::WriteEndpoint
+        );
+        assert_eq!(selector.select_at(161, Some(REPLICA), forward_to(3)), ReadTarget::LocalReplica);
     }
 
     #[test]
     fn a_silent_copy_is_left_two_seconds_after_its_last_answer() {
-        let mut told = Told::new();
-        told.at(0, Some(REPLICA), to(2));
-        let silent = Local { silent_since: Some(told.1 + S), ..STALE };
-        assert_eq!(told.at(22, Some(silent), to(2)), Place::Copy);
-        assert_eq!(told.at(29, Some(silent), to(2)), Place::Copy);
-        assert_eq!(told.at(30, Some(silent), to(2)), Place::Away);
+        let mut selector = TestSelector::new();
+        selector.select_at(0, Some(REPLICA), forward_to(2));
+        let silent = LocalCopyState { silent_since: Some(selector.1 + SECOND), ..STALE };
+        assert_eq!(selector.select_at(22, Some(silent), forward_to(2)), ReadTarget::LocalReplica);
+        assert_eq!(selector.select_at(29, Some(silent), forward_to(2)), ReadTarget::LocalReplica);
+        assert_eq!(selector.select_at(30, Some(silent), forward_to(2)), ReadTarget::WriteEndpoint);
     }
 
     /// It would answer with data from before that.
     #[test]
     fn after_a_suspension_readers_wait_until_the_copy_is_in_sync_again() {
         for in_time in [true, false] {
-            let mut told = Told::new();
-            told.at(0, Some(REPLICA), to(2));
-            let woken = Local { has_slept: true, ..STALE };
-            assert_eq!(told.at(6_000, Some(woken), Route::Hold), Place::Waiting);
-            assert_eq!(told.at(6_001, Some(STALE), to(2)), Place::Waiting);
+            let mut selector = TestSelector::new();
+            selector.select_at(0, Some(REPLICA), forward_to(2));
+            let resumed = LocalCopyState { was_suspended: true, ..STALE };
+            assert_eq!(selector.select_at(6_000, Some(resumed), Route::Hold), ReadTarget::Held);
+            assert_eq!(selector.select_at(6_001, Some(STALE), forward_to(2)), ReadTarget::Held);
             if in_time {
-                assert_eq!(told.at(6_010, Some(REPLICA), to(2)), Place::Copy);
-                assert_eq!(told.at(6_011, Some(STALE), to(2)), Place::Copy);
+                assert_eq!(
+                    selector.select_at(6_010, Some(REPLICA), forward_to(2)),
+                    ReadTarget::LocalReplica
+                );
+                assert_eq!(
+                    selector.select_at(6_011, Some(STALE), forward_to(2)),
+                    ReadTarget::LocalReplica
+                );
             } else {
-                assert_eq!(told.at(6_020, Some(STALE), to(2)), Place::Away);
+                assert_eq!(
+                    selector.select_at(6_020, Some(STALE), forward_to(2)),
+                    ReadTarget::WriteEndpoint
+                );
             }
         }
     }
 
     #[test]
-    fn what_is_no_copy_any_more_is_left_at_once() {
-        let blank = Local { complete: false, ..STALE };
-        let other = Local { run_id: Id([9; 20]), ..REPLICA };
-        for gone in [None, Some(blank), Some(other)] {
-            let mut told = Told::new();
-            told.at(0, Some(REPLICA), to(2));
-            assert_eq!(told.at(1, gone, to(2)), Place::Away, "{gone:?}");
-            assert_eq!(told.at(2, Some(REPLICA), to(2)), Place::Away, "not steady yet");
+    fn a_lost_copy_is_left_at_once() {
+        let empty = LocalCopyState { is_complete: false, ..STALE };
+        let other = LocalCopyState { run_id: HexId([9; 20]), ..REPLICA };
+        for lost in [None, Some(empty), Some(other)] {
+            let mut selector = TestSelector::new();
+            selector.select_at(0, Some(REPLICA), forward_to(2));
+            assert_eq!(
+                selector.select_at(1, lost, forward_to(2)),
+                ReadTarget::WriteEndpoint,
+                "{lost:?}"
+            );
+            assert_eq!(
+                selector.select_at(2, Some(REPLICA), forward_to(2)),
+                ReadTarget::WriteEndpoint,
+                "not steady yet"
+            );
         }
     }
 
     /// From a replica to the master and back, without a client that is cut.
     #[test]
-    fn a_change_of_role_passes_no_request_without_the_write_endpoints_word() {
-        let mut told = Told::new();
-        told.at(0, Some(REPLICA), to(2));
-        told.0.promoted(true);
-        assert_eq!(told.at(1, Some(REPLICA), Route::Hold), Place::Waiting);
-        assert_eq!(told.at(2, Some(MASTER), Route::Hold), Place::Waiting);
-        assert_eq!(told.at(3, Some(MASTER), to(1)), Place::Master);
-        assert_eq!(told.at(99, Some(MASTER), to(1)), Place::Master);
+    fn a_change_of_role_holds_requests_until_the_write_route_is_known() {
+        let mut selector = TestSelector::new();
+        selector.select_at(0, Some(REPLICA), forward_to(2));
+        selector.0.set_promoting(true);
+        assert_eq!(selector.select_at(1, Some(REPLICA), Route::Hold), ReadTarget::Held);
+        assert_eq!(selector.select_at(2, Some(MASTER), Route::Hold), ReadTarget::Held);
+        assert_eq!(selector.select_at(3, Some(MASTER), forward_to(1)), ReadTarget::LocalMaster);
+        assert_eq!(selector.select_at(99, Some(MASTER), forward_to(1)), ReadTarget::LocalMaster);
         // Another one leads, and nobody knows yet whether this Redis was demoted.
-        assert_eq!(told.at(100, Some(MASTER), to(2)), Place::Waiting);
-        assert_eq!(told.at(101, Some(STALE), to(2)), Place::Copy);
-        assert_eq!(told.at(119, Some(REPLICA), to(2)), Place::Copy);
+        assert_eq!(selector.select_at(100, Some(MASTER), forward_to(2)), ReadTarget::Held);
+        assert_eq!(selector.select_at(101, Some(STALE), forward_to(2)), ReadTarget::LocalReplica);
+        assert_eq!(selector.select_at(119, Some(REPLICA), forward_to(2)), ReadTarget::LocalReplica);
         // It stays a master that nobody wants.
-        told.at(200, Some(MASTER), to(1));
-        assert_eq!(told.at(201, Some(MASTER), Route::Hold), Place::Waiting);
-        assert_eq!(told.at(221, Some(MASTER), Route::Hold), Place::Away);
-        assert_eq!(told.at(222, Some(MASTER), to(1)), Place::Master, "the only one there is");
+        selector.select_at(200, Some(MASTER), forward_to(1));
+        assert_eq!(selector.select_at(201, Some(MASTER), Route::Hold), ReadTarget::Held);
+        assert_eq!(selector.select_at(221, Some(MASTER), Route::Hold), ReadTarget::WriteEndpoint);
+        assert_eq!(
+            selector.select_at(222, Some(MASTER), forward_to(1)),
+            ReadTarget::LocalMaster,
+            "the only one there is"
+        );
     }
 
     /// A promotion that comes to nothing.
     #[test]
     fn a_promotion_without_a_route_ends() {
-        let mut told = Told::new();
-        told.at(0, Some(REPLICA), to(2));
-        told.0.promoted(true);
-        assert_eq!(told.at(1, Some(REPLICA), to(2)), Place::Waiting);
-        assert_eq!(told.at(21, Some(REPLICA), to(2)), Place::Away);
-        assert_eq!(told.at(99, Some(REPLICA), to(2)), Place::Away);
-        told.0.promoted(false);
-        assert_eq!(told.at(100, Some(REPLICA), to(2)), Place::Away);
-        assert_eq!(told.at(150, Some(REPLICA), to(2)), Place::Copy);
+        let mut selector = TestSelector::new();
+        selector.select_at(0, Some(REPLICA), forward_to(2));
+        selector.0.set_promoting(true);
+        assert_eq!(selector.select_at(1, Some(REPLICA), forward_to(2)), ReadTarget::Held);
+        assert_eq!(selector.select_at(21, Some(REPLICA), forward_to(2)), ReadTarget::WriteEndpoint);
+        assert_eq!(selector.select_at(99, Some(REPLICA), forward_to(2)), ReadTarget::WriteEndpoint);
+        selector.0.set_promoting(false);
+        assert_eq!(
+            selector.select_at(100, Some(REPLICA), forward_to(2)),
+            ReadTarget::WriteEndpoint
+        );
+        assert_eq!(selector.select_at(150, Some(REPLICA), forward_to(2)), ReadTarget::LocalReplica);
     }
 
     /// Ten seconds from the moment at which the copy has been steady: a fiftieth, and all at last.
     #[test]
-    fn clients_come_back_by_and_by() {
-        let mut told = Told::new();
-        assert_eq!(told.home(0), None);
-        told.at(0, Some(REPLICA), to(2));
-        assert_eq!(told.home(49), None);
-        assert_eq!(told.home(50), Some(50));
-        assert_eq!(told.home(100), Some(25));
-        assert_eq!(told.home(148), Some(1));
-        assert_eq!(told.home(999), Some(1));
-        told.at(1000, Some(STALE), to(2));
-        assert_eq!(told.home(1000), None, "not while it is not current");
-        told.at(1001, Some(MASTER), to(1));
-        assert_eq!(told.home(1100), None, "the master is here");
+    fn redirected_readers_return_gradually() {
+        let mut selector = TestSelector::new();
+        assert_eq!(selector.return_odds_at(0), None);
+        selector.select_at(0, Some(REPLICA), forward_to(2));
+        assert_eq!(selector.return_odds_at(49), None);
+        assert_eq!(selector.return_odds_at(50), Some(50));
+        assert_eq!(selector.return_odds_at(100), Some(25));
+        assert_eq!(selector.return_odds_at(148), Some(1));
+        assert_eq!(selector.return_odds_at(999), Some(1));
+        selector.select_at(1000, Some(STALE), forward_to(2));
+        assert_eq!(selector.return_odds_at(1000), None, "not while it is not current");
+        selector.select_at(1001, Some(MASTER), forward_to(1));
+        assert_eq!(selector.return_odds_at(1100), None, "the master is here");
     }
 }

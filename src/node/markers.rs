@@ -6,65 +6,71 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hive_election::{Epoch, Incarnation, Marker, Master, NodeId, RunId};
-use hive_proxy::Copies;
-use hive_redis::{Channel, Publisher};
+use hive_proxy::MarkerTracker;
+use hive_redis::{MarkerConnection, MarkerPublisher};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::node::timing::{MARKER_AGAIN, MARKER_AGAIN_MAX, MASTER_REDIALLED};
+use crate::node::timing::{MARKER_TIMEOUT, MASTER_REDIAL_DELAY, MAX_MARKER_TIMEOUT};
 
-type Awaited = Option<(Epoch, Master)>;
+type MarkerTarget = Option<(Epoch, Master)>;
 
 /// The task that sends markers, and what it measures.
-pub(super) struct Markers {
-    master: watch::Sender<Awaited>,
-    took: Arc<AtomicU64>,
+pub(super) struct MarkerService {
+    target: watch::Sender<MarkerTarget>,
+    latency_micros: Arc<AtomicU64>,
 }
 
-impl Markers {
+impl MarkerService {
     /// Sends nothing until it knows a master.
     pub fn start(
         me: NodeId,
         incarnation: Incarnation,
-        copies: Arc<Copies>,
-        publisher: Publisher,
-    ) -> Markers {
-        let (master, told) = watch::channel(None);
-        let took = Arc::<AtomicU64>::default();
-        let sender =
-            Sender { me, incarnation, copies, publisher, master: told, took: took.clone() };
-        tokio::spawn(sender.run());
-        Markers { master, took }
+        confirmations: Arc<MarkerTracker>,
+        publisher: MarkerPublisher,
+    ) -> MarkerService {
+        let (target, target_rx) = watch::channel(None);
+        let latency_micros = Arc::<AtomicU64>::default();
+        let task = MarkerTask {
+            me,
+            incarnation,
+            confirmations,
+            publisher,
+            target: target_rx,
+            latency_micros: latency_micros.clone(),
+        };
+        tokio::spawn(task.run());
+        MarkerService { target, latency_micros }
     }
 
     /// Markers go to this master from now on, and name this epoch.
-    pub fn send_to(&self, master: Awaited) {
-        self.master.send_replace(master);
+    pub fn set_target(&self, target: MarkerTarget) {
+        self.target.send_replace(target);
     }
 
     /// How long the newest marker took to be confirmed; `None` before the first.
-    pub fn took(&self) -> Option<Duration> {
-        let micros = self.took.load(Ordering::Relaxed);
+    pub fn confirm_latency(&self) -> Option<Duration> {
+        let micros = self.latency_micros.load(Ordering::Relaxed);
         (micros > 0).then(|| Duration::from_micros(micros))
     }
 }
 
-struct Sender {
+struct MarkerTask {
     me: NodeId,
     incarnation: Incarnation,
-    copies: Arc<Copies>,
-    publisher: Publisher,
-    master: watch::Receiver<Awaited>,
-    took: Arc<AtomicU64>,
+    confirmations: Arc<MarkerTracker>,
+    publisher: MarkerPublisher,
+    target: watch::Receiver<MarkerTarget>,
+    latency_micros: Arc<AtomicU64>,
 }
 
-impl Sender {
+impl MarkerTask {
     /// Runs until the node ends.
     async fn run(mut self) {
         loop {
-            let master = self.master.borrow_and_update().map(|(_, master)| master);
+            let master = self.target.borrow_and_update().map(|(_, master)| master);
             let Some(master) = master else {
-                match self.master.changed().await {
+                match self.target.changed().await {
                     Ok(()) => continue,
                     Err(_) => return,
                 }
@@ -72,65 +78,70 @@ impl Sender {
             let publisher = self.publisher.clone();
             let opened = tokio::select! {
                 biased;
-                changed = self.master.changed() => match changed {
+                changed = self.target.changed() => match changed {
                     Ok(()) => continue,
                     Err(_) => return,
                 },
-                opened = publisher.open(&master) => opened,
+                opened = publisher.connect(&master) => opened,
             };
             let replaced = match opened {
-                Some(channel) => self.serve(&channel, master.run_id).await,
+                Some(channel) => self.send_markers(&channel, master.run_id).await,
                 None => false,
             };
             if !replaced {
-                sleep(MASTER_REDIALLED).await;
+                sleep(MASTER_REDIAL_DELAY).await;
             }
         }
     }
 
     /// Sends markers to one run of a master, as long as it takes them; `true`: another one is the master now.
-    async fn serve(&mut self, channel: &Channel, run_id: RunId) -> bool {
+    async fn send_markers(&mut self, channel: &MarkerConnection, run_id: RunId) -> bool {
         // The first marker of an epoch lets the copies take part in it, also without any writes.
-        let (mut due, mut patience) = (true, MARKER_AGAIN);
+        let (mut due, mut timeout) = (true, MARKER_TIMEOUT);
         loop {
-            let awaited = *self.master.borrow_and_update();
-            let Some((epoch, _)) = awaited.filter(|(_, master)| master.run_id == run_id) else {
+            let target = *self.target.borrow_and_update();
+            let Some((epoch, _)) = target.filter(|(_, master)| master.run_id == run_id) else {
                 return true;
             };
-            if due || self.copies.is_wanted() {
-                let number = self.copies.close();
-                let Sender { me: node, incarnation, .. } = *self;
-                let sent = Instant::now();
-                if !channel.send(&Marker { node, incarnation, epoch, run_id, number }).await {
+            if due || self.confirmations.has_request() {
+                let number = self.confirmations.allocate_marker();
+                let MarkerTask { me: node, incarnation, .. } = *self;
+                let sent_at = Instant::now();
+                if !channel.publish(&Marker { node, incarnation, epoch, run_id, number }).await {
                     return false;
                 }
-                let confirmed = self.confirmed(number, sent, patience).await;
-                patience =
-                    if confirmed { MARKER_AGAIN } else { MARKER_AGAIN_MAX.min(patience * 2) };
+                let confirmed = self.wait_for_confirmation(number, sent_at, timeout).await;
+                timeout =
+                    if confirmed { MARKER_TIMEOUT } else { MAX_MARKER_TIMEOUT.min(timeout * 2) };
             }
             due = tokio::select! {
                 biased;
-                changed = self.master.changed() => match changed {
+                changed = self.target.changed() => match changed {
                     Ok(()) => true,
                     Err(_) => return true,
                 },
-                () = self.copies.wanted() => false,
-                () = sleep(MARKER_AGAIN), if self.copies.is_wanted() => false,
+                () = self.confirmations.wait_for_request() => false,
+                () = sleep(MARKER_TIMEOUT), if self.confirmations.has_request() => false,
             };
         }
     }
 
     /// Waits until a marker is confirmed; `false`: it took longer than `patience`.
-    async fn confirmed(&self, number: u64, sent: Instant, patience: Duration) -> bool {
-        while !self.copies.are_there(number) {
+    async fn wait_for_confirmation(
+        &self,
+        number: u64,
+        sent_at: Instant,
+        timeout: Duration,
+    ) -> bool {
+        while !self.confirmations.is_confirmed(number) {
             tokio::select! {
                 biased;
-                () = self.copies.rung() => {}
-                () = sleep_until(sent + patience) => return false,
+                () = self.confirmations.wait_for_confirmation() => {}
+                () = sleep_until(sent_at + timeout) => return false,
             }
         }
-        let took = u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.took.store(took.max(1), Ordering::Relaxed);
+        let micros = u64::try_from(sent_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.latency_micros.store(micros.max(1), Ordering::Relaxed);
         true
     }
 }

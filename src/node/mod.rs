@@ -26,44 +26,46 @@ mod waits;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use announce::Announcer;
-use asks::Asks;
-use confirms::Confirms;
-use direct::Direct;
-use figures::Meter;
-use hive_app_proxy::routes::Routes;
-use hive_app_proxy::routes::api::Upgraded;
+use announce::SentinelAnnouncer;
+use asks::PendingRequests;
+use confirms::RouteAcks;
+use direct::DirectClientCloser;
+use figures::MetricsCollector;
+use hive_app_proxy::routes::RoutePublisher;
+use hive_app_proxy::routes::api::UpgradedConnection;
 use hive_config::Config;
-use hive_dataset::backup::Backups;
-use hive_dataset::import::Imports;
-use hive_dataset::restore::{First, Restores};
-use hive_dataset::standby::{Copying, Standby};
+use hive_dataset::backup::BackupService;
+use hive_dataset::import::ImportService;
+use hive_dataset::restore::{InitialRestore, RestoreService};
+use hive_dataset::standby::{StandbyGate, StandbyImporter};
 use hive_discovery::Discovery;
-use hive_election::{Action, Clocks, Core, Input, RedisAddr, Route, RunId, Time, View, Wall};
-use hive_http::{Asked, Http, Pulse};
-use hive_net::{Alarm, boot_time, let_others_read};
-use hive_peer::Peers;
+use hive_election::{
+    Action, Clocks, Election, ElectionStatus, Input, RedisAddr, Route, RunId, Time, WallTime,
+};
+use hive_http::{AdminCall, HttpServer, Liveness};
+use hive_net::{DeadlineTimer, boot_time_us, yield_to_readers};
+use hive_peer::PeerLinks;
 use hive_proxy::Proxy;
-use hive_redis::{Facts, Redis};
+use hive_redis::{LocalRedisStatus, RedisController};
 use hive_secrets::Keyring;
-use hive_status::history::History;
-use journal::Journal;
-use judge::Local;
-use markers::Markers;
-use reads::Reads;
-use room::{Present, Room, Share};
-use settings::Endpoint;
-pub use settings::{access as redis_access, discovery_settings};
-use show::Shown;
-use stopping::{Phase, Stopping};
+use hive_status::history::ChartHistory;
+use journal::JournalRecorder;
+use judge::LocalCopyState;
+use markers::MarkerService;
+use reads::ReadEndpoint;
+use room::{ConnectionBudget, ProxyClients, SharedConnections};
+use settings::ClientEndpoint;
+pub use settings::{discovery_settings, redis_access};
+use show::StatusBuilder;
+use stopping::{Shutdown, ShutdownPhase};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
-use waits::Waits;
+use waits::SyncWaitTracker;
 
-use crate::node::timing::{DRAIN_EVERY, SHOW_EVERY};
+use crate::node::timing::{DRAIN_POLL_INTERVAL, STATUS_INTERVAL};
 
 /// Length of the input queue. While it is full, links and connections are not read.
-const INPUTS: usize = 1024;
+const INPUT_QUEUE_SIZE: usize = 1024;
 
 /// Runs the sidecar until SIGTERM or SIGINT. A second signal ends it at once.
 ///
@@ -73,134 +75,134 @@ const INPUTS: usize = 1024;
 /// tasks have ended when this returns an error.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let Some(mut node) = Node::start(config).await? else { return Ok(()) };
-    node.turn_until_stopped().await;
-    node.end().await;
+    node.run_until_stopped().await;
+    node.shut_down().await;
     Ok(())
 }
 
 /// All parts of a node.
 struct Node {
-    core: Core,
+    election: Election,
     inputs: mpsc::Receiver<Input>,
-    routed: mpsc::UnboundedReceiver<(Endpoint, u64)>,
-    confirms: Confirms,
-    asked: mpsc::Receiver<Asked>,
-    asks: Asks,
-    peers: Peers,
-    redis: Redis,
+    applied_routes: mpsc::UnboundedReceiver<(ClientEndpoint, u64)>,
+    route_acks: RouteAcks,
+    admin_calls: mpsc::Receiver<AdminCall>,
+    pending_requests: PendingRequests,
+    peers: PeerLinks,
+    redis: RedisController,
     proxy: Proxy,
-    reads: Option<Reads>,
+    read_endpoint: Option<ReadEndpoint>,
     /// Sends routes to proxies beside applications.
-    routes: Routes,
-    beside: mpsc::Receiver<Upgraded>,
+    route_publisher: RoutePublisher,
+    app_proxy_connections: mpsc::Receiver<UpgradedConnection>,
     /// With `--sync-replicas`.
-    markers: Option<Markers>,
-    waits: Waits,
-    room: Room,
-    backups: Backups,
-    _restores: Restores,
-    imports: Imports,
-    first: First,
-    standby: Standby,
-    copying: Copying,
+    markers: Option<MarkerService>,
+    sync_waits: SyncWaitTracker,
+    budget: ConnectionBudget,
+    backups: BackupService,
+    _restores: RestoreService,
+    imports: ImportService,
+    initial_restore: InitialRestore,
+    standby: StandbyGate,
+    standby_importer: StandbyImporter,
     discovery: Discovery,
-    _http: Http,
-    announcer: Option<Announcer>,
+    _http: HttpServer,
+    announcer: Option<SentinelAnnouncer>,
     /// With `--sentinel-announce master`.
-    direct: Option<Direct>,
+    direct_clients: Option<DirectClientCloser>,
     /// The route has changed, and the endpoints do not have it yet.
-    route_due: bool,
-    pulse: Arc<Pulse>,
+    route_changed: bool,
+    liveness: Arc<Liveness>,
     terminate: Signal,
     interrupt: Signal,
-    journal: Journal,
-    shown: Shown,
+    journal: JournalRecorder,
+    status_builder: StatusBuilder,
     keyring: Keyring,
-    status: watch::Sender<Arc<hive_status::Status>>,
-    history: History,
-    status_at: Instant,
-    meter: Meter,
-    origin: Instant,
+    status_tx: watch::Sender<Arc<hive_status::Status>>,
+    history: ChartHistory,
+    status_published_at: Instant,
+    metrics: MetricsCollector,
+    clock_origin: Instant,
     /// How long the proxies keep working without a sign of life from this loop.
-    fresh_for: Duration,
-    stopping: Stopping,
+    freshness_timeout: Duration,
+    shutdown: Shutdown,
     /// The address of the local Redis in routes.
-    local: RedisAddr,
+    local_redis: RedisAddr,
     /// When the election core wants to be called next.
-    alarm: Alarm,
+    timer: DeadlineTimer,
     /// The Redis process whose copy was in sync at least once.
-    current_run: Option<RunId>,
-    out: Vec<Action>,
+    synced_run_id: Option<RunId>,
+    actions: Vec<Action>,
 }
 
 impl Node {
     /// Runs until the node may end. After each input, all others that wait are handled, and then the timers.
-    async fn turn_until_stopped(&mut self) {
-        while !self.may_end() {
+    async fn run_until_stopped(&mut self) {
+        while !self.poll_shutdown() {
             let deadline = self.deadline();
             tokio::select! {
                 biased;
-                _ = self.terminate.recv() => self.told_to_stop(),
-                _ = self.interrupt.recv() => self.told_to_stop(),
-                Some(asked) = self.asked.recv() => {
-                    if let Some(input) = self.asks.take(asked, self.core.view().epoch) {
-                        self.take(input);
+                _ = self.terminate.recv() => self.handle_stop_signal(),
+                _ = self.interrupt.recv() => self.handle_stop_signal(),
+                Some(call) = self.admin_calls.recv() => {
+                    if let Some(input) = self.pending_requests.register(call, self.election.status().epoch) {
+                        self.handle_input(input);
                     }
                 }
                 Some(input) = self.inputs.recv() => {
-                    self.take(input);
-                    self.turn().await;
+                    self.handle_input(input);
+                    self.process_pending().await;
                 }
-                Some((endpoint, id)) = self.routed.recv() => self.confirmed(endpoint, id),
-                Some((proxy, read)) = self.beside.recv() => self.routes.welcome(proxy, read),
-                () = self.alarm.reached(deadline) => self.turn().await,
-                () = tokio::time::sleep(DRAIN_EVERY), if self.stopping.draining() => {}
+                Some((endpoint, id)) = self.applied_routes.recv() => self.handle_route_applied(endpoint, id),
+                Some((stream, buffered)) = self.app_proxy_connections.recv() => self.route_publisher.add_connection(stream, buffered),
+                () = self.timer.wait_until(deadline) => self.process_pending().await,
+                () = tokio::time::sleep(DRAIN_POLL_INTERVAL), if self.shutdown.is_draining() => {}
             }
         }
     }
 
     /// Handles all waiting inputs, and calls the core for its timers if they are due.
-    async fn turn(&mut self) {
+    async fn process_pending(&mut self) {
         // This process may be suspended anywhere below: it then knows what it knew at this time.
-        let read = Time(boot_time());
-        let_others_read().await;
-        while let Ok((endpoint, id)) = self.routed.try_recv() {
-            self.confirmed(endpoint, id);
+        let read_at = Time(boot_time_us());
+        yield_to_readers().await;
+        while let Ok((endpoint, id)) = self.applied_routes.try_recv() {
+            self.handle_route_applied(endpoint, id);
         }
         // Limited, so that a peer that sends without a pause cannot delay the timers.
-        for _ in 0..INPUTS {
+        for _ in 0..INPUT_QUEUE_SIZE {
             let Ok(input) = self.inputs.try_recv() else { break };
-            self.take(input);
+            self.handle_input(input);
         }
-        if self.is_due() {
-            self.tick(read);
+        if self.is_tick_due() {
+            self.tick(read_at);
         }
     }
 
     /// When the election wants its next turn.
     fn deadline(&self) -> Instant {
-        self.origin + Duration::from_micros(self.core.deadline().0)
+        self.clock_origin + Duration::from_micros(self.election.deadline().0)
     }
 
-    fn is_due(&self) -> bool {
+    fn is_tick_due(&self) -> bool {
         self.deadline() <= Instant::now()
     }
 
     /// Calls the core for its timers. Messages were last received at the time `read`, or later.
-    fn tick(&mut self, read: Time) {
-        self.take(Input::Tick);
-        self.pulse.beat();
+    fn tick(&mut self, read_at: Time) {
+        self.handle_input(Input::Tick);
+        self.liveness.record_turn();
         // Set after the actions, so that a loop that was suspended replaces its route before the
         // proxies continue.
-        let fresh = read + self.fresh_for;
-        self.proxy.touch(fresh);
+        let fresh_until = read_at + self.freshness_timeout;
+        self.proxy.refresh_gate(fresh_until);
         let local = self.local_copy();
-        if let Some(reads) = &mut self.reads {
-            reads.turn(fresh, local, &self.proxy);
+        if let Some(read_endpoint) = &mut self.read_endpoint {
+            read_endpoint.tick(fresh_until, local, &self.proxy);
         }
-        self.open_local();
-        if self.stopping.says_why(Instant::now()) {
-            let change = self.core.view().change;
+        self.allow_stale_reads_once_synced();
+        if self.shutdown.should_log_delay(Instant::now()) {
+            let change = self.election.status().activity;
             if !change.is_empty() {
                 tracing::info!(
                     event = "stop_delayed",
@@ -209,156 +211,187 @@ impl Node {
                 );
             }
         }
-        self.show();
+        self.publish_status();
     }
 
     /// The copy that the read endpoint serves.
-    fn local_copy(&self) -> Option<Local> {
-        let answered = self.core.answered().map(|at| self.origin + Duration::from_micros(at.0));
-        Local::of(self.core.copy(), answered)
+    fn local_copy(&self) -> Option<LocalCopyState> {
+        let answered_at = self
+            .election
+            .redis_answered_at()
+            .map(|at| self.clock_origin + Duration::from_micros(at.0));
+        LocalCopyState::new(self.election.local_copy(), answered_at)
     }
 
     /// Lets the local Redis serve data without a master once its copy was in sync.
-    fn open_local(&mut self) {
-        let (copy, _) = self.core.copy();
-        let current = copy.filter(|copy| copy.current).map(|copy| copy.passport.run_id);
-        if current.is_some() && current != self.current_run {
-            self.current_run = current;
+    fn allow_stale_reads_once_synced(&mut self) {
+        let (copy, _) = self.election.local_copy();
+        let synced_run_id = copy.filter(|copy| copy.in_sync).map(|copy| copy.info.run_id);
+        if synced_run_id.is_some() && synced_run_id != self.synced_run_id {
+            self.synced_run_id = synced_run_id;
             self.redis.serve_stale();
         }
     }
 
     /// An endpoint has started to use this route.
-    fn confirmed(&mut self, endpoint: Endpoint, id: u64) {
-        if let Some(id) = self.confirms.take(endpoint, id) {
-            self.take(Input::Routed { id });
+    fn handle_route_applied(&mut self, endpoint: ClientEndpoint, id: u64) {
+        if let Some(id) = self.route_acks.record(endpoint, id) {
+            self.handle_input(Input::RouteConfirmed { id });
         }
     }
 
-    fn take(&mut self, input: Input) {
-        let mut out = std::mem::take(&mut self.out);
-        let clocks = clocks(self.origin);
-        self.core.handle(clocks, input, &mut out);
-        out.drain(..).for_each(|action| self.execute(action));
-        self.out = out;
-        if let (Some(direct), (Some(copy), _)) = (&mut self.direct, self.core.copy()) {
-            direct.look(copy.passport.role);
+    fn handle_input(&mut self, input: Input) {
+        let mut actions = std::mem::take(&mut self.actions);
+        let clocks = read_clocks(self.clock_origin);
+        self.election.handle(clocks, input, &mut actions);
+        actions.drain(..).for_each(|action| self.execute(action));
+        self.actions = actions;
+        if let (Some(direct_clients), (Some(copy), _)) =
+            (&mut self.direct_clients, self.election.local_copy())
+        {
+            direct_clients.handle_role(copy.info.role);
         }
-        let events = self.core.take_events();
+        let events = self.election.take_events();
         if !events.is_empty() {
-            self.journal.write(events, &self.core.view(), clocks.now);
-            self.status_at = self.origin;
+            self.journal.record_events(events, &self.election.status(), clocks.now);
+            self.status_published_at = self.clock_origin;
         }
-        if std::mem::take(&mut self.route_due)
+        if std::mem::take(&mut self.route_changed)
             && let Some(announcer) = &mut self.announcer
         {
-            announcer.publish(&self.core.view());
+            announcer.publish(&self.election.status());
         }
     }
 
-    fn told_to_stop(&mut self) {
-        if self.stopping.told() > 1 {
+    fn handle_stop_signal(&mut self) {
+        if self.shutdown.record_signal() > 1 {
             tracing::warn!(event = "stop_forced", "second stop signal: stopping at once");
         }
-        self.take(Input::Stop);
+        self.handle_input(Input::Stop);
     }
 
     /// Whether the process may end. Disconnects the clients when it is time.
-    fn may_end(&mut self) -> bool {
-        let readers = self.reads.as_ref().map_or(0, |reads| reads.counters().clients);
+    fn poll_shutdown(&mut self) -> bool {
+        let readers =
+            self.read_endpoint.as_ref().map_or(0, |read_endpoint| read_endpoint.counters().clients);
         let clients = self.proxy.counters().clients + readers;
-        let phase = self.stopping.phase(Instant::now(), clients);
-        if matches!(phase, Phase::Drain | Phase::End) {
-            self.reads.iter().for_each(Reads::drain);
+        let phase = self.shutdown.phase(Instant::now(), clients);
+        if matches!(phase, ShutdownPhase::Drain | ShutdownPhase::Exit) {
+            self.read_endpoint.iter().for_each(ReadEndpoint::drain);
             self.proxy.stop_accepting();
             self.proxy.drain();
         }
         // If this process was suspended, the election takes its turn first.
-        phase == Phase::End
-            && (self.stopping.is_forced() || (!self.is_due() && self.core.may_end()))
+        phase == ShutdownPhase::Exit
+            && (self.shutdown.is_forced() || (!self.is_tick_due() && self.election.confirm_exit()))
     }
 
-    fn show(&mut self) {
-        if self.status_at.elapsed() < SHOW_EVERY && self.status_at != self.origin {
+    fn publish_status(&mut self) {
+        if self.status_published_at.elapsed() < STATUS_INTERVAL
+            && self.status_published_at != self.clock_origin
+        {
             return;
         }
-        let view = self.core.view();
-        self.status_at = Instant::now();
-        self.review_route(&view);
+        let view = self.election.status();
+        self.status_published_at = Instant::now();
+        self.reevaluate_route(&view);
         if let Some(announcer) = &mut self.announcer {
             announcer.publish(&view);
         }
-        let facts = Arc::new(self.redis.facts().borrow().clone());
-        self.make_room(&view, &facts);
-        let successors = successors::of(&view, self.local);
-        self.redis.successors(&successors);
-        self.routes.successors(&successors);
-        self.proxy.successors(successors);
-        self.proxy.mixed(view.by_offset);
-        let sources = show::Sources {
-            view: View { route: self.standby.in_force(view.route), ..view },
-            facts: &facts,
-            access: self.redis.access().problems(SystemTime::now()),
-            proxy: self.proxy.counters(),
-            reads: self.reads.as_ref().map(|reads| (reads.counters(), reads.is_local())),
-            dns: self.discovery.last(),
+        let redis_status = Arc::new(self.redis.status().borrow().clone());
+        self.update_client_limits(&view, &redis_status);
+        let successors = successors::find_successors(&view, self.local_redis);
+        self.redis.set_successors(&successors);
+        self.route_publisher.set_successors(&successors);
+        self.proxy.set_successors(successors);
+        self.proxy.set_has_legacy_node(view.ranks_by_offset);
+        let sources = show::StatusSources {
+            view: ElectionStatus { route: self.standby.effective_route(view.route), ..view },
+            redis: &redis_status,
+            access_problems: self.redis.access().problems(SystemTime::now()),
+            write_counters: self.proxy.counters(),
+            reads: self
+                .read_endpoint
+                .as_ref()
+                .map(|read_endpoint| (read_endpoint.counters(), read_endpoint.is_local())),
+            dns: self.discovery.service_states(),
             journal: &self.journal,
-            refused: self.peers.refused(),
-            secret: self.keyring.problem(),
-            current_run: self.current_run,
+            refused_peers: self.peers.rejected_addresses(),
+            secret_problem: self.keyring.problem(),
+            synced_run_id: self.synced_run_id,
             backup: self.backups.report(),
-            import: self.imports.problem(),
-            standby: self.standby.of().map(|of| self.copying.status(of)),
-            behind: self.standby.of().and_then(|_| self.copying.reason()),
-            first: self.first.shown(),
-            other_backups: self.first.problem(),
-            confirmed_in: self.markers.as_ref().and_then(Markers::took),
+            import_problem: self.imports.problem(),
+            standby: self
+                .standby
+                .primary_site()
+                .map(|primary_site| self.standby_importer.status(primary_site)),
+            standby_lag_reason: self
+                .standby
+                .primary_site()
+                .and_then(|_| self.standby_importer.lag_reason()),
+            initial_restore: self.initial_restore.status(),
+            restore_problem: self.initial_restore.problem(),
+            confirm_latency: self.markers.as_ref().and_then(MarkerService::confirm_latency),
         };
-        self.meter.read(&sources, self.peers.counters(), self.redis.access().ages());
-        let troubles = self.shown.troubles(&sources);
-        let mut status = self.shown.status(sources, troubles);
-        self.waits.note(&mut status);
-        self.history.note(&status, self.status_at);
-        self.status.send_replace(Arc::new(status));
-        self.core.tell(troubles);
+        self.metrics.publish(&sources, self.peers.counters(), self.redis.access().metrics());
+        let problems = self.status_builder.node_problems(&sources);
+        let mut status = self.status_builder.build(sources, problems);
+        self.sync_waits.update(&mut status);
+        self.history.record(&status, self.status_published_at);
+        self.status_tx.send_replace(Arc::new(status));
+        self.election.set_problems(problems);
     }
 
     /// Limits the clients so that 64 connections of the master and of the local Redis stay free for other programs
     /// (docs/endpoints.md, limits).
-    fn make_room(&mut self, view: &View, facts: &Facts) {
-        let run = view.route.run_id();
-        let mut crowds = [facts.crowd, facts.master_crowd].into_iter().flatten();
-        let crowd = crowds.find(|crowd| Some(crowd.run_id) == run);
-        self.routes.free(crowd.map(|crowd| room::free(&crowd)));
-        let hives = 1 + view.peers.iter().filter(|peer| peer.reachable).count() as u64;
-        let local = self.reads.as_ref().is_some_and(Reads::is_at_master);
+    fn update_client_limits(&mut self, view: &ElectionStatus, redis_status: &LocalRedisStatus) {
+        let run_id = view.route.run_id();
+        let mut known_counts =
+            [redis_status.client_counts, redis_status.master_client_counts].into_iter().flatten();
+        let client_counts = known_counts.find(|client_counts| Some(client_counts.run_id) == run_id);
+        self.route_publisher.set_free_connections(
+            client_counts.map(|client_counts| room::free_connections(&client_counts)),
+        );
+        let node_count = 1 + view.peers.iter().filter(|peer| peer.reachable).count() as u64;
+        let reads_use_master = self.read_endpoint.as_ref().is_some_and(ReadEndpoint::is_at_master);
         // Then both endpoints of this node lead to the same Redis.
-        let share = Share { crowd, among: if local { 2 * hives } else { hives } };
-        let here = Present::of(&self.proxy.counters());
-        self.proxy.limit(self.room.limit(Instant::now(), here, share));
-        if let Some(reads) = &mut self.reads {
-            reads.make_room(if local { share } else { Share { crowd: facts.crowd, among: 1 } });
+        let shared = SharedConnections {
+            client_counts,
+            proxy_count: if reads_use_master { 2 * node_count } else { node_count },
+        };
+        let proxy_clients = ProxyClients::from_counters(&self.proxy.counters());
+        self.proxy.set_client_limit(self.budget.update_limit(
+            Instant::now(),
+            proxy_clients,
+            shared,
+        ));
+        if let Some(read_endpoint) = &mut self.read_endpoint {
+            read_endpoint.update_client_limit(if reads_use_master {
+                shared
+            } else {
+                SharedConnections { client_counts: redis_status.client_counts, proxy_count: 1 }
+            });
         }
     }
 
-    async fn end(&mut self) {
-        self.reads.iter().for_each(Reads::shutdown);
+    async fn shut_down(&mut self) {
+        self.read_endpoint.iter().for_each(ReadEndpoint::shutdown);
         self.proxy.shutdown();
         self.peers.shutdown().await;
         tracing::info!(event = "stopped", "stopped");
     }
 }
 
-fn clocks(origin: Instant) -> Clocks {
+fn read_clocks(origin: Instant) -> Clocks {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Clocks {
         now: Time(origin.elapsed().as_micros() as u64),
-        boot: Time(boot_time()),
-        wall: Wall(wall.as_millis() as u64),
+        boot: Time(boot_time_us()),
+        wall: WallTime(wall.as_millis() as u64),
     }
 }
 
 /// Whether the route names a master for clients, perhaps after a planned change.
-fn is_open(route: &Route) -> bool {
+fn has_master(route: &Route) -> bool {
     matches!(route, Route::Forward { .. } | Route::Held { .. })
 }

@@ -7,93 +7,102 @@
 
 use std::time::{Duration, Instant};
 
-use hive_election::{Epoch, Keep, RedisAddr, RedisOrder, Route, Time};
-use hive_proxy::{Counters, Proxy, ProxyError};
+use hive_election::{Epoch, MovePolicy, RedisAddr, RedisOrder, Route, Time};
+use hive_proxy::{Proxy, ProxyCounters, ProxyError};
 
-use super::judge::{Judge, Local, Place};
-use super::room::{Present, Room, Share};
-use crate::node::timing::{BATCH_EVERY, READ_GRACE};
+use super::judge::{LocalCopyState, ReadTarget, ReadTargetSelector};
+use super::room::{ConnectionBudget, ProxyClients, SharedConnections};
+use crate::node::timing::{READ_GRACE, READER_RETURN_INTERVAL};
 
 /// The proxy of the read endpoint, and its current target.
-pub(super) struct Reads {
+pub(super) struct ReadEndpoint {
     proxy: Proxy,
-    local: RedisAddr,
-    judge: Judge,
+    local_redis: RedisAddr,
+    selector: ReadTargetSelector,
     /// The route and the lease of the write endpoint.
-    write: Route,
+    write_route: Route,
     lease: Option<Time>,
     /// The current target.
-    place: Place,
+    target: ReadTarget,
     route: Route,
     epoch: Epoch,
-    next_batch: Instant,
-    room: Room,
+    next_batch_at: Instant,
+    budget: ConnectionBudget,
 }
 
-impl Reads {
+impl ReadEndpoint {
     /// `local` is the address of the local Redis in the routes of the hive.
-    pub fn new(proxy: Proxy, local: RedisAddr, peer_timeout: Duration) -> Reads {
-        Reads {
+    pub fn new(proxy: Proxy, local_redis: RedisAddr, peer_timeout: Duration) -> ReadEndpoint {
+        ReadEndpoint {
             proxy,
-            local,
-            judge: Judge::new(peer_timeout + READ_GRACE),
-            write: Route::Hold,
+            local_redis,
+            selector: ReadTargetSelector::new(peer_timeout + READ_GRACE),
+            write_route: Route::Hold,
             lease: None,
-            place: Place::Away,
+            target: ReadTarget::WriteEndpoint,
             route: Route::Hold,
             epoch: Epoch::default(),
-            next_batch: Instant::now(),
-            room: Room::default(),
+            next_batch_at: Instant::now(),
+            budget: ConnectionBudget::default(),
         }
     }
 
     /// The write endpoint has a new route. It is confirmed with `id`.
-    pub fn routed(&mut self, id: u64, route: &Route, local: Option<Local>) {
-        self.write = route.clone();
+    pub fn handle_route(&mut self, id: u64, route: &Route, local_copy: Option<LocalCopyState>) {
+        self.write_route = route.clone();
         if let Route::Forward { epoch, .. } | Route::Held { epoch, .. } = route {
             self.epoch = self.epoch.max(*epoch);
         }
-        self.look(Some(id), local);
+        self.update_target(Some(id), local_copy);
     }
 
     /// The write endpoint has a new lease.
-    pub fn leased(&mut self, until: Option<Time>) {
+    pub fn handle_lease(&mut self, until: Option<Time>) {
         self.lease = until;
-        if self.place != Place::Copy {
-            self.proxy.lease(until);
+        if self.target != ReadTarget::LocalReplica {
+            self.proxy.set_lease(until);
         }
     }
 
     /// The local Redis is about to receive this order.
-    pub fn ordered(&mut self, order: &RedisOrder, local: Option<Local>) {
+    pub fn handle_order(&mut self, order: &RedisOrder, local_copy: Option<LocalCopyState>) {
         match order {
-            RedisOrder::Promote { .. } => self.judge.promoted(true),
-            RedisOrder::Park | RedisOrder::Follow(_) => self.judge.promoted(false),
+            RedisOrder::Promote { .. } => self.selector.set_promoting(true),
+            RedisOrder::Detach | RedisOrder::Follow(_) => self.selector.set_promoting(false),
             _ => return,
         }
-        self.look(None, local);
+        self.update_target(None, local_copy);
     }
 
-    /// Updates the target. Data is forwarded until `fresh` ([`Proxy::touch`]). `write` has the redirected readers.
-    pub fn turn(&mut self, fresh: Time, local: Option<Local>, write: &Proxy) {
-        self.look(None, local);
-        self.proxy.touch(fresh);
+    /// Updates the target. Data is forwarded until `fresh` ([`Proxy::refresh_gate`]). `write` has the redirected readers.
+    pub fn tick(
+        &mut self,
+        fresh_until: Time,
+        local_copy: Option<LocalCopyState>,
+        write_proxy: &Proxy,
+    ) {
+        self.update_target(None, local_copy);
+        self.proxy.refresh_gate(fresh_until);
         let now = Instant::now();
-        if self.place != Place::Copy || now < self.next_batch {
+        if self.target != ReadTarget::LocalReplica || now < self.next_batch_at {
             return;
         }
-        if let Some(one_in) = self.judge.send_home(now)
-            && write.counters().visitors > 0
+        if let Some(one_in) = self.selector.reader_return_odds(now)
+            && write_proxy.counters().redirected_readers > 0
         {
-            self.next_batch = now + BATCH_EVERY;
-            write.send_home(one_in);
+            self.next_batch_at = now + READER_RETURN_INTERVAL;
+            write_proxy.evict_redirected_readers(one_in);
         }
     }
 
     /// Limits the clients so that some connections of the local Redis stay free.
-    pub fn make_room(&mut self, share: Share) {
-        let here = Present::of(&self.proxy.counters());
-        self.proxy.limit(self.room.limit(Instant::now(), here, share));
+    pub fn update_client_limit(&mut self, shared: SharedConnections) {
+        let proxy_clients = ProxyClients::from_counters(&self.proxy.counters());
+        self.proxy.set_client_limit(self.budget.update_limit(
+            Instant::now(),
+            proxy_clients,
+            shared,
+        ));
     }
 
     /// Whether new clients use the local Redis.
@@ -103,11 +112,11 @@ impl Reads {
 
     /// Whether the local Redis is the master of the write endpoint.
     pub fn is_at_master(&self) -> bool {
-        self.place == Place::Master
+        self.target == ReadTarget::LocalMaster
     }
 
     /// The current counters, without redirected readers.
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> ProxyCounters {
         self.proxy.counters()
     }
 
@@ -132,41 +141,42 @@ impl Reads {
     }
 
     /// Updates the target. `id`: the route of the write endpoint that this confirms, if there is a new one.
-    fn look(&mut self, id: Option<u64>, local: Option<Local>) {
-        let place = self.judge.judge(Instant::now(), local, &self.write);
-        let here = local.map(|local| (self.epoch, self.local, local.run_id));
-        let route = match (place, here) {
-            (Place::Master, _) => self.write.clone(),
+    fn update_target(&mut self, id: Option<u64>, local_copy: Option<LocalCopyState>) {
+        let target = self.selector.select(Instant::now(), local_copy, &self.write_route);
+        let local_target =
+            local_copy.map(|local_copy| (self.epoch, self.local_redis, local_copy.run_id));
+        let route = match (target, local_target) {
+            (ReadTarget::LocalMaster, _) => self.write_route.clone(),
             // The write endpoint refuses them with the reason.
-            _ if matches!(self.write, Route::Refuse { .. }) => Route::Hold,
-            (Place::Copy, Some((epoch, master, run_id))) => {
+            _ if matches!(self.write_route, Route::Refuse { .. }) => Route::Hold,
+            (ReadTarget::LocalReplica, Some((epoch, master, run_id))) => {
                 Route::Forward { epoch, master, run_id }
             }
-            (Place::Waiting, Some((epoch, master, run_id))) => {
+            (ReadTarget::Held, Some((epoch, master, run_id))) => {
                 Route::Held { epoch, master, run_id }
             }
             _ => Route::Hold,
         };
-        if (place == Place::Away) != (self.place == Place::Away) {
+        if (target == ReadTarget::WriteEndpoint) != (self.target == ReadTarget::WriteEndpoint) {
             tracing::info!(
                 event = "reads_moved",
-                from = place.text(),
+                from = target.description(),
                 "the read endpoint has a new source"
             );
-        } else if place != self.place {
-            tracing::debug!(from = place.text(), "the read endpoint has a new source");
+        } else if target != self.target {
+            tracing::debug!(from = target.description(), "the read endpoint has a new source");
         }
-        self.place = place;
-        if place != Place::Copy {
-            self.proxy.lease(self.lease);
+        self.target = target;
+        if target != ReadTarget::LocalReplica {
+            self.proxy.set_lease(self.lease);
         }
         if route != self.route || id.is_some() {
             self.route = route.clone();
             // The numbers of routes begin with 1, so 0 confirms none.
-            self.proxy.route(id.unwrap_or(0), route, Keep::None);
+            self.proxy.set_route(id.unwrap_or(0), route, MovePolicy::None);
         }
-        if place == Place::Copy {
-            self.proxy.lease(None);
+        if target == ReadTarget::LocalReplica {
+            self.proxy.set_lease(None);
         }
     }
 }

@@ -5,37 +5,37 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hive_config::Config;
-use hive_dataset::backup::Report;
-use hive_discovery::{Outcome, ServiceState};
+use hive_dataset::backup::BackupReport;
+use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
-    Copy, CopyState, Incarnation, NodeId, NodeRole, PeerView, RedisRole, Route, RunId, Troubles,
-    View,
+    CopyState, DataCopy, ElectionStatus, Incarnation, NodeId, NodeProblems, NodeRole, PeerState,
+    RedisRole, Route, RunId,
 };
-use hive_proxy::Counters;
-use hive_redis::{Facts, Memory};
-use hive_status::names::{Directory, Names};
-use hive_status::problem::{Problem, by_cause};
+use hive_proxy::ProxyCounters;
+use hive_redis::{LocalRedisStatus, MemoryInfo};
+use hive_status::names::{NodeDirectory, NodeNames};
+use hive_status::problem::{Problem, sort_by_cause};
 use hive_status::{
-    Diagnosis, DnsStatus, FirstBackup, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus,
-    ReadStatus, Readiness, RedisStatus, Role, RouteKind, StandbyStatus, Status, SyncStatus, now,
-    timestamp,
+    Diagnosis, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus, ReadEndpointStatus,
+    Readiness, RedisStatus, ReportedRole, RestoreFromStatus, RouteKind, StandbyStatus, Status,
+    SyncReplicasStatus, format_timestamp, timestamp_now,
 };
 
-use super::journal::{Journal, socket};
-use super::problems::{Needed, has_seen_all_replaced, is_stopping, problems};
+use super::journal::{JournalRecorder, redis_socket_addr};
+use super::problems::{HiveRequirements, find_problems, has_seen_all_replaced, is_stopping};
 use super::troubles;
 
 /// Number of transitions in a status, which should stay small.
-const TRANSITIONS: usize = 32;
+const MAX_STATUS_TRANSITIONS: usize = 32;
 
 /// Values that never change, and since when there has been no route.
-pub(super) struct Shown {
+pub(super) struct StatusBuilder {
     pub(super) me: NodeId,
     incarnation: Incarnation,
-    name: String,
-    service: bool,
+    hive_name: String,
+    uses_dns: bool,
     pub(super) quorum: u32,
-    pub(super) names: Names,
+    pub(super) names: NodeNames,
     /// The names of all members.
     members: Vec<String>,
     priority: u32,
@@ -45,53 +45,58 @@ pub(super) struct Shown {
     /// `--redis-memory-limit` in bytes; 0 if not set.
     memory_limit: u64,
     /// Other machines can reach the peer port without a secret.
-    pub(super) open: bool,
-    routeless_since: Option<Instant>,
-    routed_once: bool,
+    pub(super) is_unprotected: bool,
+    no_route_since: Option<Instant>,
+    had_route: bool,
 }
 
 /// The data for a status.
-pub(super) struct Sources<'a> {
-    pub view: View,
-    pub facts: &'a Arc<Facts>,
+pub(super) struct StatusSources<'a> {
+    pub view: ElectionStatus,
+    pub redis: &'a Arc<LocalRedisStatus>,
     /// Problems with passwords and certificates for Redis.
-    pub access: Vec<Problem>,
-    pub proxy: Counters,
+    pub access_problems: Vec<Problem>,
+    pub write_counters: ProxyCounters,
     /// The counters of the read endpoint, and whether new clients are connected to the local Redis.
-    pub reads: Option<(Counters, bool)>,
+    pub reads: Option<(ProxyCounters, bool)>,
     pub dns: Vec<ServiceState>,
-    pub journal: &'a Journal,
+    pub journal: &'a JournalRecorder,
     /// Addresses that answer but are not accepted as nodes, with the reason.
-    pub refused: Vec<(IpAddr, String)>,
+    pub refused_peers: Vec<(IpAddr, String)>,
     /// Why the current content of the secret file is not used.
-    pub secret: Option<Problem>,
-    pub current_run: Option<RunId>,
-    pub backup: Report,
+    pub secret_problem: Option<Problem>,
+    pub synced_run_id: Option<RunId>,
+    pub backup: BackupReport,
     /// What is wrong after an import.
-    pub import: Option<Problem>,
+    pub import_problem: Option<Problem>,
     /// What this node has for an empty hive.
-    pub first: Option<FirstBackup>,
+    pub initial_restore: Option<RestoreFromStatus>,
     /// Why it does not begin with that.
-    pub other_backups: Option<Problem>,
+    pub restore_problem: Option<Problem>,
     /// The site that this hive copies, until it is promoted.
     pub standby: Option<StandbyStatus>,
     /// Why this node does not copy it, or its copy is not current.
-    pub behind: Option<String>,
+    pub standby_lag_reason: Option<String>,
     /// How long the newest marker took to be confirmed.
-    pub confirmed_in: Option<Duration>,
+    pub confirm_latency: Option<Duration>,
 }
 
-impl Shown {
-    pub fn new(me: NodeId, incarnation: Incarnation, name: String, config: &Config) -> Shown {
-        let service = !config.services.is_empty();
-        let routeless_since = Some(Instant::now());
-        Shown {
+impl StatusBuilder {
+    pub fn new(
+        me: NodeId,
+        incarnation: Incarnation,
+        hive_name: String,
+        config: &Config,
+    ) -> StatusBuilder {
+        let uses_dns = !config.services.is_empty();
+        let no_route_since = Some(Instant::now());
+        StatusBuilder {
             me,
             incarnation,
-            name,
-            service,
+            hive_name,
+            uses_dns,
             quorum: config.quorum,
-            names: Names {
+            names: NodeNames {
                 member: config.member_name.clone(),
                 pod: config.place.pod.clone(),
                 machine: config.place.machine.clone(),
@@ -101,31 +106,31 @@ impl Shown {
             sync_reads: config.sync_reads,
             redis: (!config.witness).then(|| SocketAddr::new(me.ip, config.redis.port())),
             memory_limit: config.redis_memory_limit,
-            open: config.is_open(),
-            routeless_since,
-            routed_once: false,
+            is_unprotected: config.is_open(),
+            no_route_since,
+            had_route: false,
         }
     }
 
     /// Records a new route.
-    pub fn routed(&mut self, route: &Route) {
-        if super::is_open(route) {
-            (self.routeless_since, self.routed_once) = (None, true);
+    pub fn record_route(&mut self, route: &Route) {
+        if super::has_master(route) {
+            (self.no_route_since, self.had_route) = (None, true);
         } else {
-            self.routeless_since.get_or_insert_with(Instant::now);
+            self.no_route_since.get_or_insert_with(Instant::now);
         }
     }
 
     /// The status before the first turn of the main loop.
-    pub fn first(&self) -> Status {
+    pub fn initial_status(&self) -> Status {
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            at: now(),
+            at: timestamp_now(),
             node: self.me.ip,
             names: self.names.clone(),
-            name: self.name.clone(),
+            name: self.hive_name.clone(),
             incarnation: format!("{:016x}", self.incarnation.0),
-            role: Role::Starting,
+            role: ReportedRole::Starting,
             epoch: 0,
             election_timestamp: 0,
             leader: None,
@@ -160,62 +165,66 @@ impl Shown {
     }
 
     /// The problems that this node reports to the others.
-    pub fn troubles(&self, from: &Sources<'_>) -> Troubles {
-        let replaced = has_seen_all_replaced(&from.view, self.needed());
-        troubles::own(from, self.open, self.memory_limit).with_all_replaced(replaced)
+    pub fn node_problems(&self, sources: &StatusSources<'_>) -> NodeProblems {
+        let all_replaced = has_seen_all_replaced(&sources.view, self.requirements());
+        troubles::detect_node_problems(sources, self.is_unprotected, self.memory_limit)
+            .with_all_replaced(all_replaced)
     }
 
     /// Which nodes the hive needs.
-    pub fn needed(&self) -> Needed {
-        Needed { quorum: self.quorum, members: self.members.len() }
+    pub fn requirements(&self) -> HiveRequirements {
+        HiveRequirements { quorum: self.quorum, members: self.members.len() }
     }
 
     /// The current status. `troubles` are the problems of this node.
-    pub fn status(&self, from: Sources<'_>, troubles: Troubles) -> Status {
-        let view = &from.view;
+    pub fn build(&self, sources: StatusSources<'_>, own_problems: NodeProblems) -> Status {
+        let view = &sources.view;
         let leadership = view.leadership;
-        let found = by_cause(problems(&from, self, troubles));
+        let problems = sort_by_cause(find_problems(&sources, self, own_problems));
         let peers: Vec<_> = view.peers.iter().map(|peer| peer_status(view, peer)).collect();
         let others = peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
-        let directory = Directory::new(others.chain([(self.me.ip, &self.names)]));
-        let diagnosis: Vec<_> = found
+        let directory = NodeDirectory::new(others.chain([(self.me.ip, &self.names)]));
+        let diagnosis: Vec<_> = problems
             .iter()
-            .map(|it| Diagnosis { text: directory.told(&it.problem), ..Diagnosis::from(it) })
+            .map(|it| Diagnosis {
+                text: directory.insert_names(&it.problem),
+                ..Diagnosis::from(it)
+            })
             .collect();
-        let memory = memory(from.facts, self.memory_limit);
-        let redis = RedisStatus { addr: self.redis, memory, ..own_redis(view) };
-        let run = view.copy.map(|copy| copy.passport.run_id);
-        let routeless_ms = match self.routeless_since {
+        let memory = memory_status(sources.redis, self.memory_limit);
+        let redis = RedisStatus { addr: self.redis, memory, ..local_redis_status(view) };
+        let run_id = view.copy.map(|copy| copy.info.run_id);
+        let routeless_ms = match self.no_route_since {
             None => Some(0),
-            Some(since) if self.routed_once => Some(since.elapsed().as_millis() as u64),
+            Some(since) if self.had_route => Some(since.elapsed().as_millis() as u64),
             Some(_) => None,
         };
         Status {
             role: match view.role {
-                _ if view.stopping => Role::Draining,
-                _ if view.witness => Role::Witness,
-                other => role(other),
+                _ if view.stopping => ReportedRole::Draining,
+                _ if view.witness => ReportedRole::Witness,
+                other => status_role(other),
             },
             epoch: view.epoch.0,
             election_timestamp: view.election_timestamp.0,
             leader: leadership.map(|leadership| leadership.leader.ip),
-            master: leadership.map(|leadership| socket(leadership.master.addr)),
+            master: leadership.map(|leadership| redis_socket_addr(leadership.master.addr)),
             paused: view.paused,
-            pause_ends: view.pause_ends.map(|ends| timestamp(ends.0)),
-            change: directory.told(&view.change),
-            lease_ms: view.lease.map(|left| left.as_millis() as u64),
+            pause_ends: view.pause_ends_at.map(|ends_at| format_timestamp(ends_at.0)),
+            change: directory.insert_names(&view.activity),
+            lease_ms: view.lease.map(|remaining| remaining.as_millis() as u64),
             members: view.members.as_ref().map(|members| MembersStatus {
                 name: self.names.member.clone(),
                 listed: self.members.clone(),
                 counted: members.counted,
                 in_force: members.in_force,
             }),
-            sync: view.sync.map(|sync| SyncStatus {
+            sync: view.sync.map(|sync| SyncReplicasStatus {
                 replicas: sync.replicas,
-                needed: sync.needed,
+                needed: sync.required_copies,
                 confirming: sync.confirming,
                 in_force: sync.in_force,
-                confirm_us: from.confirmed_in.map(|took| took.as_micros() as u64),
+                confirm_us: sources.confirm_latency.map(|took| took.as_micros() as u64),
                 reads: self.sync_reads,
                 last_wait: None,
             }),
@@ -226,106 +235,111 @@ impl Shown {
             },
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
-            troubles: words(troubles),
-            backup: from.backup.status(),
-            restore_from: from.first,
-            standby: from.standby,
+            troubles: problem_names(own_problems),
+            backup: sources.backup.status(),
+            restore_from: sources.initial_restore,
+            standby: sources.standby,
             redis,
             peers,
-            proxy: proxy_status(&from.proxy, from.reads),
-            dns: self.service.then(|| dns_status(&from.dns)),
-            transitions: from.journal.last(TRANSITIONS),
+            proxy: proxy_status(&sources.write_counters, sources.reads),
+            dns: self.uses_dns.then(|| dns_status(&sources.dns)),
+            transitions: sources.journal.last_entries(MAX_STATUS_TRANSITIONS),
             readiness: Readiness {
                 routeless_ms,
-                was_current: view.witness || (run.is_some() && run == from.current_run),
+                was_current: view.witness || (run_id.is_some() && run_id == sources.synced_run_id),
                 draining: view.stopping,
-                usable: view.of_use,
+                usable: view.is_usable,
             },
-            ..self.first()
+            ..self.initial_status()
         }
     }
 }
 
-fn role(role: NodeRole) -> Role {
+fn status_role(role: NodeRole) -> ReportedRole {
     match role {
-        NodeRole::Starting => Role::Starting,
-        NodeRole::Follower => Role::Follower,
-        NodeRole::Candidate => Role::Candidate,
-        NodeRole::Leader => Role::Leader,
+        NodeRole::Starting => ReportedRole::Starting,
+        NodeRole::Follower => ReportedRole::Follower,
+        NodeRole::Candidate => ReportedRole::Candidate,
+        NodeRole::Leader => ReportedRole::Leader,
     }
 }
 
 /// Clients of the read endpoint do not count as clients of the write endpoint, even if its threads
 /// serve them.
-fn proxy_status(write: &Counters, reads: Option<(Counters, bool)>) -> ProxyStatus {
-    let visitors = write.visitors;
-    let both = |of: fn(&Counters) -> u64| of(write) + reads.as_ref().map_or(0, |it| of(&it.0));
+fn proxy_status(write: &ProxyCounters, reads: Option<(ProxyCounters, bool)>) -> ProxyStatus {
+    let redirected_readers = write.redirected_readers;
+    let total = |field: fn(&ProxyCounters) -> u64| {
+        field(write) + reads.as_ref().map_or(0, |it| field(&it.0))
+    };
     ProxyStatus {
-        requests: both(|counters| counters.answered_total),
-        bytes_up: both(|counters| counters.bytes_up),
-        bytes_down: both(|counters| counters.bytes_down),
-        clients: write.clients.saturating_sub(visitors),
+        requests: total(|counters| counters.answered_total),
+        bytes_up: total(|counters| counters.bytes_up),
+        bytes_down: total(|counters| counters.bytes_down),
+        clients: write.clients.saturating_sub(redirected_readers),
         held: write.held,
         migrated: write.moved_total,
-        read: reads.map(|(here, local)| ReadStatus { clients: here.clients + visitors, local }),
+        read: reads.map(|(counters, local)| ReadEndpointStatus {
+            clients: counters.clients + redirected_readers,
+            local,
+        }),
     }
 }
 
-fn own_redis(view: &View) -> RedisStatus {
+fn local_redis_status(view: &ElectionStatus) -> RedisStatus {
     view.copy
-        .map_or_else(RedisStatus::default, |copy| redis_status(view, &copy, view.redis_answers))
+        .map_or_else(RedisStatus::default, |copy| redis_status(view, &copy, view.redis_responsive))
 }
 
 /// The Redis of a node, from the node's own report.
-fn redis_status(view: &View, copy: &Copy, up: bool) -> RedisStatus {
-    let passport = copy.passport;
-    let master = passport.role == RedisRole::Master;
+fn redis_status(view: &ElectionStatus, copy: &DataCopy, up: bool) -> RedisStatus {
+    let info = copy.info;
+    let is_master = info.role == RedisRole::Master;
     // Until a new replica has loaded its copy, its offset is 0.
     let complete = copy.state == CopyState::Complete;
     let lag = view.master_offset.filter(|_| complete);
-    let lag = lag.map(|offset| offset.saturating_sub(passport.offset));
+    let lag = lag.map(|offset| offset.saturating_sub(info.offset));
     RedisStatus {
         addr: None,
         up,
-        role: Some(if master {
-            hive_status::RedisRole::Master
+        role: Some(if is_master {
+            hive_status::ReportedRedisRole::Master
         } else {
-            hive_status::RedisRole::Replica
+            hive_status::ReportedRedisRole::Replica
         }),
         state: Some(match copy.state {
-            CopyState::Blank => hive_status::CopyState::Blank,
-            CopyState::Coming => hive_status::CopyState::Coming,
-            CopyState::Complete => hive_status::CopyState::Complete,
+            CopyState::Empty => hive_status::ReportedCopyState::Blank,
+            CopyState::Loading => hive_status::ReportedCopyState::Coming,
+            CopyState::Complete => hive_status::ReportedCopyState::Complete,
         }),
-        version: Some(passport.version.to_string()),
-        run_id: Some(passport.run_id.to_string()),
-        replid: Some(passport.replid.to_string()),
-        offset: passport.offset,
-        imports: passport.takes_file(),
-        keys: passport.keys,
+        version: Some(info.version.to_string()),
+        run_id: Some(info.run_id.to_string()),
+        replid: Some(info.replid.to_string()),
+        offset: info.offset,
+        imports: info.is_loading_from_sidecar(),
+        keys: info.keys,
         restores: copy.term.unwrap_or_default().restores.into(),
-        link_up: passport.link_up,
-        lag_bytes: if master { Some(0) } else { lag },
+        link_up: info.link_up,
+        lag_bytes: if is_master { Some(0) } else { lag },
         complete,
-        current: copy.current,
+        current: copy.in_sync,
         memory: None,
     }
 }
 
-fn memory(facts: &Facts, limit: u64) -> Option<MemoryStatus> {
-    facts.run_id?;
-    let Memory { used, resident, max, system, .. } = facts.memory;
+fn memory_status(redis: &LocalRedisStatus, limit: u64) -> Option<MemoryStatus> {
+    redis.run_id?;
+    let MemoryInfo { used, rss: resident, max, total_system: system, .. } = redis.memory;
     Some(MemoryStatus { used, resident, max, system, limit })
 }
 
-fn peer_status(view: &View, peer: &PeerView) -> PeerStatus {
+fn peer_status(view: &ElectionStatus, peer: &PeerState) -> PeerStatus {
     PeerStatus {
         addr: SocketAddr::new(peer.node.ip, peer.node.port),
-        names: names(peer),
+        names: peer_names(peer),
         role: Some(match peer.role {
-            _ if is_stopping(peer) => Role::Draining,
-            _ if peer.witness => Role::Witness,
-            other => role(other),
+            _ if is_stopping(peer) => ReportedRole::Draining,
+            _ if peer.witness => ReportedRole::Witness,
+            other => status_role(other),
         }),
         epoch: Some(peer.epoch.0),
         last_heard_ms: Some(peer.silent_for.as_millis() as u64),
@@ -335,40 +349,40 @@ fn peer_status(view: &View, peer: &PeerView) -> PeerStatus {
         reachable: peer.reachable,
         listed: peer.listed,
         priority: peer.priority,
-        troubles: words(peer.troubles),
-        backups: peer.troubles.notes().map(|note| note.word().to_owned()).collect(),
+        troubles: problem_names(peer.problems),
+        backups: peer.problems.backup_flags().map(|note| note.as_str().to_owned()).collect(),
         redis: peer.copy.map(|copy| RedisStatus {
-            addr: peer.redis.map(socket),
+            addr: peer.redis.map(redis_socket_addr),
             // Nobody knows how it is now.
-            current: peer.reachable && copy.current,
-            ..redis_status(view, &copy, peer.reachable && peer.redis_answers)
+            current: peer.reachable && copy.in_sync,
+            ..redis_status(view, &copy, peer.reachable && peer.redis_responsive)
         }),
     }
 }
 
 /// What a node reports about its names.
-pub(super) fn names(peer: &PeerView) -> Names {
-    Names {
+pub(super) fn peer_names(peer: &PeerState) -> NodeNames {
+    NodeNames {
         member: peer.membership.name.clone(),
         pod: peer.place.pod.clone(),
         machine: peer.place.machine.clone(),
     }
 }
 
-fn words(troubles: Troubles) -> Vec<String> {
-    troubles.known().map(|trouble| trouble.word().to_owned()).collect()
+fn problem_names(problems: NodeProblems) -> Vec<String> {
+    problems.iter().map(|problem| problem.as_str().to_owned()).collect()
 }
 
 fn dns_status(services: &[ServiceState]) -> DnsStatus {
-    let worst = services.iter().map(|service| match service.outcome {
+    let outcomes = services.iter().map(|service| match service.outcome {
         None => (3, "pending"),
-        Some(Outcome::Failed(_)) => (2, "failed"),
-        Some(Outcome::Partly(_)) => (1, "partly"),
-        Some(Outcome::Complete) => (0, "complete"),
+        Some(LookupOutcome::Failed(_)) => (2, "failed"),
+        Some(LookupOutcome::Partial(_)) => (1, "partly"),
+        Some(LookupOutcome::Complete) => (0, "complete"),
     });
-    let age = services.iter().map(|service| service.at.elapsed().as_millis() as u64).max();
+    let age = services.iter().map(|service| service.updated_at.elapsed().as_millis() as u64).max();
     DnsStatus {
-        outcome: worst.max().map_or("pending", |(_, word)| word).to_owned(),
+        outcome: outcomes.max().map_or("pending", |(_, name)| name).to_owned(),
         age_ms: age.unwrap_or_default(),
         addresses: services.iter().flat_map(|service| service.addresses.clone()).collect(),
     }
@@ -376,18 +390,18 @@ fn dns_status(services: &[ServiceState]) -> DnsStatus {
 
 #[cfg(test)]
 mod tests {
-    use hive_election::examples::{copy, view};
+    use hive_election::examples::{copy, election_status};
 
     use super::*;
 
     #[test]
     fn a_copy_that_is_not_complete_has_no_lag() {
-        let view = View { master_offset: Some(1_500), ..view(2, 2) };
+        let view = ElectionStatus { master_offset: Some(1_500), ..election_status(2, 2) };
         let lag = |state| {
-            let copy = Copy { state, ..copy(1, Some(2)) };
+            let copy = DataCopy { state, ..copy(1, Some(2)) };
             redis_status(&view, &copy, true).lag_bytes
         };
         assert_eq!(lag(CopyState::Complete), Some(500));
-        assert_eq!(lag(CopyState::Coming), None);
+        assert_eq!(lag(CopyState::Loading), None);
     }
 }

@@ -3,44 +3,44 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use hive_app_proxy::routes::api::Upgrades;
+use hive_app_proxy::routes::api::RouteEndpoint;
 use hive_app_proxy::traffic::start_lists;
 use hive_config::Config;
-use hive_dataset::backup::Backups;
-use hive_dataset::import::{Imports, Neighbours};
-use hive_dataset::replacing::Replacing;
-use hive_dataset::restore::{First, Restores};
-use hive_dataset::standby::{Copying, Standby};
-use hive_discovery::Search;
-use hive_election::{Core, Incarnation, RedisAddr};
-use hive_http::Pulse;
-use hive_net::Alarm;
+use hive_dataset::backup::BackupService;
+use hive_dataset::import::{ImportService, PeerHttpClient};
+use hive_dataset::replacing::DataReplacer;
+use hive_dataset::restore::{InitialRestore, RestoreService};
+use hive_dataset::standby::{StandbyGate, StandbyImporter};
+use hive_discovery::DnsSearch;
+use hive_election::{Election, Incarnation, RedisAddr};
+use hive_http::Liveness;
+use hive_net::DeadlineTimer;
 use hive_proxy::Proxy;
-use hive_secrets::{Allows, Keyring};
-use hive_status::history::History;
+use hive_secrets::{Keyring, SecretKind};
+use hive_status::history::ChartHistory;
 use hive_status::problem::{Code, Problem};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
-use super::announce::Announcer;
-use super::api::Sources;
-use super::asks::Asks;
-use super::confirms::Confirms;
-use super::direct::Direct;
-use super::figures::Meter;
-use super::journal::Journal;
-use super::markers::Markers;
-use super::reads::Reads;
-use super::room::Room;
-use super::show::Shown;
-use super::stopping::Stopping;
-use super::waits::Waits;
-use super::{INPUTS, Node, clocks, settings};
+use super::announce::SentinelAnnouncer;
+use super::api::HttpSources;
+use super::asks::PendingRequests;
+use super::confirms::RouteAcks;
+use super::direct::DirectClientCloser;
+use super::figures::MetricsCollector;
+use super::journal::JournalRecorder;
+use super::markers::MarkerService;
+use super::reads::ReadEndpoint;
+use super::room::ConnectionBudget;
+use super::show::StatusBuilder;
+use super::stopping::Shutdown;
+use super::waits::SyncWaitTracker;
+use super::{INPUT_QUEUE_SIZE, Node, read_clocks, settings};
 
 /// Length of the queue of requests from the HTTP server.
-const ASKED: usize = 16;
+const ADMIN_QUEUE_SIZE: usize = 16;
 /// Length of the queue of proxies that ask for routes.
-const BESIDE: usize = 256;
+const APP_PROXY_QUEUE_SIZE: usize = 256;
 
 impl Node {
     /// `None` if a signal ends it before it has an address.
@@ -48,85 +48,100 @@ impl Node {
         // First of all: the first process of a container ignores signals that it does not handle.
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
-        let search = Search::system();
+        let search = DnsSearch::system();
         let me = tokio::select! {
-            me = settings::identity(&config, &search) => me?,
+            me = settings::resolve_node_id(&config, &search) => me?,
             _ = terminate.recv() => return Ok(None),
             _ = interrupt.recv() => return Ok(None),
         };
-        let incarnation = Incarnation(hive_net::random());
+        let incarnation = Incarnation(hive_net::random_u64());
         let name = settings::hive_name(&config, &search);
-        let (sender, inputs) = mpsc::channel(INPUTS);
-        let keyring = Keyring::start(config.secrets.clone(), Allows::Everything);
-        let links =
+        let (input_tx, inputs) = mpsc::channel(INPUT_QUEUE_SIZE);
+        let keyring = Keyring::start(config.secrets.clone(), SecretKind::Hive);
+        let peer_settings =
             settings::peer_settings(&config, me, incarnation, name.clone(), keyring.clone());
-        let peers = hive_peer::start(links, sender.clone()).await?;
-        let (routed_in, routed) = mpsc::unbounded_channel();
-        let origin = Instant::now();
-        let (proxy, reads) = settings::start_proxies(&config, origin, &routed_in)?;
-        let readers = reads.as_ref().map(Proxy::lister);
-        let lists = start_lists(proxy.lister(), readers.clone());
-        let local = RedisAddr::new(me.ip, config.redis.port());
-        let reads = reads.map(|read| Reads::new(read, local, config.timing.peer_timeout));
-        let reached = settings::redis_settings(&config, me)?;
+        let peers = hive_peer::start(peer_settings, input_tx.clone()).await?;
+        let (applied_routes_tx, applied_routes) = mpsc::unbounded_channel();
+        let clock_origin = Instant::now();
+        let (proxy, read_endpoint) =
+            settings::start_proxies(&config, clock_origin, &applied_routes_tx)?;
+        let readers = read_endpoint.as_ref().map(Proxy::lister);
+        let client_lists = start_lists(proxy.lister(), readers.clone());
+        let local_redis = RedisAddr::new(me.ip, config.redis.port());
+        let read_endpoint = read_endpoint.map(|read_proxy| {
+            ReadEndpoint::new(read_proxy, local_redis, config.timing.peer_timeout)
+        });
+        let redis_settings = settings::redis_settings(&config, me)?;
         if config.sync_replicas > 0
-            && let Some(why) = hive_redis::refusal(&reached).await
+            && let Some(reason) = hive_redis::check_marker_rights(&redis_settings).await
         {
-            anyhow::bail!("--sync-replicas: {why}");
+            anyhow::bail!("--sync-replicas: {reason}");
         }
-        let redis = hive_redis::start(reached, sender.clone());
-        let markers = (config.sync_replicas > 0)
-            .then(|| Markers::start(me, incarnation, proxy.copies(), redis.publisher()));
-        let resolved = settings::discovery_settings(&config, search, Some(me.ip));
-        let discovery = hive_discovery::start(resolved, sender);
-        let core = Core::new(settings::core_settings(&config, me, incarnation), clocks(origin));
-        let shown = Shown::new(me, incarnation, name.clone(), &config);
-        let pulse = Arc::new(Pulse::default());
-        let (status, shown_now) = watch::channel(Arc::new(shown.first()));
-        let (asked_in, asked) = mpsc::channel(ASKED);
-        let pages = hive_status::journal::Journal::new(format!("{:016x}", incarnation.0));
-        let (meter, measured) = Meter::new(keyring.clone());
-        let history = History::default();
-        let (upgraded, beside) = mpsc::channel(BESIDE);
-        let secrets = Keyring::start(config.client_secrets.clone(), Allows::Routes);
-        let viewers = Keyring::start(config.view_secrets.clone(), Allows::View);
-        let (backups, wanted) =
-            Backups::start(&config, me, &name, redis.copier(), shown_now.clone());
-        let replacing = Replacing {
-            loader: redis.loader(),
-            status: shown_now.clone(),
-            asks: asked_in.clone(),
-            journal: pages.clone(),
-        };
-        let (restores, uploads) = Restores::start(replacing.clone());
-        let dir = config.restore_from.as_deref().filter(|_| !config.witness);
-        let first = First::start(replacing.clone(), dir, &name, config.http_port);
-        let (imports, wishes, imported) = Imports::start(
-            replacing,
-            Neighbours { keyring: keyring.clone(), port: config.http_port },
+        let redis = hive_redis::start(redis_settings, input_tx.clone());
+        let markers = (config.sync_replicas > 0).then(|| {
+            MarkerService::start(me, incarnation, proxy.markers(), redis.marker_publisher())
+        });
+        let discovery_settings = settings::discovery_settings(&config, search, Some(me.ip));
+        let discovery = hive_discovery::start(discovery_settings, input_tx);
+        let election = Election::new(
+            settings::election_settings(&config, me, incarnation),
+            read_clocks(clock_origin),
         );
-        let site = config.standby.clone();
-        let standby = Standby::new(site.as_ref().map(|site| site.of.clone()));
-        let site = site.filter(|_| !config.witness);
-        let copying = Copying::start(site, shown_now.clone(), imported.clone(), wishes.clone())?;
-        let sources = Sources {
-            status: shown_now,
-            measured,
-            journal: pages.clone(),
+        let status_builder = StatusBuilder::new(me, incarnation, name.clone(), &config);
+        let liveness = Arc::new(Liveness::default());
+        let (status_tx, status_rx) = watch::channel(Arc::new(status_builder.initial_status()));
+        let (admin_tx, admin_calls) = mpsc::channel(ADMIN_QUEUE_SIZE);
+        let journal_entries = hive_status::journal::Journal::new(format!("{:016x}", incarnation.0));
+        let (metrics, metrics_rx) = MetricsCollector::new(keyring.clone());
+        let history = ChartHistory::default();
+        let (upgraded_tx, app_proxy_connections) = mpsc::channel(APP_PROXY_QUEUE_SIZE);
+        let client_keyring = Keyring::start(config.client_secrets.clone(), SecretKind::Client);
+        let view_keyring = Keyring::start(config.view_secrets.clone(), SecretKind::View);
+        let (backups, backup_requests) =
+            BackupService::start(&config, me, &name, redis.rdb_fetcher(), status_rx.clone());
+        let replacer = DataReplacer {
+            loader: redis.rdb_loader(),
+            status: status_rx.clone(),
+            admin_calls: admin_tx.clone(),
+            journal: journal_entries.clone(),
+        };
+        let (restores, uploads) = RestoreService::start(replacer.clone());
+        let restore_dir = config.restore_from.as_deref().filter(|_| !config.witness);
+        let initial_restore =
+            InitialRestore::start(replacer.clone(), restore_dir, &name, config.http_port);
+        let (imports, import_requests, import_status) = ImportService::start(
+            replacer,
+            PeerHttpClient { keyring: keyring.clone(), port: config.http_port },
+        );
+        let standby_config = config.standby.clone();
+        let standby = StandbyGate::new(
+            standby_config.as_ref().map(|standby_config| standby_config.of.clone()),
+        );
+        let standby_config = standby_config.filter(|_| !config.witness);
+        let standby_importer = StandbyImporter::start(
+            standby_config,
+            status_rx.clone(),
+            import_status.clone(),
+            import_requests.clone(),
+        )?;
+        let sources = HttpSources {
+            status: status_rx,
+            metrics: metrics_rx,
+            journal: journal_entries.clone(),
             history: history.clone(),
-            pulse: pulse.clone(),
-            upgrades: Upgrades { to: upgraded, secrets },
-            backups: hive_dataset::backup::api::Backups::new(wanted),
-            restores: hive_dataset::restore::api::Restores::new(uploads),
-            imports: hive_dataset::import::api::Imports {
-                wanted: wishes,
-                shown: imported.subscribe(),
+            liveness: liveness.clone(),
+            routes: RouteEndpoint { connections: upgraded_tx, client_keyring },
+            backups: hive_dataset::backup::api::BackupEndpoint::new(backup_requests),
+            restores: hive_dataset::restore::api::RestoreEndpoint::new(uploads),
+            imports: hive_dataset::import::api::ImportEndpoint {
+                requests: import_requests,
+                status: import_status.subscribe(),
             },
-            clients: lists,
-            viewers,
+            clients: client_lists,
+            view_keyring,
         };
         let (bind, port) = (config.bind, config.http_port);
-        let http = super::api::start(bind, port, sources, asked_in, keyring.clone())?;
+        let http = super::api::start(bind, port, sources, admin_tx, keyring.clone())?;
         if config.is_open() {
             let problem = Problem::new(Code::NoSecret, &[&me.ip]);
             tracing::warn!(
@@ -135,61 +150,69 @@ impl Node {
                 "a setting needs attention"
             );
         }
-        let direct = redis.direct_clients().filter(|_| config.announces_master());
-        let direct = direct.map(|clients| Direct::new(clients, readers, local));
+        let direct_clients = redis.direct_clients().filter(|_| config.announces_master());
+        let direct_clients =
+            direct_clients.map(|clients| DirectClientCloser::new(clients, readers, local_redis));
         let access = redis.access().clone();
-        let routes = settings::routes(&config, name.clone(), origin, &routed_in);
-        let announcer =
-            Announcer::start(&config, me, incarnation, name.clone(), keyring.clone(), access)?;
+        let route_publisher =
+            settings::route_publisher(&config, name.clone(), clock_origin, &applied_routes_tx);
+        let announcer = SentinelAnnouncer::start(
+            &config,
+            me,
+            incarnation,
+            name.clone(),
+            keyring.clone(),
+            access,
+        )?;
         tracing::info!(
             event = "started",
             version = env!("CARGO_PKG_VERSION"), node = %me, name,
             proxy_port = config.proxy_port, http_port = config.http_port, "started"
         );
         Ok(Some(Node {
-            core,
+            election,
             inputs,
-            routed,
-            confirms: Confirms::new(reads.is_some()),
-            asked,
-            asks: Asks::default(),
+            applied_routes,
+            route_acks: RouteAcks::new(read_endpoint.is_some()),
+            admin_calls,
+            pending_requests: PendingRequests::default(),
             peers,
             redis,
             proxy,
-            reads,
-            routes,
-            beside,
+            read_endpoint,
+            route_publisher,
+            app_proxy_connections,
             markers,
-            waits: Waits::default(),
-            room: Room::default(),
+            sync_waits: SyncWaitTracker::default(),
+            budget: ConnectionBudget::default(),
             backups,
             _restores: restores,
             imports,
-            first,
+            initial_restore,
             standby,
-            copying,
+            standby_importer,
             discovery,
             _http: http,
             announcer,
-            direct,
-            route_due: false,
-            pulse,
+            direct_clients,
+            route_changed: false,
+            liveness,
             terminate,
             interrupt,
-            journal: Journal::new(pages, me.ip, shown.names.clone()),
-            shown,
+            journal: JournalRecorder::new(journal_entries, me.ip, status_builder.names.clone()),
+            status_builder,
             keyring,
-            status,
+            status_tx,
             history,
-            status_at: origin,
-            meter,
-            origin,
-            fresh_for: config.timing.peer_timeout - config.timing.heartbeat,
-            stopping: Stopping::new(config.timing.drain_timeout),
-            local,
-            alarm: Alarm::new(),
-            current_run: None,
-            out: Vec::new(),
+            status_published_at: clock_origin,
+            metrics,
+            clock_origin,
+            freshness_timeout: config.timing.peer_timeout - config.timing.heartbeat,
+            shutdown: Shutdown::new(config.timing.drain_timeout),
+            local_redis,
+            timer: DeadlineTimer::new(),
+            synced_run_id: None,
+            actions: Vec::new(),
         }))
     }
 }

@@ -2,21 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node::timing::{SAY_EVERY, STILL_ACCEPTING};
+use crate::node::timing::{ACCEPT_GRACE, STOP_LOG_INTERVAL};
 
 /// The progress of the shutdown.
-pub(super) struct Stopping {
+pub(super) struct Shutdown {
     drain_timeout: Duration,
     /// Number of signals.
-    kills: u32,
+    signals: u32,
     /// Since when no other node has needed this one. The time limit for clients counts from here.
-    released: Option<Instant>,
-    said: Option<Instant>,
+    released_at: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 /// What the event loop has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum ShutdownPhase {
     /// Serve clients normally: there was no signal, or other nodes need this one.
     Serve,
     /// No other node needs this one. New clients are still accepted.
@@ -24,66 +24,68 @@ pub(super) enum Phase {
     /// Accept no new clients, and close the others as soon as they have no open requests.
     Drain,
     /// Exit now.
-    End,
+    Exit,
 }
 
-impl Stopping {
+impl Shutdown {
     /// Before the first signal.
-    pub fn new(drain_timeout: Duration) -> Stopping {
-        Stopping { drain_timeout, kills: 0, released: None, said: None }
+    pub fn new(drain_timeout: Duration) -> Shutdown {
+        Shutdown { drain_timeout, signals: 0, released_at: None, logged_at: None }
     }
 
     /// Counts a signal, and returns the number of signals.
-    pub fn told(&mut self) -> u32 {
-        self.kills = self.kills.saturating_add(1);
-        self.kills
+    pub fn record_signal(&mut self) -> u32 {
+        self.signals = self.signals.saturating_add(1);
+        self.signals
     }
 
     /// No other node needs this one.
     pub fn release(&mut self, now: Instant) {
-        self.released.get_or_insert(now);
+        self.released_at.get_or_insert(now);
     }
 
     /// Other nodes need this one again.
-    pub fn keep(&mut self) {
-        self.released = None;
+    pub fn cancel_release(&mut self) {
+        self.released_at = None;
     }
 
     /// Whether it ends whatever other nodes need.
     pub fn is_forced(&self) -> bool {
-        self.kills > 1
+        self.signals > 1
     }
 
     /// Whether the event loop has to check for the end regularly.
-    pub fn draining(&self) -> bool {
-        self.released.is_some()
+    pub fn is_draining(&self) -> bool {
+        self.released_at.is_some()
     }
 
     /// The current phase, for this number of connected clients.
-    pub fn phase(&self, now: Instant, clients: u64) -> Phase {
+    pub fn phase(&self, now: Instant, clients: u64) -> ShutdownPhase {
         if self.is_forced() {
-            return Phase::End;
+            return ShutdownPhase::Exit;
         }
-        let Some(released) = self.released else { return Phase::Serve };
-        let since = now.saturating_duration_since(released);
-        if since >= self.drain_timeout {
-            Phase::End
-        } else if since < STILL_ACCEPTING {
-            Phase::Accept
+        let Some(released_at) = self.released_at else { return ShutdownPhase::Serve };
+        let elapsed = now.saturating_duration_since(released_at);
+        if elapsed >= self.drain_timeout {
+            ShutdownPhase::Exit
+        } else if elapsed < ACCEPT_GRACE {
+            ShutdownPhase::Accept
         } else if clients == 0 {
-            Phase::End
+            ShutdownPhase::Exit
         } else {
-            Phase::Drain
+            ShutdownPhase::Drain
         }
     }
 
     /// Whether to log again why the node does not stop.
-    pub fn says_why(&mut self, now: Instant) -> bool {
-        let due = self.kills > 0
-            && self.released.is_none()
-            && self.said.is_none_or(|said| now.saturating_duration_since(said) >= SAY_EVERY);
+    pub fn should_log_delay(&mut self, now: Instant) -> bool {
+        let due = self.signals > 0
+            && self.released_at.is_none()
+            && self.logged_at.is_none_or(|logged_at| {
+                now.saturating_duration_since(logged_at) >= STOP_LOG_INTERVAL
+            });
         if due {
-            self.said = Some(now);
+            self.logged_at = Some(now);
         }
         due
     }
@@ -93,64 +95,74 @@ impl Stopping {
 mod tests {
     use super::*;
 
-    const S: Duration = Duration::from_secs(1);
+    const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
     fn the_drain_counts_from_the_moment_nothing_is_held_any_more() {
         let start = Instant::now();
-        let mut stopping = Stopping::new(15 * S);
-        stopping.told();
-        assert_eq!(stopping.phase(start + 600 * S, 0), Phase::Serve, "the last copy stays");
-        let released = start + 600 * S;
-        stopping.release(released);
-        stopping.release(released + 9 * S);
-        assert_eq!(stopping.phase(released + 4 * S, 0), Phase::Accept);
-        assert_eq!(stopping.phase(released + 5 * S, 0), Phase::End);
-        assert_eq!(stopping.phase(released + 5 * S, 1), Phase::Drain);
-        assert_eq!(stopping.phase(released + 15 * S, 1), Phase::End);
+        let mut shutdown = Shutdown::new(15 * SECOND);
+        shutdown.record_signal();
+        assert_eq!(
+            shutdown.phase(start + 600 * SECOND, 0),
+            ShutdownPhase::Serve,
+            "the last copy stays"
+        );
+        let released_at = start + 600 * SECOND;
+        shutdown.release(released_at);
+        shutdown.release(released_at + 9 * SECOND);
+        assert_eq!(shutdown.phase(released_at + 4 * SECOND, 0), ShutdownPhase::Accept);
+        assert_eq!(shutdown.phase(released_at + 5 * SECOND, 0), ShutdownPhase::Exit);
+        assert_eq!(shutdown.phase(released_at + 5 * SECOND, 1), ShutdownPhase::Drain);
+        assert_eq!(shutdown.phase(released_at + 15 * SECOND, 1), ShutdownPhase::Exit);
     }
 
     /// The node that had another copy dies while the clients of this one leave.
     #[test]
     fn a_node_that_is_needed_again_serves_and_later_drains_anew() {
         let start = Instant::now();
-        let mut stopping = Stopping::new(15 * S);
-        stopping.told();
-        stopping.release(start);
-        assert_eq!(stopping.phase(start + 6 * S, 1), Phase::Drain);
-        stopping.keep();
-        assert_eq!(stopping.phase(start + 600 * S, 0), Phase::Serve);
-        stopping.release(start + 600 * S);
-        assert_eq!(stopping.phase(start + 604 * S, 0), Phase::Accept);
-        assert_eq!(stopping.phase(start + 605 * S, 0), Phase::End);
+        let mut shutdown = Shutdown::new(15 * SECOND);
+        shutdown.record_signal();
+        shutdown.release(start);
+        assert_eq!(shutdown.phase(start + 6 * SECOND, 1), ShutdownPhase::Drain);
+        shutdown.cancel_release();
+        assert_eq!(shutdown.phase(start + 600 * SECOND, 0), ShutdownPhase::Serve);
+        shutdown.release(start + 600 * SECOND);
+        assert_eq!(shutdown.phase(start + 604 * SECOND, 0), ShutdownPhase::Accept);
+        assert_eq!(shutdown.phase(start + 605 * SECOND, 0), ShutdownPhase::Exit);
     }
 
     #[test]
     fn a_short_drain_timeout_ends_the_accepting_too() {
         let start = Instant::now();
-        let mut stopping = Stopping::new(2 * S);
-        stopping.release(start);
-        assert_eq!(stopping.phase(start + S, 0), Phase::Accept);
-        assert_eq!(stopping.phase(start + 2 * S, 3), Phase::End);
+        let mut shutdown = Shutdown::new(2 * SECOND);
+        shutdown.release(start);
+        assert_eq!(shutdown.phase(start + SECOND, 0), ShutdownPhase::Accept);
+        assert_eq!(shutdown.phase(start + 2 * SECOND, 3), ShutdownPhase::Exit);
     }
 
     #[test]
     fn a_second_signal_ends_it_whatever_is_held() {
-        let mut stopping = Stopping::new(15 * S);
-        assert_eq!((stopping.told(), stopping.phase(Instant::now(), 9)), (1, Phase::Serve));
-        assert_eq!((stopping.told(), stopping.phase(Instant::now(), 9)), (2, Phase::End));
+        let mut shutdown = Shutdown::new(15 * SECOND);
+        assert_eq!(
+            (shutdown.record_signal(), shutdown.phase(Instant::now(), 9)),
+            (1, ShutdownPhase::Serve)
+        );
+        assert_eq!(
+            (shutdown.record_signal(), shutdown.phase(Instant::now(), 9)),
+            (2, ShutdownPhase::Exit)
+        );
     }
 
     #[test]
-    fn why_it_stays_is_said_once_a_second() {
+    fn the_delay_is_logged_once_a_second() {
         let start = Instant::now();
-        let mut stopping = Stopping::new(15 * S);
-        assert!(!stopping.says_why(start), "nobody said stop");
-        stopping.told();
-        assert!(stopping.says_why(start));
-        assert!(!stopping.says_why(start + S / 2));
-        assert!(stopping.says_why(start + S));
-        stopping.release(start + S);
-        assert!(!stopping.says_why(start + 9 * S));
+        let mut shutdown = Shutdown::new(15 * SECOND);
+        assert!(!shutdown.should_log_delay(start), "nobody said stop");
+        shutdown.record_signal();
+        assert!(shutdown.should_log_delay(start));
+        assert!(!shutdown.should_log_delay(start + SECOND / 2));
+        assert!(shutdown.should_log_delay(start + SECOND));
+        shutdown.release(start + SECOND);
+        assert!(!shutdown.should_log_delay(start + 9 * SECOND));
     }
 }

@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hive_election::NodeId;
-use hive_net::Limiter;
+use hive_net::LogLimiter;
 use tokio::time::Instant;
 
-use crate::timing::COMPLAIN_EVERY;
+use crate::timing::PROBLEM_LOG_INTERVAL;
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
@@ -97,28 +97,28 @@ impl Counter {
 }
 
 /// Logs a problem with an address once, then at most once a minute.
-pub(super) struct Complaints(Limiter<NodeId>);
+pub(super) struct PeerProblemLog(LogLimiter<NodeId>);
 
-impl Default for Complaints {
-    fn default() -> Complaints {
-        Complaints(Limiter::new(COMPLAIN_EVERY))
+impl Default for PeerProblemLog {
+    fn default() -> PeerProblemLog {
+        PeerProblemLog(LogLimiter::new(PROBLEM_LOG_INTERVAL))
     }
 }
 
-impl Complaints {
+impl PeerProblemLog {
     /// Logs a problem with `who`: an address to which this node connected, or (port 0) one that
     /// connected to this node.
-    pub(super) fn about(&self, who: NodeId, what: fmt::Arguments<'_>) {
-        let Some(untold) = self.0.due(who, Instant::now()) else { return };
-        let what = what.to_string();
-        if who.port == 0 {
+    pub(super) fn warn(&self, node: NodeId, message: fmt::Arguments<'_>) {
+        let Some(suppressed) = self.0.try_log(node, Instant::now()) else { return };
+        let message = message.to_string();
+        if node.port == 0 {
             tracing::warn!(
-                event = "peer_port_problem", from = %who.ip, what, untold,
+                event = "peer_port_problem", from = %node.ip, what = message, untold = suppressed,
                 "a connection to the peer port failed"
             );
         } else {
             tracing::warn!(
-                event = "peer_problem", peer = %who, what, untold, "cannot talk to a peer"
+                event = "peer_problem", peer = %node, what = message, untold = suppressed, "cannot talk to a peer"
             );
         }
     }

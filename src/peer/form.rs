@@ -8,8 +8,8 @@ use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
-use hive_election::Troubles;
-use hive_election::types::{Epoch, Id, Incarnation, NodeId, RedisAddr, Term, Wall};
+use hive_election::NodeProblems;
+use hive_election::types::{Epoch, HexId, Incarnation, NodeId, RedisAddr, Term, WallTime};
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -20,14 +20,14 @@ pub(super) trait Wire<F>: Sized {
     /// Converts the value for encoding.
     fn pack(&self) -> F;
     /// Converts and checks a decoded value.
-    fn unpack(form: F) -> Result<Self, CodecError>;
+    fn unpack(wire: F) -> Result<Self, CodecError>;
 }
 
 /// A list with at most `N` entries. Decoding refuses a longer one before allocating memory, and
 /// encoding omits further entries.
-pub(super) struct Bounded<F, const N: usize>(Vec<F>);
+pub(super) struct BoundedList<F, const N: usize>(Vec<F>);
 
-/// An IP address as 16 bytes (IPv4 as IPv4-mapped IPv6) and a port.
+/// An IP address as 16 bytes (IPv4-mapped IPv6) and a port.
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireAddr {
     ip: u128,
@@ -37,44 +37,44 @@ pub(super) struct WireAddr {
 /// 20 bytes. They are written as three big-endian numbers, which gives the same bytes and is faster
 /// with serde than twenty single ones.
 #[derive(Serialize, Deserialize)]
-pub(super) struct WireId(u64, u64, u32);
+pub(super) struct WireHexId(u64, u64, u32);
 
 impl Wire<u64> for Epoch {
     fn pack(&self) -> u64 {
         self.0
     }
 
-    fn unpack(form: u64) -> Result<Epoch, CodecError> {
-        if form > Epoch::MAX.0 { Err(CodecError::EpochTooHigh(form)) } else { Ok(Epoch(form)) }
+    fn unpack(wire: u64) -> Result<Epoch, CodecError> {
+        if wire > Epoch::MAX.0 { Err(CodecError::EpochTooHigh(wire)) } else { Ok(Epoch(wire)) }
     }
 }
 
 impl Wire<u64> for Term {
     fn pack(&self) -> u64 {
-        self.number()
+        self.to_number()
     }
 
-    fn unpack(form: u64) -> Result<Term, CodecError> {
-        Ok(Term::of(form))
+    fn unpack(wire: u64) -> Result<Term, CodecError> {
+        Ok(Term::from_number(wire))
     }
 }
 
-impl Wire<WireId> for Id {
-    fn pack(&self) -> WireId {
+impl Wire<WireHexId> for HexId {
+    fn pack(&self) -> WireHexId {
         let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r, s, t] = self.0;
-        WireId(
+        WireHexId(
             u64::from_be_bytes([a, b, c, d, e, f, g, h]),
             u64::from_be_bytes([i, j, k, l, m, n, o, p]),
             u32::from_be_bytes([q, r, s, t]),
         )
     }
 
-    fn unpack(form: WireId) -> Result<Id, CodecError> {
+    fn unpack(wire: WireHexId) -> Result<HexId, CodecError> {
         let mut id = [0; 20];
-        id[..8].copy_from_slice(&form.0.to_be_bytes());
-        id[8..16].copy_from_slice(&form.1.to_be_bytes());
-        id[16..].copy_from_slice(&form.2.to_be_bytes());
-        Ok(Id(id))
+        id[..8].copy_from_slice(&wire.0.to_be_bytes());
+        id[8..16].copy_from_slice(&wire.1.to_be_bytes());
+        id[16..].copy_from_slice(&wire.2.to_be_bytes());
+        Ok(HexId(id))
     }
 }
 
@@ -86,8 +86,8 @@ fn pack_addr(ip: IpAddr, port: u16) -> WireAddr {
     WireAddr { ip: ip.to_bits(), port }
 }
 
-fn unpack_ip(form: &WireAddr) -> IpAddr {
-    IpAddr::V6(Ipv6Addr::from_bits(form.ip)).to_canonical()
+fn unpack_ip(wire: &WireAddr) -> IpAddr {
+    IpAddr::V6(Ipv6Addr::from_bits(wire.ip)).to_canonical()
 }
 
 impl Wire<WireAddr> for NodeId {
@@ -95,8 +95,8 @@ impl Wire<WireAddr> for NodeId {
         pack_addr(self.ip, self.port)
     }
 
-    fn unpack(form: WireAddr) -> Result<NodeId, CodecError> {
-        Ok(NodeId::new(unpack_ip(&form), form.port))
+    fn unpack(wire: WireAddr) -> Result<NodeId, CodecError> {
+        Ok(NodeId::new(unpack_ip(&wire), wire.port))
     }
 }
 
@@ -105,8 +105,8 @@ impl Wire<WireAddr> for RedisAddr {
         pack_addr(self.ip, self.port)
     }
 
-    fn unpack(form: WireAddr) -> Result<RedisAddr, CodecError> {
-        Ok(RedisAddr::new(unpack_ip(&form), form.port))
+    fn unpack(wire: WireAddr) -> Result<RedisAddr, CodecError> {
+        Ok(RedisAddr::new(unpack_ip(&wire), wire.port))
     }
 }
 
@@ -137,8 +137,8 @@ macro_rules! plain {
 }
 
 plain!(bool, u16, u32, u64);
-plain!(Incarnation, Wall of u64);
-plain!(Troubles of u32);
+plain!(Incarnation, WallTime of u64);
+plain!(NodeProblems of u32);
 
 /// Maximum length of a text in a frame, in bytes.
 const MAX_TEXT: usize = 255;
@@ -152,11 +152,11 @@ impl Wire<String> for String {
         self.get(..end).unwrap_or_default().to_owned()
     }
 
-    fn unpack(form: String) -> Result<String, CodecError> {
-        if form.len() > MAX_TEXT {
+    fn unpack(wire: String) -> Result<String, CodecError> {
+        if wire.len() > MAX_TEXT {
             return Err(CodecError::Malformed("a text is too long"));
         }
-        Ok(form)
+        Ok(wire)
     }
 }
 
@@ -165,8 +165,8 @@ impl<T: Wire<F>, F> Wire<Option<F>> for Option<T> {
         self.as_ref().map(T::pack)
     }
 
-    fn unpack(form: Option<F>) -> Result<Option<T>, CodecError> {
-        form.map(T::unpack).transpose()
+    fn unpack(wire: Option<F>) -> Result<Option<T>, CodecError> {
+        wire.map(T::unpack).transpose()
     }
 }
 
@@ -187,28 +187,28 @@ macro_rules! pointer {
 
 pointer!(Arc, Box);
 
-impl<T: Wire<F>, F, const N: usize> Wire<Bounded<F, N>> for Vec<T> {
-    fn pack(&self) -> Bounded<F, N> {
-        Bounded(self.iter().take(N).map(T::pack).collect())
+impl<T: Wire<F>, F, const N: usize> Wire<BoundedList<F, N>> for Vec<T> {
+    fn pack(&self) -> BoundedList<F, N> {
+        BoundedList(self.iter().take(N).map(T::pack).collect())
     }
 
-    fn unpack(form: Bounded<F, N>) -> Result<Vec<T>, CodecError> {
-        form.0.into_iter().map(T::unpack).collect()
+    fn unpack(wire: BoundedList<F, N>) -> Result<Vec<T>, CodecError> {
+        wire.0.into_iter().map(T::unpack).collect()
     }
 }
 
-impl<F: Serialize, const N: usize> Serialize for Bounded<F, N> {
+impl<F: Serialize, const N: usize> Serialize for BoundedList<F, N> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(&self.0)
     }
 }
 
-impl<'de, F: Deserialize<'de>, const N: usize> Deserialize<'de> for Bounded<F, N> {
+impl<'de, F: Deserialize<'de>, const N: usize> Deserialize<'de> for BoundedList<F, N> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Entries<F, const N: usize>(PhantomData<F>);
+        struct BoundedListVisitor<F, const N: usize>(PhantomData<F>);
 
-        impl<'de, F: Deserialize<'de>, const N: usize> Visitor<'de> for Entries<F, N> {
-            type Value = Bounded<F, N>;
+        impl<'de, F: Deserialize<'de>, const N: usize> Visitor<'de> for BoundedListVisitor<F, N> {
+            type Value = BoundedList<F, N>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "at most {N} entries")
@@ -224,10 +224,10 @@ impl<'de, F: Deserialize<'de>, const N: usize> Deserialize<'de> for Bounded<F, N
                 while let Some(entry) = seq.next_element()? {
                     entries.push(entry);
                 }
-                Ok(Bounded(entries))
+                Ok(BoundedList(entries))
             }
         }
 
-        deserializer.deserialize_seq(Entries(PhantomData))
+        deserializer.deserialize_seq(BoundedListVisitor(PhantomData))
     }
 }

@@ -8,21 +8,24 @@ use hive_secrets::{Secret, Secrets};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::codec::{CodecError, HEADER_LEN, Header, Hello, MAX_HELLO, SEAL_LEN, encode_seal, kind};
-use crate::hub::Hub;
-use crate::seal::{LENGTH_LEN, Sealed, TAG_LEN};
+use crate::codec::{
+    CodecError, FrameHeader, HEADER_LEN, Hello, MAX_HELLO, NOISE_MESSAGE_LEN, encode_noise_frame,
+    kind,
+};
+use crate::hub::PeerTransport;
+use crate::seal::{NoiseSession, RECORD_HEADER_LEN, TAG_LEN};
 use crate::{codec, seal};
 
 /// Maximum length of the record of a hello, in bytes.
 const MAX_HELLO_RECORD: usize = HEADER_LEN + MAX_HELLO + TAG_LEN;
 
 /// The hello of a node with the same name and major version, and with the same secret if this node has any.
-pub(super) type Greeting = (Hello, Option<Sealed>);
+pub(super) type CompletedHandshake = (Hello, Option<NoiseSession>);
 
 /// Why there is no link to the other side.
-pub(super) enum Refused {
+pub(super) enum HandshakeError {
     /// The connection broke or was closed before a complete hello arrived.
-    Gone(io::Error),
+    Disconnected(io::Error),
     /// This node itself.
     Myself,
     /// A node of a hive with another name.
@@ -39,159 +42,173 @@ pub(super) enum Refused {
     Forged,
 }
 
-impl From<io::Error> for Refused {
-    fn from(error: io::Error) -> Refused {
-        Refused::Gone(error)
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> HandshakeError {
+        HandshakeError::Disconnected(error)
     }
 }
 
-impl From<CodecError> for Refused {
-    fn from(error: CodecError) -> Refused {
-        Refused::Malformed(error)
+impl From<CodecError> for HandshakeError {
+    fn from(error: CodecError) -> HandshakeError {
+        HandshakeError::Malformed(error)
     }
 }
 
 /// The initiator: sends first, then receives.
-pub(super) async fn dialled(
-    hub: &Hub,
+pub(super) async fn initiate_handshake(
+    transport: &PeerTransport,
     stream: &mut TcpStream,
-    dial: u64,
-) -> Result<Greeting, Refused> {
-    let sealed = match hub.settings.keyring.secrets().first() {
+    connection_number: u64,
+) -> Result<CompletedHandshake, HandshakeError> {
+    let session = match transport.settings.keyring.secrets().first() {
         None => None,
-        Some(secret) => Some(prove(hub, stream, secret).await?),
+        Some(secret) => Some(initiate_noise(transport, stream, secret).await?),
     };
-    say_hello(hub, stream, sealed.as_ref(), dial).await?;
-    let hello = match &sealed {
+    send_hello(transport, stream, session.as_ref(), connection_number).await?;
+    let hello = match &session {
         None => {
             let header = read_header(stream).await?;
-            plain_hello(stream, header).await?
+            read_plain_hello(stream, header).await?
         }
-        Some(sealed) => sealed_hello(stream, sealed).await?,
+        Some(session) => read_encrypted_hello(stream, session).await?,
     };
-    judge(hub, hello, sealed)
+    validate_hello(transport, hello, session)
 }
 
 /// The responder: receives first, then answers every other side that uses this protocol, so that it
 /// can report the difference. A node with a secret only answers after the proof.
-pub(super) async fn accepted(hub: &Hub, stream: &mut TcpStream) -> Result<Greeting, Refused> {
+pub(super) async fn respond_to_handshake(
+    transport: &PeerTransport,
+    stream: &mut TcpStream,
+) -> Result<CompletedHandshake, HandshakeError> {
     let header = read_header(stream).await?;
-    let secrets = hub.settings.keyring.secrets();
-    let (sealed, hello) = if secrets.is_empty() {
-        (None, plain_hello(stream, header).await)
+    let secrets = transport.settings.keyring.secrets();
+    let (session, hello) = if secrets.is_empty() {
+        (None, read_plain_hello(stream, header).await)
     } else {
-        let sealed = check(hub, stream, header, &secrets).await?;
-        let hello = sealed_hello(stream, &sealed).await;
-        (Some(sealed), hello)
+        let session = respond_to_noise(transport, stream, header, &secrets).await?;
+        let hello = read_encrypted_hello(stream, &session).await;
+        (Some(session), hello)
     };
-    if matches!(hello, Ok(_) | Err(Refused::Malformed(CodecError::Version(_)))) {
-        say_hello(hub, stream, sealed.as_ref(), 0).await?;
+    if matches!(hello, Ok(_) | Err(HandshakeError::Malformed(CodecError::Version(_)))) {
+        send_hello(transport, stream, session.as_ref(), 0).await?;
     }
-    judge(hub, hello?, sealed)
+    validate_hello(transport, hello?, session)
 }
 
-fn judge(hub: &Hub, hello: Hello, sealed: Option<Sealed>) -> Result<Greeting, Refused> {
-    if hello.name != hub.settings.name {
-        return Err(Refused::OtherName(hello.name));
+fn validate_hello(
+    transport: &PeerTransport,
+    hello: Hello,
+    session: Option<NoiseSession>,
+) -> Result<CompletedHandshake, HandshakeError> {
+    if hello.name != transport.settings.name {
+        return Err(HandshakeError::OtherName(hello.name));
     }
-    if hello.incarnation == hub.settings.incarnation {
-        return Err(Refused::Myself);
+    if hello.incarnation == transport.settings.incarnation {
+        return Err(HandshakeError::Myself);
     }
-    Ok((hello, sealed))
+    Ok((hello, session))
 }
 
 /// The initiator's side of the Noise handshake, with the secret in use.
-async fn prove(hub: &Hub, stream: &mut TcpStream, secret: &Secret) -> Result<Sealed, Refused> {
-    let (opening, first) = seal::open(&hub.settings.name, secret)
+async fn initiate_noise(
+    transport: &PeerTransport,
+    stream: &mut TcpStream,
+    secret: &Secret,
+) -> Result<NoiseSession, HandshakeError> {
+    let (initiator, init) = seal::start_noise(&transport.settings.name, secret)
         .map_err(|error| io::Error::other(error.to_string()))?;
-    stream.write_all(&encode_seal(kind::SEAL, &first)).await?;
+    stream.write_all(&encode_noise_frame(kind::NOISE_INIT, &init)).await?;
     let header = read_header(stream).await?;
-    let answer = read_seal(stream, header, kind::SEALED).await?;
-    opening.finish(&answer).ok_or(Refused::WrongSecret)
+    let response = read_noise_message(stream, header, kind::NOISE_RESPONSE).await?;
+    initiator.finish(&response).ok_or(HandshakeError::WrongSecret)
 }
 
 /// The responder's side, with any accepted secret.
-async fn check(
-    hub: &Hub,
+async fn respond_to_noise(
+    transport: &PeerTransport,
     stream: &mut TcpStream,
-    header: Result<Header, CodecError>,
+    header: Result<FrameHeader, CodecError>,
     secrets: &Secrets,
-) -> Result<Sealed, Refused> {
-    let first = read_seal(stream, header, kind::SEAL).await?;
-    let found = seal::answer(&hub.settings.name, secrets, &first);
-    let (sealed, answer) = found.ok_or(Refused::WrongSecret)?;
-    stream.write_all(&encode_seal(kind::SEALED, &answer)).await?;
-    Ok(sealed)
+) -> Result<NoiseSession, HandshakeError> {
+    let init = read_noise_message(stream, header, kind::NOISE_INIT).await?;
+    let accepted = seal::accept_noise(&transport.settings.name, secrets, &init);
+    let (session, response) = accepted.ok_or(HandshakeError::WrongSecret)?;
+    stream.write_all(&encode_noise_frame(kind::NOISE_RESPONSE, &response)).await?;
+    Ok(session)
 }
 
-async fn say_hello(
-    hub: &Hub,
+async fn send_hello(
+    transport: &PeerTransport,
     stream: &mut TcpStream,
-    sealed: Option<&Sealed>,
-    dial: u64,
+    session: Option<&NoiseSession>,
+    connection_number: u64,
 ) -> io::Result<()> {
-    let hello = codec::encode_hello(&hub.hello(dial));
-    let Some(sealed) = sealed else {
+    let hello = codec::encode_hello(&transport.hello(connection_number));
+    let Some(session) = session else {
         return stream.write_all(&hello).await;
     };
-    let mut record = Vec::with_capacity(LENGTH_LEN + MAX_HELLO_RECORD);
-    sealed.seal.pack(&hello, &mut record).map_err(io::Error::other)?;
+    let mut record = Vec::with_capacity(RECORD_HEADER_LEN + MAX_HELLO_RECORD);
+    session.cipher.encrypt(&hello, &mut record).map_err(io::Error::other)?;
     stream.write_all(&record).await
 }
 
-async fn read_header(stream: &mut TcpStream) -> io::Result<Result<Header, CodecError>> {
+async fn read_header(stream: &mut TcpStream) -> io::Result<Result<FrameHeader, CodecError>> {
     let mut bytes = [0; HEADER_LEN];
     stream.read_exact(&mut bytes).await?;
-    Ok(Header::parse(&bytes))
+    Ok(FrameHeader::parse(&bytes))
 }
 
 /// Reads the rest of a frame of the Noise handshake.
-async fn read_seal(
+async fn read_noise_message(
     stream: &mut TcpStream,
-    header: Result<Header, CodecError>,
-    wanted: u8,
-) -> Result<[u8; SEAL_LEN], Refused> {
+    header: Result<FrameHeader, CodecError>,
+    expected_kind: u8,
+) -> Result<[u8; NOISE_MESSAGE_LEN], HandshakeError> {
     match header? {
-        Header { kind, len: SEAL_LEN } if kind == wanted => {
-            let mut body = [0; SEAL_LEN];
+        FrameHeader { kind, len: NOISE_MESSAGE_LEN } if kind == expected_kind => {
+            let mut body = [0; NOISE_MESSAGE_LEN];
             stream.read_exact(&mut body).await?;
             Ok(body)
         }
-        Header { kind: kind::HELLO, .. } => Err(Refused::NoSecret),
-        header if header.kind == wanted => Err(CodecError::Truncated.into()),
+        FrameHeader { kind: kind::HELLO, .. } => Err(HandshakeError::NoSecret),
+        header if header.kind == expected_kind => Err(CodecError::Truncated.into()),
         header => Err(CodecError::Kind(header.kind).into()),
     }
 }
 
 /// Reads the rest of an unencrypted hello.
-async fn plain_hello(
+async fn read_plain_hello(
     stream: &mut TcpStream,
-    header: Result<Header, CodecError>,
-) -> Result<Hello, Refused> {
+    header: Result<FrameHeader, CodecError>,
+) -> Result<Hello, HandshakeError> {
     match header? {
-        Header { kind: kind::HELLO, len } => {
+        FrameHeader { kind: kind::HELLO, len } => {
             let mut body = [0; MAX_HELLO];
             let body = body.get_mut(..len).ok_or(CodecError::TooLong { len, max: MAX_HELLO })?;
             stream.read_exact(body).await?;
             Ok(codec::decode_hello(body)?)
         }
-        Header { kind: kind::SEAL, .. } => Err(Refused::HasSecret),
+        FrameHeader { kind: kind::NOISE_INIT, .. } => Err(HandshakeError::HasSecret),
         header => Err(CodecError::Kind(header.kind).into()),
     }
 }
 
 /// Reads a record that contains exactly a hello.
-async fn sealed_hello(stream: &mut TcpStream, sealed: &Sealed) -> Result<Hello, Refused> {
-    let mut length = [0; LENGTH_LEN];
+async fn read_encrypted_hello(
+    stream: &mut TcpStream,
+    session: &NoiseSession,
+) -> Result<Hello, HandshakeError> {
+    let mut length = [0; RECORD_HEADER_LEN];
     stream.read_exact(&mut length).await?;
     let mut record = [0; MAX_HELLO_RECORD];
     let length = usize::from(u16::from_be_bytes(length));
-    let record = record.get_mut(..length).ok_or(Refused::Forged)?;
+    let record = record.get_mut(..length).ok_or(HandshakeError::Forged)?;
     stream.read_exact(record).await?;
     let mut frame = BytesMut::new();
-    sealed.seal.unpack(record, &mut frame).map_err(|_| Refused::Forged)?;
-    match codec::split(&frame)? {
-        (Header { kind: kind::HELLO, .. }, body) => Ok(codec::decode_hello(body)?),
+    session.cipher.decrypt_record(record, &mut frame).map_err(|_| HandshakeError::Forged)?;
+    match codec::split_frame(&frame)? {
+        (FrameHeader { kind: kind::HELLO, .. }, body) => Ok(codec::decode_hello(body)?),
         (header, _) => Err(CodecError::Kind(header.kind).into()),
     }
 }

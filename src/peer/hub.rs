@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hive_election::{Dialled, Incarnation, Input, NodeId};
+use hive_election::{DialResult, Incarnation, Input, NodeId};
 use hive_net::lock;
 use hive_secrets::Secrets;
 use socket2::SockRef;
@@ -16,109 +16,109 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::codec::Hello;
-use crate::counters::{Complaints, Counters};
-use crate::link::{Greeted, Link, Posted};
-use crate::refusals::Refusals;
-use crate::table::{Adopted, Table};
+use crate::counters::{Counters, PeerProblemLog};
+use crate::link::{EnqueueResult, EstablishedConnection, PeerLink};
+use crate::refusals::PeerRejections;
+use crate::table::{LinkRegistration, LinkTable};
 use crate::{PeerSettings, codec};
 
 /// One run of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Peer {
+pub(super) struct PeerInstance {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
 }
 
-impl Peer {
+impl PeerInstance {
     /// The sender of this hello.
-    pub(super) fn of(hello: &Hello) -> Peer {
-        Peer { node: hello.node, incarnation: hello.incarnation }
+    pub(super) fn from_hello(hello: &Hello) -> PeerInstance {
+        PeerInstance { node: hello.node, incarnation: hello.incarnation }
     }
 
     /// The result of a connection attempt that found it.
-    pub(super) fn found(self) -> Dialled {
-        Dialled::Node { node: self.node, incarnation: self.incarnation }
+    pub(super) fn to_dial_result(self) -> DialResult {
+        DialResult::Node { node: self.node, incarnation: self.incarnation }
     }
 }
 
-pub(super) struct Hub {
+pub(super) struct PeerTransport {
     pub(super) settings: PeerSettings,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) counters: Counters,
-    pub(super) complaints: Complaints,
-    pub(super) refusals: Refusals,
+    pub(super) problem_log: PeerProblemLog,
+    pub(super) rejections: PeerRejections,
     pub(super) tasks: TaskTracker,
     /// Stops accepting and connecting.
     pub(super) stop: CancellationToken,
     /// Closes all links.
-    pub(super) cut: CancellationToken,
-    table: Mutex<Table>,
-    started: Instant,
-    ids: AtomicU64,
+    pub(super) abort: CancellationToken,
+    table: Mutex<LinkTable>,
+    started_at: Instant,
+    id_counter: AtomicU64,
 }
 
-impl Hub {
-    pub(super) fn new(settings: PeerSettings, inputs: mpsc::Sender<Input>) -> Arc<Hub> {
-        let silence = settings.peer_timeout;
-        Arc::new(Hub {
+impl PeerTransport {
+    pub(super) fn new(settings: PeerSettings, inputs: mpsc::Sender<Input>) -> Arc<PeerTransport> {
+        let stale_after = settings.peer_timeout;
+        Arc::new(PeerTransport {
             settings,
             inputs,
             counters: Counters::default(),
-            complaints: Complaints::default(),
-            refusals: Refusals::default(),
+            problem_log: PeerProblemLog::default(),
+            rejections: PeerRejections::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
-            cut: CancellationToken::new(),
-            table: Mutex::new(Table::new(silence)),
-            started: Instant::now(),
-            ids: AtomicU64::new(1),
+            abort: CancellationToken::new(),
+            table: Mutex::new(LinkTable::new(stale_after)),
+            started_at: Instant::now(),
+            id_counter: AtomicU64::new(1),
         })
     }
 
     /// Never held across an await, and nothing blocks while it is held.
-    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
+    pub(super) fn table(&self) -> MutexGuard<'_, LinkTable> {
         lock(&self.table)
     }
 
     /// This run of this node.
-    pub(super) fn me(&self) -> Peer {
-        Peer { node: self.settings.me, incarnation: self.settings.incarnation }
+    pub(super) fn me(&self) -> PeerInstance {
+        PeerInstance { node: self.settings.me, incarnation: self.settings.incarnation }
     }
 
     /// A unique number within this hub.
     pub(super) fn next_id(&self) -> u64 {
-        self.ids.fetch_add(1, Ordering::Relaxed)
+        self.id_counter.fetch_add(1, Ordering::Relaxed)
     }
 
     /// The time since the start.
     pub(super) fn now(&self) -> Duration {
-        self.started.elapsed()
+        self.started_at.elapsed()
     }
 
     /// The hello of this node.
-    pub(super) fn hello(&self, dial: u64) -> Hello {
+    pub(super) fn hello(&self, connection_number: u64) -> Hello {
         Hello {
-            minor: codec::MINOR,
-            abilities: 0,
+            minor: codec::PROTOCOL_MINOR,
+            capabilities: 0,
             name: self.settings.name.clone(),
             node: self.settings.me,
             incarnation: self.settings.incarnation,
-            dial,
+            connection_number,
         }
     }
 
     /// Maximum time without received data on a link, and for a write.
-    pub(super) fn idle_limit(&self) -> Duration {
+    pub(super) fn idle_timeout(&self) -> Duration {
         self.settings.peer_timeout * 10
     }
 
     /// Sends small frames at once, and makes the kernel abort connections to a dead peer.
-    pub(super) fn tune(&self, stream: &TcpStream) {
+    pub(super) fn configure_socket(&self, stream: &TcpStream) {
         let user_timeout = self.settings.peer_timeout * 2;
-        let tuned = stream
+        let result = stream
             .set_nodelay(true)
             .and_then(|()| SockRef::from(stream).set_tcp_user_timeout(Some(user_timeout)));
-        if let Err(error) = tuned {
+        if let Err(error) = result {
             tracing::debug!("a peer connection could not be tuned: {error}");
         }
     }
@@ -127,18 +127,18 @@ impl Hub {
     /// to end properly. `None`: there are too many.
     ///
     /// The caller must serve the link, without an await in between.
-    pub(super) fn adopt(&self, greeted: Greeted) -> Option<Arc<Link>> {
-        let link = Link::new(self.next_id(), greeted, self.cut.child_token(), self.now());
+    pub(super) fn register_link(&self, connection: EstablishedConnection) -> Option<Arc<PeerLink>> {
+        let link = PeerLink::new(self.next_id(), connection, self.abort.child_token(), self.now());
         let link = Arc::new(link);
         let peer = link.peer;
         self.counters.greeted.add(1);
-        let adopted = self.table().adopt(&link, self.now());
-        match adopted {
-            Adopted::First => {}
-            Adopted::Duplicate => self.counters.duplicates.add(1),
-            Adopted::Full => {
+        let registration = self.table().register(&link, self.now());
+        match registration {
+            LinkRegistration::First => {}
+            LinkRegistration::Duplicate => self.counters.duplicates.add(1),
+            LinkRegistration::Full => {
                 self.counters.turned_away.add(1);
-                self.complain_of_limit(peer.node, "links");
+                self.warn_over_limit(peer.node, "links");
                 return None;
             }
         }
@@ -146,20 +146,20 @@ impl Hub {
             link.retire();
         }
         // The secrets may have changed since the handshake.
-        self.cut_unless_accepted(&link, &self.settings.keyring.secrets());
+        self.close_if_secret_removed(&link, &self.settings.keyring.secrets());
         Some(link)
     }
 
     /// Whether this node initiated the link to this peer with another secret than the current one.
     /// Then it has to be replaced.
-    pub(super) fn is_outdated(&self, peer: Peer) -> bool {
+    pub(super) fn has_outdated_secret(&self, peer: PeerInstance) -> bool {
         let secrets = self.settings.keyring.secrets();
         let table = self.table();
         let link = table.links().find(|link| link.peer == peer);
-        link.is_some_and(|link| link.dialled_by(self.me()) && link.secret() != secrets.first())
+        link.is_some_and(|link| link.is_initiated_by(self.me()) && link.secret() != secrets.first())
     }
 
-    fn cut_unless_accepted(&self, link: &Link, secrets: &Secrets) {
+    fn close_if_secret_removed(&self, link: &PeerLink, secrets: &Secrets) {
         let accepted = match link.secret() {
             Some(secret) => secrets.all().contains(secret),
             None => secrets.is_empty(),
@@ -171,29 +171,29 @@ impl Hub {
                 event = "peer_secret_removed", %peer,
                 "closed the connection to a peer: its secret is no longer accepted"
             );
-            link.cut.cancel();
+            link.abort.cancel();
         }
     }
 
     /// Queues a frame on a link. A link whose queue is full is closed.
-    pub(super) fn post(&self, link: &Link, bytes: &Bytes, state: bool) {
-        if link.post(bytes.clone(), state) == Posted::Overflow {
+    pub(super) fn enqueue(&self, link: &PeerLink, bytes: &Bytes, is_heartbeat: bool) {
+        if link.enqueue(bytes.clone(), is_heartbeat) == EnqueueResult::Overflow {
             self.counters.overflowed.add(1);
-            self.complaints.about(
+            self.problem_log.warn(
                 link.peer.node,
                 format_args!("does not read what it is sent, its link is closed"),
             );
-            link.cut.cancel();
+            link.abort.cancel();
         }
     }
 
     /// Sends an input to the election. `false`: it has ended.
-    pub(super) async fn report(&self, input: Input) -> bool {
+    pub(super) async fn send_input(&self, input: Input) -> bool {
         self.inputs.send(input).await.is_ok()
     }
 
     /// A possible reason for a connection that was closed without an answer.
-    pub(super) fn guess(&self) -> &'static str {
+    pub(super) fn secret_mismatch_hint(&self) -> &'static str {
         if self.settings.keyring.secrets().is_empty() {
             "does it have a secret (--secret-file) that this hive lacks?"
         } else {
@@ -201,23 +201,23 @@ impl Hub {
         }
     }
 
-    pub(super) fn complain_of_limit(&self, who: NodeId, what: &str) {
-        self.complaints.about(who, format_args!("closed, there are too many {what}"));
+    pub(super) fn warn_over_limit(&self, node: NodeId, resource: &str) {
+        self.problem_log.warn(node, format_args!("closed, there are too many {resource}"));
     }
 }
 
 /// Closes links whose secret was removed, and wakes the tasks that have to replace links with
 /// another secret than the first.
-pub(super) async fn follow_secrets(hub: Arc<Hub>) {
-    let mut keyring = hub.settings.keyring.clone();
+pub(super) async fn watch_secrets(transport: Arc<PeerTransport>) {
+    let mut keyring = transport.settings.keyring.clone();
     loop {
         tokio::select! {
             () = keyring.changed() => {}
-            () = hub.stop.cancelled() => return,
+            () = transport.stop.cancelled() => return,
         }
         let secrets = keyring.secrets();
-        let table = hub.table();
-        table.links().for_each(|link| hub.cut_unless_accepted(link, &secrets));
-        table.kick_all();
+        let table = transport.table();
+        table.links().for_each(|link| transport.close_if_secret_removed(link, &secrets));
+        table.wake_all_dialers();
     }
 }

@@ -27,8 +27,8 @@ use std::time::Duration;
 pub use counters::PeerCounts;
 use hive_election::{Frame, Incarnation, Input, Message, NodeId};
 use hive_secrets::Keyring;
-use hub::Hub;
-use timing::SHUTDOWN_STEP;
+use hub::PeerTransport;
+use timing::SHUTDOWN_STEP_TIMEOUT;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -55,10 +55,10 @@ pub struct PeerSettings {
 
 /// Why the peer port could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum PeerError {
+pub enum PeerListenError {
     /// The port is in use.
     #[error("peer port {addr} is taken; choose another one with --peer-port")]
-    Taken {
+    PortInUse {
         /// The address.
         addr: SocketAddr,
     },
@@ -72,13 +72,13 @@ pub enum PeerError {
     },
     /// The name of the hive is too long for a hello.
     #[error("--name is {0} bytes long, at most {max} are allowed", max = codec::MAX_NAME)]
-    Name(usize),
+    NameTooLong(usize),
 }
 
 /// The handle of all links. Clones share them. When the last one is dropped, all links are closed.
 #[derive(Clone)]
-pub struct Peers {
-    owner: Arc<Owner>,
+pub struct PeerLinks {
+    guard: Arc<TransportGuard>,
 }
 
 /// Listens on the peer port. Must be called within a tokio runtime, which runs the tasks of the
@@ -89,96 +89,97 @@ pub struct Peers {
 /// the link came from another IP address.
 ///
 /// # Errors
-/// [`PeerError`]. Nothing was started then.
+/// [`PeerListenError`]. Nothing was started then.
 pub async fn start(
     settings: PeerSettings,
     inputs: mpsc::Sender<Input>,
-) -> Result<Peers, PeerError> {
+) -> Result<PeerLinks, PeerListenError> {
     if settings.name.len() > codec::MAX_NAME {
-        return Err(PeerError::Name(settings.name.len()));
+        return Err(PeerListenError::NameTooLong(settings.name.len()));
     }
-    let listener = accept::listen(settings.bind, settings.me.port)?;
-    let hub = Hub::new(settings, inputs);
-    hub.tasks.spawn(accept::run(hub.clone(), listener));
-    hub.tasks.spawn(hub::follow_secrets(hub.clone()));
-    Ok(Peers { owner: Arc::new(Owner(hub)) })
+    let listener = accept::listen_for_peers(settings.bind, settings.me.port)?;
+    let transport = PeerTransport::new(settings, inputs);
+    transport.tasks.spawn(accept::accept_peers(transport.clone(), listener));
+    transport.tasks.spawn(hub::watch_secrets(transport.clone()));
+    Ok(PeerLinks { guard: Arc::new(TransportGuard(transport)) })
 }
 
-impl Peers {
+impl PeerLinks {
     /// Replaces the addresses to keep links to. Links to other nodes stay until those nodes close
     /// them. At most 1,024 addresses are used, the lowest first. Must be called within the runtime.
-    pub fn dial(&self, wanted: Vec<NodeId>) {
-        dial::want(&self.owner.0, wanted);
+    pub fn set_dial_targets(&self, addresses: Vec<NodeId>) {
+        dial::set_dial_targets(&self.guard.0, addresses);
     }
 
     /// Sends a frame to every linked node.
     pub fn broadcast(&self, frame: &Frame) {
-        self.post(frame, |_| true);
+        self.enqueue(frame, |_| true);
     }
 
     /// Sends a frame to one node. It is dropped and counted if there is no link.
     pub fn send(&self, to: NodeId, frame: &Frame) {
-        if self.post(frame, |node| node == to) == 0 {
-            self.owner.0.counters.unsent.add(1);
+        if self.enqueue(frame, |node| node == to) == 0 {
+            self.guard.0.counters.unsent.add(1);
         }
     }
 
     /// Sends a frame to the linked nodes that are meant. Returns their number.
-    fn post(&self, frame: &Frame, is_meant: impl Fn(NodeId) -> bool) -> usize {
-        let hub = &self.owner.0;
-        let (bytes, state) = (codec::encode(frame), matches!(frame.message, Message::State(_)));
-        let mut posted = 0;
-        for link in hub.table().links().filter(|link| is_meant(link.peer.node)) {
-            hub.post(link, &bytes, state);
-            posted += 1;
+    fn enqueue(&self, frame: &Frame, is_recipient: impl Fn(NodeId) -> bool) -> usize {
+        let transport = &self.guard.0;
+        let (bytes, is_heartbeat) =
+            (codec::encode(frame), matches!(frame.message, Message::Heartbeat(_)));
+        let mut queued = 0;
+        for link in transport.table().links().filter(|link| is_recipient(link.peer.node)) {
+            transport.enqueue(link, &bytes, is_heartbeat);
+            queued += 1;
         }
-        posted
+        queued
     }
 
     /// The nodes with an open link, in no particular order.
-    pub fn linked(&self) -> Vec<(NodeId, Incarnation)> {
-        let table = self.owner.0.table();
+    pub fn linked_nodes(&self) -> Vec<(NodeId, Incarnation)> {
+        let table = self.guard.0.table();
         table.links().map(|link| (link.peer.node, link.peer.incarnation)).collect()
     }
 
     /// Addresses that answer but are not peers, with the reason, such as another secret.
-    pub fn refused(&self) -> Vec<(IpAddr, String)> {
-        let hub = &self.owner.0;
-        let mut refused = hub.refusals.fresh(tokio::time::Instant::now());
-        let table = hub.table();
-        refused.retain(|(ip, _)| {
-            let wanted = table.wanted.keys().any(|node| node.ip == *ip);
-            wanted && !table.links().any(|link| link.peer.node.ip == *ip)
+    pub fn rejected_addresses(&self) -> Vec<(IpAddr, String)> {
+        let transport = &self.guard.0;
+        let mut rejected = transport.rejections.recent(tokio::time::Instant::now());
+        let table = transport.table();
+        rejected.retain(|(ip, _)| {
+            let is_target = table.dial_targets.keys().any(|node| node.ip == *ip);
+            is_target && !table.links().any(|link| link.peer.node.ip == *ip)
         });
-        refused
+        rejected
     }
 
     /// The current counters.
     pub fn counters(&self) -> PeerCounts {
-        let links = self.owner.0.table().links().count();
-        self.owner.0.counters.snapshot(links)
+        let links = self.guard.0.table().links().count();
+        self.guard.0.counters.snapshot(links)
     }
 
     /// Stops accepting and connecting, writes all queues, and closes all links. Takes at most a
     /// second, and then reports no `LinkDown`.
     pub async fn shutdown(&self) {
-        let hub = &self.owner.0;
-        hub.stop.cancel();
-        hub.table().links().for_each(|link| link.retire());
-        hub.tasks.close();
-        if timeout(SHUTDOWN_STEP, hub.tasks.wait()).await.is_err() {
-            hub.cut.cancel();
+        let transport = &self.guard.0;
+        transport.stop.cancel();
+        transport.table().links().for_each(|link| link.retire());
+        transport.tasks.close();
+        if timeout(SHUTDOWN_STEP_TIMEOUT, transport.tasks.wait()).await.is_err() {
+            transport.abort.cancel();
             // A task that has not ended by now only waits for the closed channel of the event loop.
-            let _ = timeout(SHUTDOWN_STEP, hub.tasks.wait()).await;
+            let _ = timeout(SHUTDOWN_STEP_TIMEOUT, transport.tasks.wait()).await;
         }
     }
 }
 
-struct Owner(Arc<Hub>);
+struct TransportGuard(Arc<PeerTransport>);
 
-impl Drop for Owner {
+impl Drop for TransportGuard {
     fn drop(&mut self) {
         self.0.stop.cancel();
-        self.0.cut.cancel();
+        self.0.abort.cancel();
     }
 }

@@ -16,19 +16,19 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::codec::{CodecError, HEADER_LEN, Header, Hello, decode_body};
-use crate::hub::{Hub, Peer};
-use crate::pipe::{Ended, Receiver, Sender};
-use crate::seal::Sealed;
-use crate::timing::{RETIRE_GRACE, RETIRE_LIMIT};
+use crate::codec::{CodecError, FrameHeader, HEADER_LEN, Hello, decode_body};
+use crate::hub::{PeerInstance, PeerTransport};
+use crate::pipe::{LinkReader, LinkWriter, StreamEnd};
+use crate::seal::NoiseSession;
+use crate::timing::{RETIRE_GRACE, RETIRE_TIMEOUT};
 use crate::{accept, dial};
 
 /// Maximum number of waiting frames, in addition to the newest state.
-const MAX_QUEUE: usize = 64;
+const MAX_QUEUED_FRAMES: usize = 64;
 
 /// The result of queueing a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Posted {
+pub(super) enum EnqueueResult {
     /// It will be written.
     Queued,
     /// The connection is being replaced.
@@ -38,60 +38,65 @@ pub(super) enum Posted {
 }
 
 /// A connection after its handshake.
-pub(super) struct Greeted {
+pub(super) struct EstablishedConnection {
     pub(super) hello: Hello,
-    pub(super) sealed: Option<Sealed>,
+    pub(super) session: Option<NoiseSession>,
     /// The initiator, and the number of its connection.
-    pub(super) dialled: (Peer, u64),
+    pub(super) initiator: (PeerInstance, u64),
     /// The IP address of the other side.
     pub(super) remote: IpAddr,
 }
 
-pub(super) struct Link {
+pub(super) struct PeerLink {
     pub(super) id: u64,
-    pub(super) peer: Peer,
+    pub(super) peer: PeerInstance,
     /// Closes the connection at once.
-    pub(super) cut: CancellationToken,
+    pub(super) abort: CancellationToken,
     /// The initiator, and the number of its connection.
-    dialled: (Peer, u64),
+    initiator: (PeerInstance, u64),
     /// The IP address of the other side.
     remote: IpAddr,
     /// The peer's minor version.
     minor: u16,
-    sealed: Option<Sealed>,
+    session: Option<NoiseSession>,
     /// When the last frame arrived, in milliseconds since the start of the hub.
-    heard: AtomicU64,
+    last_received_ms: AtomicU64,
     retired: AtomicBool,
-    queue: Mutex<VecDeque<Waiting>>,
+    queue: Mutex<VecDeque<QueuedFrame>>,
     wake: Notify,
 }
 
-struct Waiting {
+struct QueuedFrame {
     bytes: Bytes,
-    state: bool,
+    is_heartbeat: bool,
 }
 
 /// Why a connection ended.
-enum End {
-    Pipe(Ended),
+enum LinkEnd {
+    Stream(StreamEnd),
     Malformed(CodecError),
-    Impostor,
+    WrongSender,
     Idle,
     Stopped,
 }
 
-impl Link {
-    pub(super) fn new(id: u64, from: Greeted, cut: CancellationToken, now: Duration) -> Link {
-        let Greeted { hello, sealed, dialled, remote } = from;
-        Link {
+impl PeerLink {
+    pub(super) fn new(
+        id: u64,
+        connection: EstablishedConnection,
+        abort: CancellationToken,
+        now: Duration,
+    ) -> PeerLink {
+        let EstablishedConnection { hello, session, initiator, remote } = connection;
+        PeerLink {
             id,
-            peer: Peer::of(&hello),
-            cut,
-            dialled,
+            peer: PeerInstance::from_hello(&hello),
+            abort,
+            initiator,
             remote: remote.to_canonical(),
             minor: hello.minor,
-            sealed,
-            heard: AtomicU64::new(now.as_millis() as u64),
+            session,
+            last_received_ms: AtomicU64::new(now.as_millis() as u64),
             retired: AtomicBool::new(false),
             queue: Mutex::new(VecDeque::new()),
             wake: Notify::new(),
@@ -100,45 +105,45 @@ impl Link {
 
     /// The secret of the link.
     pub(super) fn secret(&self) -> Option<&Secret> {
-        self.sealed.as_ref().map(|sealed| &sealed.secret)
+        self.session.as_ref().map(|session| &session.secret)
     }
 
-    pub(super) fn dialled_by(&self, peer: Peer) -> bool {
-        self.dialled.0 == peer
+    pub(super) fn is_initiated_by(&self, peer: PeerInstance) -> bool {
+        self.initiator.0 == peer
     }
 
     /// Whether this new connection replaces `old`. Both sides must reach the same result.
-    pub(super) fn beats(&self, old: &Link, now: Duration, silence: Duration) -> bool {
-        let heard = Duration::from_millis(old.heard.load(Ordering::Relaxed));
-        if now.saturating_sub(heard) > silence {
+    pub(super) fn supersedes(&self, old: &PeerLink, now: Duration, stale_after: Duration) -> bool {
+        let last_received = Duration::from_millis(old.last_received_ms.load(Ordering::Relaxed));
+        if now.saturating_sub(last_received) > stale_after {
             return true;
         }
-        let (dialler, dial) = self.dialled;
-        let (old_dialler, old_dial) = old.dialled;
-        dialler < old_dialler || (dialler == old_dialler && dial > old_dial)
+        let (dialer, connection_number) = self.initiator;
+        let (old_dialer, old_number) = old.initiator;
+        dialer < old_dialer || (dialer == old_dialer && connection_number > old_number)
     }
 
     /// Takes over the queue of the connection that this one replaces.
-    pub(super) fn inherit(&self, old: &Link) {
+    pub(super) fn take_queue_from(&self, old: &PeerLink) {
         lock(&self.queue).append(&mut lock(&old.queue));
     }
 
     /// Queues a frame. A new state replaces one that still waits, at the end of the queue, so that
     /// frames are sent in the order of their numbers.
-    pub(super) fn post(&self, bytes: Bytes, state: bool) -> Posted {
+    pub(super) fn enqueue(&self, bytes: Bytes, is_heartbeat: bool) -> EnqueueResult {
         if self.retired.load(Ordering::Relaxed) {
-            return Posted::Retired;
+            return EnqueueResult::Retired;
         }
         let mut queue = lock(&self.queue);
-        if state {
-            queue.retain(|waiting| !waiting.state);
-        } else if queue.iter().filter(|waiting| !waiting.state).count() >= MAX_QUEUE {
-            return Posted::Overflow;
+        if is_heartbeat {
+            queue.retain(|queued| !queued.is_heartbeat);
+        } else if queue.iter().filter(|queued| !queued.is_heartbeat).count() >= MAX_QUEUED_FRAMES {
+            return EnqueueResult::Overflow;
         }
-        queue.push_back(Waiting { bytes, state });
+        queue.push_back(QueuedFrame { bytes, is_heartbeat });
         drop(queue);
         self.wake.notify_one();
-        Posted::Queued
+        EnqueueResult::Queued
     }
 
     /// Writes the queue, accepts no further frames, and closes the connection properly.
@@ -149,110 +154,126 @@ impl Link {
 
     /// Whether the address in the peer's hello belongs to the connection, so that connecting to it
     /// shows whether the peer is alive. A hello must not make this node connect to a third machine.
-    fn comes_from_its_address(&self) -> bool {
+    fn has_verified_address(&self) -> bool {
         self.remote == self.peer.node.ip
     }
 }
 
 /// Transfers frames until the connection ends. Then informs the election, if it was the link.
-pub(super) async fn serve(hub: Arc<Hub>, stream: TcpStream, link: Arc<Link>) {
+pub(super) async fn serve_link(
+    transport: Arc<PeerTransport>,
+    stream: TcpStream,
+    link: Arc<PeerLink>,
+) {
     let end = tokio::select! {
-        end = exchange(&hub, stream, &link) => end,
-        () = link.cut.cancelled() => End::Stopped,
+        end = exchange_frames(&transport, stream, &link) => end,
+        () = link.abort.cancelled() => LinkEnd::Stopped,
     };
-    let was_link = hub.table().leave(&link);
-    note(&hub, &link, &end);
-    if !was_link || hub.stop.is_cancelled() {
+    let was_active = transport.table().unregister(&link);
+    record_link_end(&transport, &link, &end);
+    if !was_active || transport.stop.is_cancelled() {
         return;
     }
-    let Peer { node, incarnation } = link.peer;
-    if hub.report(Input::LinkDown { node, incarnation }).await {
-        let dialler_woken = hub.table().kick(link.peer);
-        if !dialler_woken && link.comes_from_its_address() {
-            dial::once(&hub, node);
+    let PeerInstance { node, incarnation } = link.peer;
+    if transport.send_input(Input::LinkDown { node, incarnation }).await {
+        let dialer_woken = transport.table().wake_dialers(link.peer);
+        if !dialer_woken && link.has_verified_address() {
+            dial::dial_once(&transport, node);
         }
     }
 }
 
-async fn exchange(hub: &Arc<Hub>, mut stream: TcpStream, link: &Arc<Link>) -> End {
+async fn exchange_frames(
+    transport: &Arc<PeerTransport>,
+    mut stream: TcpStream,
+    link: &Arc<PeerLink>,
+) -> LinkEnd {
     let (reader, writer) = stream.split();
-    let seal = link.sealed.as_ref().map(|sealed| &sealed.seal);
-    let mut reading = std::pin::pin!(read_frames(hub, link, Receiver::new(reader, seal)));
+    let cipher = link.session.as_ref().map(|session| &session.cipher);
+    let mut reading = std::pin::pin!(read_frames(transport, link, LinkReader::new(reader, cipher)));
     tokio::select! {
         end = &mut reading => end,
-        written = write_frames(hub, link, Sender::new(writer, seal)) => match written {
-            Ok(()) => match timeout(RETIRE_LIMIT, reading).await {
+        written = write_frames(transport, link, LinkWriter::new(writer, cipher)) => match written {
+            Ok(()) => match timeout(RETIRE_TIMEOUT, reading).await {
                 // It was asked to end, and needs no end record.
-                Ok(End::Pipe(Ended::Truncated)) | Err(_) => End::Pipe(Ended::Closed),
+                Ok(LinkEnd::Stream(StreamEnd::Truncated)) | Err(_) => LinkEnd::Stream(StreamEnd::Closed),
                 Ok(end) => end,
             },
-            Err(error) => End::Pipe(Ended::Broken(error)),
+            Err(error) => LinkEnd::Stream(StreamEnd::Broken(error)),
         },
     }
 }
 
-async fn read_frames(hub: &Hub, link: &Link, mut receiver: Receiver<'_>) -> End {
+async fn read_frames(
+    transport: &PeerTransport,
+    link: &PeerLink,
+    mut receiver: LinkReader<'_>,
+) -> LinkEnd {
     let mut buffer = BytesMut::new();
-    let mut deadline = Instant::now() + hub.idle_limit();
+    let mut deadline = Instant::now() + transport.idle_timeout();
     loop {
         loop {
-            let frame = match next_frame(&mut buffer, link.minor) {
-                Ok(Next::Frame(frame)) => Some(frame),
-                Ok(Next::Skipped) => None,
-                Ok(Next::Incomplete) => break,
-                Err(error) => return End::Malformed(error),
+            let frame = match take_frame(&mut buffer, link.minor) {
+                Ok(ParsedFrame::Frame(frame)) => Some(frame),
+                Ok(ParsedFrame::Skipped) => None,
+                Ok(ParsedFrame::Incomplete) => break,
+                Err(error) => return LinkEnd::Malformed(error),
             };
-            link.heard.store(hub.now().as_millis() as u64, Ordering::Relaxed);
+            link.last_received_ms.store(transport.now().as_millis() as u64, Ordering::Relaxed);
             if let Some(frame) = frame {
                 if (frame.node, frame.incarnation) != (link.peer.node, link.peer.incarnation) {
-                    return End::Impostor;
+                    return LinkEnd::WrongSender;
                 }
-                hub.counters.frames_in.add(1);
-                if !hub.report(Input::Frame(frame)).await {
-                    return End::Stopped;
+                transport.counters.frames_in.add(1);
+                if !transport.send_input(Input::Frame(frame)).await {
+                    return LinkEnd::Stopped;
                 }
             } else {
-                hub.counters.skipped.add(1);
+                transport.counters.skipped.add(1);
             }
-            deadline = Instant::now() + hub.idle_limit();
+            deadline = Instant::now() + transport.idle_timeout();
         }
         match timeout_at(deadline, receiver.receive(&mut buffer)).await {
-            Ok(Ok(count)) => hub.counters.bytes_in.add(count as u64),
-            Ok(Err(ended)) => return End::Pipe(ended),
-            Err(_) => return End::Idle,
+            Ok(Ok(count)) => transport.counters.bytes_in.add(count as u64),
+            Ok(Err(ended)) => return LinkEnd::Stream(ended),
+            Err(_) => return LinkEnd::Idle,
         }
     }
 }
 
-enum Next {
+enum ParsedFrame {
     Frame(Box<Frame>),
     Skipped,
     Incomplete,
 }
 
 /// Takes a complete frame from the buffer. An invalid header is detected before the body arrives.
-fn next_frame(buffer: &mut BytesMut, minor: u16) -> Result<Next, CodecError> {
+fn take_frame(buffer: &mut BytesMut, minor: u16) -> Result<ParsedFrame, CodecError> {
     let Some(header) = buffer.first_chunk::<HEADER_LEN>() else {
-        return Ok(Next::Incomplete);
+        return Ok(ParsedFrame::Incomplete);
     };
-    let header = Header::parse(header)?;
+    let header = FrameHeader::parse(header)?;
     let Some(body) = buffer.get(HEADER_LEN..HEADER_LEN + header.len) else {
-        return Ok(Next::Incomplete);
+        return Ok(ParsedFrame::Incomplete);
     };
     let frame = decode_body(header.kind, body, minor)?;
     buffer.advance(HEADER_LEN + header.len);
-    Ok(frame.map_or(Next::Skipped, |frame| Next::Frame(Box::new(frame))))
+    Ok(frame.map_or(ParsedFrame::Skipped, |frame| ParsedFrame::Frame(Box::new(frame))))
 }
 
 /// Writes queued frames. Returns when the link is retired and everything is written.
-async fn write_frames(hub: &Hub, link: &Link, mut sender: Sender<'_>) -> io::Result<()> {
+async fn write_frames(
+    transport: &PeerTransport,
+    link: &PeerLink,
+    mut sender: LinkWriter<'_>,
+) -> io::Result<()> {
     loop {
         let next = lock(&link.queue).pop_front();
         match next {
-            Some(Waiting { bytes, .. }) => {
-                let count = timeout(hub.idle_limit(), sender.send(&bytes)).await??;
-                hub.counters.frames_out.add(1);
-                hub.counters.bytes_out.add(count as u64);
+            Some(QueuedFrame { bytes, .. }) => {
+                let count = timeout(transport.idle_timeout(), sender.send(&bytes)).await??;
+                transport.counters.frames_out.add(1);
+                transport.counters.bytes_out.add(count as u64);
             }
             None if link.retired.load(Ordering::Relaxed) => break,
             None => link.wake.notified().await,
@@ -260,40 +281,42 @@ async fn write_frames(hub: &Hub, link: &Link, mut sender: Sender<'_>) -> io::Res
     }
     tokio::select! {
         () = sleep(RETIRE_GRACE) => {}
-        () = hub.stop.cancelled() => {}
+        () = transport.stop.cancelled() => {}
     }
-    timeout(hub.idle_limit(), sender.end()).await?
+    timeout(transport.idle_timeout(), sender.shutdown()).await?
 }
 
 /// Counts and logs the end of a connection.
-fn note(hub: &Hub, link: &Link, end: &End) {
-    let who = link.peer.node;
+fn record_link_end(transport: &PeerTransport, link: &PeerLink, end: &LinkEnd) {
+    let peer = link.peer.node;
     match end {
-        End::Pipe(Ended::Closed) => tracing::debug!("peer {who}: the link was closed"),
-        End::Pipe(Ended::Truncated) => {
-            hub.counters.truncated.add(1);
-            tracing::debug!("peer {who}: the link was cut off");
+        LinkEnd::Stream(StreamEnd::Closed) => tracing::debug!("peer {peer}: the link was closed"),
+        LinkEnd::Stream(StreamEnd::Truncated) => {
+            transport.counters.truncated.add(1);
+            tracing::debug!("peer {peer}: the link was cut off");
         }
-        End::Stopped => tracing::debug!("peer {who}: the link was cut"),
-        End::Pipe(Ended::Broken(error)) => {
-            tracing::debug!("peer {who}: the link broke: {error}");
+        LinkEnd::Stopped => tracing::debug!("peer {peer}: the link was cut"),
+        LinkEnd::Stream(StreamEnd::Broken(error)) => {
+            tracing::debug!("peer {peer}: the link broke: {error}");
         }
-        End::Idle => {
-            hub.counters.idle.add(1);
-            tracing::debug!("peer {who}: no data came on the link, closed");
+        LinkEnd::Idle => {
+            transport.counters.idle.add(1);
+            tracing::debug!("peer {peer}: no data came on the link, closed");
         }
-        End::Malformed(error) => {
-            hub.counters.malformed.add(1);
-            hub.complaints.about(who, format_args!("{error}, link closed"));
+        LinkEnd::Malformed(error) => {
+            transport.counters.malformed.add(1);
+            transport.problem_log.warn(peer, format_args!("{error}, link closed"));
         }
-        End::Pipe(Ended::Forged(error)) => {
-            hub.counters.forged.add(1);
-            hub.complaints.about(who, format_args!("{error}, link closed"));
+        LinkEnd::Stream(StreamEnd::Forged(error)) => {
+            transport.counters.forged.add(1);
+            transport.problem_log.warn(peer, format_args!("{error}, link closed"));
         }
-        End::Impostor => {
-            hub.counters.malformed.add(1);
-            let from = accept::source(link.remote);
-            hub.complaints.about(from, format_args!("frame in another node's name, link closed"));
+        LinkEnd::WrongSender => {
+            transport.counters.malformed.add(1);
+            let from = accept::inbound_id(link.remote);
+            transport
+                .problem_log
+                .warn(from, format_args!("frame in another node's name, link closed"));
         }
     }
 }
@@ -304,52 +327,55 @@ mod tests {
 
     use super::*;
 
-    fn peer(n: u8) -> Peer {
-        Peer { node: NodeId::new([10, 0, 0, n].into(), 6390), incarnation: Incarnation(n.into()) }
+    fn peer(n: u8) -> PeerInstance {
+        PeerInstance {
+            node: NodeId::new([10, 0, 0, n].into(), 6390),
+            incarnation: Incarnation(n.into()),
+        }
     }
 
-    fn link(dialler: u8, dial: u64, heard: Duration) -> Link {
-        let Peer { node, incarnation } = peer(1);
+    fn link(dialer: u8, connection_number: u64, last_received: Duration) -> PeerLink {
+        let PeerInstance { node, incarnation } = peer(1);
         let name = String::new();
-        let hello = Hello { minor: 0, abilities: 0, name, node, incarnation, dial };
-        let dialled = (peer(dialler), dial);
-        let greeted = Greeted { hello, sealed: None, dialled, remote: node.ip };
-        Link::new(dial, greeted, CancellationToken::new(), heard)
+        let hello = Hello { minor: 0, capabilities: 0, name, node, incarnation, connection_number };
+        let initiator = (peer(dialer), connection_number);
+        let connection = EstablishedConnection { hello, session: None, initiator, remote: node.ip };
+        PeerLink::new(connection_number, connection, CancellationToken::new(), last_received)
     }
 
-    fn queued(link: &Link) -> Vec<u8> {
-        lock(&link.queue).iter().map(|waiting| waiting.bytes[0]).collect()
+    fn queued(link: &PeerLink) -> Vec<u8> {
+        lock(&link.queue).iter().map(|queued| queued.bytes[0]).collect()
     }
 
     #[test]
-    fn the_newest_state_replaces_the_waiting_one_and_frames_keep_their_order() {
+    fn the_newest_heartbeat_replaces_the_queued_one_and_frames_keep_their_order() {
         let link = link(1, 1, Duration::ZERO);
-        for (byte, state) in [(1, true), (2, false), (3, true), (4, false), (5, true)] {
-            assert_eq!(link.post(Bytes::from(vec![byte]), state), Posted::Queued);
+        for (byte, is_heartbeat) in [(1, true), (2, false), (3, true), (4, false), (5, true)] {
+            assert_eq!(link.enqueue(Bytes::from(vec![byte]), is_heartbeat), EnqueueResult::Queued);
         }
         assert_eq!(queued(&link), [2, 4, 5]);
     }
 
     #[test]
-    fn only_messages_fill_the_queue() {
+    fn heartbeats_do_not_fill_the_queue() {
         let link = link(1, 1, Duration::ZERO);
         let frame = Bytes::from_static(b"x");
-        for _ in 0..MAX_QUEUE {
-            assert_eq!(link.post(frame.clone(), false), Posted::Queued);
-            assert_eq!(link.post(frame.clone(), true), Posted::Queued);
+        for _ in 0..MAX_QUEUED_FRAMES {
+            assert_eq!(link.enqueue(frame.clone(), false), EnqueueResult::Queued);
+            assert_eq!(link.enqueue(frame.clone(), true), EnqueueResult::Queued);
         }
-        assert_eq!(link.post(frame.clone(), false), Posted::Overflow);
-        assert_eq!(link.post(frame, true), Posted::Queued);
-        assert_eq!(queued(&link).len(), MAX_QUEUE + 1);
+        assert_eq!(link.enqueue(frame.clone(), false), EnqueueResult::Overflow);
+        assert_eq!(link.enqueue(frame, true), EnqueueResult::Queued);
+        assert_eq!(queued(&link).len(), MAX_QUEUED_FRAMES + 1);
     }
 
     #[test]
-    fn a_retired_connection_takes_nothing_and_hands_on_what_waits() {
+    fn a_retired_connection_accepts_nothing_and_hands_over_its_queue() {
         let (old, new) = (link(1, 1, Duration::ZERO), link(1, 2, Duration::ZERO));
-        old.post(Bytes::from_static(b"1"), false);
-        new.inherit(&old);
+        old.enqueue(Bytes::from_static(b"1"), false);
+        new.take_queue_from(&old);
         old.retire();
-        assert_eq!(old.post(Bytes::from_static(b"2"), true), Posted::Retired);
+        assert_eq!(old.enqueue(Bytes::from_static(b"2"), true), EnqueueResult::Retired);
         assert_eq!((queued(&old), queued(&new)), (vec![], vec![b'1']));
     }
 
@@ -359,10 +385,10 @@ mod tests {
         let now = Duration::from_secs(5);
         let second = Duration::from_secs(1);
         let order = [link(1, 9, now), link(1, 8, now), link(2, 99, now), link(2, 3, now)];
-        for (place, better) in order.iter().enumerate() {
-            for worse in &order[place + 1..] {
-                assert!(better.beats(worse, now, second));
-                assert!(!worse.beats(better, now, second));
+        for (index, better) in order.iter().enumerate() {
+            for worse in &order[index + 1..] {
+                assert!(better.supersedes(worse, now, second));
+                assert!(!worse.supersedes(better, now, second));
             }
         }
     }
@@ -371,7 +397,7 @@ mod tests {
     fn a_link_that_was_silent_for_a_peer_timeout_loses_against_any_new_one() {
         let second = Duration::from_secs(1);
         let (silent, new) = (link(1, 9, Duration::ZERO), link(2, 1, second * 2));
-        assert!(!new.beats(&silent, second, second));
-        assert!(new.beats(&silent, second * 2, second));
+        assert!(!new.supersedes(&silent, second, second));
+        assert!(new.supersedes(&silent, second * 2, second));
     }
 }

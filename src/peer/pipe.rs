@@ -6,82 +6,83 @@ use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
-use crate::seal::{Seal, SealError};
+use crate::seal::{CipherError, NoiseCipher};
 
 /// A buffer that is larger than this is not kept.
-const KEEP_BUFFER: usize = 16 * 1024;
+const MAX_RETAINED_BUFFER: usize = 16 * 1024;
 /// Size of a read.
 const READ_CHUNK: usize = 4 * 1024;
 
 /// Why the data has ended.
-pub(super) enum Ended {
+pub(super) enum StreamEnd {
     /// The other side closed the connection. If it was encrypted, an end record came first.
     Closed,
     /// An encrypted connection ended without an end record: somebody else may have cut it.
     Truncated,
     Broken(io::Error),
-    Forged(SealError),
+    Forged(CipherError),
 }
 
 /// The receiving side of a connection.
-pub(super) struct Receiver<'a> {
+pub(super) struct LinkReader<'a> {
     half: ReadHalf<'a>,
-    seal: Option<&'a Seal>,
-    sealed: BytesMut,
-    ended: bool,
+    cipher: Option<&'a NoiseCipher>,
+    ciphertext: BytesMut,
+    saw_end_record: bool,
 }
 
-impl<'a> Receiver<'a> {
-    pub(super) fn new(half: ReadHalf<'a>, seal: Option<&'a Seal>) -> Receiver<'a> {
-        Receiver { half, seal, sealed: BytesMut::new(), ended: false }
+impl<'a> LinkReader<'a> {
+    pub(super) fn new(half: ReadHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkReader<'a> {
+        LinkReader { half, cipher, ciphertext: BytesMut::new(), saw_end_record: false }
     }
 
     /// Waits for data and appends its frames, possibly incomplete ones, to `frames`. Returns the
     /// number of received bytes.
-    pub(super) async fn receive(&mut self, frames: &mut BytesMut) -> Result<usize, Ended> {
-        let Some(seal) = self.seal else {
-            return read(&mut self.half, frames).await?.ok_or(Ended::Closed);
+    pub(super) async fn receive(&mut self, frames: &mut BytesMut) -> Result<usize, StreamEnd> {
+        let Some(cipher) = self.cipher else {
+            return read_into(&mut self.half, frames).await?.ok_or(StreamEnd::Closed);
         };
-        let Some(count) = read(&mut self.half, &mut self.sealed).await? else {
-            return Err(if self.ended { Ended::Closed } else { Ended::Truncated });
+        let Some(count) = read_into(&mut self.half, &mut self.ciphertext).await? else {
+            return Err(if self.saw_end_record { StreamEnd::Closed } else { StreamEnd::Truncated });
         };
-        if self.ended {
-            return Err(Ended::Forged(SealError::BehindEnd));
+        if self.saw_end_record {
+            return Err(StreamEnd::Forged(CipherError::DataAfterEnd));
         }
-        self.ended = seal.unpack_all(&mut self.sealed, frames).map_err(Ended::Forged)?;
+        self.saw_end_record =
+            cipher.decrypt_all(&mut self.ciphertext, frames).map_err(StreamEnd::Forged)?;
         Ok(count)
     }
 }
 
 /// The sending side of a connection.
-pub(super) struct Sender<'a> {
+pub(super) struct LinkWriter<'a> {
     half: WriteHalf<'a>,
-    seal: Option<&'a Seal>,
+    cipher: Option<&'a NoiseCipher>,
     /// One buffer for all frames, so that they need no allocation.
-    sealed: Vec<u8>,
+    ciphertext: Vec<u8>,
 }
 
-impl<'a> Sender<'a> {
-    pub(super) fn new(half: WriteHalf<'a>, seal: Option<&'a Seal>) -> Sender<'a> {
-        Sender { half, seal, sealed: Vec::new() }
+impl<'a> LinkWriter<'a> {
+    pub(super) fn new(half: WriteHalf<'a>, cipher: Option<&'a NoiseCipher>) -> LinkWriter<'a> {
+        LinkWriter { half, cipher, ciphertext: Vec::new() }
     }
 
     /// Writes a frame. Returns the number of sent bytes.
     pub(super) async fn send(&mut self, frame: &[u8]) -> io::Result<usize> {
-        let Some(seal) = self.seal else {
+        let Some(cipher) = self.cipher else {
             self.half.write_all(frame).await?;
             return Ok(frame.len());
         };
-        self.sealed.clear();
-        self.sealed.shrink_to(KEEP_BUFFER);
-        seal.pack(frame, &mut self.sealed).map_err(io::Error::other)?;
-        self.half.write_all(&self.sealed).await?;
-        Ok(self.sealed.len())
+        self.ciphertext.clear();
+        self.ciphertext.shrink_to(MAX_RETAINED_BUFFER);
+        cipher.encrypt(frame, &mut self.ciphertext).map_err(io::Error::other)?;
+        self.half.write_all(&self.ciphertext).await?;
+        Ok(self.ciphertext.len())
     }
 
     /// Sends the end record, and shuts down this direction.
-    pub(super) async fn end(&mut self) -> io::Result<()> {
-        if self.seal.is_some() {
+    pub(super) async fn shutdown(&mut self) -> io::Result<()> {
+        if self.cipher.is_some() {
             self.send(&[]).await?;
         }
         self.half.shutdown().await
@@ -89,14 +90,17 @@ impl<'a> Sender<'a> {
 }
 
 /// Appends received data; `None` at the end. The buffer shrinks again after large frames.
-async fn read(half: &mut ReadHalf<'_>, buffer: &mut BytesMut) -> Result<Option<usize>, Ended> {
-    if buffer.is_empty() && buffer.capacity() > KEEP_BUFFER {
+async fn read_into(
+    half: &mut ReadHalf<'_>,
+    buffer: &mut BytesMut,
+) -> Result<Option<usize>, StreamEnd> {
+    if buffer.is_empty() && buffer.capacity() > MAX_RETAINED_BUFFER {
         *buffer = BytesMut::new();
     }
     buffer.reserve(READ_CHUNK);
     match half.read_buf(buffer).await {
         Ok(0) => Ok(None),
         Ok(count) => Ok(Some(count)),
-        Err(error) => Err(Ended::Broken(error)),
+        Err(error) => Err(StreamEnd::Broken(error)),
     }
 }

@@ -7,42 +7,43 @@ use std::sync::Mutex;
 use hive_net::lock;
 use tokio::time::Instant;
 
-use crate::timing::REFUSAL_SHOWN;
+use crate::timing::REJECTION_TTL;
 
 /// Maximum number of addresses, which limits the memory.
-const MAX: usize = 256;
+const MAX_REJECTIONS: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<BTreeMap<IpAddr, Refusal>>);
+pub(super) struct PeerRejections(Mutex<BTreeMap<IpAddr, PeerRejection>>);
 
-struct Refusal {
+struct PeerRejection {
     at: Instant,
-    why: String,
+    reason: String,
     /// The reason is only a guess, because the connection was closed without an answer.
-    guess: bool,
+    is_guess: bool,
 }
 
-impl Refusals {
+impl PeerRejections {
     /// Records an address that is not a peer. A guess does not replace a known reason.
-    pub fn note(&self, ip: IpAddr, why: &str, guess: bool, now: Instant) {
-        let mut all = lock(&self.0);
-        let known = all.get(&ip).is_some_and(|it| !it.guess && now - it.at < REFUSAL_SHOWN);
-        if guess && known {
+    pub fn record(&self, ip: IpAddr, reason: &str, is_guess: bool, now: Instant) {
+        let mut by_ip = lock(&self.0);
+        let has_reason =
+            by_ip.get(&ip).is_some_and(|it| !it.is_guess && now - it.at < REJECTION_TTL);
+        if is_guess && has_reason {
             return;
         }
-        if all.len() >= MAX {
-            all.retain(|_, refusal| now - refusal.at < REFUSAL_SHOWN);
+        if by_ip.len() >= MAX_REJECTIONS {
+            by_ip.retain(|_, rejection| now - rejection.at < REJECTION_TTL);
         }
-        if all.len() < MAX || all.contains_key(&ip) {
-            all.insert(ip, Refusal { at: now, why: why.to_owned(), guess });
+        if by_ip.len() < MAX_REJECTIONS || by_ip.contains_key(&ip) {
+            by_ip.insert(ip, PeerRejection { at: now, reason: reason.to_owned(), is_guess });
         }
     }
 
     /// The addresses of the last seconds.
-    pub fn fresh(&self, now: Instant) -> Vec<(IpAddr, String)> {
-        let all = lock(&self.0);
-        let fresh = all.iter().filter(|(_, refusal)| now - refusal.at < REFUSAL_SHOWN);
-        fresh.map(|(ip, refusal)| (*ip, refusal.why.clone())).collect()
+    pub fn recent(&self, now: Instant) -> Vec<(IpAddr, String)> {
+        let by_ip = lock(&self.0);
+        let recent = by_ip.iter().filter(|(_, rejection)| now - rejection.at < REJECTION_TTL);
+        recent.map(|(ip, rejection)| (*ip, rejection.reason.clone())).collect()
     }
 }
 
@@ -51,13 +52,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_counts_more_than_a_guess_and_both_fade() {
-        let (refusals, ip) = (Refusals::default(), IpAddr::from([10, 0, 0, 1]));
+    fn a_known_reason_outranks_a_guess_and_both_expire() {
+        let (rejections, ip) = (PeerRejections::default(), IpAddr::from([10, 0, 0, 1]));
         let now = Instant::now();
-        refusals.note(ip, "closed", true, now);
-        refusals.note(ip, "another secret", false, now);
-        refusals.note(ip, "closed", true, now);
-        assert_eq!(refusals.fresh(now), [(ip, "another secret".to_owned())]);
-        assert!(refusals.fresh(now + REFUSAL_SHOWN).is_empty());
+        rejections.record(ip, "closed", true, now);
+        rejections.record(ip, "another secret", false, now);
+        rejections.record(ip, "closed", true, now);
+        assert_eq!(rejections.recent(now), [(ip, "another secret".to_owned())]);
+        assert!(rejections.recent(now + REJECTION_TTL).is_empty());
     }
 }

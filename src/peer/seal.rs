@@ -13,40 +13,40 @@ use hive_net::lock;
 use hive_secrets::{Secret, Secrets};
 use snow::{Builder, HandshakeState, TransportState};
 
-use crate::codec::{MAJOR, SEAL_LEN};
+use crate::codec::{NOISE_MESSAGE_LEN, PROTOCOL_MAJOR};
 
-const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
-const PROLOGUE: &[u8] = b"redis-hive peer";
+const NOISE_PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_BLAKE2s";
+const NOISE_PROLOGUE: &[u8] = b"redis-hive peer";
 /// Length of the header of a record, which contains its length.
-pub(super) const LENGTH_LEN: usize = 2;
+pub(super) const RECORD_HEADER_LEN: usize = 2;
 /// How much longer a record is than its content, in bytes.
 pub(super) const TAG_LEN: usize = 16;
 /// Maximum length of the content of a record, in bytes.
-pub(super) const MAX_CONTENT: usize = u16::MAX as usize - TAG_LEN;
+pub(super) const MAX_PLAINTEXT: usize = u16::MAX as usize - TAG_LEN;
 /// Number of records with the same key. Then it is replaced by a new one, from which the old one
 /// cannot be computed.
-const REKEY_EVERY: u64 = 1 << 16;
+const RECORDS_PER_KEY: u64 = 1 << 16;
 
 /// Why encrypted data is discarded and its connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum SealError {
+pub(super) enum CipherError {
     /// The data was not encrypted with the keys of this connection, or was changed, replayed, or
     /// out of order.
     #[error("a record that the other side did not make for this connection")]
     Forged,
     /// There is data after the end record.
     #[error("bytes behind the end")]
-    BehindEnd,
+    DataAfterEnd,
 }
 
 /// An encrypted connection, and its secret.
-pub(super) struct Sealed {
+pub(super) struct NoiseSession {
     pub(super) secret: Secret,
-    pub(super) seal: Seal,
+    pub(super) cipher: NoiseCipher,
 }
 
 /// The initiator's state until the answer arrives.
-pub(super) struct Opening {
+pub(super) struct NoiseInitiator {
     noise: HandshakeState,
     secret: Secret,
 }
@@ -55,64 +55,70 @@ pub(super) struct Opening {
 ///
 /// # Errors
 /// The system has no random numbers.
-pub(super) fn open(name: &str, secret: &Secret) -> Result<(Opening, [u8; SEAL_LEN]), snow::Error> {
-    begin(builder(&prologue(name), secret)?, secret)
+pub(super) fn start_noise(
+    name: &str,
+    secret: &Secret,
+) -> Result<(NoiseInitiator, [u8; NOISE_MESSAGE_LEN]), snow::Error> {
+    start_noise_with(noise_builder(&noise_prologue(name), secret)?, secret)
 }
 
 /// Answers a first message that was made with one of the secrets. `None`: the other side has
 /// another secret, name or major version; it is unknown which.
-pub(super) fn answer(
+pub(super) fn accept_noise(
     name: &str,
     secrets: &Secrets,
-    first: &[u8; SEAL_LEN],
-) -> Option<(Sealed, [u8; SEAL_LEN])> {
-    let prologue = prologue(name);
-    secrets.all().iter().find_map(|secret| respond(builder(&prologue, secret).ok()?, secret, first))
+    init: &[u8; NOISE_MESSAGE_LEN],
+) -> Option<(NoiseSession, [u8; NOISE_MESSAGE_LEN])> {
+    let prologue = noise_prologue(name);
+    secrets
+        .all()
+        .iter()
+        .find_map(|secret| accept_noise_with(noise_builder(&prologue, secret).ok()?, secret, init))
 }
 
-impl Opening {
+impl NoiseInitiator {
     /// Completes the handshake. `None`: the other side has another secret or name.
-    pub(super) fn finish(mut self, answer: &[u8; SEAL_LEN]) -> Option<Sealed> {
-        self.noise.read_message(answer, &mut []).ok()?;
-        let seal = Seal::new(self.noise.into_transport_mode().ok()?);
-        Some(Sealed { secret: self.secret, seal })
+    pub(super) fn finish(mut self, response: &[u8; NOISE_MESSAGE_LEN]) -> Option<NoiseSession> {
+        self.noise.read_message(response, &mut []).ok()?;
+        let cipher = NoiseCipher::new(self.noise.into_transport_mode().ok()?);
+        Some(NoiseSession { secret: self.secret, cipher })
     }
 }
 
 /// The keys of an encrypted connection. Both directions share them, and neither waits for the
 /// other.
-pub(super) struct Seal(Mutex<TransportState>);
+pub(super) struct NoiseCipher(Mutex<TransportState>);
 
-impl Seal {
-    fn new(noise: TransportState) -> Seal {
-        Seal(Mutex::new(noise))
+impl NoiseCipher {
+    fn new(noise: TransportState) -> NoiseCipher {
+        NoiseCipher(Mutex::new(noise))
     }
 
     /// Appends the records for some data. Empty data creates the end record.
     ///
     /// # Errors
     /// All 2^64 record numbers are used.
-    pub(super) fn pack(&self, content: &[u8], out: &mut Vec<u8>) -> Result<(), SealError> {
-        let mut rest = content;
+    pub(super) fn encrypt(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
+        let mut rest = plaintext;
         loop {
-            let (now, later) = rest.split_at(rest.len().min(MAX_CONTENT));
-            self.pack_one(now, out)?;
-            rest = later;
+            let (chunk, tail) = rest.split_at(rest.len().min(MAX_PLAINTEXT));
+            self.encrypt_record(chunk, out)?;
+            rest = tail;
             if rest.is_empty() {
                 return Ok(());
             }
         }
     }
 
-    fn pack_one(&self, content: &[u8], out: &mut Vec<u8>) -> Result<(), SealError> {
-        let len = (content.len() + TAG_LEN) as u16;
+    fn encrypt_record(&self, plaintext: &[u8], out: &mut Vec<u8>) -> Result<(), CipherError> {
+        let len = (plaintext.len() + TAG_LEN) as u16;
         out.extend_from_slice(&len.to_be_bytes());
         let start = out.len();
         out.resize(start + usize::from(len), 0);
-        let room = out.get_mut(start..).unwrap_or_default();
+        let output = out.get_mut(start..).unwrap_or_default();
         let mut noise = lock(&self.0);
-        noise.write_message(content, room).map_err(|_| SealError::Forged)?;
-        if noise.sending_nonce().is_multiple_of(REKEY_EVERY) {
+        noise.write_message(plaintext, output).map_err(|_| CipherError::Forged)?;
+        if noise.sending_nonce().is_multiple_of(RECORDS_PER_KEY) {
             noise.rekey_outgoing();
         }
         Ok(())
@@ -122,18 +128,22 @@ impl Seal {
     /// content.
     ///
     /// # Errors
-    /// [`SealError::Forged`]. `out` is unchanged then.
-    pub(super) fn unpack(&self, record: &[u8], out: &mut BytesMut) -> Result<usize, SealError> {
+    /// [`CipherError::Forged`]. `out` is unchanged then.
+    pub(super) fn decrypt_record(
+        &self,
+        record: &[u8],
+        out: &mut BytesMut,
+    ) -> Result<usize, CipherError> {
         let start = out.len();
-        let len = record.len().checked_sub(TAG_LEN).ok_or(SealError::Forged)?;
+        let len = record.len().checked_sub(TAG_LEN).ok_or(CipherError::Forged)?;
         out.resize(start + len, 0);
         let mut noise = lock(&self.0);
-        let room = out.get_mut(start..).unwrap_or_default();
-        if noise.read_message(record, room).is_err() {
+        let output = out.get_mut(start..).unwrap_or_default();
+        if noise.read_message(record, output).is_err() {
             out.truncate(start);
-            return Err(SealError::Forged);
+            return Err(CipherError::Forged);
         }
-        if noise.receiving_nonce().is_multiple_of(REKEY_EVERY) {
+        if noise.receiving_nonce().is_multiple_of(RECORDS_PER_KEY) {
             noise.rekey_incoming();
         }
         Ok(len)
@@ -143,22 +153,26 @@ impl Seal {
     /// whether the end record arrived.
     ///
     /// # Errors
-    /// [`SealError`]. Contents that were decrypted before it remain valid.
-    pub(super) fn unpack_all(
+    /// [`CipherError`]. Contents that were decrypted before it remain valid.
+    pub(super) fn decrypt_all(
         &self,
-        sealed: &mut BytesMut,
+        ciphertext: &mut BytesMut,
         out: &mut BytesMut,
-    ) -> Result<bool, SealError> {
-        while let Some((length, rest)) = sealed.split_first_chunk::<LENGTH_LEN>() {
+    ) -> Result<bool, CipherError> {
+        while let Some((length, rest)) = ciphertext.split_first_chunk::<RECORD_HEADER_LEN>() {
             let len = usize::from(u16::from_be_bytes(*length));
             if len < TAG_LEN {
-                return Err(SealError::Forged);
+                return Err(CipherError::Forged);
             }
             let Some(record) = rest.get(..len) else { break };
-            let content = self.unpack(record, out)?;
-            sealed.advance(LENGTH_LEN + len);
-            if content == 0 {
-                return if sealed.is_empty() { Ok(true) } else { Err(SealError::BehindEnd) };
+            let plaintext_len = self.decrypt_record(record, out)?;
+            ciphertext.advance(RECORD_HEADER_LEN + len);
+            if plaintext_len == 0 {
+                return if ciphertext.is_empty() {
+                    Ok(true)
+                } else {
+                    Err(CipherError::DataAfterEnd)
+                };
             }
         }
         Ok(false)
@@ -166,32 +180,35 @@ impl Seal {
 }
 
 /// Values that must be equal on both sides, in addition to the secret.
-fn prologue(name: &str) -> Vec<u8> {
-    [PROLOGUE, &[MAJOR], name.as_bytes()].concat()
+fn noise_prologue(name: &str) -> Vec<u8> {
+    [NOISE_PROLOGUE, &[PROTOCOL_MAJOR], name.as_bytes()].concat()
 }
 
-fn builder<'a>(prologue: &'a [u8], secret: &'a Secret) -> Result<Builder<'a>, snow::Error> {
-    Builder::new(PATTERN.parse()?).prologue(prologue)?.psk(0, secret.peer_key())
+fn noise_builder<'a>(prologue: &'a [u8], secret: &'a Secret) -> Result<Builder<'a>, snow::Error> {
+    Builder::new(NOISE_PATTERN.parse()?).prologue(prologue)?.psk(0, secret.peer_key())
 }
 
-fn begin(builder: Builder<'_>, secret: &Secret) -> Result<(Opening, [u8; SEAL_LEN]), snow::Error> {
-    let mut noise = builder.build_initiator()?;
-    let mut first = [0; SEAL_LEN];
-    noise.write_message(&[], &mut first)?;
-    Ok((Opening { noise, secret: secret.clone() }, first))
-}
-
-fn respond(
+fn start_noise_with(
     builder: Builder<'_>,
     secret: &Secret,
-    first: &[u8; SEAL_LEN],
-) -> Option<(Sealed, [u8; SEAL_LEN])> {
+) -> Result<(NoiseInitiator, [u8; NOISE_MESSAGE_LEN]), snow::Error> {
+    let mut noise = builder.build_initiator()?;
+    let mut init = [0; NOISE_MESSAGE_LEN];
+    noise.write_message(&[], &mut init)?;
+    Ok((NoiseInitiator { noise, secret: secret.clone() }, init))
+}
+
+fn accept_noise_with(
+    builder: Builder<'_>,
+    secret: &Secret,
+    init: &[u8; NOISE_MESSAGE_LEN],
+) -> Option<(NoiseSession, [u8; NOISE_MESSAGE_LEN])> {
     let mut noise = builder.build_responder().ok()?;
-    noise.read_message(first, &mut []).ok()?;
-    let mut answer = [0; SEAL_LEN];
-    noise.write_message(&[], &mut answer).ok()?;
-    let seal = Seal::new(noise.into_transport_mode().ok()?);
-    Some((Sealed { secret: secret.clone(), seal }, answer))
+    noise.read_message(init, &mut []).ok()?;
+    let mut response = [0; NOISE_MESSAGE_LEN];
+    noise.write_message(&[], &mut response).ok()?;
+    let cipher = NoiseCipher::new(noise.into_transport_mode().ok()?);
+    Some((NoiseSession { secret: secret.clone(), cipher }, response))
 }
 
 #[cfg(test)]
@@ -207,24 +224,24 @@ mod tests {
     }
 
     /// Both ends of a connection.
-    fn pair() -> (Seal, Seal) {
-        let (opening, first) = open(NAME, &secret()).expect("random numbers");
+    fn cipher_pair() -> (NoiseCipher, NoiseCipher) {
+        let (initiator, init) = start_noise(NAME, &secret()).expect("random numbers");
         let secrets = Secrets::parse(SECRET).expect("a secret");
-        let (there, answer) = answer(NAME, &secrets, &first).expect("the same secret");
-        (opening.finish(&answer).expect("the same secret").seal, there.seal)
+        let (remote, response) = accept_noise(NAME, &secrets, &init).expect("the same secret");
+        (initiator.finish(&response).expect("the same secret").cipher, remote.cipher)
     }
 
     /// Everything that is in these records, and whether the end was among them.
-    fn opened(seal: &Seal, sealed: &[u8]) -> Result<(Vec<u8>, bool), SealError> {
-        let (mut sealed, mut out) = (BytesMut::from(sealed), BytesMut::new());
-        let ended = seal.unpack_all(&mut sealed, &mut out)?;
-        assert!(sealed.is_empty(), "{} bytes are left", sealed.len());
+    fn decrypted(cipher: &NoiseCipher, ciphertext: &[u8]) -> Result<(Vec<u8>, bool), CipherError> {
+        let (mut ciphertext, mut out) = (BytesMut::from(ciphertext), BytesMut::new());
+        let ended = cipher.decrypt_all(&mut ciphertext, &mut out)?;
+        assert!(ciphertext.is_empty(), "{} bytes are left", ciphertext.len());
         Ok((out.to_vec(), ended))
     }
 
-    fn packed(seal: &Seal, content: &[u8]) -> Vec<u8> {
+    fn encrypted(cipher: &NoiseCipher, plaintext: &[u8]) -> Vec<u8> {
         let mut out = Vec::new();
-        seal.pack(content, &mut out).expect("packed");
+        cipher.encrypt(plaintext, &mut out).expect("packed");
         out
     }
 
@@ -239,48 +256,49 @@ mod tests {
     #[test]
     fn the_golden_handshake_and_records_are_these_bytes() {
         let secret = secret();
-        let prologue = prologue(NAME);
+        let prologue = noise_prologue(NAME);
         let with_key = |key: &'static [u8; 32]| {
-            builder(&prologue, &secret).unwrap().fixed_ephemeral_key_for_testing_only(key)
+            noise_builder(&prologue, &secret).unwrap().fixed_ephemeral_key_for_testing_only(key)
         };
         let hello = golden(include_str!("../../proto/vectors/hello.txt"));
-        let (opening, first) = begin(with_key(&[1; 32]), &secret).unwrap();
-        assert_eq!(first[..], golden(include_str!("../../proto/vectors/seal.txt"))[8..]);
-        let (there, answer) = respond(with_key(&[2; 32]), &secret, &first).expect("an answer");
-        assert_eq!(answer[..], golden(include_str!("../../proto/vectors/sealed.txt"))[8..]);
-        let here = opening.finish(&answer).expect("the end").seal;
+        let (initiator, init) = start_noise_with(with_key(&[1; 32]), &secret).unwrap();
+        assert_eq!(init[..], golden(include_str!("../../proto/vectors/seal.txt"))[8..]);
+        let (remote, response) =
+            accept_noise_with(with_key(&[2; 32]), &secret, &init).expect("an answer");
+        assert_eq!(response[..], golden(include_str!("../../proto/vectors/sealed.txt"))[8..]);
+        let local = initiator.finish(&response).expect("the end").cipher;
         let record = golden(include_str!("../../proto/vectors/record-hello.txt"));
-        assert_eq!(packed(&here, &hello), record);
-        assert_eq!(opened(&there.seal, &record), Ok((hello, false)));
+        assert_eq!(encrypted(&local, &hello), record);
+        assert_eq!(decrypted(&remote.cipher, &record), Ok((hello, false)));
         let end = golden(include_str!("../../proto/vectors/record-end.txt"));
-        assert_eq!(packed(&here, &[]), end);
-        assert_eq!(opened(&there.seal, &end), Ok((vec![], true)));
+        assert_eq!(encrypted(&local, &[]), end);
+        assert_eq!(decrypted(&remote.cipher, &end), Ok((vec![], true)));
     }
 
     #[test]
     fn long_bytes_are_split_and_come_together_again() {
-        let (here, there) = pair();
-        for len in [1, 2, MAX_CONTENT - 1, MAX_CONTENT, MAX_CONTENT + 1, 3 * MAX_CONTENT] {
-            let content: Vec<u8> = (0..len).map(|at| at as u8).collect();
-            let sealed = packed(&here, &content);
-            let records = len.div_ceil(MAX_CONTENT);
-            assert_eq!(sealed.len(), len + records * (LENGTH_LEN + TAG_LEN));
-            assert_eq!(opened(&there, &sealed), Ok((content, false)), "{len} bytes");
+        let (local, remote) = cipher_pair();
+        for len in [1, 2, MAX_PLAINTEXT - 1, MAX_PLAINTEXT, MAX_PLAINTEXT + 1, 3 * MAX_PLAINTEXT] {
+            let plaintext: Vec<u8> = (0..len).map(|at| at as u8).collect();
+            let ciphertext = encrypted(&local, &plaintext);
+            let records = len.div_ceil(MAX_PLAINTEXT);
+            assert_eq!(ciphertext.len(), len + records * (RECORD_HEADER_LEN + TAG_LEN));
+            assert_eq!(decrypted(&remote, &ciphertext), Ok((plaintext, false)), "{len} bytes");
         }
     }
 
     #[test]
-    fn a_record_that_is_not_whole_waits() {
-        let (here, there) = pair();
-        let sealed = packed(&here, b"frame");
-        let (mut some, mut out) = (BytesMut::new(), BytesMut::new());
-        for byte in &sealed[..sealed.len() - 1] {
-            some.extend_from_slice(&[*byte]);
-            assert_eq!(there.unpack_all(&mut some, &mut out), Ok(false));
+    fn an_incomplete_record_stays_buffered() {
+        let (local, remote) = cipher_pair();
+        let ciphertext = encrypted(&local, b"frame");
+        let (mut partial, mut out) = (BytesMut::new(), BytesMut::new());
+        for byte in &ciphertext[..ciphertext.len() - 1] {
+            partial.extend_from_slice(&[*byte]);
+            assert_eq!(remote.decrypt_all(&mut partial, &mut out), Ok(false));
             assert!(out.is_empty());
         }
-        some.extend_from_slice(&sealed[sealed.len() - 1..]);
-        assert_eq!(there.unpack_all(&mut some, &mut out), Ok(false));
+        partial.extend_from_slice(&ciphertext[ciphertext.len() - 1..]);
+        assert_eq!(remote.decrypt_all(&mut partial, &mut out), Ok(false));
         assert_eq!(out[..], b"frame"[..]);
     }
 
@@ -288,36 +306,39 @@ mod tests {
     /// in the other.
     #[test]
     fn a_forged_record_gives_nothing() {
-        let (here, there) = pair();
-        let sealed = packed(&here, b"frame");
-        assert_eq!(opened(&here, &sealed), Err(SealError::Forged));
-        let mut bad = sealed.clone();
+        let (local, remote) = cipher_pair();
+        let ciphertext = encrypted(&local, b"frame");
+        assert_eq!(decrypted(&local, &ciphertext), Err(CipherError::Forged));
+        let mut bad = ciphertext.clone();
         bad[5] ^= 1;
         let mut out = BytesMut::from(&b"before"[..]);
-        assert_eq!(there.unpack(&bad[LENGTH_LEN..], &mut out), Err(SealError::Forged));
+        assert_eq!(
+            remote.decrypt_record(&bad[RECORD_HEADER_LEN..], &mut out),
+            Err(CipherError::Forged)
+        );
         assert_eq!(out[..], b"before"[..]);
-        assert_eq!(opened(&there, &sealed).map(|it| it.0), Ok(b"frame".to_vec()));
-        assert_eq!(opened(&there, &sealed), Err(SealError::Forged), "the same again");
-        assert_eq!(there.unpack(b"short", &mut out), Err(SealError::Forged));
+        assert_eq!(decrypted(&remote, &ciphertext).map(|it| it.0), Ok(b"frame".to_vec()));
+        assert_eq!(decrypted(&remote, &ciphertext), Err(CipherError::Forged), "the same again");
+        assert_eq!(remote.decrypt_record(b"short", &mut out), Err(CipherError::Forged));
     }
 
     /// Noise's own transport follows only if it changes its key at the same record.
     #[test]
     fn each_direction_gets_a_new_key_after_65536_records() {
-        let (here, there) = pair();
-        let mut sealed = Vec::new();
-        for (from, to) in [(&here, &there), (&there, &here)] {
-            for number in 1..=REKEY_EVERY + 1 {
-                sealed.clear();
-                from.pack(b"x", &mut sealed).expect("packed");
-                let record = &sealed[LENGTH_LEN..];
-                let mut content = [0; 1];
+        let (local, remote) = cipher_pair();
+        let mut ciphertext = Vec::new();
+        for (from, to) in [(&local, &remote), (&remote, &local)] {
+            for number in 1..=RECORDS_PER_KEY + 1 {
+                ciphertext.clear();
+                from.encrypt(b"x", &mut ciphertext).expect("packed");
+                let record = &ciphertext[RECORD_HEADER_LEN..];
+                let mut plaintext = [0; 1];
                 let mut noise = lock(&to.0);
-                if number == REKEY_EVERY + 1 {
-                    assert!(noise.read_message(record, &mut content).is_err(), "the old key");
+                if number == RECORDS_PER_KEY + 1 {
+                    assert!(noise.read_message(record, &mut plaintext).is_err(), "the old key");
                     noise.rekey_incoming();
                 }
-                assert_eq!(noise.read_message(record, &mut content), Ok(1), "record {number}");
+                assert_eq!(noise.read_message(record, &mut plaintext), Ok(1), "record {number}");
             }
         }
     }

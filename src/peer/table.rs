@@ -8,23 +8,23 @@ use hive_election::NodeId;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::hub::Peer;
-use crate::link::Link;
+use crate::hub::PeerInstance;
+use crate::link::PeerLink;
 
 /// Maximum number of links.
 pub(super) const MAX_LINKS: usize = 256;
 /// Maximum number of connections after their handshake: links, and connections that are being
 /// replaced.
-const MAX_SERVED: usize = MAX_LINKS + 64;
+const MAX_ESTABLISHED: usize = MAX_LINKS + 64;
 /// Maximum number of accepted connections without a hello. The oldest one is closed for a new one.
 /// A node sends its hello at once, so silent connections never keep one out.
-const MAX_UNFINISHED: usize = 64;
+const MAX_PENDING_HANDSHAKES: usize = 64;
 /// Maximum number of addresses to connect to.
-pub(super) const MAX_WANTED: usize = 1024;
+pub(super) const MAX_DIAL_TARGETS: usize = 1024;
 
 /// The result for a connection after its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Adopted {
+pub(super) enum LinkRegistration {
     /// It is the link.
     First,
     /// There was a link already. One of the two was retired.
@@ -34,81 +34,81 @@ pub(super) enum Adopted {
 }
 
 /// An address to connect to.
-pub(super) struct Wanted {
+pub(super) struct DialTarget {
     /// Wakes its task when a link begins or ends.
-    pub(super) kick: Arc<Notify>,
+    pub(super) wake: Arc<Notify>,
     /// Ends its task.
     pub(super) stop: CancellationToken,
     /// The last node that was found there.
-    pub(super) leads_to: Option<Peer>,
+    pub(super) last_peer: Option<PeerInstance>,
 }
 
-pub(super) struct Table {
-    links: HashMap<Peer, Arc<Link>>,
-    served: usize,
-    unfinished: BTreeMap<u64, CancellationToken>,
-    pub(super) wanted: HashMap<NodeId, Wanted>,
+pub(super) struct LinkTable {
+    links: HashMap<PeerInstance, Arc<PeerLink>>,
+    established: usize,
+    pending_handshakes: BTreeMap<u64, CancellationToken>,
+    pub(super) dial_targets: HashMap<NodeId, DialTarget>,
     /// After this time without data, a link loses against a new connection.
-    silence: Duration,
+    stale_after: Duration,
 }
 
-impl Table {
-    pub(super) fn new(silence: Duration) -> Table {
-        Table {
+impl LinkTable {
+    pub(super) fn new(stale_after: Duration) -> LinkTable {
+        LinkTable {
             links: HashMap::new(),
-            served: 0,
-            unfinished: BTreeMap::new(),
-            wanted: HashMap::new(),
-            silence,
+            established: 0,
+            pending_handshakes: BTreeMap::new(),
+            dial_targets: HashMap::new(),
+            stale_after,
         }
     }
 
     /// The open links.
-    pub(super) fn links(&self) -> impl Iterator<Item = &Arc<Link>> {
+    pub(super) fn links(&self) -> impl Iterator<Item = &Arc<PeerLink>> {
         self.links.values()
     }
 
     /// The node to which an open link from this address leads.
-    pub(super) fn linked(&self, addr: NodeId) -> Option<Peer> {
-        let found = self.wanted.get(&addr).and_then(|wanted| wanted.leads_to);
-        found
+    pub(super) fn linked_peer(&self, addr: NodeId) -> Option<PeerInstance> {
+        let last_peer = self.dial_targets.get(&addr).and_then(|target| target.last_peer);
+        last_peer
             .filter(|peer| self.links.contains_key(peer))
             .or_else(|| self.links.keys().find(|peer| peer.node == addr).copied())
     }
 
     /// Remembers the node at an address, without waking its task.
-    pub(super) fn learn(&mut self, addr: NodeId, peer: Peer) {
-        if let Some(wanted) = self.wanted.get_mut(&addr) {
-            wanted.leads_to = Some(peer);
+    pub(super) fn record_peer(&mut self, addr: NodeId, peer: PeerInstance) {
+        if let Some(target) = self.dial_targets.get_mut(&addr) {
+            target.last_peer = Some(peer);
         }
     }
 
     /// Takes a greeted connection in. Unless it is `Full`, `leave` must follow.
-    pub(super) fn adopt(&mut self, new: &Arc<Link>, now: Duration) -> Adopted {
+    pub(super) fn register(&mut self, new: &Arc<PeerLink>, now: Duration) -> LinkRegistration {
         let old = self.links.get(&new.peer).cloned();
-        if self.served >= MAX_SERVED || (old.is_none() && self.links.len() >= MAX_LINKS) {
-            return Adopted::Full;
+        if self.established >= MAX_ESTABLISHED || (old.is_none() && self.links.len() >= MAX_LINKS) {
+            return LinkRegistration::Full;
         }
-        self.served += 1;
+        self.established += 1;
         let Some(old) = old else {
             self.links.insert(new.peer, new.clone());
-            self.kick(new.peer);
-            return Adopted::First;
+            self.wake_dialers(new.peer);
+            return LinkRegistration::First;
         };
-        if new.beats(&old, now, self.silence) {
-            new.inherit(&old);
+        if new.supersedes(&old, now, self.stale_after) {
+            new.take_queue_from(&old);
             old.retire();
             self.links.insert(new.peer, new.clone());
         } else {
             new.retire();
         }
-        Adopted::Duplicate
+        LinkRegistration::Duplicate
     }
 
     /// A connection has ended. Whether it was the link, so that there is none now.
-    pub(super) fn leave(&mut self, link: &Link) -> bool {
-        self.served = self.served.saturating_sub(1);
-        if self.links.get(&link.peer).is_some_and(|live| live.id == link.id) {
+    pub(super) fn unregister(&mut self, link: &PeerLink) -> bool {
+        self.established = self.established.saturating_sub(1);
+        if self.links.get(&link.peer).is_some_and(|active| active.id == link.id) {
             self.links.remove(&link.peer);
             return true;
         }
@@ -116,34 +116,34 @@ impl Table {
     }
 
     /// Wakes the diallers of all addresses that lead to this hive. Whether its own address is one.
-    pub(super) fn kick(&self, peer: Peer) -> bool {
-        for (addr, wanted) in &self.wanted {
-            if *addr == peer.node || wanted.leads_to == Some(peer) {
-                wanted.kick.notify_one();
+    pub(super) fn wake_dialers(&self, peer: PeerInstance) -> bool {
+        for (addr, target) in &self.dial_targets {
+            if *addr == peer.node || target.last_peer == Some(peer) {
+                target.wake.notify_one();
             }
         }
-        self.wanted.contains_key(&peer.node)
+        self.dial_targets.contains_key(&peer.node)
     }
 
     /// Wakes all diallers.
-    pub(super) fn kick_all(&self) {
-        self.wanted.values().for_each(|wanted| wanted.kick.notify_one());
+    pub(super) fn wake_all_dialers(&self) {
+        self.dial_targets.values().for_each(|target| target.wake.notify_one());
     }
 
     /// A connection was accepted. Its token is cancelled when it must make room; the second value
     /// says whether another one had to.
-    pub(super) fn begin(&mut self, id: u64) -> (CancellationToken, bool) {
-        let crowded = self.unfinished.len() >= MAX_UNFINISHED;
-        if crowded && let Some((_, oldest)) = self.unfinished.pop_first() {
+    pub(super) fn begin_handshake(&mut self, id: u64) -> (CancellationToken, bool) {
+        let is_full = self.pending_handshakes.len() >= MAX_PENDING_HANDSHAKES;
+        if is_full && let Some((_, oldest)) = self.pending_handshakes.pop_first() {
             oldest.cancel();
         }
         let token = CancellationToken::new();
-        self.unfinished.insert(id, token.clone());
-        (token, crowded)
+        self.pending_handshakes.insert(id, token.clone());
+        (token, is_full)
     }
 
     /// The hello of an accepted connection has come, or never will.
-    pub(super) fn finish(&mut self, id: u64) {
-        self.unfinished.remove(&id);
+    pub(super) fn finish_handshake(&mut self, id: u64) {
+        self.pending_handshakes.remove(&id);
     }
 }

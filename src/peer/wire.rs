@@ -7,12 +7,12 @@ use hive_election::{Member, Membership, Place, SyncState};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::CodecError;
-use crate::form::{Bounded, Wire, WireAddr, WireId};
+use crate::form::{BoundedList, Wire, WireAddr, WireHexId};
 
 /// The most entries of `hears` and `usable`: as many as a hive keeps links.
 pub(super) const MAX_NODES: usize = 256;
 /// The most entries of `leaders`, `sheets` and `resignations`.
-pub(super) const MAX_NEWS: usize = 64;
+pub(super) const MAX_LEADER_ENTRIES: usize = 64;
 /// The most members.
 const MAX_MEMBERS: usize = 64;
 
@@ -65,45 +65,45 @@ macro_rules! tags {
 pub(super) struct WireHead {
     pub(super) node: WireAddr,
     pub(super) incarnation: u64,
-    pub(super) number: u64,
+    pub(super) seq: u64,
 }
 
 wire!(
-    /// [`State`], kind 0x10.
-    WireState is State {
+    /// [`Heartbeat`], kind 0x10.
+    WireHeartbeat is Heartbeat {
         epoch: u64,
         role: u8,
         start_age_ms: u64,
         stopping: bool,
-        asks: bool,
+        wants_reply: bool,
         witness: bool,
         priority: u32,
         failed_promotion: bool,
         redis: Option<WireAddr>,
-        copy: Option<WireCopy>,
-        redis_answers: bool,
-        follows: Option<WireFollowing>,
-        since: Option<u64>,
-        promise: Option<WirePromise>,
-        living: Option<WireLiving>,
-        resignations: Bounded<WireResignation, MAX_NEWS>,
-        leaders: Bounded<WireLeaderNews, MAX_NEWS>,
-        sheets: Bounded<WireFactSheet, MAX_NEWS>,
-        hears: Bounded<WireHeard, MAX_NODES>,
-        usable: Bounded<WireAddr, MAX_NODES>,
+        copy: Option<WireDataCopy>,
+        redis_responsive: bool,
+        following: Option<WireFollowedLeadership>,
+        election_timestamp: Option<u64>,
+        voted_for: Option<WireVotedFor>,
+        surviving_master: Option<WireSurvivingMaster>,
+        step_downs: BoundedList<WireStepDown, MAX_LEADER_ENTRIES>,
+        leaders: BoundedList<WireKnownLeader, MAX_LEADER_ENTRIES>,
+        summaries: BoundedList<WireLeaderSummary, MAX_LEADER_ENTRIES>,
+        heard_peers: BoundedList<WireHeardPeer, MAX_NODES>,
+        usable_peers: BoundedList<WireAddr, MAX_NODES>,
         pause: Option<WirePause>,
         reach: u16,
-        clock: u64,
+        wall_time: u64,
         version: WireVersion,
-        troubles: u32,
-        states_terms: bool,
-        hears_terms: bool,
+        problems: u32,
+        supports_terms: bool,
+        peers_support_terms: bool,
         term: Option<u64>,
         master_term: Option<u64>,
-        sheet_terms: Bounded<Option<u64>, MAX_NEWS>,
+        summary_terms: BoundedList<Option<u64>, MAX_LEADER_ENTRIES>,
         membership: WireMembership,
         abstains: bool,
-        sync: WireSync,
+        sync: WireSyncState,
         place: WirePlace,
         pause_left_ms: Option<u32>,
         peer_timeout_ms: u32,
@@ -112,88 +112,88 @@ wire!(
 );
 
 wire!(
-    /// [`Claim`], kind 0x11.
-    WireClaim is Claim {
+    /// [`VoteRequest`], kind 0x11.
+    WireVoteRequest is VoteRequest {
         epoch: u64,
-        since: u64,
-        copy: Option<WireCopy>,
-        living: Option<WireLiving>,
-        by_term: bool,
+        election_timestamp: u64,
+        copy: Option<WireDataCopy>,
+        surviving_master: Option<WireSurvivingMaster>,
+        ranks_by_term: bool,
         term: Option<u64>,
     }
 );
 
 wire!(
-    /// [`Grant`], kind 0x12.
-    WireGrant is Grant { epoch: u64, copy: Option<WireCopy>, term: Option<u64> }
+    /// [`Vote`], kind 0x12.
+    WireVote is Vote { epoch: u64, copy: Option<WireDataCopy>, term: Option<u64> }
 );
 
-/// [`Denial`], kind 0x13. Only the field that belongs to the reason is present.
+/// [`VoteRefusal`], kind 0x13. Only the field that belongs to the reason is present.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct WireDenial {
+pub(super) struct WireVoteRefusal {
     epoch: u64,
     reason: u8,
     leader: Option<WireLeadership>,
-    better: Option<WireAddr>,
-    highest: Option<u64>,
-    promise: Option<WirePromise>,
-    living: Option<WireLiving>,
+    better_candidate: Option<WireAddr>,
+    highest_epoch: Option<u64>,
+    voted_for: Option<WireVotedFor>,
+    surviving_master: Option<WireSurvivingMaster>,
 }
 
 wire!(
-    /// [`Withdrawal`], kind 0x14.
-    WireWithdrawal is Withdrawal { epoch: u64, in_favour: Option<WireAddr> }
+    /// [`VoteRequestWithdrawal`], kind 0x14.
+    WireVoteRequestWithdrawal is VoteRequestWithdrawal { epoch: u64, better_candidate: Option<WireAddr> }
 );
 
 wire!(
-    /// [`Order`], kind 0x15.
-    WireOrder is Order {
+    /// [`TransferLeadership`], kind 0x15.
+    WireTransferLeadership is TransferLeadership {
         epoch: u64,
-        from: WireLeadership,
+        previous: WireLeadership,
         master: WireMaster,
         lease_ms: Option<u32>,
     }
 );
 
 wire!(
-    /// [`Hold`], kind 0x16.
+    /// [`ActiveHold`], kind 0x16.
     WireHold is Hold { epoch: u64, hold: bool }
 );
 
 wire!(
-    /// [`Held`], kind 0x17.
+    /// [`UnconfirmedBytes`], kind 0x17.
     WireHeld is Held { epoch: u64 }
 );
 
 wire!(
-    /// [`Request`], kind 0x18.
-    WireRequest is Request { epoch: u64, to: Option<WireAddr> }
+    /// [`SwitchoverRequest`], kind 0x18.
+    WireSwitchoverRequest is SwitchoverRequest { epoch: u64, successor: Option<WireAddr> }
 );
 
 wire!(
     /// [`Answer`], kind 0x19.
-    WireAnswer is Answer { epoch: u64, verdict: u8, reason: String }
+    WireSwitchoverResponse is SwitchoverResponse { epoch: u64, result: u8, reason: String }
 );
 
 wire!(
-    /// [`Confirm`], kind 0x1a.
-    WireConfirm is Confirm { to: u64, epoch: u64, number: u64, needs: Option<u32> }
+    /// [`MarkerAck`], kind 0x1a.
+    WireMarkerAck is MarkerAck { to: u64, epoch: u64, number: u64, required_copies: Option<u32> }
 );
 
 wire!(WireVersion is Version { major: u16, minor: u16, patch: u16 });
 
-wire!(WirePassport is Passport {
-    run_id: WireId,
+wire!(WireReplicationInfo is ReplicationInfo {
+    run_id: WireHexId,
     version: WireVersion,
     role: u8,
     loading: bool,
     loaded_bytes: u64,
-    backlog: bool,
+    has_backlog: bool,
     offset: u64,
     keys: u64,
     dataset_bytes: u64,
-    replid: WireId,
-    replid2: WireId,
+    replid: WireHexId,
+    replid2: WireHexId,
     second_offset: u64,
     upstream: Option<WireAddr>,
     link_up: bool,
@@ -201,20 +201,20 @@ wire!(WirePassport is Passport {
     replicas: u32,
 });
 
-wire!(WireCopy is Copy {
-    passport: WirePassport,
+wire!(WireDataCopy is DataCopy {
+    info: WireReplicationInfo,
     state: u8,
-    root: Option<WireId>,
-    provisional: bool,
+    lineage: Option<WireHexId>,
+    provisional_lineage: bool,
     offset: u64,
-    current: bool,
+    in_sync: bool,
 } but term);
 
 wire!(WireMaster is Master {
     addr: WireAddr,
-    run_id: WireId,
-    replid: WireId,
-    root: WireId,
+    run_id: WireHexId,
+    replid: WireHexId,
+    lineage: WireHexId,
 });
 
 wire!(WireLeadership is Leadership {
@@ -224,15 +224,15 @@ wire!(WireLeadership is Leadership {
     master: WireMaster,
 });
 
-wire!(WireFollowing is Following {
+wire!(WireFollowedLeadership is FollowedLeadership {
     leadership: WireLeadership,
-    heard_ms: Option<u32>,
+    heard_ago_ms: Option<u32>,
     lease_ms: Option<u32>,
 });
 
-wire!(WirePromise is Promise { epoch: u64, to: WireAddr });
+wire!(WireVotedFor is VotedFor { epoch: u64, candidate: WireAddr });
 
-wire!(WireLiving is Living {
+wire!(WireSurvivingMaster is SurvivingMaster {
     epoch: u64,
     master: WireMaster,
     offset: u64,
@@ -240,42 +240,42 @@ wire!(WireLiving is Living {
     keys: u64,
 });
 
-wire!(WireResignation is Resignation {
+wire!(WireStepDown is StepDown {
     epoch: u64,
     leader: WireAddr,
     incarnation: u64,
     successor: Option<WireAddr>,
 });
 
-wire!(WireLeaderNews is LeaderNews { leadership: WireLeadership, age_ms: u32 });
+wire!(WireKnownLeader is KnownLeader { leadership: WireLeadership, age_ms: u32 });
 
-wire!(WireFactSheet is FactSheet {
+wire!(WireLeaderSummary is LeaderSummary {
     leadership: WireLeadership,
-    against: WireAddr,
-    against_incarnation: u64,
-    against_epoch: u64,
-    root: WireId,
+    rival: WireAddr,
+    rival_incarnation: u64,
+    rival_epoch: u64,
+    lineage: WireHexId,
     dataset_bytes: u64,
     keys: u64,
     holders: u32,
     offset: u64,
-    since: u64,
+    election_timestamp: u64,
 } but term);
 
-wire!(WireHeard is Heard { node: WireAddr, incarnation: u64, number: u64 });
+wire!(WireHeardPeer is HeardPeer { node: WireAddr, incarnation: u64, seq: u64 });
 
 wire!(WireMembership is Membership {
     name: String,
     quorum: u32,
-    members: Bounded<WireMember, MAX_MEMBERS>,
+    members: BoundedList<WireMember, MAX_MEMBERS>,
 });
 
-wire!(WireSync is SyncState {
+wire!(WireSyncState is SyncState {
     replicas: u32,
-    spared: u32,
-    needed: u32,
-    lost: Option<u64>,
-    stored: u64,
+    tolerated_losses: u32,
+    required_copies: u32,
+    lost_until: Option<u64>,
+    stored_epoch: u64,
 });
 
 wire!(WirePlace is Place { pod: String, machine: String });
@@ -285,77 +285,77 @@ wire!(WireMember is Member { name: String, witness: bool });
 wire!(WirePause is Pause { counter: u64, node: WireAddr, paused: bool });
 
 tags!(NodeRole as "role" { Starting = 1, Follower = 2, Candidate = 3, Leader = 4 });
-tags!(Verdict as "verdict" { Done = 1, Conflict = 2, Unfit = 3, Failed = 4 });
+tags!(AdminResult as "verdict" { Done = 1, Conflict = 2, Ineligible = 3, Failed = 4 });
 tags!(RedisRole as "redis role" { Master = 1, Replica = 2 });
-tags!(CopyState as "copy state" { Blank = 1, Coming = 2, Complete = 3 });
+tags!(CopyState as "copy state" { Empty = 1, Loading = 2, Complete = 3 });
 
 const HAS_LEADER: u8 = 1;
-const BETTER: u8 = 2;
-const EPOCH: u8 = 3;
-const PROMISED: u8 = 4;
-const LIVING: u8 = 5;
+const BETTER_CANDIDATE: u8 = 2;
+const STALE_EPOCH: u8 = 3;
+const ALREADY_VOTED: u8 = 4;
+const SURVIVING_MASTER: u8 = 5;
 const NOT_READY: u8 = 6;
 
-impl Wire<WireDenial> for Denial {
-    fn pack(&self) -> WireDenial {
-        let mut form = WireDenial { epoch: self.epoch.pack(), ..WireDenial::default() };
+impl Wire<WireVoteRefusal> for VoteRefusal {
+    fn pack(&self) -> WireVoteRefusal {
+        let mut wire = WireVoteRefusal { epoch: self.epoch.pack(), ..WireVoteRefusal::default() };
         match &self.reason {
-            DenialReason::HasLeader(leader) => {
-                form.reason = HAS_LEADER;
-                form.leader = Some(leader.pack());
+            VoteRefusalReason::HasLeader(leader) => {
+                wire.reason = HAS_LEADER;
+                wire.leader = Some(leader.pack());
             }
-            DenialReason::Better(node) => {
-                form.reason = BETTER;
-                form.better = Some(node.pack());
+            VoteRefusalReason::BetterCandidate(node) => {
+                wire.reason = BETTER_CANDIDATE;
+                wire.better_candidate = Some(node.pack());
             }
-            DenialReason::Epoch(highest) => {
-                form.reason = EPOCH;
-                form.highest = Some(highest.pack());
+            VoteRefusalReason::StaleEpoch(highest) => {
+                wire.reason = STALE_EPOCH;
+                wire.highest_epoch = Some(highest.pack());
             }
-            DenialReason::Promised(promise) => {
-                form.reason = PROMISED;
-                form.promise = Some(promise.pack());
+            VoteRefusalReason::AlreadyVoted(voted_for) => {
+                wire.reason = ALREADY_VOTED;
+                wire.voted_for = Some(voted_for.pack());
             }
-            DenialReason::Living(living) => {
-                form.reason = LIVING;
-                form.living = Some(living.pack());
+            VoteRefusalReason::SurvivingMaster(surviving_master) => {
+                wire.reason = SURVIVING_MASTER;
+                wire.surviving_master = Some(surviving_master.pack());
             }
-            DenialReason::NotReady => form.reason = NOT_READY,
+            VoteRefusalReason::NotReady => wire.reason = NOT_READY,
         }
-        form
+        wire
     }
 
-    fn unpack(form: WireDenial) -> Result<Denial, CodecError> {
-        let epoch = Wire::unpack(form.epoch)?;
+    fn unpack(wire: WireVoteRefusal) -> Result<VoteRefusal, CodecError> {
+        let epoch = Wire::unpack(wire.epoch)?;
         let reason = match (
-            form.reason,
-            form.leader,
-            form.better,
-            form.highest,
-            form.promise,
-            form.living,
+            wire.reason,
+            wire.leader,
+            wire.better_candidate,
+            wire.highest_epoch,
+            wire.voted_for,
+            wire.surviving_master,
         ) {
             (HAS_LEADER, Some(leader), None, None, None, None) => {
-                DenialReason::HasLeader(Wire::unpack(leader)?)
+                VoteRefusalReason::HasLeader(Wire::unpack(leader)?)
             }
-            (BETTER, None, Some(node), None, None, None) => {
-                DenialReason::Better(Wire::unpack(node)?)
+            (BETTER_CANDIDATE, None, Some(node), None, None, None) => {
+                VoteRefusalReason::BetterCandidate(Wire::unpack(node)?)
             }
-            (EPOCH, None, None, Some(highest), None, None) => {
-                DenialReason::Epoch(Wire::unpack(highest)?)
+            (STALE_EPOCH, None, None, Some(highest), None, None) => {
+                VoteRefusalReason::StaleEpoch(Wire::unpack(highest)?)
             }
-            (PROMISED, None, None, None, Some(promise), None) => {
-                DenialReason::Promised(Wire::unpack(promise)?)
+            (ALREADY_VOTED, None, None, None, Some(voted_for), None) => {
+                VoteRefusalReason::AlreadyVoted(Wire::unpack(voted_for)?)
             }
-            (LIVING, None, None, None, None, Some(living)) => {
-                DenialReason::Living(Wire::unpack(living)?)
+            (SURVIVING_MASTER, None, None, None, None, Some(surviving_master)) => {
+                VoteRefusalReason::SurvivingMaster(Wire::unpack(surviving_master)?)
             }
-            (NOT_READY, None, None, None, None, None) => DenialReason::NotReady,
+            (NOT_READY, None, None, None, None, None) => VoteRefusalReason::NotReady,
             (HAS_LEADER..=NOT_READY, ..) => {
                 return Err(CodecError::Malformed("a denial's fields do not fit its reason"));
             }
             (tag, ..) => return Err(CodecError::UnknownTag { field: "denial reason", tag }),
         };
-        Ok(Denial { epoch, reason })
+        Ok(VoteRefusal { epoch, reason })
     }
 }

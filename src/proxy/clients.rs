@@ -11,22 +11,22 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
-use crate::Counters;
-use crate::back::Own;
-use crate::desk::{Job, Shared};
+use crate::ProxyCounters;
+use crate::back::DedicatedReason;
+use crate::desk::{ProxyShared, WorkerJob};
 use crate::front::Session;
 pub use crate::ledger::about::ClientState;
 
 /// Maximum length of a text that the client has chosen, in bytes.
-const TEXT_MAX: usize = 64;
+const MAX_CLIENT_TEXT_BYTES: usize = 64;
 
 /// A client of the proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub struct ClientInfo {
     /// Its address.
     pub addr: SocketAddr,
     /// It came through the read endpoint.
-    pub reads: bool,
+    pub via_read_port: bool,
     /// The user of its login.
     pub user: String,
     /// The name of the connection; empty if it has none.
@@ -44,20 +44,20 @@ pub struct Client {
     /// Seconds since data last passed.
     pub idle: u32,
     /// Bytes received from it.
-    pub up: u64,
+    pub bytes_up: u64,
     /// Bytes sent to it.
-    pub down: u64,
+    pub bytes_down: u64,
     /// Why it has its own connection to the master; `None`: it shares connections, or has none yet.
-    pub own: Option<Own>,
+    pub dedicated: Option<DedicatedReason>,
     /// The address from which its own connection comes.
     pub upstream: Option<SocketAddr>,
 }
 
 /// Clients, by their addresses.
 #[derive(Clone, Debug, Default)]
-pub struct Listing {
+pub struct ClientListing {
     /// The first clients.
-    pub clients: Vec<Client>,
+    pub clients: Vec<ClientInfo>,
     /// The number of clients of each user.
     pub users: BTreeMap<String, u64>,
     /// Number of all clients.
@@ -65,55 +65,59 @@ pub struct Listing {
 }
 
 /// What a worker is asked for.
-pub(super) struct Ask {
+pub(super) struct ListRequest {
     /// Maximum number of clients.
     pub(super) limit: usize,
-    pub(super) to: oneshot::Sender<Listing>,
+    pub(super) reply_to: oneshot::Sender<ClientListing>,
 }
 
 /// Lists the clients of a proxy.
 #[derive(Clone)]
-pub struct Lister(pub(super) Arc<Shared>);
+pub struct ClientLister(pub(super) Arc<ProxyShared>);
 
-impl Lister {
+impl ClientLister {
     /// The current counters.
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> ProxyCounters {
         self.0.counters()
     }
 
     /// The first `limit` clients by address, and the numbers of all. Sessions that are being opened or closed
     /// may be missing in the list. This takes as long as the workers need to give every session a turn.
-    pub async fn list(&self, limit: usize) -> Listing {
-        let ask = |desk: &crate::desk::Desk| {
-            let (to, listed) = oneshot::channel();
-            desk.inbox.send(Job::List(Ask { limit, to })).ok().map(|()| listed)
+    pub async fn list(&self, limit: usize) -> ClientListing {
+        let request_list = |handle: &crate::desk::WorkerHandle| {
+            let (reply_to, receiver) = oneshot::channel();
+            handle
+                .inbox
+                .send(WorkerJob::ListClients(ListRequest { limit, reply_to }))
+                .ok()
+                .map(|()| receiver)
         };
-        let asked: Vec<_> = self.0.desks.iter().filter_map(ask).collect();
-        let mut all = Listing::default();
-        for listed in asked {
+        let receivers: Vec<_> = self.0.workers.iter().filter_map(request_list).collect();
+        let mut merged = ClientListing::default();
+        for receiver in receivers {
             // A worker that stops has no clients.
-            all.add(listed.await.unwrap_or_default());
+            merged.merge(receiver.await.unwrap_or_default());
         }
-        all.cut(limit);
-        all.total = self.0.tally.clients.load(Ordering::Relaxed) as u64;
-        all
+        merged.sort_and_truncate(limit);
+        merged.total = self.0.counters.clients.load(Ordering::Relaxed) as u64;
+        merged
     }
 }
 
-impl Listing {
+impl ClientListing {
     /// Adds a client, and keeps not many more than `limit`.
-    pub(super) fn push(&mut self, client: Client, limit: usize) {
+    pub(super) fn push(&mut self, client: ClientInfo, limit: usize) {
         *self.users.entry(client.user.clone()).or_default() += 1;
         if limit > 0 {
             self.clients.push(client);
         }
         if self.clients.len() >= limit.saturating_mul(2).max(64) {
-            self.cut(limit);
+            self.sort_and_truncate(limit);
         }
     }
 
     /// Adds another list.
-    pub fn add(&mut self, other: Listing) {
+    pub fn merge(&mut self, other: ClientListing) {
         self.clients.extend(other.clients);
         for (user, count) in other.users {
             *self.users.entry(user).or_default() += count;
@@ -122,52 +126,55 @@ impl Listing {
     }
 
     /// Sorts the clients by address and keeps the first `limit`.
-    pub fn cut(&mut self, limit: usize) {
+    pub fn sort_and_truncate(&mut self, limit: usize) {
         self.clients.sort_unstable_by_key(|client| client.addr);
         self.clients.truncate(limit);
     }
 }
 
-impl Client {
+impl ClientInfo {
     /// Describes a client. `state` overrides what its session does. `None`: the client has disconnected.
-    pub(super) fn of(session: &Session, state: Option<ClientState>) -> Option<Client> {
-        let Session { client, seat, ledger, .. } = session;
+    pub(super) fn from_session(
+        session: &Session,
+        client_state: Option<ClientState>,
+    ) -> Option<ClientInfo> {
+        let Session { client, slot, state, .. } = session;
         let addr = client.peer_addr().ok()?;
-        let about = ledger.about();
-        let [up, down] = seat.meter().bytes();
-        let [age, idle] = seat.meter().ages(seat.worker().now());
-        Some(Client {
+        let identity = state.identity();
+        let [bytes_up, bytes_down] = slot.stats().bytes();
+        let [age, idle] = slot.stats().age_and_idle(slot.worker().now());
+        Some(ClientInfo {
             addr: SocketAddr::new(addr.ip().to_canonical(), addr.port()),
-            reads: seat.is_visitor() || seat.worker().shared().elsewhere.is_some(),
-            user: text(about.user),
-            name: text(about.name),
-            library: text(about.library),
-            version: text(about.version),
-            db: about.db,
-            state: state.unwrap_or_else(|| ledger.doing()),
+            via_read_port: slot.is_redirected() || slot.worker().shared().fallback.is_some(),
+            user: truncate_lossy(identity.user),
+            name: truncate_lossy(identity.name),
+            library: truncate_lossy(identity.library),
+            version: truncate_lossy(identity.version),
+            db: identity.db,
+            state: client_state.unwrap_or_else(|| state.client_state()),
             age,
             idle,
-            up,
-            down,
-            own: seat.meter().own.get(),
+            bytes_up,
+            bytes_down,
+            dedicated: slot.stats().dedicated.get(),
             upstream: None,
         })
     }
 }
 
 /// The beginning of a text that may have any bytes.
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes.get(..TEXT_MAX).unwrap_or(bytes)).into_owned()
+fn truncate_lossy(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes.get(..MAX_CLIENT_TEXT_BYTES).unwrap_or(bytes)).into_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn client(port: u16, user: &str) -> Client {
-        Client {
+    fn client(port: u16, user: &str) -> ClientInfo {
+        ClientInfo {
             addr: SocketAddr::from(([10, 0, 0, 1], port)),
-            reads: false,
+            via_read_port: false,
             user: user.to_owned(),
             name: String::new(),
             library: String::new(),
@@ -176,36 +183,36 @@ mod tests {
             state: ClientState::Forwarded,
             age: 0,
             idle: 0,
-            up: 0,
-            down: 0,
-            own: None,
+            bytes_up: 0,
+            bytes_down: 0,
+            dedicated: None,
             upstream: None,
         }
     }
 
     /// However many there are, few are kept, and they are the first ones by address.
     #[test]
-    fn the_first_clients_are_kept_and_all_are_counted() {
-        let mut listing = Listing::default();
+    fn the_first_clients_are_listed_and_all_are_counted() {
+        let mut list = ClientListing::default();
         for port in (0..1000).rev() {
-            listing.push(client(port, if port % 10 == 0 { "a" } else { "b" }), 5);
-            assert!(listing.clients.len() <= 64);
+            list.push(client(port, if port % 10 == 0 { "a" } else { "b" }), 5);
+            assert!(list.clients.len() <= 64);
         }
-        listing.cut(5);
-        let ports: Vec<u16> = listing.clients.iter().map(|client| client.addr.port()).collect();
+        list.sort_and_truncate(5);
+        let ports: Vec<u16> = list.clients.iter().map(|client| client.addr.port()).collect();
         assert_eq!(ports, [0, 1, 2, 3, 4]);
         assert_eq!(
-            listing.users.into_iter().collect::<Vec<_>>(),
+            list.users.into_iter().collect::<Vec<_>>(),
             [("a".into(), 100), ("b".into(), 900)]
         );
-        let mut none = Listing::default();
-        none.push(client(1, "a"), 0);
-        assert!(none.clients.is_empty() && none.users.len() == 1);
+        let mut empty = ClientListing::default();
+        empty.push(client(1, "a"), 0);
+        assert!(empty.clients.is_empty() && empty.users.len() == 1);
     }
 
     #[test]
     fn a_long_or_broken_text_is_cut() {
-        assert_eq!(text(b"worker\xff"), "worker\u{fffd}");
-        assert_eq!(text(&[b'x'; 1000]).len(), TEXT_MAX);
+        assert_eq!(truncate_lossy(b"worker\xff"), "worker\u{fffd}");
+        assert_eq!(truncate_lossy(&[b'x'; 1000]).len(), MAX_CLIENT_TEXT_BYTES);
     }
 }

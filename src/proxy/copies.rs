@@ -12,110 +12,115 @@ use hive_election::Time;
 use tokio::sync::Notify;
 
 /// Replies that wait, in bytes: beyond it a worker leaves further ones to its masters' sockets.
-const HELD_MAX: usize = 32 * 1024 * 1024;
+const MAX_UNCONFIRMED_BYTES: usize = 32 * 1024 * 1024;
 
 /// The numbers of markers, shared by all threads.
 #[derive(Debug)]
-pub struct Copies {
+pub struct MarkerTracker {
     /// Of the marker that comes next.
     next: AtomicU64,
     /// Of the newest one that enough copies have.
     confirmed: AtomicU64,
     /// Of the newest one that a reply waits for.
-    wanted: AtomicU64,
+    requested: AtomicU64,
     /// Rings when another reply waits,
-    bell: Notify,
+    request_notify: Notify,
     /// and when a marker was confirmed.
-    confirms: Notify,
+    confirm_notify: Notify,
 }
 
-impl Default for Copies {
-    fn default() -> Copies {
-        Copies {
+impl Default for MarkerTracker {
+    fn default() -> MarkerTracker {
+        MarkerTracker {
             next: AtomicU64::new(1),
             confirmed: AtomicU64::new(0),
-            wanted: AtomicU64::new(0),
-            bell: Notify::new(),
-            confirms: Notify::new(),
+            requested: AtomicU64::new(0),
+            request_notify: Notify::new(),
+            confirm_notify: Notify::new(),
         }
     }
 }
 
-impl Copies {
+impl MarkerTracker {
     /// The number for what was received before this call.
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn next_marker(&self) -> u64 {
         self.next.load(Ordering::SeqCst)
     }
 
     /// Whether enough copies have what came before this marker.
-    pub fn are_there(&self, number: u64) -> bool {
-        number <= self.confirmed.load(Ordering::SeqCst)
+    pub fn is_confirmed(&self, marker: u64) -> bool {
+        marker <= self.confirmed.load(Ordering::SeqCst)
     }
 
     /// A reply waits for this marker.
-    pub(super) fn want(&self, number: u64) {
-        if self.wanted.fetch_max(number, Ordering::SeqCst) < number {
-            self.bell.notify_one();
+    pub(super) fn request(&self, marker: u64) {
+        if self.requested.fetch_max(marker, Ordering::SeqCst) < marker {
+            self.request_notify.notify_one();
         }
     }
 
-    pub(super) fn confirm(&self, number: u64) {
-        self.confirmed.fetch_max(number, Ordering::SeqCst);
-        self.confirms.notify_one();
+    pub(super) fn confirm(&self, marker: u64) {
+        self.confirmed.fetch_max(marker, Ordering::SeqCst);
+        self.confirm_notify.notify_one();
     }
 
     /// Whether a reply waits.
-    pub fn is_wanted(&self) -> bool {
-        self.wanted.load(Ordering::SeqCst) > self.confirmed.load(Ordering::SeqCst)
+    pub fn has_request(&self) -> bool {
+        self.requested.load(Ordering::SeqCst) > self.confirmed.load(Ordering::SeqCst)
     }
 
     /// Returns when a reply waits that did not before.
-    pub async fn wanted(&self) {
-        self.bell.notified().await;
+    pub async fn wait_for_request(&self) {
+        self.request_notify.notified().await;
     }
 
     /// Returns when a marker was confirmed.
-    pub async fn rung(&self) {
-        self.confirms.notified().await;
+    pub async fn wait_for_confirmation(&self) {
+        self.confirm_notify.notified().await;
     }
 
     /// The number of a marker that is sent after this call: replies that come from now on have a later one.
-    pub fn close(&self) -> u64 {
+    pub fn allocate_marker(&self) -> u64 {
         self.next.fetch_add(1, Ordering::SeqCst)
     }
 }
 
 /// Replies that wait.
 #[derive(Debug)]
-pub(super) struct Waits {
-    pub(super) number: u64,
+pub(super) struct MarkerWait {
+    pub(super) marker: u64,
     pub(super) since: Time,
     /// They are counted there with this size.
-    held: Rc<Cell<usize>>,
+    total_bytes: Rc<Cell<usize>>,
     bytes: usize,
 }
 
-impl Waits {
+impl MarkerWait {
     /// Replies of this size, which wait for this marker.
-    pub(super) fn new(number: u64, since: Time, held: &Held, bytes: usize) -> Waits {
-        held.0.set(held.0.get() + bytes);
-        Waits { number, since, held: held.0.clone(), bytes }
+    pub(super) fn new(
+        marker: u64,
+        since: Time,
+        total_bytes: &UnconfirmedBytes,
+        bytes: usize,
+    ) -> MarkerWait {
+        total_bytes.0.set(total_bytes.0.get() + bytes);
+        MarkerWait { marker, since, total_bytes: total_bytes.0.clone(), bytes }
     }
 }
 
 /// Bytes of replies that wait at a worker.
 #[derive(Debug, Default)]
-pub(super) struct Held(Rc<Cell<usize>>);
+pub(super) struct UnconfirmedBytes(Rc<Cell<usize>>);
 
-impl Held {
+impl UnconfirmedBytes {
     pub(super) fn is_full(&self) -> bool {
-        self.0.get() > HELD_MAX
+        self.0.get() > MAX_UNCONFIRMED_BYTES
     }
 }
 
-impl Drop for Waits {
+impl Drop for MarkerWait {
     fn drop(&mut self) {
-        self.held.set(self.held.get().saturating_sub(self.bytes));
+        self.total_bytes.set(self.total_bytes.get().saturating_sub(self.bytes));
     }
 }
 
@@ -125,23 +130,23 @@ mod tests {
 
     #[test]
     fn a_marker_confirms_what_came_before_it() {
-        let copies = Copies::default();
-        let early = copies.number();
-        copies.want(early);
-        assert!(copies.is_wanted() && !copies.are_there(early));
-        let marker = copies.close();
-        let late = copies.number();
-        copies.confirm(marker);
-        assert!(copies.are_there(early) && !copies.are_there(late));
-        assert!(!copies.is_wanted());
+        let markers = MarkerTracker::default();
+        let early = markers.next_marker();
+        markers.request(early);
+        assert!(markers.has_request() && !markers.is_confirmed(early));
+        let marker = markers.allocate_marker();
+        let late = markers.next_marker();
+        markers.confirm(marker);
+        assert!(markers.is_confirmed(early) && !markers.is_confirmed(late));
+        assert!(!markers.has_request());
     }
 
     #[test]
-    fn room_is_given_back() {
-        let held = Held::default();
-        let waits = Waits::new(1, Time(0), &held, HELD_MAX + 1);
-        assert!(held.is_full());
-        drop(waits);
-        assert!(!held.is_full());
+    fn unconfirmed_bytes_are_released_on_drop() {
+        let total_bytes = UnconfirmedBytes::default();
+        let wait = MarkerWait::new(1, Time(0), &total_bytes, MAX_UNCONFIRMED_BYTES + 1);
+        assert!(total_bytes.is_full());
+        drop(wait);
+        assert!(!total_bytes.is_full());
     }
 }

@@ -3,15 +3,15 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// A client and its connection to a Redis.
-const EACH: u64 = 2;
+const FDS_PER_CLIENT: u64 = 2;
 
 /// Raises the limit on open files as far as possible. Returns `max_clients`, or the number that fits beside
 /// `own` files for other purposes.
-pub fn fitting_clients(max_clients: usize, own: u64) -> usize {
+pub fn fit_max_clients(max_clients: usize, reserved: u64) -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
     let limit = if raised { maximum } else { current };
-    let fitting = fitting(limit.unwrap_or(u64::MAX), own);
+    let fitting = clients_within_fd_limit(limit.unwrap_or(u64::MAX), reserved);
     if fitting < max_clients {
         let open_files = limit.unwrap_or_default();
         tracing::warn!(
@@ -26,9 +26,9 @@ pub fn fitting_clients(max_clients: usize, own: u64) -> usize {
 }
 
 /// Number of clients that fit. If the limit is low, half of it stays reserved.
-fn fitting(limit: u64, own: u64) -> usize {
-    let left = limit - own.min(limit / 2);
-    usize::try_from(left / EACH).unwrap_or(usize::MAX).max(1)
+fn clients_within_fd_limit(limit: u64, reserved: u64) -> usize {
+    let available = limit - reserved.min(limit / 2);
+    usize::try_from(available / FDS_PER_CLIENT).unwrap_or(usize::MAX).max(1)
 }
 
 #[cfg(test)]
@@ -37,9 +37,9 @@ mod tests {
 
     #[test]
     fn clients_leave_enough_for_the_hive() {
-        assert!(fitting(u64::MAX, 1024) > 1_000_000);
-        assert_eq!(fitting(1_048_576, 1024), 523_776);
-        assert_eq!(fitting(1024, 1024), 256);
-        assert_eq!(fitting(0, 1024), 1);
+        assert!(clients_within_fd_limit(u64::MAX, 1024) > 1_000_000);
+        assert_eq!(clients_within_fd_limit(1_048_576, 1024), 523_776);
+        assert_eq!(clients_within_fd_limit(1024, 1024), 256);
+        assert_eq!(clients_within_fd_limit(0, 1024), 1);
     }
 }

@@ -10,7 +10,7 @@
 //! worker.rs: a thread, and what its sessions share. ledger/: what is known of a session
 //! ```
 //!
-//! The read endpoint is a second [`Proxy`] ([`start_reads`]), whose only route is the local Redis.
+//! The read endpoint is a second [`Proxy`] ([`start_read_proxy`]), whose only route is the local Redis.
 //!
 //! Two checks come before every write, both on memory that all threads share. First, the connection
 //! must belong to the current generation of routes, and clients must not be held if the data is a
@@ -39,20 +39,20 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-pub use back::Own;
-pub use clients::{Client, ClientState, Lister, Listing};
-pub use copies::Copies;
-pub use descriptors::fitting_clients;
-use desk::{CommonTally, Count, Desk, Job, Shared};
-use front::accept::Acceptor;
+pub use back::DedicatedReason;
+pub use clients::{ClientInfo, ClientLister, ClientListing, ClientState};
+pub use copies::MarkerTracker;
+pub use descriptors::fit_max_clients;
+use desk::{ProxyShared, SharedCounters, SingleWriterCounter, WorkerHandle, WorkerJob};
+use front::accept::AcceptorHandle;
 use front::{accept, visit};
 use gate::Gate;
 use hive_net::lock;
-pub use ledger::Why;
-pub use requests::{ERRORS, TIMES};
-use route::Routes;
+pub use ledger::CloseReason;
+pub use requests::{ERROR_CODES, LATENCY_BUCKETS};
+use route::RouteTable;
 use tokio_util::sync::CancellationToken;
-use users::Users;
+use users::UserLimiter;
 
 /// Settings of the data plane.
 #[derive(Clone, Debug)]
@@ -73,15 +73,15 @@ pub struct ProxySettings {
     /// `--splice`: whether large values may move through pipes, by `splice(2)`.
     pub splice: bool,
     /// `--pool-mode shared`: whether clients share connections to the master.
-    pub share: bool,
+    pub shared_pool: bool,
     /// `--move-sessions`: whether sessions continue on another master if possible.
     pub move_sessions: bool,
     /// The zero of the control plane's clock.
     pub origin: Instant,
-    /// Whether data is only forwarded until the time given to [`Proxy::touch`].
-    pub freshness: bool,
-    /// Whether replies to writes wait for copies until [`Proxy::await_copies`] says otherwise.
-    pub sync: bool,
+    /// Whether data is only forwarded until the time given to [`Proxy::refresh_gate`].
+    pub needs_refresh: bool,
+    /// Whether replies to writes wait for copies until [`Proxy::set_sync_replicas`] says otherwise.
+    pub sync_replicas: bool,
     /// `--sync-reads`: everything else that may show data waits with them.
     pub sync_reads: bool,
 }
@@ -105,7 +105,7 @@ pub enum ProxyError {
 
 /// Counters of all threads together, since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
+pub struct ProxyCounters {
     /// Clients connected now.
     pub clients: u64,
     /// Of these, clients that wait for a master: new ones, and ones with a request to send.
@@ -113,12 +113,12 @@ pub struct Counters {
     /// Of these, clients that have a connection to a master.
     pub attached: u64,
     /// Of these, clients that do not share connections.
-    pub own: u64,
+    pub dedicated: u64,
     /// Of these, clients that will need another connection: when they send a request, or as soon as there is a master.
     pub unattached: u64,
     /// Of these, clients of the read endpoint, which are served here because there is no local copy
     /// to read from.
-    pub visitors: u64,
+    pub redirected_readers: u64,
     /// Accepted connections, including those above the limit.
     pub accepted_total: u64,
     /// Clients that received an error and were closed.
@@ -126,13 +126,13 @@ pub struct Counters {
     /// Of these, clients above the limit.
     pub over_limit_total: u64,
     /// Clients that received an error because their user had too many. They are not in `refused_total`.
-    pub crowded_total: u64,
+    pub over_user_limit_total: u64,
     /// Sessions that continued on another master, counted each time.
     pub moved_total: u64,
     /// Sessions that were closed because the master changed and they could not continue.
     pub cut_total: u64,
-    /// The same by reason, in the order of [`Why::ALL`].
-    pub cut: [u64; Why::ALL.len()],
+    /// The same by reason, in the order of [`CloseReason::ALL`].
+    pub cut_by_reason: [u64; CloseReason::ALL.len()],
     /// Bytes forwarded from clients to masters.
     pub bytes_up: u64,
     /// Bytes forwarded from masters to clients.
@@ -141,27 +141,27 @@ pub struct Counters {
     pub bytes_spliced: u64,
     /// Answered requests.
     pub answered_total: u64,
-    /// Errors among the replies, by the first word, in the order of [`ERRORS`].
-    pub errors: [u64; ERRORS.len()],
-    /// Timed requests: one count for each of [`TIMES`], not cumulative, and one for longer ones.
-    pub times: [u64; TIMES.len() + 1],
+    /// Errors among the replies, by the first word, in the order of [`ERROR_CODES`].
+    pub errors: [u64; ERROR_CODES.len()],
+    /// Timed requests: one count for each of [`LATENCY_BUCKETS`], not cumulative, and one for longer ones.
+    pub latency_buckets: [u64; LATENCY_BUCKETS.len() + 1],
     /// Sum of the times of these requests, in microseconds.
-    pub time_micros: u64,
+    pub latency_sum_micros: u64,
 }
 
-/// Called once for every id given to [`Proxy::route`], from a proxy thread. It must not block.
-pub type Routed = Arc<dyn Fn(u64) + Send + Sync>;
+/// Called once for every id given to [`Proxy::set_route`], from a proxy thread. It must not block.
+pub type RouteCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
-/// Starts the data plane. It holds all clients until the first [`Proxy::route`].
+/// Starts the data plane. It holds all clients until the first [`Proxy::set_route`].
 ///
 /// `routed` is called with the id of a route as soon as no thread can forward anything by an older
-/// route. The order is the one in which they were passed to [`Proxy::route`].
+/// route. The order is the one in which they were passed to [`Proxy::set_route`].
 ///
 /// # Errors
 ///
 /// [`ProxyError::Listen`] names the address.
-pub fn start(settings: ProxySettings, routed: Routed) -> Result<Proxy, ProxyError> {
-    start_with(settings, routed, None)
+pub fn start(settings: ProxySettings, on_applied: RouteCallback) -> Result<Proxy, ProxyError> {
+    start_with_fallback(settings, on_applied, None)
 }
 
 /// Starts the data plane of the read endpoint, like [`start`]. It never holds or refuses clients
@@ -171,47 +171,50 @@ pub fn start(settings: ProxySettings, routed: Routed) -> Result<Proxy, ProxyErro
 /// # Errors
 ///
 /// As [`start`].
-pub fn start_reads(
+pub fn start_read_proxy(
     settings: ProxySettings,
-    routed: Routed,
-    write: &Proxy,
+    on_applied: RouteCallback,
+    write_proxy: &Proxy,
 ) -> Result<Proxy, ProxyError> {
-    start_with(settings, routed, Some(write.shared.clone()))
+    start_with_fallback(settings, on_applied, Some(write_proxy.shared.clone()))
 }
 
-fn start_with(
+fn start_with_fallback(
     settings: ProxySettings,
-    routed: Routed,
-    elsewhere: Option<Arc<Shared>>,
+    on_applied: RouteCallback,
+    fallback: Option<Arc<ProxyShared>>,
 ) -> Result<Proxy, ProxyError> {
-    let listeners = accept::listen(&settings.listen)?;
+    let listeners = accept::bind_listeners(&settings.listen)?;
     let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect();
-    let (desks, inboxes) = Desk::rows(settings.threads.max(1));
-    let users = || Arc::new(Users::new(settings.max_clients_per_user));
-    let shared = Arc::new(Shared {
-        routes: Routes::new(desks.len(), settings.sync, routed),
-        gate: Gate::new(settings.freshness, settings.origin),
-        users: elsewhere.as_ref().map_or_else(users, |it| it.users.clone()),
+    let (workers, inboxes) = WorkerHandle::create_all(settings.threads.max(1));
+    let new_users = || Arc::new(UserLimiter::new(settings.max_clients_per_user));
+    let shared = Arc::new(ProxyShared {
+        routes: RouteTable::new(workers.len(), settings.sync_replicas, on_applied),
+        gate: Gate::new(settings.needs_refresh, settings.origin),
+        users: fallback.as_ref().map_or_else(new_users, |it| it.users.clone()),
         settings,
-        seats: elsewhere.as_ref().map(|it| it.seats.clone()).unwrap_or_default(),
-        mixed: elsewhere.as_ref().map(|it| it.mixed.clone()).unwrap_or_default(),
-        elsewhere,
-        desks,
-        tally: CommonTally { limit: AtomicUsize::new(usize::MAX), ..CommonTally::default() },
+        total_clients: fallback.as_ref().map(|it| it.total_clients.clone()).unwrap_or_default(),
+        has_legacy_node: fallback.as_ref().map(|it| it.has_legacy_node.clone()).unwrap_or_default(),
+        fallback,
+        workers,
+        counters: SharedCounters {
+            client_limit: AtomicUsize::new(usize::MAX),
+            ..SharedCounters::default()
+        },
         scripts: Default::default(),
         successors: Default::default(),
         draining: AtomicBool::new(false),
-        copies: Arc::default(),
+        markers: Arc::default(),
         stop: CancellationToken::new(),
     });
     // From here on an error drops `proxy`, which stops everything that was started.
     let proxy = Proxy { shared, addresses, threads: Mutex::default(), acceptor: Mutex::default() };
-    let (entry, acceptor) = accept::entry(listeners);
+    let (listener_set, acceptor) = accept::new_listener_set(listeners);
     // The first worker accepts clients, and starts last, when all others are ready.
-    let mut entry = Some(entry);
+    let mut listener_set = Some(listener_set);
     for (index, inbox) in inboxes.into_iter().enumerate().rev() {
-        let entry = if index == 0 { entry.take() } else { None };
-        let thread = worker::spawn(proxy.shared.clone(), index, inbox, entry);
+        let listener_set = if index == 0 { listener_set.take() } else { None };
+        let thread = worker::spawn_worker(proxy.shared.clone(), index, inbox, listener_set);
         let thread = thread.map_err(ProxyError::Thread)?;
         lock(&proxy.threads).push(thread);
     }
@@ -221,10 +224,10 @@ fn start_with(
 
 /// The running data plane. Dropping it is [`Proxy::shutdown`].
 pub struct Proxy {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyShared>,
     addresses: Vec<SocketAddr>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    acceptor: Mutex<Option<Acceptor>>,
+    acceptor: Mutex<Option<AcceptorHandle>>,
 }
 
 impl Proxy {
@@ -244,87 +247,95 @@ impl Proxy {
     ///
     /// With any other route they lose their master. `keep` says which of them may continue on the
     /// next one (docs/endpoints.md, sessions); its times count from [`ProxySettings::origin`]. The others are closed.
-    pub fn route(&self, id: u64, route: hive_election::Route, keep: hive_election::Keep) {
-        self.shared.routes.set(id, route, keep);
-        self.shared.ring();
+    pub fn set_route(
+        &self,
+        id: u64,
+        route: hive_election::Route,
+        policy: hive_election::MovePolicy,
+    ) {
+        self.shared.routes.set(id, route, policy);
+        self.shared.wake_workers();
         if self.shared.stop.is_cancelled() {
-            self.shared.routes.confirms.confirm_all();
+            self.shared.routes.acks.ack_all();
         }
     }
 
     /// The control plane is alive: data is forwarded, in both directions, only before this time of the boot-time clock
     /// (microseconds). Each call replaces the previous one, even if that allowed more time.
-    pub fn touch(&self, until: hive_election::Time) {
-        self.shared.gate.touch(until);
-        self.shared.desks.iter().for_each(Desk::touched);
+    pub fn refresh_gate(&self, until: hive_election::Time) {
+        self.shared.gate.refresh(until);
+        self.shared.workers.iter().for_each(WorkerHandle::notify_gate_changed);
     }
 
     /// No data is forwarded in either direction after this time of the boot-time clock
     /// (microseconds), and new clients are held; `None`: no lease. Each call replaces the previous
     /// one. If it allows more time, all sessions continue.
-    pub fn lease(&self, until: Option<hive_election::Time>) {
-        self.shared.gate.lease(until);
-        self.shared.desks.iter().for_each(Desk::touched);
+    pub fn set_lease(&self, until: Option<hive_election::Time>) {
+        self.shared.gate.set_lease(until);
+        self.shared.workers.iter().for_each(WorkerHandle::notify_gate_changed);
     }
 
-    /// Whether replies to writes wait until [`Proxy::confirmed`] says that enough copies have these.
-    pub fn await_copies(&self, awaits: bool) {
-        self.shared.routes.await_copies(awaits);
-        if !awaits {
-            self.confirmed(0);
+    /// Whether replies to writes wait until [`Proxy::confirm_marker`] says that enough copies have these.
+    pub fn set_sync_replicas(&self, enabled: bool) {
+        self.shared.routes.set_sync_replicas(enabled);
+        if !enabled {
+            self.confirm_marker(0);
         }
     }
 
     /// Enough copies have all that came before the marker with this number.
-    pub fn confirmed(&self, number: u64) {
-        self.shared.copies.confirm(number);
-        self.shared.desks.iter().for_each(Desk::confirmed);
+    pub fn confirm_marker(&self, marker: u64) {
+        self.shared.markers.confirm(marker);
+        self.shared.workers.iter().for_each(WorkerHandle::notify_confirmed);
     }
 
     /// The numbers of markers, for who sends them.
-    pub fn copies(&self) -> Arc<Copies> {
-        self.shared.copies.clone()
+    pub fn markers(&self) -> Arc<MarkerTracker> {
+        self.shared.markers.clone()
     }
 
     /// Closes every session as soon as it has no open requests. Subscribers and blocked clients
     /// stay. For a node that stops and refuses new clients.
     pub fn drain(&self) {
         if !self.shared.draining.swap(true, Ordering::SeqCst) {
-            self.shared.ring();
+            self.shared.wake_workers();
         }
     }
 
     /// Sets the possible next masters, with their run ids. If a session runs scripts by their
     /// SHA-1, they are loaded into these servers with the login of that session.
-    pub fn successors(&self, successors: Vec<(hive_election::RedisAddr, hive_election::RunId)>) {
+    pub fn set_successors(
+        &self,
+        successors: Vec<(hive_election::RedisAddr, hive_election::RunId)>,
+    ) {
         self.shared.set_successors(successors);
     }
 
     /// Whether a node of the first release takes part, so that new clients must get the same answers here as there.
-    pub fn mixed(&self, mixed: bool) {
-        self.shared.mixed.store(mixed, Ordering::Relaxed);
+    pub fn set_has_legacy_node(&self, has_legacy_node: bool) {
+        self.shared.has_legacy_node.store(has_legacy_node, Ordering::Relaxed);
     }
 
     /// Limits the number of clients in addition to [`ProxySettings::max_clients`]; `None`: no
     /// limit. Connected clients stay.
-    pub fn limit(&self, clients: Option<usize>) {
-        self.shared.tally.limit.store(clients.unwrap_or(usize::MAX), Ordering::Relaxed);
+    pub fn set_client_limit(&self, clients: Option<usize>) {
+        self.shared.counters.client_limit.store(clients.unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 
     /// Closes each redirected reader with a chance of 1 in `one_in`, after its last reply. The
     /// client reconnects to the read endpoint.
-    pub fn send_home(&self, one_in: u32) {
-        visit::send_home(&self.shared.desks, one_in);
+    pub fn evict_redirected_readers(&self, one_in: u32) {
+        visit::request_reader_eviction(&self.shared.workers, one_in);
     }
 
     /// The current counters.
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> ProxyCounters {
         self.shared.counters()
     }
 
     /// Lists the clients, also while the proxy is used elsewhere.
-    pub fn lister(&self) -> Lister {
-        Lister(self.shared.clone())
+    pub fn lister(&self) -> ClientLister {
+        ClientLister(self.shared.clone())
     }
 
     /// Closes the listeners. Connections in their queues are still accepted.
@@ -343,16 +354,17 @@ impl Proxy {
     /// [`ProxyError::Listen`] if another program listens there by now.
     pub fn reopen(&self) -> Result<(), ProxyError> {
         if self.shared.draining.swap(false, Ordering::SeqCst) {
-            self.shared.ring();
+            self.shared.wake_workers();
         }
         let mut acceptor = lock(&self.acceptor);
         if acceptor.is_none()
-            && let Some(first) = self.shared.desks.first()
+            && let Some(first_worker) = self.shared.workers.first()
         {
-            let (entry, handle) = accept::entry(accept::listen(&self.addresses)?);
+            let (listener_set, new_acceptor) =
+                accept::new_listener_set(accept::bind_listeners(&self.addresses)?);
             // This only fails while the worker stops, which closes the listeners.
-            let _ = first.inbox.send(Job::Accept(entry));
-            *acceptor = Some(handle);
+            let _ = first_worker.inbox.send(WorkerJob::Accept(listener_set));
+            *acceptor = Some(new_acceptor);
         }
         Ok(())
     }
@@ -367,7 +379,7 @@ impl Proxy {
                 tracing::error!(event = "proxy_panicked", "a proxy thread panicked");
             }
         }
-        self.shared.routes.confirms.confirm_all();
+        self.shared.routes.acks.ack_all();
     }
 }
 
@@ -377,34 +389,38 @@ impl Drop for Proxy {
     }
 }
 
-impl Shared {
-    fn counters(&self) -> Counters {
-        let mut sum = Counters {
-            clients: self.tally.clients.load(Ordering::Relaxed) as u64,
-            visitors: self.tally.visitors.load(Ordering::Relaxed) as u64,
-            accepted_total: self.tally.accepted.load(Ordering::Relaxed),
-            refused_total: self.tally.refused.load(Ordering::Relaxed),
-            over_limit_total: self.tally.refused.load(Ordering::Relaxed),
-            ..Counters::default()
+impl ProxyShared {
+    fn counters(&self) -> ProxyCounters {
+        let mut sum = ProxyCounters {
+            clients: self.counters.clients.load(Ordering::Relaxed) as u64,
+            redirected_readers: self.counters.redirected_readers.load(Ordering::Relaxed) as u64,
+            accepted_total: self.counters.accepted.load(Ordering::Relaxed),
+            refused_total: self.counters.over_limit.load(Ordering::Relaxed),
+            over_limit_total: self.counters.over_limit.load(Ordering::Relaxed),
+            ..ProxyCounters::default()
         };
-        for desk in &self.desks {
-            sum.held += desk.tally.held.get();
-            sum.attached += desk.tally.attached.get();
-            sum.own += desk.tally.own.get();
-            sum.unattached += desk.tally.own.get().saturating_sub(desk.tally.linked.get());
-            sum.refused_total += desk.tally.refused.get();
-            sum.moved_total += desk.tally.moved.get();
-            Count::add_all(&desk.tally.cut, &mut sum.cut);
-            sum.bytes_up += desk.tally.up.get();
-            sum.bytes_down += desk.tally.down.get();
-            sum.bytes_spliced += desk.tally.spliced.get();
-            sum.crowded_total += desk.tally.crowded.get();
-            desk.tally.requests.add_to(&mut sum);
+        for worker in &self.workers {
+            sum.held += worker.counters.held.get();
+            sum.attached += worker.counters.attached.get();
+            sum.dedicated += worker.counters.dedicated.get();
+            sum.unattached += worker
+                .counters
+                .dedicated
+                .get()
+                .saturating_sub(worker.counters.dedicated_attached.get());
+            sum.refused_total += worker.counters.refused.get();
+            sum.moved_total += worker.counters.moved.get();
+            SingleWriterCounter::add_all(&worker.counters.cut, &mut sum.cut_by_reason);
+            sum.bytes_up += worker.counters.bytes_up.get();
+            sum.bytes_down += worker.counters.bytes_down.get();
+            sum.bytes_spliced += worker.counters.bytes_spliced.get();
+            sum.over_user_limit_total += worker.counters.over_user_limit.get();
+            worker.counters.requests.add_to(&mut sum);
         }
-        if !self.settings.share || self.elsewhere.is_some() {
+        if !self.settings.shared_pool || self.fallback.is_some() {
             sum.unattached = sum.clients.saturating_sub(sum.attached);
         }
-        sum.cut_total = sum.cut.iter().sum();
+        sum.cut_total = sum.cut_by_reason.iter().sum();
         sum
     }
 }

@@ -6,20 +6,20 @@ use std::cell::Cell;
 use hive_election::Time;
 use hive_resp::{Replies, Reply};
 
-use crate::Counters;
-use crate::desk::Count;
+use crate::ProxyCounters;
+use crate::desk::SingleWriterCounter;
 
 /// One in this many pieces of requests is timed. It is a prime, so that clients that take turns are all timed.
-const TIMED: u32 = 61;
+const LATENCY_SAMPLE_PERIOD: u32 = 61;
 
 /// Upper bounds of the times that are counted separately, in seconds.
-pub const TIMES: [f64; 15] = [
+pub const LATENCY_BUCKETS: [f64; 15] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     10.0,
 ];
 
 /// First words of errors that are counted separately. The last one stands for all others.
-pub const ERRORS: [&str; 20] = [
+pub const ERROR_CODES: [&str; 20] = [
     "ERR",
     "WRONGTYPE",
     "NOSCRIPT",
@@ -44,64 +44,67 @@ pub const ERRORS: [&str; 20] = [
 
 /// Requests of a worker.
 #[derive(Default)]
-pub(super) struct RequestTally {
+pub(super) struct RequestCounters {
     /// Replies, without push messages.
-    pub(super) answered: Count,
-    /// Errors among them, in the order of [`ERRORS`].
-    pub(super) errors: [Count; ERRORS.len()],
-    /// Timed requests, one count for each of [`TIMES`] and one for longer ones.
-    pub(super) times: [Count; TIMES.len() + 1],
+    pub(super) answered: SingleWriterCounter,
+    /// Errors among them, in the order of [`ERROR_CODES`].
+    pub(super) errors: [SingleWriterCounter; ERROR_CODES.len()],
+    /// Timed requests, one count for each of [`LATENCY_BUCKETS`] and one for longer ones.
+    pub(super) latency_buckets: [SingleWriterCounter; LATENCY_BUCKETS.len() + 1],
     /// Sum of their times in microseconds.
-    pub(super) time: Count,
+    pub(super) latency_sum_micros: SingleWriterCounter,
 }
 
-impl RequestTally {
+impl RequestCounters {
     /// Adds the numbers to those of other workers.
-    pub(super) fn add_to(&self, sum: &mut Counters) {
+    pub(super) fn add_to(&self, sum: &mut ProxyCounters) {
         sum.answered_total += self.answered.get();
-        sum.time_micros += self.time.get();
-        Count::add_all(&self.errors, &mut sum.errors);
-        Count::add_all(&self.times, &mut sum.times);
+        sum.latency_sum_micros += self.latency_sum_micros.get();
+        SingleWriterCounter::add_all(&self.errors, &mut sum.errors);
+        SingleWriterCounter::add_all(&self.latency_buckets, &mut sum.latency_buckets);
     }
 
     /// Counts a timed request.
-    pub(super) fn took(&self, micros: u64) {
+    pub(super) fn record_latency(&self, micros: u64) {
         let seconds = micros as f64 / 1e6;
-        let place = TIMES.iter().position(|bound| seconds <= *bound).unwrap_or(TIMES.len());
-        self.times[place].add(1);
-        self.time.add(micros);
+        let bucket = LATENCY_BUCKETS
+            .iter()
+            .position(|bound| seconds <= *bound)
+            .unwrap_or(LATENCY_BUCKETS.len());
+        self.latency_buckets[bucket].add(1);
+        self.latency_sum_micros.add(micros);
     }
 
     /// Counts the errors among these replies. `scanner` has parsed what came before them.
     #[cold]
-    pub(super) fn failed(&self, mut scanner: Replies, mut replies: &[u8]) {
-        while let Reply::Whole { end, frame } = scanner.next(replies) {
+    pub(super) fn record_errors(&self, mut scanner: Replies, mut replies: &[u8]) {
+        while let Reply::Complete { end, frame } = scanner.next(replies) {
             let (reply, rest) = replies.split_at(end.min(replies.len()));
             if frame.kind == b'-' {
-                self.errors[place(scanner.lead(reply))].add(1);
+                self.errors[error_code_index(scanner.prefix(reply))].add(1);
             }
             replies = rest;
         }
     }
 }
 
-/// The position of an error in [`ERRORS`].
-fn place(error: &[u8]) -> usize {
+/// The position of an error in [`ERROR_CODES`].
+fn error_code_index(error: &[u8]) -> usize {
     let text = error.get(1..).unwrap_or_default();
-    let word = text.split(|byte| matches!(byte, b' ' | b'\r')).next().unwrap_or_default();
-    ERRORS.iter().position(|known| known.as_bytes() == word).unwrap_or(ERRORS.len() - 1)
+    let code = text.split(|byte| matches!(byte, b' ' | b'\r')).next().unwrap_or_default();
+    ERROR_CODES.iter().position(|known| known.as_bytes() == code).unwrap_or(ERROR_CODES.len() - 1)
 }
 
 /// Selects the requests that are timed.
 #[derive(Default)]
-pub(super) struct Timer(Cell<u32>);
+pub(super) struct LatencySampler(Cell<u32>);
 
-impl Timer {
+impl LatencySampler {
     /// Counts a piece of requests. Returns whether it is to be timed.
     #[inline]
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn should_sample(&self) -> bool {
         let next = self.0.get() + 1;
-        let due = next == TIMED;
+        let due = next == LATENCY_SAMPLE_PERIOD;
         self.0.set(if due { 0 } else { next });
         due
     }
@@ -109,22 +112,22 @@ impl Timer {
 
 /// When the timed request of a session was sent; zero if none is. It wraps after an hour.
 #[derive(Debug, Default)]
-pub(super) struct Asked(Cell<u32>);
+pub(super) struct RequestTimer(Cell<u32>);
 
-impl Asked {
+impl RequestTimer {
     /// A timed request is sent now.
-    pub(super) fn set(&self, now: Time) {
+    pub(super) fn start(&self, now: Time) {
         self.0.set((now.0 as u32).max(1));
     }
 
     /// The time since then in microseconds, once.
     #[inline]
-    pub(super) fn take(&self, now: Time) -> Option<u64> {
+    pub(super) fn take_elapsed(&self, now: Time) -> Option<u64> {
         match self.0.get() {
             0 => None,
-            then => {
+            started_at => {
                 self.0.set(0);
-                Some(u64::from((now.0 as u32).wrapping_sub(then)))
+                Some(u64::from((now.0 as u32).wrapping_sub(started_at)))
             }
         }
     }
@@ -136,34 +139,38 @@ mod tests {
 
     #[test]
     fn errors_are_counted_by_their_first_word() {
-        let tally = RequestTally::default();
+        let counters = RequestCounters::default();
         let mut scanner = Replies::default();
-        assert_eq!(scanner.next(b"-LOAD"), Reply::Part { body: 0 });
+        assert_eq!(scanner.next(b"-LOAD"), Reply::Partial { body_remaining: 0 });
         let replies = b"ING x\r\n-ERR no\r\n+OK\r\n$4\r\n-ERR\r\n-LOADING Redis is loading\r\n-ERR\r\n-MINE x\r\n";
-        tally.failed(scanner, replies);
-        let counts: Vec<u64> = tally.errors.iter().map(Count::get).collect();
-        let of = |word: &str| counts[ERRORS.iter().position(|it| *it == word).expect("a word")];
-        assert_eq!([of("ERR"), of("LOADING"), of("other")], [2, 2, 1]);
+        counters.record_errors(scanner, replies);
+        let counts: Vec<u64> = counters.errors.iter().map(SingleWriterCounter::get).collect();
+        let count_of =
+            |code: &str| counts[ERROR_CODES.iter().position(|it| *it == code).expect("a word")];
+        assert_eq!([count_of("ERR"), count_of("LOADING"), count_of("other")], [2, 2, 1]);
         assert_eq!(counts.iter().sum::<u64>(), 5);
     }
 
     #[test]
     fn a_time_is_counted_once_and_a_bound_belongs_to_its_bucket() {
-        let tally = RequestTally::default();
-        [0, 100, 101, 10_000_000, 10_000_001].into_iter().for_each(|micros| tally.took(micros));
-        let counts: Vec<u64> = tally.times.iter().map(Count::get).collect();
+        let counters = RequestCounters::default();
+        [0, 100, 101, 10_000_000, 10_000_001]
+            .into_iter()
+            .for_each(|micros| counters.record_latency(micros));
+        let counts: Vec<u64> =
+            counters.latency_buckets.iter().map(SingleWriterCounter::get).collect();
         assert_eq!((counts[0], counts[1], counts[14], counts[15]), (2, 1, 1, 1));
-        assert_eq!(tally.time.get(), 20_000_202);
+        assert_eq!(counters.latency_sum_micros.get(), 20_000_202);
     }
 
     #[test]
     fn one_request_of_many_is_timed_also_when_the_clock_wraps() {
-        let timer = Timer::default();
-        assert_eq!((0..10 * TIMED).filter(|_| timer.is_due()).count(), 10);
-        let asked = Asked::default();
-        assert_eq!(asked.take(Time(5)), None);
-        asked.set(Time((1 << 32) - 10));
-        assert_eq!(asked.take(Time((1 << 32) + 10)), Some(20));
-        assert_eq!(asked.take(Time(1 << 33)), None);
+        let sampler = LatencySampler::default();
+        assert_eq!((0..10 * LATENCY_SAMPLE_PERIOD).filter(|_| sampler.should_sample()).count(), 10);
+        let timer = RequestTimer::default();
+        assert_eq!(timer.take_elapsed(Time(5)), None);
+        timer.start(Time((1 << 32) - 10));
+        assert_eq!(timer.take_elapsed(Time((1 << 32) + 10)), Some(20));
+        assert_eq!(timer.take_elapsed(Time(1 << 33)), None);
     }
 }

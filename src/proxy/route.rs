@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use changes::Changes;
-use confirms::Confirms;
-use hive_election::{Epoch, Keep, Route, Time};
+use changes::RouteHistory;
+use confirms::WorkerRouteAcks;
+use hive_election::{Epoch, MovePolicy, Route, Time};
 use hive_net::lock;
 
-use crate::Routed;
-use crate::ledger::{Change, Why};
+use crate::RouteCallback;
+use crate::ledger::{CloseReason, MasterChangeKind};
 
 /// A route as the worker threads use it.
 #[derive(Debug)]
-pub(super) struct Current {
+pub(super) struct ActiveRoute {
     /// Every session belongs to one generation. A new generation begins when the route changes to
     /// another master, or to another run of the same master, whether clients are forwarded to it or
     /// held for it.
@@ -31,12 +31,12 @@ pub(super) struct Current {
 
 /// The current generation, whether clients are held, and whether replies wait for copies, in one number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp(u64);
+pub(super) struct RouteStamp(u64);
 
-impl Stamp {
-    fn of(generation: u64, route: &Route, awaits: bool) -> Stamp {
+impl RouteStamp {
+    fn new(generation: u64, route: &Route, sync_replicas: bool) -> RouteStamp {
         let held = matches!(route, Route::Held { .. });
-        Stamp(generation << 2 | u64::from(awaits) << 1 | u64::from(held))
+        RouteStamp(generation << 2 | u64::from(sync_replicas) << 1 | u64::from(held))
     }
 
     /// The only generation that may forward bytes.
@@ -50,54 +50,58 @@ impl Stamp {
     }
 
     /// Replies to writes wait until enough copies have these (`--sync-replicas`).
-    pub(super) fn awaits_copies(self) -> bool {
+    pub(super) fn syncs_replicas(self) -> bool {
         self.0 & 2 == 2
     }
 }
 
 /// How a session continues after a change of the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fate {
+pub(super) struct MoveDecision {
     /// The newest generation at the time of the decision.
     pub(super) generation: u64,
     /// What happened since the generation of the session. A crash outweighs a switchover.
-    pub(super) change: Change,
+    pub(super) change: MasterChangeKind,
 }
 
 /// The route. The control plane sets it, and the workers confirm it.
-pub(super) struct Routes {
-    /// The [`Stamp`] of the newest route. It is read before every write, so that a change applies
+pub(super) struct RouteTable {
+    /// The [`RouteStamp`] of the newest route. It is read before every write, so that a change applies
     /// to all threads at once, before they are woken.
     stamp: AtomicU64,
-    newest: Mutex<Newest>,
-    pub(super) confirms: Confirms,
+    state: Mutex<RouteTableState>,
+    pub(super) acks: WorkerRouteAcks,
 }
 
-struct Newest {
-    current: Arc<Current>,
+struct RouteTableState {
+    current: Arc<ActiveRoute>,
     /// The highest epoch that clients were ever forwarded in.
-    epoch: Epoch,
+    max_epoch: Epoch,
     /// Number of routes that were set, including ignored ones.
-    count: u64,
+    sequence: u64,
     /// Replies wait for copies.
-    awaits: bool,
-    changes: Changes,
+    sync_replicas: bool,
+    history: RouteHistory,
 }
 
-impl Routes {
+impl RouteTable {
     /// Starts with all clients held, for this many workers. `awaits`: replies wait for copies.
-    pub(super) fn new(workers: usize, awaits: bool, routed: Routed) -> Routes {
-        let current = Current { generation: 0, route: Route::Hold, since: Instant::now() };
-        Routes {
-            stamp: AtomicU64::new(Stamp::of(0, &Route::Hold, awaits).0),
-            newest: Mutex::new(Newest {
+    pub(super) fn new(
+        workers: usize,
+        sync_replicas: bool,
+        on_applied: RouteCallback,
+    ) -> RouteTable {
+        let current = ActiveRoute { generation: 0, route: Route::Hold, since: Instant::now() };
+        RouteTable {
+            stamp: AtomicU64::new(RouteStamp::new(0, &Route::Hold, sync_replicas).0),
+            state: Mutex::new(RouteTableState {
                 current: Arc::new(current),
-                epoch: Epoch::default(),
-                count: 0,
-                awaits,
-                changes: Changes::default(),
+                max_epoch: Epoch::default(),
+                sequence: 0,
+                sync_replicas,
+                history: RouteHistory::default(),
             }),
-            confirms: Confirms::new(workers, routed),
+            acks: WorkerRouteAcks::new(workers, on_applied),
         }
     }
 
@@ -105,49 +109,49 @@ impl Routes {
     /// workers.
     ///
     /// If the route begins a new generation, `keep` says which sessions may enter it.
-    pub(super) fn set(&self, id: u64, route: Route, keep: Keep) {
-        let mut newest = lock(&self.newest);
-        newest.count += 1;
+    pub(super) fn set(&self, id: u64, route: Route, policy: MovePolicy) {
+        let mut state = lock(&self.state);
+        state.sequence += 1;
         let epoch = match &route {
             Route::Forward { epoch, .. } | Route::Held { epoch, .. } => *epoch,
-            Route::Hold | Route::Refuse { .. } => newest.epoch,
+            Route::Hold | Route::Refuse { .. } => state.max_epoch,
         };
-        if epoch >= newest.epoch {
-            newest.epoch = epoch;
-            let old = newest.current.clone();
-            let lives_on = continues(&old.route, &route);
-            if !lives_on {
-                newest.changes.add(keep);
+        if epoch >= state.max_epoch {
+            state.max_epoch = epoch;
+            let old = state.current.clone();
+            let same_generation = is_same_generation(&old.route, &route);
+            if !same_generation {
+                state.history.push(policy);
             }
-            let generation = if lives_on { old.generation } else { old.generation + 1 };
-            let same_kind = lives_on && discriminant(&old.route) == discriminant(&route);
+            let generation = if same_generation { old.generation } else { old.generation + 1 };
+            let same_kind = same_generation && discriminant(&old.route) == discriminant(&route);
             let since = if same_kind { old.since } else { Instant::now() };
-            let stamp = Stamp::of(generation, &route, newest.awaits);
-            newest.current = Arc::new(Current { generation, route, since });
+            let stamp = RouteStamp::new(generation, &route, state.sync_replicas);
+            state.current = Arc::new(ActiveRoute { generation, route, since });
             // SeqCst here and in `stamp`: a worker uses the new stamp for every write after this
             // moment, and has finished all earlier writes when it confirms the route.
             self.stamp.store(stamp.0, Ordering::SeqCst);
         }
-        self.confirms.await_all(newest.count, id);
+        self.acks.register(state.sequence, id);
     }
 
     /// From now on replies wait for copies, or do not.
-    pub(super) fn await_copies(&self, awaits: bool) {
-        let mut newest = lock(&self.newest);
-        newest.awaits = awaits;
-        let stamp = Stamp::of(newest.current.generation, &newest.current.route, awaits);
+    pub(super) fn set_sync_replicas(&self, sync_replicas: bool) {
+        let mut state = lock(&self.state);
+        state.sync_replicas = sync_replicas;
+        let stamp = RouteStamp::new(state.current.generation, &state.current.route, sync_replicas);
         self.stamp.store(stamp.0, Ordering::SeqCst);
     }
 
     /// The current stamp. Read before every write.
-    pub(super) fn stamp(&self) -> Stamp {
-        Stamp(self.stamp.load(Ordering::SeqCst))
+    pub(super) fn stamp(&self) -> RouteStamp {
+        RouteStamp(self.stamp.load(Ordering::SeqCst))
     }
 
     /// The newest route, and the count with which a worker confirms it.
-    pub(super) fn newest(&self) -> (u64, Arc<Current>) {
-        let newest = lock(&self.newest);
-        (newest.count, newest.current.clone())
+    pub(super) fn latest(&self) -> (u64, Arc<ActiveRoute>) {
+        let state = lock(&self.state);
+        (state.sequence, state.current.clone())
     }
 
     /// Decides whether a session of generation `from` may continue. `last_reply` is the time of its
@@ -156,44 +160,50 @@ impl Routes {
     /// # Errors
     ///
     /// The reason why the session is closed.
-    pub(super) fn fate(&self, from: u64, last_reply: Time) -> Result<Fate, Why> {
-        let newest = lock(&self.newest);
-        let generation = newest.current.generation;
-        let change = newest.changes.fate(newest.missed(from), last_reply)?;
-        Ok(Fate { generation, change })
+    pub(super) fn check_move(
+        &self,
+        from: u64,
+        last_reply: Time,
+    ) -> Result<MoveDecision, CloseReason> {
+        let state = lock(&self.state);
+        let generation = state.current.generation;
+        let change = state.history.check_move(state.generations_since(from), last_reply)?;
+        Ok(MoveDecision { generation, change })
     }
 
     /// Whether the newest master has all that the master of generation `from` had sent before this time. `None`:
     /// there is no master yet.
-    pub(super) fn inherits(&self, from: u64, time: Time) -> Option<bool> {
-        let newest = lock(&self.newest);
-        let has = newest.changes.inherit(newest.missed(from), time);
-        let is_there = matches!(newest.current.route, Route::Forward { .. } | Route::Held { .. });
-        (is_there || !has).then_some(has)
+    pub(super) fn has_data_before(&self, from: u64, time: Time) -> Option<bool> {
+        let state = lock(&self.state);
+        let has_data = state.history.has_data_before(state.generations_since(from), time);
+        let has_master = matches!(state.current.route, Route::Forward { .. } | Route::Held { .. });
+        (has_master || !has_data).then_some(has_data)
     }
 
     /// Whether the master of generation `from` was demoted before each change since then, and the next one has all that
     /// it had. So its last replies may still go out.
-    pub(super) fn has_whole(&self, from: u64) -> bool {
-        let newest = lock(&self.newest);
-        newest.changes.are_whole(newest.missed(from))
+    pub(super) fn is_lossless_since(&self, from: u64) -> bool {
+        let state = lock(&self.state);
+        state.history.is_lossless(state.generations_since(from))
     }
 }
 
-impl Newest {
+impl RouteTableState {
     /// Number of generations that began after this one.
-    fn missed(&self, generation: u64) -> usize {
+    fn generations_since(&self, generation: u64) -> usize {
         self.current.generation.saturating_sub(generation) as usize
     }
 }
 
 /// Whether sessions continue when the route changes. That depends on the master, not on the epoch.
-fn continues(old: &Route, new: &Route) -> bool {
+fn is_same_generation(old: &Route, new: &Route) -> bool {
     match (old, new) {
         (
-            Route::Forward { master: a, run_id: x, .. } | Route::Held { master: a, run_id: x, .. },
-            Route::Forward { master: b, run_id: y, .. } | Route::Held { master: b, run_id: y, .. },
-        ) => a == b && x == y,
+            Route::Forward { master: old_master, run_id: old_run_id, .. }
+            | Route::Held { master: old_master, run_id: old_run_id, .. },
+            Route::Forward { master: new_master, run_id: new_run_id, .. }
+            | Route::Held { master: new_master, run_id: new_run_id, .. },
+        ) => old_master == new_master && old_run_id == new_run_id,
         (Route::Hold, Route::Hold) | (Route::Refuse { .. }, Route::Refuse { .. }) => true,
         _ => false,
     }
@@ -203,7 +213,7 @@ fn continues(old: &Route, new: &Route) -> bool {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use hive_election::{Id, RedisAddr};
+    use hive_election::{HexId, RedisAddr};
 
     use super::*;
 
@@ -211,7 +221,7 @@ mod tests {
         Route::Forward {
             epoch: Epoch(epoch),
             master: RedisAddr::new(Ipv4Addr::LOCALHOST.into(), port),
-            run_id: Id([run; 20]),
+            run_id: HexId([run; 20]),
         }
     }
 
@@ -222,10 +232,10 @@ mod tests {
         }
     }
 
-    pub fn routes(workers: usize) -> (Routes, Arc<Mutex<Vec<u64>>>) {
-        let called: Arc<Mutex<Vec<u64>>> = Arc::default();
-        let list = called.clone();
-        (Routes::new(workers, false, Arc::new(move |id| lock(&list).push(id))), called)
+    pub fn routes(workers: usize) -> (RouteTable, Arc<Mutex<Vec<u64>>>) {
+        let applied: Arc<Mutex<Vec<u64>>> = Arc::default();
+        let list = applied.clone();
+        (RouteTable::new(workers, false, Arc::new(move |id| lock(&list).push(id))), applied)
     }
 
     /// The generation moves exactly when the master or its run does, or there is none any more.
@@ -253,41 +263,41 @@ mod tests {
             (Route::Hold, 9),
         ];
         for (step, (route, generation)) in steps.into_iter().enumerate() {
-            routes.set(0, route, Keep::None);
+            routes.set(0, route, MovePolicy::None);
             assert_eq!(routes.stamp().generation(), generation, "step {step}");
-            let newest = routes.newest().1;
-            assert_eq!(newest.generation, generation, "step {step}");
-            let held = matches!(newest.route, Route::Held { .. });
+            let latest = routes.latest().1;
+            assert_eq!(latest.generation, generation, "step {step}");
+            let held = matches!(latest.route, Route::Held { .. });
             assert_eq!(routes.stamp().is_held(), held, "step {step}");
         }
     }
 
     #[test]
     fn replies_wait_under_every_route_until_they_need_not() {
-        let routes = Routes::new(1, true, Arc::new(|_| {}));
-        routes.set(0, forward(3, 1, 1), Keep::None);
-        assert!(routes.stamp().awaits_copies() && !routes.stamp().is_held());
-        routes.await_copies(false);
-        routes.set(0, held(3, 1, 1), Keep::None);
-        assert!(!routes.stamp().awaits_copies() && routes.stamp().is_held());
+        let routes = RouteTable::new(1, true, Arc::new(|_| {}));
+        routes.set(0, forward(3, 1, 1), MovePolicy::None);
+        assert!(routes.stamp().syncs_replicas() && !routes.stamp().is_held());
+        routes.set_sync_replicas(false);
+        routes.set(0, held(3, 1, 1), MovePolicy::None);
+        assert!(!routes.stamp().syncs_replicas() && routes.stamp().is_held());
         assert_eq!(routes.stamp().generation(), 1);
     }
 
     /// Every id is called once, in order, when the slowest worker has confirmed it.
     #[test]
-    fn all_workers_confirm_before_the_driver_hears() {
-        let (routes, called) = routes(2);
-        routes.set(10, forward(5, 1, 1), Keep::None);
-        routes.set(11, forward(4, 2, 2), Keep::None);
-        routes.confirms.confirm(0, 2);
-        assert!(lock(&called).is_empty());
-        routes.confirms.confirm(1, 1);
-        assert_eq!(*lock(&called), [10]);
-        routes.set(12, Route::Hold, Keep::None);
-        routes.confirms.confirm(1, 3);
-        assert_eq!(*lock(&called), [10, 11]);
-        routes.confirms.confirm(0, 3);
-        routes.confirms.confirm(0, 3);
-        assert_eq!(*lock(&called), [10, 11, 12]);
+    fn a_route_is_reported_when_all_workers_have_acknowledged_it() {
+        let (routes, applied) = routes(2);
+        routes.set(10, forward(5, 1, 1), MovePolicy::None);
+        routes.set(11, forward(4, 2, 2), MovePolicy::None);
+        routes.acks.ack(0, 2);
+        assert!(lock(&applied).is_empty());
+        routes.acks.ack(1, 1);
+        assert_eq!(*lock(&applied), [10]);
+        routes.set(12, Route::Hold, MovePolicy::None);
+        routes.acks.ack(1, 3);
+        assert_eq!(*lock(&applied), [10, 11]);
+        routes.acks.ack(0, 3);
+        routes.acks.ack(0, 3);
+        assert_eq!(*lock(&applied), [10, 11, 12]);
     }
 }

@@ -17,9 +17,9 @@ use tokio::net::{TcpSocket, TcpStream};
 /// Connect timeout for a master.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Silence before the first keepalive probe.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval between keepalive probes.
-const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long sent data (or a keepalive probe) may stay unacknowledged, or the window of the other
 /// side closed.
 #[cfg(target_os = "linux")]
@@ -29,8 +29,8 @@ const BACKLOG: i32 = 4096;
 
 /// A nonblocking listener. Accepted sockets inherit all its options, which saves system calls.
 pub(super) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
-    let socket = hive_net::bind(addr, only_v6)?;
-    tune(&socket)?;
+    let socket = hive_net::bind_socket(addr, only_v6)?;
+    set_options(&socket)?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
 }
@@ -44,25 +44,25 @@ pub(super) async fn connect(addr: RedisAddr) -> io::Result<TcpStream> {
     let addr = SocketAddr::new(addr.ip, addr.port);
     let kind = Type::STREAM.nonblocking();
     let socket = Socket::new(Domain::for_address(addr), kind, Some(Protocol::TCP))?;
-    tune(&socket)?;
+    set_options(&socket)?;
     let connecting = TcpSocket::from_std_stream(socket.into()).connect(addr);
     tokio::select! {
         biased;
         connected = connecting => connected,
-        () = too_late() => Err(io::ErrorKind::TimedOut.into()),
+        () = connect_timeout() => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
 /// If a new timer is the next one to fire, it costs a system call. A nearby master accepts the
 /// connection before the timer is created.
-async fn too_late() {
+async fn connect_timeout() {
     tokio::task::yield_now().await;
     tokio::time::sleep(CONNECT_TIMEOUT).await;
 }
 
-fn tune(socket: &Socket) -> io::Result<()> {
+fn set_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
@@ -93,18 +93,18 @@ pub(super) fn peek_now(stream: &TcpStream) -> io::Result<usize> {
 }
 
 /// Whether the other side has neither closed the connection nor sent anything.
-pub(super) fn is_quiet(stream: &TcpStream) -> bool {
-    peek_now(stream).is_err_and(|error| is_retry(&error))
+pub(super) fn is_open_and_idle(stream: &TcpStream) -> bool {
+    peek_now(stream).is_err_and(|error| is_retryable(&error))
 }
 
 /// Receives once if the socket is ready. If less arrives than fits, the socket is empty: its
 /// readiness is cleared at once, which saves another receive. 0 is the end of file.
 pub(super) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
-    let room = buffer.len();
+    let capacity = buffer.len();
     let mut received = 0;
     let result = stream.try_io(Interest::READABLE, || {
         received = recv_now(stream, buffer)?;
-        if (1..room).contains(&received) {
+        if (1..capacity).contains(&received) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         Ok(received)
@@ -114,16 +114,16 @@ pub(super) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
 
 /// The same. `unread`: there may be data for which the runtime will not report readiness again. This ends when less arrives
 /// than fits.
-pub(super) fn recv_after(
+pub(super) fn recv_or_force(
     stream: &TcpStream,
     buffer: &mut [u8],
-    unread: &mut bool,
+    force_read: &mut bool,
 ) -> io::Result<usize> {
-    if !*unread {
+    if !*force_read {
         return recv(stream, buffer);
     }
     let received = recv_now(stream, buffer);
-    *unread = received.as_ref().is_ok_and(|received| *received == buffer.len());
+    *force_read = received.as_ref().is_ok_and(|received| *received == buffer.len());
     received
 }
 
@@ -139,13 +139,13 @@ pub(super) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         Ok(())
     });
     match result {
-        Err(error) if sent == 0 && !is_retry(&error) => Err(error),
+        Err(error) if sent == 0 && !is_retryable(&error) => Err(error),
         _ => Ok(sent),
     }
 }
 
 /// Whether to repeat the call, at once or when the socket is ready.
-pub(super) fn is_retry(error: &io::Error) -> bool {
+pub(super) fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
@@ -155,11 +155,11 @@ mod tests {
 
     /// A side that vanishes is noticed, whether it has something to acknowledge or not.
     #[cfg(target_os = "linux")]
-    fn assert_tuned(socket: SockRef<'_>) {
+    fn assert_options_set(socket: SockRef<'_>) {
         assert!(socket.tcp_nodelay().unwrap());
         assert!(socket.keepalive().unwrap());
-        assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEPALIVE_AFTER);
-        assert_eq!(socket.tcp_keepalive_interval().unwrap(), KEEPALIVE_EVERY);
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEPALIVE_IDLE);
+        assert_eq!(socket.tcp_keepalive_interval().unwrap(), KEEPALIVE_INTERVAL);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(USER_TIMEOUT));
     }
 
@@ -172,7 +172,7 @@ mod tests {
         let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         listener.set_nonblocking(false).unwrap();
         let (accepted, _) = listener.accept().unwrap();
-        assert_tuned(SockRef::from(&accepted));
+        assert_options_set(SockRef::from(&accepted));
     }
 
     #[cfg(target_os = "linux")]
@@ -181,13 +181,13 @@ mod tests {
         let master = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = master.local_addr().unwrap();
         let stream = connect(RedisAddr::new(addr.ip(), addr.port())).await.unwrap();
-        assert_tuned(SockRef::from(&stream));
+        assert_options_set(SockRef::from(&stream));
     }
 
     /// Keepalive alone finds a vanished idle peer before the user timeout could.
     #[cfg(target_os = "linux")]
     #[test]
-    fn an_idle_side_that_vanished_is_asked_more_than_once() {
-        assert!(KEEPALIVE_AFTER + KEEPALIVE_EVERY * 2 <= USER_TIMEOUT);
+    fn an_idle_peer_gets_several_keepalive_probes() {
+        assert!(KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * 2 <= USER_TIMEOUT);
     }
 }

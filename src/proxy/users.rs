@@ -7,66 +7,66 @@ use std::sync::{Arc, Mutex};
 use hive_net::lock;
 
 /// Above this number of names, those without clients are removed.
-const NAMES_KEPT: usize = 1024;
+const USER_CLEANUP_THRESHOLD: usize = 1024;
 
 /// The number of clients of each user, at both endpoints of a node together.
 #[derive(Debug)]
-pub(super) struct Users {
+pub(super) struct UserLimiter {
     /// Maximum number of clients of a user; 0: no limit, and nothing is counted.
     limit: usize,
-    known: Mutex<HashMap<Box<[u8]>, Arc<User>>>,
+    entries: Mutex<HashMap<Box<[u8]>, Arc<UserEntry>>>,
 }
 
 #[derive(Debug)]
-struct User {
+struct UserEntry {
     name: Box<[u8]>,
     clients: AtomicUsize,
 }
 
 /// A client that is counted for its user while this value exists.
 #[derive(Debug)]
-pub(super) struct Place(Arc<User>);
+pub(super) struct UserPermit(Arc<UserEntry>);
 
-impl Users {
+impl UserLimiter {
     /// At most `limit` clients for each user; 0: no limit.
-    pub(super) fn new(limit: usize) -> Users {
-        Users { limit, known: Mutex::default() }
+    pub(super) fn new(limit: usize) -> UserLimiter {
+        UserLimiter { limit, entries: Mutex::default() }
     }
 
     /// Whether there is a limit.
     #[inline]
-    pub(super) fn are_limited(&self) -> bool {
+    pub(super) fn is_enabled(&self) -> bool {
         self.limit > 0
     }
 
     /// Counts a client of this user. `None`: the user has too many.
-    pub(super) fn enter(&self, name: &[u8]) -> Option<Place> {
-        let mut known = lock(&self.known);
-        if known.len() >= NAMES_KEPT {
-            known.retain(|_, user| user.clients.load(Ordering::Relaxed) > 0);
+    pub(super) fn try_acquire(&self, name: &[u8]) -> Option<UserPermit> {
+        let mut entries = lock(&self.entries);
+        if entries.len() >= USER_CLEANUP_THRESHOLD {
+            entries.retain(|_, user| user.clients.load(Ordering::Relaxed) > 0);
         }
-        let user = match known.get(name) {
+        let user = match entries.get(name) {
             Some(user) => user.clone(),
             None => {
-                let user = Arc::new(User { name: name.into(), clients: AtomicUsize::new(0) });
-                known.insert(name.into(), user.clone());
+                let user = Arc::new(UserEntry { name: name.into(), clients: AtomicUsize::new(0) });
+                entries.insert(name.into(), user.clone());
                 user
             }
         };
-        let more = |clients| (clients < self.limit).then_some(clients + 1);
-        user.clients.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
-        Some(Place(user))
+        let increment = |clients| (clients < self.limit).then_some(clients + 1);
+        user.clients.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).ok()?;
+        Some(UserPermit(user))
     }
 }
 
-impl Place {
+impl UserPermit {
     /// Whether the client is counted for this user.
-    pub(super) fn is_of(&self, name: &[u8]) -> bool {
+    pub(super) fn is_for_user(&self, name: &[u8]) -> bool {
         *self.0.name == *name
     }
 }
 
-impl Drop for Place {
+impl Drop for UserPermit {
     fn drop(&mut self) {
         self.0.clients.fetch_sub(1, Ordering::Relaxed);
     }
@@ -78,24 +78,24 @@ mod tests {
 
     #[test]
     fn every_user_has_a_limit_of_its_own() {
-        let users = Users::new(2);
-        let (first, second) = (users.enter(b"shop"), users.enter(b"shop"));
+        let users = UserLimiter::new(2);
+        let (first, second) = (users.try_acquire(b"shop"), users.try_acquire(b"shop"));
         assert!(first.is_some() && second.is_some());
-        assert!(users.enter(b"shop").is_none());
-        assert!(users.enter(b"jobs").is_some());
+        assert!(users.try_acquire(b"shop").is_none());
+        assert!(users.try_acquire(b"jobs").is_some());
         drop(first);
-        assert!(users.enter(b"shop").is_some_and(|place| place.is_of(b"shop")));
+        assert!(users.try_acquire(b"shop").is_some_and(|permit| permit.is_for_user(b"shop")));
     }
 
     #[test]
     fn names_without_clients_are_forgotten() {
-        let users = Users::new(1);
-        let kept = users.enter(b"kept");
-        for number in 0..3 * NAMES_KEPT {
-            drop(users.enter(number.to_string().as_bytes()));
+        let users = UserLimiter::new(1);
+        let permit = users.try_acquire(b"kept");
+        for number in 0..3 * USER_CLEANUP_THRESHOLD {
+            drop(users.try_acquire(number.to_string().as_bytes()));
         }
-        assert!(users.known.lock().expect("no panic").len() <= NAMES_KEPT);
-        assert!(users.enter(b"kept").is_none(), "it still has its client");
-        drop(kept);
+        assert!(users.entries.lock().expect("no panic").len() <= USER_CLEANUP_THRESHOLD);
+        assert!(users.try_acquire(b"kept").is_none(), "it still has its client");
+        drop(permit);
     }
 }

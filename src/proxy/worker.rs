@@ -15,55 +15,55 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use confirm::Awaiting;
+use confirm::MarkerWaiters;
 use hive_election::Route;
 use hive_net::Listener;
-use hold::Replies;
-use listing::Lists;
-pub(super) use listing::describing;
-use relays::Relays;
-pub(super) use relays::{Flag, Wait};
-pub(super) use seat::{Door, Seat};
+use hold::WorkerHold;
+use listing::ListingState;
+pub(super) use listing::list_while_waiting;
+use relays::TaskTable;
+pub(super) use relays::{BlockedOn, TaskFlag};
+pub(super) use seat::{ClientIntake, ClientSlot};
 use tokio::net::TcpStream;
 use tokio::runtime::{self, LocalOptions};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::back::Back;
-use crate::copies::Held;
-use crate::desk::{Desk, Job, Shared, Tally};
-use crate::front::accept::Entry;
-use crate::front::dismiss;
-use crate::front::recent::Recent;
-use crate::front::splice::Pipes;
-use crate::ledger::Ledger;
-use crate::requests::Timer;
-use crate::route::Current;
+use crate::back::UpstreamState;
+use crate::copies::UnconfirmedBytes;
+use crate::desk::{ProxyShared, WorkerCounters, WorkerHandle, WorkerJob};
+use crate::front::accept::ListenerSet;
+use crate::front::recent::RetryBuffer;
+use crate::front::send_errors_and_close;
+use crate::front::splice::PipePool;
+use crate::ledger::SessionState;
+use crate::requests::LatencySampler;
+use crate::route::ActiveRoute;
 use crate::{back, ledger};
 
 /// Buffer size: the most that one receive and one send move.
-const BUFFER: usize = 64 * 1024;
+const IO_BUFFER_BYTES: usize = 64 * 1024;
 /// Limit on the bytes of incomplete requests that the sessions of a worker hold back. Above it they
 /// forward what they have, so that clients that never finish a request cannot exhaust the memory.
-const WAITING: usize = 4 * 1024 * 1024;
+const MAX_PARTIAL_BYTES_PER_WORKER: usize = 4 * 1024 * 1024;
 /// How long an old master has for outstanding replies after a switchover. And any master after the client has closed,
 /// and to close by itself, as it does at the end of TLS. Then it learns that the client has closed.
-pub(super) const LAST_REPLIES: Duration = Duration::from_millis(500);
+pub(super) const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often half-closed sessions are checked for progress.
-const SWEEP: Duration = Duration::from_secs(10);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the thread of worker `index`. With an `entry` it also accepts clients.
 ///
 /// # Errors
 ///
 /// An error of the system about the thread, the runtime or the listeners.
-pub(super) fn spawn(
-    shared: Arc<Shared>,
+pub(super) fn spawn_worker(
+    shared: Arc<ProxyShared>,
     index: usize,
-    inbox: mpsc::UnboundedReceiver<Job>,
-    entry: Option<Entry>,
+    inbox: mpsc::UnboundedReceiver<WorkerJob>,
+    listener_set: Option<ListenerSet>,
 ) -> io::Result<JoinHandle<()>> {
-    let (report, started) = std::sync::mpsc::sync_channel(1);
+    let (started_tx, started_rx) = std::sync::mpsc::sync_channel(1);
     let thread =
         std::thread::Builder::new().name(format!("hive-proxy-{index}")).spawn(move || {
             // Tasks that other threads wake run first, so that a new route waits for one task at
@@ -74,70 +74,72 @@ pub(super) fn spawn(
                 .build_local(LocalOptions::default());
             let runtime = match runtime {
                 Ok(runtime) => runtime,
-                Err(error) => return drop(report.send(Err(error))),
+                Err(error) => return drop(started_tx.send(Err(error))),
             };
             runtime.block_on(async {
-                match entry.map(Entry::watched).transpose() {
-                    Ok(entry) => {
-                        let _ = report.send(Ok(()));
-                        run(shared, index, inbox, entry).await;
+                match listener_set.map(ListenerSet::register).transpose() {
+                    Ok(listener_set) => {
+                        let _ = started_tx.send(Ok(()));
+                        run_worker(shared, index, inbox, listener_set).await;
                     }
-                    Err(error) => drop(report.send(Err(error))),
+                    Err(error) => drop(started_tx.send(Err(error))),
                 }
             });
             // Dropping the runtime drops all sessions and resets their connections.
         })?;
-    started.recv().unwrap_or_else(|_| Err(io::Error::other("the thread ended")))?;
+    started_rx.recv().unwrap_or_else(|_| Err(io::Error::other("the thread ended")))?;
     Ok(thread)
 }
 
-async fn run(
-    shared: Arc<Shared>,
+async fn run_worker(
+    shared: Arc<ProxyShared>,
     index: usize,
-    mut inbox: mpsc::UnboundedReceiver<Job>,
-    entry: Option<Entry<Listener>>,
+    mut inbox: mpsc::UnboundedReceiver<WorkerJob>,
+    listener_set: Option<ListenerSet<Listener>>,
 ) {
     let stop = shared.stop.clone();
     let worker = Rc::new(Worker::new(shared, index));
     let control = worker.clone();
     tokio::task::spawn_local(async move {
-        let mut sweep = tokio::time::interval(SWEEP);
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         // While the process was stopped it did not watch its clients: do not catch up on missed
         // ticks.
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
-                () = control.desk().bell.notified() => control.attend(),
-                () = control.overdue() => control.settled(),
-                () = control.becomes_long() => control.notify_held(),
-                () = control.desk().confirms.notified() => control.wake_confirmed(),
-                () = control.look_time() => control.wake_awaiting(),
-                () = tokio::task::yield_now(), if control.relays.borrow().is_waking() => {
-                    control.relays.borrow_mut().wake_some();
+                () = control.handle().wake.notified() => control.handle_wakeup(),
+                () = control.wait_for_hold_ack_deadline() => control.ack_pending_hold(),
+                () = control.wait_for_long_hold() => control.handle_long_hold(),
+                () = control.handle().confirm_notify.notified() => control.wake_confirmed(),
+                () = control.wait_for_recheck() => control.wake_marker_waiters(),
+                () = tokio::task::yield_now(), if control.tasks.borrow().is_waking() => {
+                    control.tasks.borrow_mut().wake_next_batch();
                 }
                 _ = sweep.tick() => control.sweep(),
             }
         }
     });
-    let [own, visitors] = [false, true].map(|visitors| {
+    let [direct_intake, redirected_intake] = [false, true].map(|redirected_intake| {
         let worker = worker.clone();
-        Rc::new(Door { worker, visitors })
+        Rc::new(ClientIntake { worker, redirected: redirected_intake })
     });
-    if let Some(entry) = entry {
-        entry.open(&own);
+    if let Some(listener_set) = listener_set {
+        listener_set.start_accepting(&direct_intake);
     }
     tokio::task::spawn_local(async move {
         while let Some(job) = inbox.recv().await {
             match job {
-                Job::Serve { client, visitor } => {
-                    let door = if visitor { &visitors } else { &own };
-                    door.admit(TcpStream::from_std(client));
+                WorkerJob::Serve { client, redirected } => {
+                    let intake = if redirected { &redirected_intake } else { &direct_intake };
+                    intake.start_session(TcpStream::from_std(client));
                 }
-                Job::TurnAway(client) => worker.turn_away(client),
-                Job::List(ask) => drop(tokio::task::spawn_local(worker.clone().list(ask))),
-                Job::Accept(entry) => match entry.watched() {
-                    Ok(entry) => entry.open(&own),
+                WorkerJob::Reject(client) => worker.reject_client(client),
+                WorkerJob::ListClients(request) => {
+                    drop(tokio::task::spawn_local(worker.clone().list_clients(request)))
+                }
+                WorkerJob::Accept(listener_set) => match listener_set.register() {
+                    Ok(listener_set) => listener_set.start_accepting(&direct_intake),
                     Err(error) => tracing::warn!(
                         event = "reopen_failed", %error,
                         "this node is needed again, but cannot accept new clients"
@@ -150,137 +152,137 @@ async fn run(
 }
 
 /// Returns at this time; never if there is none.
-async fn reached(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
+async fn sleep_until_or_forever(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
 
 /// The state of a worker's thread.
 pub(super) struct Worker {
-    shared: Arc<Shared>,
+    shared: Arc<ProxyShared>,
     index: usize,
-    pub(super) view: watch::Sender<View>,
+    pub(super) route_tx: watch::Sender<RouteSnapshot>,
     /// All small pieces of data go through this buffer, so that an idle session needs none.
     pub(super) buffer: RefCell<Box<[u8]>>,
     /// Pipes for large values.
-    pub(super) pipes: RefCell<Pipes>,
+    pub(super) pipes: RefCell<PipePool>,
     /// Recent requests, which can be sent again.
-    pub(super) recent: RefCell<Recent>,
+    pub(super) retry_buffer: RefCell<RetryBuffer>,
     /// Connections to the master.
-    pub(super) back: Back,
+    pub(super) upstream: UpstreamState,
     /// Selects the requests that are timed.
-    pub(super) timer: Timer,
+    pub(super) latency_sampler: LatencySampler,
     /// The sessions that run, and what they wait for.
-    pub(super) relays: RefCell<Relays>,
+    pub(super) tasks: RefCell<TaskTable>,
     /// A client without a master waits for the gate.
     gate_awaited: Cell<bool>,
-    sweeps: Cell<u8>,
-    replies: Replies,
-    lists: Lists,
+    sweep_count: Cell<u8>,
+    hold: WorkerHold,
+    listing: ListingState,
     /// Sessions whose replies wait for copies.
-    awaiting: Awaiting,
+    marker_waiters: MarkerWaiters,
     /// The bytes of these.
-    pub(super) held: Held,
+    pub(super) unconfirmed_bytes: UnconfirmedBytes,
     /// Bytes that sessions hold back.
-    waiting: Cell<usize>,
+    partial_bytes: Cell<usize>,
     /// Sessions end as soon as they have no open requests.
     draining: Cell<bool>,
 }
 
 /// The state that sessions without a master watch.
 #[derive(Clone)]
-pub(super) struct View {
+pub(super) struct RouteSnapshot {
     /// The route this worker has confirmed.
-    pub(super) current: Arc<Current>,
+    pub(super) active: Arc<ActiveRoute>,
     /// The number of the running probe while the master refuses connections, otherwise 0.
-    pub(super) probe: u32,
+    pub(super) probe_id: u32,
 }
 
 impl Worker {
-    fn new(shared: Arc<Shared>, index: usize) -> Worker {
-        let (_, current) = shared.routes.newest();
+    fn new(shared: Arc<ProxyShared>, index: usize) -> Worker {
+        let (_, active) = shared.routes.latest();
         Worker {
             shared,
             index,
-            view: watch::Sender::new(View { current, probe: 0 }),
-            buffer: RefCell::new(vec![0; BUFFER].into_boxed_slice()),
-            pipes: RefCell::new(Pipes::new()),
-            recent: RefCell::new(Recent::new()),
-            back: Back::default(),
-            timer: Timer::default(),
-            relays: RefCell::default(),
+            route_tx: watch::Sender::new(RouteSnapshot { active, probe_id: 0 }),
+            buffer: RefCell::new(vec![0; IO_BUFFER_BYTES].into_boxed_slice()),
+            pipes: RefCell::new(PipePool::new()),
+            retry_buffer: RefCell::new(RetryBuffer::new()),
+            upstream: UpstreamState::default(),
+            latency_sampler: LatencySampler::default(),
+            tasks: RefCell::default(),
             gate_awaited: Cell::new(false),
-            sweeps: Cell::new(0),
-            replies: Replies::default(),
-            lists: Lists::default(),
-            awaiting: Awaiting::default(),
-            held: Held::default(),
-            waiting: Cell::new(0),
+            sweep_count: Cell::new(0),
+            hold: WorkerHold::default(),
+            listing: ListingState::default(),
+            marker_waiters: MarkerWaiters::default(),
+            unconfirmed_bytes: UnconfirmedBytes::default(),
+            partial_bytes: Cell::new(0),
             draining: Cell::new(false),
         }
     }
 
-    pub(super) fn shared(&self) -> &Shared {
+    pub(super) fn shared(&self) -> &ProxyShared {
         &self.shared
     }
 
     /// Subscribes to the route and the state of its master.
-    pub(super) fn view(&self) -> watch::Receiver<View> {
-        self.view.subscribe()
+    pub(super) fn watch_route(&self) -> watch::Receiver<RouteSnapshot> {
+        self.route_tx.subscribe()
     }
 
-    pub(super) fn tally(&self) -> &Tally {
-        &self.desk().tally
+    pub(super) fn counters(&self) -> &WorkerCounters {
+        &self.handle().counters
     }
 
     /// Updates the number of bytes that a session holds back.
-    pub(super) fn count_waiting(&self, before: u32, now: u32) {
-        let others = self.waiting.get().saturating_sub(before as usize);
-        self.waiting.set(others + now as usize);
+    pub(super) fn update_partial_bytes(&self, before: u32, after: u32) {
+        let others = self.partial_bytes.get().saturating_sub(before as usize);
+        self.partial_bytes.set(others + after as usize);
     }
 
     /// Whether sessions hold back more bytes than allowed.
-    pub(super) fn is_short(&self) -> bool {
-        self.waiting.get() > WAITING
+    pub(super) fn is_low_on_memory(&self) -> bool {
+        self.partial_bytes.get() > MAX_PARTIAL_BYTES_PER_WORKER
     }
 
     /// The time in milliseconds, as the session states use it.
-    pub(super) fn millis(&self) -> u64 {
+    pub(super) fn now_millis(&self) -> u64 {
         self.shared.settings.origin.elapsed().as_millis() as u64
     }
 
     /// Handles a wake-up from another thread: a new route, a touch of the gate, other possible next
     /// masters, the start of a shutdown, or several of them.
-    fn attend(&self) {
-        let (count, current) = self.shared.routes.newest();
-        let old = self.view.borrow().current.clone();
-        let cut = old.generation != current.generation;
-        let held = matches!(current.route, Route::Held { .. });
+    fn handle_wakeup(&self) {
+        let (sequence, active) = self.shared.routes.latest();
+        let old = self.route_tx.borrow().active.clone();
+        let master_changed = old.generation != active.generation;
+        let held = matches!(active.route, Route::Held { .. });
         // From now on every relay of an older generation notices before its next write that it is
         // outdated. If clients are held, no relay forwards a new request.
-        self.confirm(count, held && !cut);
-        if !Arc::ptr_eq(&old, &current) {
-            if cut || !held {
-                self.relays.borrow_mut().wake_parked(Wait::Hold);
+        self.ack_route(sequence, held && !master_changed);
+        if !Arc::ptr_eq(&old, &active) {
+            if master_changed || !held {
+                self.tasks.borrow_mut().wake_blocked(BlockedOn::Hold);
             }
-            self.view.send_replace(View { current, probe: 0 });
-            if cut {
-                self.back.outdated();
-                self.relays.borrow_mut().begin_waking();
+            self.route_tx.send_replace(RouteSnapshot { active, probe_id: 0 });
+            if master_changed {
+                self.upstream.handle_master_change();
+                self.tasks.borrow_mut().start_waking_all();
             }
         }
-        match self.desk().send_home.swap(0, Ordering::SeqCst) {
+        match self.handle().evict_one_in.swap(0, Ordering::SeqCst) {
             0 => {}
-            one_in => self.relays.borrow_mut().send_home(one_in),
+            one_in => self.tasks.borrow_mut().evict_redirected_readers(one_in),
         }
-        back::follow_successors(self);
-        self.unstall();
+        back::refresh_successors(self);
+        self.wake_gate_waiters();
         let draining = self.shared.draining.load(Ordering::SeqCst);
         if self.draining.replace(draining) != draining {
-            self.view.send_modify(|_| {});
-            self.relays.borrow_mut().begin_waking();
+            self.route_tx.send_modify(|_| {});
+            self.tasks.borrow_mut().start_waking_all();
         }
     }
 
@@ -291,52 +293,53 @@ impl Worker {
 
     /// Gives every session a turn, a few at a time.
     pub(super) fn wake_all(&self) {
-        self.relays.borrow_mut().begin_waking();
-        self.desk().bell.notify_one();
+        self.tasks.borrow_mut().start_waking_all();
+        self.handle().wake.notify_one();
     }
 
     /// Remembers the texts of the scripts in these requests, because other masters may lack them.
-    pub(super) fn learn(&self, sent: &[u8], ledger: &mut Ledger) {
-        for text in ledger::texts(sent) {
-            if let Some(sha) = self.shared.scripts.offer(&text) {
-                ledger.note_text(sha);
+    pub(super) fn cache_scripts(&self, sent: &[u8], state: &mut SessionState) {
+        for text in ledger::script_texts(sent) {
+            if let Some(sha) = self.shared.scripts.insert(&text) {
+                state.record_eval_script(sha);
             }
         }
     }
 
     /// The client of the relay in `slot` has closed: wakes the relay when the time for the last
     /// replies is over.
-    pub(super) fn wait_for_last_replies(self: &Rc<Worker>, slot: u32) {
+    pub(super) fn start_late_reply_timer(self: &Rc<Worker>, task_id: u32) {
         let worker = self.clone();
         tokio::task::spawn_local(async move {
-            tokio::time::sleep(LAST_REPLIES).await;
-            worker.relays.borrow_mut().wake_with(slot, Flag::Late, true);
+            tokio::time::sleep(LATE_REPLY_TIMEOUT).await;
+            worker.tasks.borrow_mut().set_flag_and_wake(task_id, TaskFlag::LateReplyTimeout, true);
         });
     }
 
     /// Number of past checks of half-closed relays.
-    pub(super) fn sweeps(&self) -> u8 {
-        self.sweeps.get()
+    pub(super) fn sweep_count(&self) -> u8 {
+        self.sweep_count.get()
     }
 
     fn sweep(&self) {
-        self.pipes.borrow_mut().forgive();
-        self.sweeps.set(self.sweeps.get().wrapping_add(1));
-        self.relays.borrow().wake_half_closed();
+        self.pipes.borrow_mut().enable();
+        self.sweep_count.set(self.sweep_count.get().wrapping_add(1));
+        self.tasks.borrow().wake_half_closed();
     }
 
-    fn turn_away(self: &Rc<Worker>, client: std::net::TcpStream) {
+    fn reject_client(self: &Rc<Worker>, client: std::net::TcpStream) {
         let worker = self.clone();
         tokio::task::spawn_local(async move {
             if let Ok(client) = TcpStream::from_std(client) {
-                dismiss(&client, &worker, "-ERR max number of clients reached\r\n").await;
+                send_errors_and_close(&client, &worker, "-ERR max number of clients reached\r\n")
+                    .await;
             }
-            worker.shared.tally.turned_away.fetch_sub(1, Ordering::Relaxed);
+            worker.shared.counters.rejecting.fetch_sub(1, Ordering::Relaxed);
         });
     }
 
-    pub(super) fn desk(&self) -> &Desk {
+    pub(super) fn handle(&self) -> &WorkerHandle {
         // The index was assigned when these values were created, so it is always valid.
-        &self.shared.desks[self.index]
+        &self.shared.workers[self.index]
     }
 }

@@ -7,141 +7,153 @@ use std::time::{Duration, Instant};
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
 
-use crate::facts::{Crowd, Facts};
-use crate::info::Info;
-use crate::timing::STARTS_WITHIN;
+use crate::facts::{LocalRedisStatus, RedisClientCounts};
+use crate::info::RedisInfo;
+use crate::timing::STARTUP_GRACE_PERIOD;
 
 /// Maximum number of sentences of one kind. The newest are kept.
-const SENTENCES: usize = 32;
+const MAX_STATUS_ENTRIES: usize = 32;
 
 /// The facts about the local Redis, and changes on other servers. All connection tasks share it.
 #[derive(Clone)]
-pub(super) struct Board {
-    facts: Arc<watch::Sender<Facts>>,
-    began: Instant,
+pub(super) struct StatusRegistry {
+    status: Arc<watch::Sender<LocalRedisStatus>>,
+    started_at: Instant,
     /// The current problems were logged without a warning.
-    calm: Arc<AtomicBool>,
+    logged_as_startup: Arc<AtomicBool>,
 }
 
-impl Board {
-    pub fn new() -> (Board, watch::Receiver<Facts>) {
-        let (sender, receiver) = watch::channel(Facts::default());
-        let board = Board { facts: Arc::new(sender), began: Instant::now(), calm: Arc::default() };
-        (board, receiver)
+impl StatusRegistry {
+    pub fn new() -> (StatusRegistry, watch::Receiver<LocalRedisStatus>) {
+        let (sender, receiver) = watch::channel(LocalRedisStatus::default());
+        let registry = StatusRegistry {
+            status: Arc::new(sender),
+            started_at: Instant::now(),
+            logged_as_startup: Arc::default(),
+        };
+        (registry, receiver)
     }
 
     /// The next of the regular points in time. All connection tasks use the same ones, so that the
     /// process wakes up once for all.
-    pub fn beat_after(&self, moment: Instant, every: Duration) -> Instant {
-        let since = moment.saturating_duration_since(self.began);
-        let late = since.as_nanos() % every.as_nanos().max(1);
-        moment + every - Duration::from_nanos(late as u64)
+    pub fn next_tick_after(&self, time: Instant, interval: Duration) -> Instant {
+        let elapsed = time.saturating_duration_since(self.started_at);
+        let phase = elapsed.as_nanos() % interval.as_nanos().max(1);
+        time + interval - Duration::from_nanos(phase as u64)
     }
 
     /// Whether the local Redis saves its data to disk.
-    pub fn persistent(&self) -> bool {
-        self.facts.borrow().persistent
+    pub fn is_persistent(&self) -> bool {
+        self.status.borrow().persistent
     }
 
     /// Sets the facts of a new run of Redis. Facts that do not depend on the run stay.
-    pub fn meet(&self, mut facts: Facts) {
-        if let (Some(run_id), Some(version)) = (facts.run_id, facts.version) {
+    pub fn record_new_run(&self, mut status: LocalRedisStatus) {
+        if let (Some(run_id), Some(version)) = (status.run_id, status.version) {
             tracing::info!(event = "redis_connected", %run_id, %version, "connected to Redis");
         }
-        facts.changed.iter().for_each(|what| {
-            tracing::info!(event = "redis_setting_changed", what, "changed a setting of Redis")
+        status.changed_settings.iter().for_each(|message| {
+            tracing::info!(
+                event = "redis_setting_changed",
+                what = message,
+                "changed a setting of Redis"
+            )
         });
-        facts.warnings.iter().for_each(|it| {
+        status.warnings.iter().for_each(|it| {
             tracing::warn!(event = "redis_warning", what = &**it, "Redis needs attention")
         });
         {
-            let old = self.facts.borrow();
-            facts.problems.clone_from(&old.problems);
-            facts.rescued.clone_from(&old.rescued);
-            facts.shut.clone_from(&old.shut);
-            (facts.crowd, facts.master_crowd) = (old.crowd, old.master_crowd);
+            let old = self.status.borrow();
+            status.problems.clone_from(&old.problems);
+            status.rescue_files.clone_from(&old.rescue_files);
+            status.unreachable_problem.clone_from(&old.unreachable_problem);
+            (status.client_counts, status.master_client_counts) =
+                (old.client_counts, old.master_client_counts);
         }
-        self.facts.send_replace(facts);
+        self.status.send_replace(status);
     }
 
     /// Sets the counters of the newest `INFO`, without waking subscribers.
-    pub fn count(&self, info: &Info) {
-        let ages = info.attached.iter().filter_map(|it| Some((it.name.clone(), it.ack_age?)));
-        self.facts.send_if_modified(|facts| {
-            facts.changes = info.changes;
-            facts.syncs = info.syncs.or(facts.syncs);
-            facts.master_silent = info.master_silent;
-            facts.memory = info.memory;
-            facts.acknowledged.clear();
-            facts.acknowledged.extend(ages);
+    pub fn record_info(&self, info: &RedisInfo) {
+        let ack_ages =
+            info.attached_replicas.iter().filter_map(|it| Some((it.name.clone(), it.ack_age?)));
+        self.status.send_if_modified(|status| {
+            status.changes_since_save = info.changes_since_save;
+            status.syncs = info.syncs.or(status.syncs);
+            status.master_silence = info.master_silence;
+            status.memory = info.memory;
+            status.replica_ack_ages.clear();
+            status.replica_ack_ages.extend(ack_ages);
             false
         });
     }
 
     /// Sets the newest client numbers of the local Redis or of the watched master, without waking
     /// subscribers.
-    pub fn crowd(&self, crowd: Option<Crowd>, local: bool) {
-        self.facts.send_if_modified(|facts| {
-            let place = if local { &mut facts.crowd } else { &mut facts.master_crowd };
-            *place = crowd;
+    pub fn set_client_counts(&self, client_counts: Option<RedisClientCounts>, is_local: bool) {
+        self.status.send_if_modified(|status| {
+            let slot =
+                if is_local { &mut status.client_counts } else { &mut status.master_client_counts };
+            *slot = client_counts;
             false
         });
     }
 
     /// Sets why other nodes cannot use the local Redis.
-    pub fn shut(&self, shut: Option<Problem>) {
-        self.facts.send_if_modified(|facts| {
-            let news = facts.shut != shut;
-            if let (Some(what), true) = (&shut, news) {
-                tracing::warn!(event = "redis_warning", %what, "Redis needs attention");
+    pub fn set_unreachable_problem(&self, problem: Option<Problem>) {
+        self.status.send_if_modified(|status| {
+            let changed = status.unreachable_problem != problem;
+            if let (Some(message), true) = (&problem, changed) {
+                tracing::warn!(event = "redis_warning", what = %message, "Redis needs attention");
             }
-            facts.shut = shut;
-            news
+            status.unreachable_problem = problem;
+            changed
         });
     }
 
     /// Sets whether clients without a login can use the local Redis.
-    pub fn open(&self, open: Option<Problem>) {
+    pub fn set_open_access_problem(&self, open: Option<Problem>) {
         match open {
-            Some(problem) => self.warn(problem),
-            None => self.withdraw(|problem| problem.code == Code::RedisOpen),
+            Some(problem) => self.add_warning(problem),
+            None => self.remove_warnings(|problem| problem.code == Code::RedisOpen),
         }
     }
 
     /// Sets the current problems, and logs the new ones.
-    pub fn problems(&self, problems: Vec<Problem>) {
-        self.facts.send_if_modified(|facts| {
-            self.tell(facts, &problems);
-            let news = facts.problems != problems;
-            facts.problems = problems;
-            news
+    pub fn set_problems(&self, problems: Vec<Problem>) {
+        self.status.send_if_modified(|status| {
+            self.log_problems(status, &problems);
+            let changed = status.problems != problems;
+            status.problems = problems;
+            changed
         });
     }
 
-    fn tell(&self, facts: &Facts, problems: &[Problem]) {
+    fn log_problems(&self, status: &LocalRedisStatus, problems: &[Problem]) {
         if problems.is_empty() {
-            let warned = !self.calm.swap(false, Ordering::Relaxed);
-            if warned && !facts.problems.is_empty() {
+            let warned = !self.logged_as_startup.swap(false, Ordering::Relaxed);
+            if warned && !status.problems.is_empty() {
                 tracing::info!(event = "redis_recovered", "Redis has recovered");
             }
             return;
         }
-        let starts = facts.run_id.is_none() && self.began.elapsed() < STARTS_WITHIN;
-        let owed = self.calm.swap(starts, Ordering::Relaxed) && !starts;
-        for problem in problems.iter().filter(|it| owed || !facts.problems.contains(it)) {
-            let what: &str = problem;
-            if starts {
-                tracing::info!(event = "redis_awaited", what, "waiting for Redis");
+        let is_starting =
+            status.run_id.is_none() && self.started_at.elapsed() < STARTUP_GRACE_PERIOD;
+        let warn_all = self.logged_as_startup.swap(is_starting, Ordering::Relaxed) && !is_starting;
+        for problem in problems.iter().filter(|it| warn_all || !status.problems.contains(it)) {
+            let message: &str = problem;
+            if is_starting {
+                tracing::info!(event = "redis_awaited", what = message, "waiting for Redis");
             } else {
-                tracing::warn!(event = "redis_problem", what, "Redis has a problem");
+                tracing::warn!(event = "redis_problem", what = message, "Redis has a problem");
             }
         }
     }
 
     /// Adds and logs a warning, unless it exists already.
-    pub fn warn(&self, problem: Problem) {
-        self.facts.send_if_modified(|facts| {
-            let added = add(&mut facts.warnings, &problem);
+    pub fn add_warning(&self, problem: Problem) {
+        self.status.send_if_modified(|status| {
+            let added = push_unique(&mut status.warnings, &problem);
             if added {
                 tracing::warn!(event = "redis_warning", what = &*problem, "Redis needs attention");
             }
@@ -150,55 +162,58 @@ impl Board {
     }
 
     /// Removes the warnings that no longer hold.
-    pub fn withdraw(&self, is_over: impl Fn(&Problem) -> bool) {
-        self.facts.send_if_modified(|facts| {
-            let before = facts.warnings.len();
-            facts.warnings.retain(|problem| !is_over(problem));
-            facts.warnings.len() < before
+    pub fn remove_warnings(&self, is_resolved: impl Fn(&Problem) -> bool) {
+        self.status.send_if_modified(|status| {
+            let old_len = status.warnings.len();
+            status.warnings.retain(|problem| !is_resolved(problem));
+            status.warnings.len() < old_len
         });
     }
 
     /// The settings of the same run were checked again: `before` are the warnings of the check before.
-    pub fn checked_again(&self, before: &[Problem], now: Facts) {
-        self.withdraw(|problem| before.contains(problem) && !now.warnings.contains(problem));
-        now.warnings.into_iter().for_each(|problem| self.warn(problem));
-        now.changed.into_iter().for_each(|text| self.changed(text));
-        self.facts.send_modify(|facts| {
-            (facts.persistent, facts.busy_threshold) = (now.persistent, now.busy_threshold);
+    pub fn record_recheck(&self, old_warnings: &[Problem], current: LocalRedisStatus) {
+        self.remove_warnings(|problem| {
+            old_warnings.contains(problem) && !current.warnings.contains(problem)
+        });
+        current.warnings.into_iter().for_each(|problem| self.add_warning(problem));
+        current.changed_settings.into_iter().for_each(|text| self.record_setting_change(text));
+        self.status.send_modify(|status| {
+            (status.persistent, status.busy_threshold) =
+                (current.persistent, current.busy_threshold);
             // Flags that were missing at the start will be missing again.
-            for flag in &now.missing_flags {
-                add(&mut facts.missing_flags, flag);
+            for flag in &current.missing_flags {
+                push_unique(&mut status.missing_flags, flag);
             }
         });
     }
 
     /// Adds and logs a changed setting.
-    pub fn changed(&self, text: String) {
+    pub fn record_setting_change(&self, text: String) {
         tracing::info!(event = "redis_setting_changed", what = text, "changed a setting of Redis");
-        self.facts.send_modify(|facts| {
-            add(&mut facts.changed, &text);
+        self.status.send_modify(|status| {
+            push_unique(&mut status.changed_settings, &text);
         });
     }
 
     /// Adds and logs a saved copy.
-    pub fn rescued(&self, file: String) {
+    pub fn record_rescue(&self, file: String) {
         tracing::info!(event = "copy_saved", file, "saved the copy before it is discarded");
-        self.facts.send_modify(|facts| {
-            add(&mut facts.rescued, &file);
+        self.status.send_modify(|status| {
+            push_unique(&mut status.rescue_files, &file);
         });
-        self.withdraw(|problem| problem.code == Code::RescueFails);
+        self.remove_warnings(|problem| problem.code == Code::RescueFails);
     }
 }
 
 /// Returns whether it was missing.
-fn add<T: Clone + PartialEq>(sentences: &mut Vec<T>, text: &T) -> bool {
-    if sentences.contains(text) {
+fn push_unique<T: Clone + PartialEq>(entries: &mut Vec<T>, entry: &T) -> bool {
+    if entries.contains(entry) {
         return false;
     }
-    if sentences.len() >= SENTENCES {
-        sentences.remove(0);
+    if entries.len() >= MAX_STATUS_ENTRIES {
+        entries.remove(0);
     }
-    sentences.push(text.clone());
+    entries.push(entry.clone());
     true
 }
 
@@ -208,17 +223,25 @@ mod tests {
 
     /// The keeper of the watched master asks half as often: each of its beats is one of the other's.
     #[test]
-    fn beats_are_the_same_for_all_and_never_further_away_than_asked_for() {
-        let (board, _facts) = Board::new();
+    fn ticks_are_shared_and_at_most_one_interval_away() {
+        let (registry, _status) = StatusRegistry::new();
         let ms = Duration::from_millis;
-        for (moment, beat, double) in
+        for (time, tick, slow_tick) in
             [(0, 200, 400), (1, 200, 400), (199, 200, 400), (201, 400, 400)]
         {
-            let at = board.began + ms(moment);
-            assert_eq!(board.beat_after(at, ms(200)), board.began + ms(beat), "{moment}");
-            assert_eq!(board.beat_after(at, ms(400)), board.began + ms(double), "{moment}");
+            let at = registry.started_at + ms(time);
+            assert_eq!(
+                registry.next_tick_after(at, ms(200)),
+                registry.started_at + ms(tick),
+                "{time}"
+            );
+            assert_eq!(
+                registry.next_tick_after(at, ms(400)),
+                registry.started_at + ms(slow_tick),
+                "{time}"
+            );
         }
-        let exactly = board.began + ms(200);
-        assert_eq!(board.beat_after(exactly, ms(200)), exactly + ms(200), "never at once");
+        let exactly = registry.started_at + ms(200);
+        assert_eq!(registry.next_tick_after(exactly, ms(200)), exactly + ms(200), "never at once");
     }
 }

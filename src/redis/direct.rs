@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::client::{Dialer, Wire, WireError};
-use crate::timing::ANSWER_TIMEOUT;
+use crate::client::{Connector, StreamingConnection, StreamingError};
+use crate::timing::REPLY_TIMEOUT;
 
 /// The names of all connections of a hive begin with this.
-const OF_THE_HIVE: &str = "redis-hive";
+const HIVE_NAME_PREFIX: &str = "redis-hive";
 /// How much is read of a line in `CLIENT LIST`, in bytes. The fields that count are in the first 200, unless the name
 /// is long.
-const LINE: usize = 1 << 10;
+const MAX_CLIENT_LINE_BYTES: usize = 1 << 10;
 
 /// Lists and closes such connections.
 #[derive(Clone)]
-pub struct DirectClients(pub(super) Dialer);
+pub struct DirectClients(pub(super) Connector);
 
 /// Connections to the local Redis. The sessions of this node's proxies may be among them.
-pub struct Connected {
-    wire: Wire,
-    found: Vec<Client>,
+pub struct DirectClientList {
+    connection: StreamingConnection,
+    clients: Vec<DirectClient>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Client {
+struct DirectClient {
     id: u64,
     addr: SocketAddr,
 }
@@ -34,37 +34,41 @@ impl DirectClients {
     /// # Errors
     ///
     /// Redis does not answer, is busy, or refuses the question.
-    pub async fn list(&self) -> Result<Connected, WireError> {
-        let mut wire = Wire::open(&self.0, ANSWER_TIMEOUT).await?;
+    pub async fn list(&self) -> Result<DirectClientList, StreamingError> {
+        let mut connection = StreamingConnection::open(&self.0, REPLY_TIMEOUT).await?;
         // With ten thousand clients the answer has megabytes, so it is read piece by piece.
-        let (mut found, mut line) = (Vec::new(), Vec::new());
-        let read_lines = |piece: &[u8]| {
-            for byte in piece {
+        let (mut clients, mut line) = (Vec::new(), Vec::new());
+        let read_lines = |chunk: &[u8]| {
+            for byte in chunk {
                 if *byte == b'\n' {
-                    found.extend(read(&String::from_utf8_lossy(&line)));
+                    clients.extend(parse_client_line(&String::from_utf8_lossy(&line)));
                     line.clear();
-                } else if line.len() < LINE {
+                } else if line.len() < MAX_CLIENT_LINE_BYTES {
                     line.push(*byte);
                 }
             }
             false
         };
-        wire.read_bulk(&["CLIENT", "LIST"], read_lines).await?;
-        Ok(Connected { wire, found })
+        connection.query_bulk_chunks(&["CLIENT", "LIST"], read_lines).await?;
+        Ok(DirectClientList { connection, clients })
     }
 }
 
-impl Connected {
+impl DirectClientList {
     /// Closes all but the ones from these addresses. Returns how many were closed.
     ///
     /// # Errors
     ///
     /// The same as for the list. Some may be closed.
-    pub async fn close_except(mut self, kept: &BTreeSet<SocketAddr>) -> Result<usize, WireError> {
+    pub async fn close_except(
+        mut self,
+        exempt: &BTreeSet<SocketAddr>,
+    ) -> Result<usize, StreamingError> {
         let mut closed = 0;
-        for client in self.found.iter().filter(|client| !kept.contains(&client.addr)) {
-            let answer = self.wire.ask(&["CLIENT", "KILL", "ID", &client.id.to_string()]).await?;
-            closed += usize::from(answer == ":1");
+        for client in self.clients.iter().filter(|client| !exempt.contains(&client.addr)) {
+            let reply =
+                self.connection.query(&["CLIENT", "KILL", "ID", &client.id.to_string()]).await?;
+            closed += usize::from(reply == ":1");
         }
         Ok(closed)
     }
@@ -72,16 +76,16 @@ impl Connected {
 
 /// Reads a line of `CLIENT LIST`. `None`: a replica, the master, a connection of a hive, or one through a Unix socket,
 /// whose client was not sent there by a Sentinel.
-fn read(line: &str) -> Option<Client> {
+fn parse_client_line(line: &str) -> Option<DirectClient> {
     let field = |name: &str| {
         let mut fields = line.split(' ').filter_map(|field| field.split_once('='));
         fields.find(|(key, _)| *key == name).map_or("", |(_, value)| value)
     };
-    let replicates = field("flags").contains(['S', 'M']);
-    if replicates || field("name").starts_with(OF_THE_HIVE) {
+    let is_replication = field("flags").contains(['S', 'M']);
+    if is_replication || field("name").starts_with(HIVE_NAME_PREFIX) {
         return None;
     }
-    Some(Client { id: field("id").parse().ok()?, addr: field("addr").parse().ok()? })
+    Some(DirectClient { id: field("id").parse().ok()?, addr: field("addr").parse().ok()? })
 }
 
 #[cfg(test)]
@@ -95,13 +99,14 @@ mod tests {
                 "id=7 addr={addr} laddr=10.0.0.1:6379 fd=9 name={name} age=3 idle=0 flags={flags} db=0 sub=0"
             )
         };
-        let found = |addr: &str, name: &str, flags: &str| read(&line(addr, name, flags));
+        let parse =
+            |addr: &str, name: &str, flags: &str| parse_client_line(&line(addr, name, flags));
         for addr in ["10.0.0.9:4711", "[fd00::9]:4711"] {
-            let client = Client { id: 7, addr: addr.parse().expect("an address") };
-            assert_eq!(found(addr, "", "N"), Some(client), "{addr}");
+            let client = DirectClient { id: 7, addr: addr.parse().expect("an address") };
+            assert_eq!(parse(addr, "", "N"), Some(client), "{addr}");
         }
         for flags in ["P", "b", "x", "O"] {
-            assert!(found("10.0.0.9:4711", "cart", flags).is_some(), "{flags}");
+            assert!(parse("10.0.0.9:4711", "cart", flags).is_some(), "{flags}");
         }
         for (addr, name, flags) in [
             ("10.0.0.9:4711", "", "S"),
@@ -110,8 +115,8 @@ mod tests {
             ("10.0.0.9:4711", "redis-hive", "N"),
             ("/run/redis.sock:0", "", "U"),
         ] {
-            assert_eq!(found(addr, name, flags), None, "{addr} {name} {flags}");
+            assert_eq!(parse(addr, name, flags), None, "{addr} {name} {flags}");
         }
-        assert_eq!(read(""), None);
+        assert_eq!(parse_client_line(""), None);
     }
 }

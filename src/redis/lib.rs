@@ -1,6 +1,6 @@
 //! Controls the local Redis, watches the master, and asks other Redis servers for their state.
 //!
-//! Results arrive as [`Input`]s. Requests are methods of [`Redis`], which never wait.
+//! Results arrive as [`Input`]s. Requests are methods of [`RedisController`], which never wait.
 
 mod board;
 pub mod client;
@@ -18,46 +18,54 @@ pub mod timing;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use board::Board;
-use client::{Access, Dialer, Endpoint, Who};
-use connection::keeper::{Charge, Command, Job, Keeper, Local, Stale};
-use connection::limit::Limit;
-pub use copies::copier::Copier;
-pub use copies::loader::{Loader, Source};
-use copies::shelf::Shelf;
-pub use copies::shelf::Title;
-pub use direct::DirectClients;
-pub use facts::{BootFence, Crowd, Facts};
-use hive_election::{
-    Input, Kept, Master, NodeId, OrderError, RedisAddr, RedisOrder, RedisView, RunId, Target,
+use board::StatusRegistry;
+use client::{Connector, Endpoint, RedisAccess, ServerKind};
+use connection::keeper::{
+    ConnectionTask, LocalTarget, PendingOrder, ServeStaleState, TaskCommand, TaskTarget,
 };
-use hive_net::{boot_time, lock};
+use connection::limit::OrderDeadline;
+pub use copies::copier::RdbFetcher;
+pub use copies::loader::{FakeMaster, RdbLoader};
+pub use copies::shelf::FullSyncHeader;
+use copies::shelf::RescueDirectory;
+pub use direct::DirectClients;
+pub use facts::{BootFenceState, LocalRedisStatus, RedisClientCounts};
+use hive_election::{
+    Input, Master, NodeId, OrderError, RedisAddr, RedisOrder, RedisState, RunId, StoredMetadata,
+    Target,
+};
+use hive_net::{boot_time_us, lock};
 use hive_status::problem::{Code, Problem};
-pub use info::{Attached, Clients, Info, InfoError, Memory, NEEDED, OLDEST, Syncs};
-pub use markers::{Channel, MARKER_CHANNEL, Publisher, refusal};
-pub use probes::contact::ask_local;
+pub use info::{
+    AttachedReplica, ClientsInfo, InfoError, MIN_REDIS_VERSION, MemoryInfo, REQUIRED_INFO_FIELDS,
+    RedisInfo, SyncCounters,
+};
+pub use markers::{MARKER_CHANNEL, MarkerConnection, MarkerPublisher, check_marker_rights};
+pub use probes::contact::query_local_redis;
 use probes::outside;
-pub use probes::outside::usable_at;
-use probes::remote::Probes;
-use probes::rights::{Rights, Tested};
-pub use probes::rights::{problem as copy_problem, refused as refused_copy};
-use probes::tended::Tending;
+pub use probes::outside::check_own_address;
+use probes::remote::RedisProber;
+use probes::rights::{RightsCheck, RightsChecker};
+pub use probes::rights::{
+    refused_replication_commands as refused_copy, replication_rights_problem as copy_problem,
+};
+use probes::tended::SidecarChecker;
 pub use rdb::Rescue;
-use settings::carry::Successors;
-pub use settings::checks::{LIVE, READ, oddities};
-use settings::kept::Keep;
-pub use settings::values::{Values, read as read_settings};
-use settings::wishes::MinReplicas;
-use timing::{CLOSED_CHECKED, CREDENTIALS_CHECKED};
+use settings::carry::SharedSuccessors;
+pub use settings::checks::{INSPECTED_SETTINGS, REQUIRED_SETTINGS, setting_warnings};
+use settings::kept::PendingMetadata;
+pub use settings::values::{RedisConfigValues, read_settings};
+use settings::wishes::PendingMinReplicas;
+use timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The start of the names of our connections. The connection of a node to its own Redis has only
 /// the node's name after it, which identifies the node; other names also state their purpose.
-pub const CLIENT_NAME: &str = "redis-hive-";
+pub const CLIENT_NAME_PREFIX: &str = "redis-hive-";
 /// The name of the connections of `redis-hive check`.
-pub const CHECK_NAME: &str = "redis-hive-check";
+pub const CHECK_CLIENT_NAME: &str = "redis-hive-check";
 
 /// How to reach Redis servers.
 #[derive(Clone, Debug)]
@@ -65,7 +73,7 @@ pub struct RedisSettings {
     /// The local Redis. A witness has none, and gets no `Input::Redis`.
     pub local: Option<Endpoint>,
     /// Credentials and TLS for all Redis servers of the hive.
-    pub access: Access,
+    pub access: RedisAccess,
     /// `--redis-timeout`; compared with the server's `busy-reply-threshold`.
     pub redis_timeout: Duration,
     /// `--election-timeout`: the deadline of a probe.
@@ -78,121 +86,131 @@ pub struct RedisSettings {
     /// not saved.
     pub rescue: Option<Rescue>,
     /// `--sync-replicas` is given: the markers of the local Redis are read.
-    pub sync: bool,
+    pub sync_replicas: bool,
 }
 
 /// When the local Redis is next asked without a login, and which run of it was asked last.
-type OpenAgain = (Instant, Option<RunId>);
+type NextOpenAccessCheck = (Instant, Option<RunId>);
 
 /// Controls this module's tasks. Dropping it resets all connections, which also removes fences.
-pub struct Redis {
+pub struct RedisController {
     settings: RedisSettings,
     inputs: mpsc::Sender<Input>,
-    local: Option<mpsc::UnboundedSender<Command>>,
-    board: Board,
-    facts: watch::Receiver<Facts>,
-    watched: Mutex<Option<Watched>>,
+    local: Option<mpsc::UnboundedSender<TaskCommand>>,
+    registry: StatusRegistry,
+    status: watch::Receiver<LocalRedisStatus>,
+    watched: Mutex<Option<WatchedMaster>>,
     fences: Mutex<CancellationToken>,
-    probes: Probes,
-    tending: Tending,
-    shelf: Option<Shelf>,
-    successors: Successors,
+    prober: RedisProber,
+    sidecar_checker: SidecarChecker,
+    rescue_dir: Option<RescueDirectory>,
+    successors: SharedSuccessors,
     /// `None`: it has not been asked without a login yet.
-    open_again: Arc<Mutex<Option<OpenAgain>>>,
-    rights: Rights,
-    end: CancellationToken,
+    next_open_access_check: Arc<Mutex<Option<NextOpenAccessCheck>>>,
+    rights_checker: RightsChecker,
+    shutdown: CancellationToken,
 }
 
-struct Watched {
+struct WatchedMaster {
     addr: RedisAddr,
-    commands: mpsc::UnboundedSender<Command>,
+    commands: mpsc::UnboundedSender<TaskCommand>,
 }
 
 /// Connects to the local Redis and keeps the connection. Must be called within a tokio runtime.
-pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> Redis {
-    settings.access.start(settings.local.is_some());
-    let (board, facts) = Board::new();
-    let end = CancellationToken::new();
-    let shelf = settings.rescue.clone().map(|rescue| Shelf::new(rescue, &settings.node_name));
-    if let Some(shelf) = shelf.clone() {
-        tokio::spawn(end.clone().run_until_cancelled_owned(shelf.keep_tidy()));
+pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisController {
+    settings.access.start_reloading(settings.local.is_some());
+    let (registry, status) = StatusRegistry::new();
+    let shutdown = CancellationToken::new();
+    let rescue_dir =
+        settings.rescue.clone().map(|rescue| RescueDirectory::new(rescue, &settings.node_name));
+    if let Some(rescue_dir) = rescue_dir.clone() {
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(rescue_dir.run_cleanup()));
     }
-    let successors = Successors::default();
+    let successors = SharedSuccessors::default();
     let local = settings.local.clone().map(|endpoint| {
         let (local, commands) = mpsc::unbounded_channel();
-        let charge = Charge::Local(Box::new(Local {
+        let target = TaskTarget::Local(Box::new(LocalTarget {
             redis_timeout: settings.redis_timeout,
-            stale: Stale::Refused,
+            serve_stale: ServeStaleState::Disabled,
         }));
-        let dialer = dialer(&settings, endpoint, Some(Who::Local), "");
-        let (board, inputs) = (board.clone(), inputs.clone());
-        let mut keeper = Keeper::new(dialer, settings.heartbeat, charge, board, inputs, commands);
-        keeper.shelf.clone_from(&shelf);
-        keeper.carry.successors = successors.clone();
-        tokio::spawn(end.clone().run_until_cancelled_owned(keeper.run()));
+        let connector = new_connector(&settings, endpoint, Some(ServerKind::Local), "");
+        let (registry, inputs) = (registry.clone(), inputs.clone());
+        let mut task =
+            ConnectionTask::new(connector, settings.heartbeat, target, registry, inputs, commands);
+        task.rescue_dir.clone_from(&rescue_dir);
+        task.settings_sync.successors = successors.clone();
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(task.run()));
         local
     });
-    if let Some(endpoint) = settings.local.clone().filter(|_| settings.sync) {
-        let dialer = dialer(&settings, endpoint, None, "marker-");
-        let read = markers::read(dialer, board.clone(), inputs.clone());
-        tokio::spawn(end.clone().run_until_cancelled_owned(read));
+    if let Some(endpoint) = settings.local.clone().filter(|_| settings.sync_replicas) {
+        let connector = new_connector(&settings, endpoint, None, "marker-");
+        let reader = markers::run_marker_reader(connector, registry.clone(), inputs.clone());
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(reader));
     }
-    let probes = Probes::new(settings.election_timeout, inputs.clone(), end.clone());
-    let tending = Tending::new(inputs.clone(), end.clone());
-    let fences = Mutex::new(end.child_token());
-    Redis {
+    let prober = RedisProber::new(settings.election_timeout, inputs.clone(), shutdown.clone());
+    let sidecar_checker = SidecarChecker::new(inputs.clone(), shutdown.clone());
+    let fences = Mutex::new(shutdown.child_token());
+    RedisController {
         settings,
         inputs,
         local,
-        board,
-        facts,
+        registry,
+        status,
         watched: Mutex::new(None),
         fences,
-        probes,
-        tending,
-        shelf,
+        prober,
+        sidecar_checker,
+        rescue_dir,
         successors,
-        open_again: Arc::default(),
-        rights: Rights::default(),
-        end,
+        next_open_access_check: Arc::default(),
+        rights_checker: RightsChecker::default(),
+        shutdown,
     }
 }
 
-pub fn dialer(
+pub fn new_connector(
     settings: &RedisSettings,
     endpoint: Endpoint,
-    who: Option<Who>,
+    server: Option<ServerKind>,
     purpose: &str,
-) -> Dialer {
-    Dialer {
+) -> Connector {
+    Connector {
         endpoint,
         access: settings.access.clone(),
-        who,
-        client_name: format!("{CLIENT_NAME}{purpose}{}", settings.node_name),
+        server,
+        client_name: format!("{CLIENT_NAME_PREFIX}{purpose}{}", settings.node_name),
     }
 }
 
-impl Redis {
+impl RedisController {
     /// Sends an order to a Redis if it still has this run id. `Input::Done` with `id` reports the
     /// result, unless a newer order to the same Redis replaces this one. The order is repeated
     /// while Redis is busy or loading. It fails if Redis does not answer for a second, or if the
     /// master is no longer watched. [`RedisOrder::Follow`] does not fail for the second reason.
-    pub fn order(&self, id: u64, at: Target, run_id: RunId, order: RedisOrder) {
-        if !self.command(at, Command::Order(Job { id, run_id, order, limit: Limit::start() })) {
+    pub fn send_order(&self, id: u64, target: Target, run_id: RunId, order: RedisOrder) {
+        if !self.send_command(
+            target,
+            TaskCommand::Order(PendingOrder {
+                id,
+                run_id,
+                order,
+                deadline: OrderDeadline::start(),
+            }),
+        ) {
             let inputs = self.inputs.clone();
-            let gone = Input::Done { id, outcome: Err(OrderError::Gone) };
-            let told = async move {
+            let failure = Input::OrderDone { id, result: Err(OrderError::Gone) };
+            let report = async move {
                 // An error means that the node is ending.
-                let _ = inputs.send(gone).await;
+                let _ = inputs.send(failure).await;
             };
-            tokio::spawn(self.end.clone().run_until_cancelled_owned(told));
+            tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(report));
         }
     }
 
     /// Sends a command to the keeper of that Redis. Returns `false` if there is none.
-    fn command(&self, at: Target, command: Command) -> bool {
-        match at {
-            Target::Own => self.local.as_ref().is_some_and(|local| local.send(command).is_ok()),
+    fn send_command(&self, target: Target, command: TaskCommand) -> bool {
+        match target {
+            Target::Local => self.local.as_ref().is_some_and(|local| local.send(command).is_ok()),
             Target::Watched => {
                 let watched = lock(&self.watched);
                 watched.as_ref().is_some_and(|watched| watched.commands.send(command).is_ok())
@@ -202,26 +220,33 @@ impl Redis {
 
     /// Sets `min-replicas-to-write` of a master. Repeats it until Redis has accepted the latest
     /// number, or until the master is no longer watched.
-    pub fn min_replicas(&self, at: Target, run_id: RunId, replicas: u32) {
-        self.command(at, Command::MinReplicas(MinReplicas { run_id, replicas }));
+    pub fn set_min_replicas(&self, target: Target, run_id: RunId, replicas: u32) {
+        self.send_command(
+            target,
+            TaskCommand::SetMinReplicas(PendingMinReplicas { run_id, replicas }),
+        );
     }
 
     /// Lets this run of a Redis keep something for its node, before it executes a later order; the newest counts.
-    pub fn keep(&self, at: Target, run_id: RunId, kept: Kept) {
-        self.command(at, Command::Keep(Keep { run_id, kept }));
+    pub fn store_metadata(&self, target: Target, run_id: RunId, metadata: StoredMetadata) {
+        self.send_command(target, TaskCommand::StoreMetadata(PendingMetadata { run_id, metadata }));
     }
 
     /// Sends markers to masters.
-    pub fn publisher(&self) -> Publisher {
-        Publisher(self.settings.clone())
+    pub fn marker_publisher(&self) -> MarkerPublisher {
+        MarkerPublisher(self.settings.clone())
     }
 
     /// Asks the watched master whether this node is connected to it. `Input::Tended` reports the
     /// answer; there is none if that Redis does not answer or is not watched.
-    pub fn ask_tended(&self, addr: RedisAddr, node: NodeId) {
+    pub fn check_sidecar(&self, addr: RedisAddr, node: NodeId) {
         let watched = lock(&self.watched);
         if watched.as_ref().is_some_and(|watched| watched.addr == addr) {
-            self.tending.begin(dialer(&self.settings, addr.into(), None, "tended-"), addr, node);
+            self.sidecar_checker.start(
+                new_connector(&self.settings, addr.into(), None, "tended-"),
+                addr,
+                node,
+            );
         }
     }
 
@@ -231,42 +256,43 @@ impl Redis {
         let mut watched = lock(&self.watched);
         let Some(addr) = master.map(|master| master.addr) else {
             *watched = None;
-            self.settings.access.watching(false);
+            self.settings.access.set_watching(false);
             return;
         };
         if watched.as_ref().is_some_and(|watched| watched.addr == addr) {
             return;
         }
-        self.settings.access.watching(true);
+        self.settings.access.set_watching(true);
         let (commands, receiver) = mpsc::unbounded_channel();
-        let dialer = dialer(&self.settings, addr.into(), Some(Who::Watched), "watch-");
-        let mut keeper = Keeper::new(
-            dialer,
+        let connector =
+            new_connector(&self.settings, addr.into(), Some(ServerKind::Watched), "watch-");
+        let mut task = ConnectionTask::new(
+            connector,
             // A lost connection is noticed at once anyway, and asking half as often halves the idle
             // cost.
             self.settings.heartbeat * 2,
-            Charge::Watched(addr),
-            self.board.clone(),
+            TaskTarget::Watched(addr),
+            self.registry.clone(),
             self.inputs.clone(),
             receiver,
         );
-        keeper.shelf.clone_from(&self.shelf);
-        tokio::spawn(self.end.clone().run_until_cancelled_owned(keeper.run()));
-        *watched = Some(Watched { addr, commands });
+        task.rescue_dir.clone_from(&self.rescue_dir);
+        tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(task.run()));
+        *watched = Some(WatchedMaster { addr, commands });
     }
 
     /// Sends `REPLICAOF to` to `master`, over the existing connection on which its run id was read.
-    /// The unread command stays there until [`Redis::lift_fence`]. Without such a connection
+    /// The unread command stays there until [`RedisController::lift_fence`]. Without such a connection
     /// nothing is sent.
     pub fn fence(&self, master: Master, to: RedisAddr) {
         let lifted = {
             let fences = lock(&self.fences);
             fences.child_token()
         };
-        let (run_id, ordered) = (master.run_id, boot_time());
-        let command = || Command::Fence { run_id, to, ordered, lifted: lifted.clone() };
-        self.command(Target::Own, command());
-        self.command(Target::Watched, command());
+        let (run_id, ordered_at) = (master.run_id, boot_time_us());
+        let command = || TaskCommand::Fence { run_id, to, ordered_at, lifted: lifted.clone() };
+        self.send_command(Target::Local, command());
+        self.send_command(Target::Watched, command());
     }
 
     /// Resets the connections with unread fence commands. A stopped Redis still executes a command
@@ -274,7 +300,7 @@ impl Redis {
     pub fn lift_fence(&self) {
         let mut fences = lock(&self.fences);
         fences.cancel();
-        *fences = self.end.child_token();
+        *fences = self.shutdown.child_token();
     }
 
     /// Asks the Redis at this address for its state. `Input::Probed` reports it within the election
@@ -283,102 +309,111 @@ impl Redis {
         let until = Instant::now() + self.settings.election_timeout;
         let watched = lock(&self.watched);
         if let Some(watched) = watched.as_ref().filter(|watched| watched.addr == addr)
-            && watched.commands.send(Command::Probe { until }).is_ok()
+            && watched.commands.send(TaskCommand::Probe { deadline: until }).is_ok()
         {
             return;
         }
-        self.probes.begin(dialer(&self.settings, addr.into(), None, "probe-"), addr);
+        self.prober.start(new_connector(&self.settings, addr.into(), None, "probe-"), addr);
     }
 
     /// Tests the local Redis at `addr`, the address that other nodes use. `Input::Probed` reports
-    /// the result, and [`Facts::shut`] names the setting that refuses other nodes. Before that,
+    /// the result, and [`Facts::unreachable_problem`] names the setting that refuses other nodes. Before that,
     /// `Input::Feeds` reports whether replicas may copy from it.
-    pub fn try_outside(&self, addr: RedisAddr) {
+    pub fn probe_own_address(&self, addr: RedisAddr) {
         let Some(endpoint) = self.settings.local.clone() else { return };
-        let (board, inputs) = (self.board.clone(), self.inputs.clone());
+        let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
         let purpose = "probe-";
-        let local = dialer(&self.settings, endpoint, None, purpose);
-        let others = dialer(&self.settings, addr.into(), None, purpose);
-        let limit = self.settings.election_timeout;
-        let (again, rights) = (self.open_again.clone(), self.rights.clone());
-        let look = async move {
-            let asked = outside::ask(&others, limit).await;
-            let tested = rights.test(&asked, limit).await;
-            let outside::Outcome { view, shut } = outside::look(local, &others, asked).await;
-            board.shut(shut.or_else(|| copy_problem(&addr, &tested.as_ref()?.refused)));
-            if let Some(Tested { run_id, refused, .. }) = tested {
-                let _ = inputs.send(Input::Feeds { run_id, replicas: refused.is_empty() }).await;
+        let local = new_connector(&self.settings, endpoint, None, purpose);
+        let external = new_connector(&self.settings, addr.into(), None, purpose);
+        let timeout = self.settings.election_timeout;
+        let (next_check, rights_checker) =
+            (self.next_open_access_check.clone(), self.rights_checker.clone());
+        let probe = async move {
+            let result = outside::query_own_address(&external, timeout).await;
+            let rights = rights_checker.check_if_due(&result, timeout).await;
+            let outside::OwnAddressProbe { state, problem } =
+                outside::diagnose_own_address(local, &external, result).await;
+            registry.set_unreachable_problem(
+                problem.or_else(|| copy_problem(&addr, &rights.as_ref()?.refused)),
+            );
+            if let Some(RightsCheck { run_id, refused, .. }) = rights {
+                let _ = inputs
+                    .send(Input::ReplicationAccess { run_id, allowed: refused.is_empty() })
+                    .await;
             }
-            let run = match view {
-                RedisView::Up(passport) => Some(passport.run_id),
+            let run_id = match state {
+                RedisState::Up(replication) => Some(replication.run_id),
                 _ => None,
             };
             // An error means that the node is ending.
-            let _ = inputs.send(Input::Probed { addr, view }).await;
+            let _ = inputs.send(Input::ProbeResult { addr, state }).await;
             let now = Instant::now();
-            if lock(&again).is_some_and(|(at, of)| now < at && of == run) {
+            if lock(&next_check)
+                .is_some_and(|(due_at, checked_run)| now < due_at && checked_run == run_id)
+            {
                 return;
             }
-            *lock(&again) = Some((now + CREDENTIALS_CHECKED, run));
-            if let Some(open) = outside::is_open(&others, limit).await {
-                board.open(open.then(|| Problem::new(Code::RedisOpen, &[&addr])));
+            *lock(&next_check) = Some((now + CREDENTIAL_CHECK_INTERVAL, run_id));
+            if let Some(open) = outside::allows_anonymous_access(&external, timeout).await {
+                registry
+                    .set_open_access_problem(open.then(|| Problem::new(Code::RedisOpen, &[&addr])));
                 if !open {
-                    *lock(&again) = Some((now + CLOSED_CHECKED, run));
+                    *lock(&next_check) = Some((now + ACL_CHECK_INTERVAL, run_id));
                 }
             }
         };
-        tokio::spawn(self.end.clone().run_until_cancelled_owned(look));
+        tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(probe));
     }
 
     /// Lets the local Redis serve data while it has no master. Called when its copy is complete and
     /// in sync for the first time; further calls do nothing.
     pub fn serve_stale(&self) {
-        self.command(Target::Own, Command::ServeStale);
+        self.send_command(Target::Local, TaskCommand::ServeStale);
     }
 
     /// Names the servers that may become the next master, with their run ids. Settings that clients
     /// change on the local Redis while it is the master are copied to them.
-    pub fn successors(&self, all: &[(RedisAddr, RunId)]) {
+    pub fn set_successors(&self, servers: &[(RedisAddr, RunId)]) {
         let mut successors = lock(&self.successors);
-        if *successors != all {
-            all.clone_into(&mut successors);
+        if *successors != servers {
+            servers.clone_into(&mut successors);
         }
     }
 
     /// Receives copies of the data, for backups.
-    pub fn copier(&self) -> Copier {
-        Copier { settings: self.settings.clone(), end: self.end.clone() }
+    pub fn rdb_fetcher(&self) -> RdbFetcher {
+        RdbFetcher { settings: self.settings.clone(), shutdown: self.shutdown.clone() }
     }
 
     /// Lists and closes connections to the local Redis; `None` for a witness.
     pub fn direct_clients(&self) -> Option<DirectClients> {
         let endpoint = self.settings.local.clone()?;
-        Some(DirectClients(dialer(&self.settings, endpoint, None, "direct-")))
+        Some(DirectClients(new_connector(&self.settings, endpoint, None, "direct-")))
     }
 
     /// Loads files into the local Redis.
-    pub fn loader(&self) -> Loader {
-        Loader {
+    pub fn rdb_loader(&self) -> RdbLoader {
+        RdbLoader {
             settings: self.settings.clone(),
-            shelf: self.shelf.clone(),
-            board: self.board.clone(),
-            facts: self.facts.clone(),
+            rescue_dir: self.rescue_dir.clone(),
+            registry: self.registry.clone(),
+            status: self.status.clone(),
         }
     }
 
     /// Credentials and TLS for Redis servers.
-    pub fn access(&self) -> &Access {
+    pub fn access(&self) -> &RedisAccess {
         &self.settings.access
     }
 
     /// What is known of the local Redis besides its copy state.
-    pub fn facts(&self) -> watch::Receiver<Facts> {
-        self.facts.clone()
+    pub fn status(&self) -> watch::Receiver<LocalRedisStatus> {
+        self.status.clone()
     }
 }
 
-impl Drop for Redis {
+impl Drop for RedisController {
     fn drop(&mut self) {
-        self.end.cancel();
+        self.shutdown.cancel();
     }
 }

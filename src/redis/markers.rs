@@ -8,149 +8,166 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{
-    Epoch, Id, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisView, Version,
+    Epoch, HexId, Incarnation, Input, Marker, Master, NodeId, RedisRole, RedisState, Version,
 };
-use hive_net::boot_time;
+use hive_net::boot_time_us;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::board::Board;
-use crate::client::{Answer, Dialer, Link, Wire, WireError};
-use crate::probes::contact::view_of;
-use crate::timing::{MARKER_DEADLINE, MARKER_FRESH, MARKERS_SILENT, SUBSCRIBED_AGAIN};
-use crate::{RedisSettings, dialer};
+use crate::board::StatusRegistry;
+use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
+use crate::probes::contact::classify_reply;
+use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
+use crate::{RedisSettings, new_connector};
 
 /// The channel of the markers.
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";
 /// How a marker begins.
-const MARK: &str = "redis-hive-marker";
+const MARKER_PREFIX: &str = "redis-hive-marker";
 /// Since this version there are channels of a shard.
-const SHARDED: Version = Version { major: 7, minor: 0, patch: 0 };
+const SHARDED_PUBSUB_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
 /// Opens connections to masters for markers.
 #[derive(Clone)]
-pub struct Publisher(pub(super) RedisSettings);
+pub struct MarkerPublisher(pub(super) RedisSettings);
 
 /// A connection to one run of a master.
-pub struct Channel {
-    link: Arc<Link>,
+pub struct MarkerConnection {
+    connection: Arc<RedisConnection>,
     command: &'static str,
 }
 
-impl Publisher {
+impl MarkerPublisher {
     /// A connection to this very run, if it is there and a master.
-    pub async fn open(&self, master: &Master) -> Option<Channel> {
-        let dialer = dialer(&self.0, master.addr.into(), None, "marker-");
-        let opened = async {
-            let (link, answer) = dialer.contact().await.ok()?;
-            let (view, _, _) = view_of(&answer);
-            let RedisView::Up(passport) = view else { return None };
-            let meant = passport.run_id == master.run_id && passport.role == RedisRole::Master;
-            let command = if passport.version >= SHARDED { "SPUBLISH" } else { "PUBLISH" };
-            meant.then_some(Channel { link, command })
+    pub async fn connect(&self, master: &Master) -> Option<MarkerConnection> {
+        let connector = new_connector(&self.0, master.addr.into(), None, "marker-");
+        let connect = async {
+            let (connection, reply) = connector.connect_and_info().await.ok()?;
+            let (state, _, _) = classify_reply(&reply);
+            let RedisState::Up(replication) = state else { return None };
+            let is_expected_master =
+                replication.run_id == master.run_id && replication.role == RedisRole::Master;
+            let command =
+                if replication.version >= SHARDED_PUBSUB_SINCE { "SPUBLISH" } else { "PUBLISH" };
+            is_expected_master.then_some(MarkerConnection { connection, command })
         };
-        timeout(MARKER_DEADLINE, opened).await.ok().flatten()
+        timeout(MARKER_TIMEOUT, connect).await.ok().flatten()
     }
 }
 
-impl Channel {
+impl MarkerConnection {
     /// Sends a marker; `false`: the master did not take it.
-    pub async fn send(&self, marker: &Marker) -> bool {
-        let command = [self.command, MARKER_CHANNEL, &print(marker)];
+    pub async fn publish(&self, marker: &Marker) -> bool {
+        let command = [self.command, MARKER_CHANNEL, &format_marker(marker)];
         // The answer is a number. No other question on this connection has such an answer.
-        matches!(timeout(MARKER_DEADLINE, self.link.ask(&command)).await, Ok(Answer::Foreign))
+        matches!(
+            timeout(MARKER_TIMEOUT, self.connection.query(&command)).await,
+            Ok(RedisReply::Unexpected)
+        )
     }
 }
 
-fn print(marker: &Marker) -> String {
+fn format_marker(marker: &Marker) -> String {
     let Marker { node, incarnation, epoch, run_id, number } = marker;
-    format!("{MARK} {node} {:x} {epoch} {run_id} {number}", incarnation.0)
+    format!("{MARKER_PREFIX} {node} {:x} {epoch} {run_id} {number}", incarnation.0)
 }
 
-fn parse(line: &str) -> Option<Marker> {
-    let mut words = line.split(' ');
-    if words.next() != Some(MARK) {
+fn parse_marker(line: &str) -> Option<Marker> {
+    let mut fields = line.split(' ');
+    if fields.next() != Some(MARKER_PREFIX) {
         return None;
     }
-    let node: SocketAddr = words.next()?.parse().ok()?;
+    let node: SocketAddr = fields.next()?.parse().ok()?;
     Some(Marker {
         node: NodeId::new(node.ip(), node.port()),
-        incarnation: Incarnation(u64::from_str_radix(words.next()?, 16).ok()?),
-        epoch: Epoch(words.next()?.parse().ok()?),
-        run_id: Id::parse(words.next()?)?,
-        number: words.next()?.parse().ok()?,
+        incarnation: Incarnation(u64::from_str_radix(fields.next()?, 16).ok()?),
+        epoch: Epoch(fields.next()?.parse().ok()?),
+        run_id: HexId::parse(fields.next()?)?,
+        number: fields.next()?.parse().ok()?,
     })
 }
 
 /// Reads the markers that the local Redis passes on, for ever.
-pub async fn read(dialer: Dialer, board: Board, inputs: mpsc::Sender<Input>) {
+pub async fn run_marker_reader(
+    connector: Connector,
+    registry: StatusRegistry,
+    inputs: mpsc::Sender<Input>,
+) {
     while !inputs.is_closed() {
-        match follow(&dialer, &board, &inputs).await {
-            Err(WireError::Refused(why)) => {
-                board.warn(Problem::new(Code::SyncRights, &[&dialer.endpoint, &why]));
+        match subscribe_to_markers(&connector, &registry, &inputs).await {
+            Err(StreamingError::Refused(reason)) => {
+                registry
+                    .add_warning(Problem::new(Code::SyncRights, &[&connector.endpoint, &reason]));
             }
-            ended => tracing::debug!(?ended, "the subscription to markers has ended"),
+            result => tracing::debug!(ended = ?result, "the subscription to markers has ended"),
         }
-        sleep(SUBSCRIBED_AGAIN).await;
+        sleep(RESUBSCRIBE_DELAY).await;
     }
 }
 
 /// Sends this command, or the one without the first letter to Redis 6.2, which has no channels of a shard.
-async fn either(wire: &mut Wire, sharded: &[&str]) -> Result<String, WireError> {
-    match wire.ask(sharded).await {
-        Err(WireError::Refused(why)) if why.contains("unknown command") => {
-            let mut plain = sharded.to_vec();
-            if let Some(name) = plain.first_mut() {
+async fn query_sharded_or_plain(
+    connection: &mut StreamingConnection,
+    sharded: &[&str],
+) -> Result<String, StreamingError> {
+    match connection.query(sharded).await {
+        Err(StreamingError::Refused(reason)) if reason.contains("unknown command") => {
+            let mut unsharded = sharded.to_vec();
+            if let Some(name) = unsharded.first_mut() {
                 *name = name.get(1..).unwrap_or_default();
             }
-            wire.ask(&plain).await
+            connection.query(&unsharded).await
         }
-        answer => answer,
+        reply => reply,
     }
 }
 
 /// Why the local Redis refuses the rights that `--sync-replicas` needs, with the command that grants them.
-/// `None` if it does not, or does not answer: then [`read`] reports it later.
-pub async fn refusal(settings: &RedisSettings) -> Option<String> {
-    let dialer = dialer(settings, settings.local.clone()?, None, "marker-");
-    let tried = timeout(MARKER_DEADLINE, async {
-        let mut wire = Wire::open(&dialer, MARKER_DEADLINE).await?;
-        either(&mut wire, &["SPUBLISH", MARKER_CHANNEL, ""]).await?;
-        either(&mut wire, &["SSUBSCRIBE", MARKER_CHANNEL]).await
+/// `None` if it does not, or does not answer: then [`run_marker_reader`] reports it later.
+pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
+    let connector = new_connector(settings, settings.local.clone()?, None, "marker-");
+    let attempt = timeout(MARKER_TIMEOUT, async {
+        let mut connection = StreamingConnection::open(&connector, MARKER_TIMEOUT).await?;
+        query_sharded_or_plain(&mut connection, &["SPUBLISH", MARKER_CHANNEL, ""]).await?;
+        query_sharded_or_plain(&mut connection, &["SSUBSCRIBE", MARKER_CHANNEL]).await
     });
-    let Ok(Err(WireError::Refused(why))) = tried.await else { return None };
-    let grant = match settings.access.username() {
+    let Ok(Err(StreamingError::Refused(reason))) = attempt.await else { return None };
+    let acl_rules = match settings.access.username() {
         Some(user) => format!("{user} +@pubsub resetchannels &redis-hive:*"),
         None => "default +@pubsub allchannels".to_owned(),
     };
-    why.starts_with("NOPERM").then(|| format!("{why}. Run on every Redis: ACL SETUSER {grant}"))
+    reason
+        .starts_with("NOPERM")
+        .then(|| format!("{reason}. Run on every Redis: ACL SETUSER {acl_rules}"))
 }
 
-async fn follow(
-    dialer: &Dialer,
-    board: &Board,
+async fn subscribe_to_markers(
+    connector: &Connector,
+    registry: &StatusRegistry,
     inputs: &mpsc::Sender<Input>,
-) -> Result<(), WireError> {
-    let gone = || WireError::Broken("it cannot be reached".to_owned());
-    let Ok(Ok(link)) = timeout(MARKER_DEADLINE, dialer.enter()).await else { return Err(gone()) };
-    let mut wire = Wire::open(dialer, MARKER_DEADLINE).await?;
-    either(&mut wire, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
-    board.withdraw(|problem| problem.code == Code::SyncRights);
-    wire.be_patient(MARKERS_SILENT);
+) -> Result<(), StreamingError> {
+    let unreachable = || StreamingError::Failed("it cannot be reached".to_owned());
+    let Ok(Ok(connection)) = timeout(MARKER_TIMEOUT, connector.connect()).await else {
+        return Err(unreachable());
+    };
+    let mut subscription = StreamingConnection::open(connector, MARKER_TIMEOUT).await?;
+    query_sharded_or_plain(&mut subscription, &["SSUBSCRIBE", MARKER_CHANNEL]).await?;
+    registry.remove_warnings(|problem| problem.code == Code::SyncRights);
+    subscription.set_idle_timeout(MARKER_IDLE_TIMEOUT);
     loop {
-        let line = wire.line().await?;
-        let Some(marker) = parse(&line) else { continue };
+        let line = subscription.read_line().await?;
+        let Some(marker) = parse_marker(&line) else { continue };
         // This clock also runs while the machine sleeps.
-        let read = boot_time();
+        let read_at = boot_time_us();
         // The replication id is read after the marker, because the copy may have been replaced.
-        let replid = match link.ask(&["INFO", "replication"]).await {
-            Answer::Text(text) => replid(&text),
-            Answer::Busy(_) => None,
-            _ => return Err(gone()),
+        let replid = match connection.query(&["INFO", "replication"]).await {
+            RedisReply::Text(text) => parse_replid(&text),
+            RedisReply::Busy(_) => None,
+            _ => return Err(unreachable()),
         };
         if let Some(replid) =
-            replid.filter(|_| Duration::from_micros(boot_time() - read) < MARKER_FRESH)
+            replid.filter(|_| Duration::from_micros(boot_time_us() - read_at) < MAX_MARKER_AGE)
             && inputs.send(Input::Marker { marker, replid }).await.is_err()
         {
             return Ok(());
@@ -158,8 +175,8 @@ async fn follow(
     }
 }
 
-fn replid(info: &str) -> Option<Id> {
-    Id::parse(info.lines().find_map(|line| line.strip_prefix("master_replid:"))?.trim_end())
+fn parse_replid(info: &str) -> Option<HexId> {
+    HexId::parse(info.lines().find_map(|line| line.strip_prefix("master_replid:"))?.trim_end())
 }
 
 #[cfg(test)]
@@ -174,19 +191,19 @@ mod tests {
                 node: NodeId::new(addr.ip(), addr.port()),
                 incarnation: Incarnation(u64::MAX),
                 epoch: Epoch(7),
-                run_id: Id([0xab; 20]),
+                run_id: HexId([0xab; 20]),
                 number: 99,
             };
-            assert_eq!(parse(&print(&marker)), Some(marker));
+            assert_eq!(parse_marker(&format_marker(&marker)), Some(marker));
         }
-        assert_eq!(parse("$17"), None);
-        assert_eq!(parse("redis-hive-marker 10.0.0.1:6390 1"), None);
+        assert_eq!(parse_marker("$17"), None);
+        assert_eq!(parse_marker("redis-hive-marker 10.0.0.1:6390 1"), None);
     }
 
     #[test]
-    fn the_stream_is_read_from_info() {
-        let info = format!("# Replication\r\nrole:slave\r\nmaster_replid:{}\r\n", Id([2; 20]));
-        assert_eq!(replid(&info), Some(Id([2; 20])));
-        assert_eq!(replid("role:master\r\n"), None);
+    fn the_replication_id_is_read_from_info() {
+        let info = format!("# Replication\r\nrole:slave\r\nmaster_replid:{}\r\n", HexId([2; 20]));
+        assert_eq!(parse_replid(&info), Some(HexId([2; 20])));
+        assert_eq!(parse_replid("role:master\r\n"), None);
     }
 }

@@ -2,178 +2,182 @@
 
 use std::time::Duration;
 
-pub use hive_election::LATE;
+pub use hive_election::MAX_LATENESS;
 
 // Connections
 
 /// A Redis that has not answered for this long is silent.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How soon an order is repeated to a Redis that is busy or loading.
-pub const BUSY_AGAIN: Duration = Duration::from_millis(20);
+pub const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Shortest interval between questions to a replica that connects to its new master.
-pub const LINK_POLL: Duration = Duration::from_millis(2);
+pub const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How soon an address is tried again that refused the credentials or is not a Redis.
-pub const UNFIT_AGAIN: Duration = Duration::from_secs(1);
+pub const UNUSABLE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an unanswered extra connection to a silent Redis is kept before another one is opened.
 /// The kernel queues connections to a stopped process, so there must be few.
-pub const SPARE_KEPT: Duration = Duration::from_secs(10);
+pub const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time until the backlog exists.
 pub const BACKLOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval between checks for the backlog.
-pub const BACKLOG_POLL: Duration = Duration::from_millis(2);
+pub const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the undoing of a promotion waits at a Redis that does not answer.
-pub const PROMOTION_UNDONE: Duration = Duration::from_secs(60);
+pub const UNDO_PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// A Redis that starts together with its sidecar may take this long before the log has a warning.
-pub const STARTS_WITHIN: Duration = Duration::from_secs(10);
+pub const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 // Probes
 
 /// Time limit of the search for the setting that keeps other nodes from the local Redis.
-pub const REASON_SEARCHED: Duration = Duration::from_secs(1);
+pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the master may take to report whether a node is connected to it.
-pub const TENDED_ANSWERS: Duration = Duration::from_secs(5);
+pub const SIDECAR_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 // Settings and credentials
 
 /// A Redis that has run for less than this still shows how it was started.
-pub const JUST_STARTED: Duration = Duration::from_secs(30);
+pub const MAX_BOOT_FENCE_UPTIME: Duration = Duration::from_secs(30);
 /// Interval between two checks of the settings that the node requires, while one of them is reported.
-pub const SETTINGS_CHECKED: Duration = Duration::from_secs(10);
+pub const SETTINGS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// A master that had no memory for writes is reported for this long. It may have some between two requests.
-pub const FULL_SHOWN: Duration = Duration::from_secs(10);
+pub const MEMORY_FULL_REPORT_PERIOD: Duration = Duration::from_secs(10);
 /// Interval between two reads of the master's settings.
-pub const SETTINGS_READ: Duration = Duration::from_secs(1);
+pub const SETTINGS_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two reads of the users of the master. If they or the settings have changed, the possible next masters
 /// are compared.
-pub const SETTINGS_COMPARED: Duration = Duration::from_secs(10);
+pub const USERS_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// They are compared at least this often, because their users and settings may change too.
-pub const SUCCESSORS_COMPARED: Duration = Duration::from_secs(60);
+pub const SUCCESSOR_COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for copying settings to one possible next master.
-pub const SUCCESSOR_VISIT: Duration = Duration::from_secs(3);
+pub const SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same when a switchover waits for it.
-pub const SUCCESSOR_LAST_VISIT: Duration = Duration::from_millis(100);
+pub const FINAL_SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
 /// Time limit for a test of new credentials.
-pub const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
+pub const CREDENTIAL_TEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before refused credentials are tested again, because the server may accept them later.
-pub const TRIAL_AGAIN: Duration = Duration::from_secs(3);
+pub const CREDENTIAL_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval for checking that the current credentials still work for a new connection, and for
 /// repeating what Redis refused.
-pub const CREDENTIALS_CHECKED: Duration = Duration::from_secs(60);
+pub const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval for checking that a Redis still refuses clients without a login, and still lets replicas copy. Redis counts
 /// each check as an error.
-pub const CLOSED_CHECKED: Duration = Duration::from_secs(3600);
+pub const ACL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 // Markers (`--sync-replicas`)
 
 /// How long a connection may take to be opened, and a master to take a marker.
-pub const MARKER_DEADLINE: Duration = Duration::from_secs(1);
+pub const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A subscription to markers may be silent for this long, because there are none without writes.
-pub const MARKERS_SILENT: Duration = Duration::from_secs(24 * 3600);
+pub const MARKER_IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Pause between two attempts to subscribe.
-pub const SUBSCRIBED_AGAIN: Duration = Duration::from_millis(100);
+pub const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(100);
 /// A marker that was read longer ago is ignored, because the copy may have been replaced since.
-pub const MARKER_FRESH: Duration = Duration::from_millis(100);
+pub const MAX_MARKER_AGE: Duration = Duration::from_millis(100);
 
 // Copies of the data
 
 /// A copy without data for this long is cancelled.
-pub const COPY_STALLED: Duration = Duration::from_secs(10);
+pub const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Redis closes a connection for a backup within this time after the last byte.
-pub const COPY_LINGERS: Duration = Duration::from_secs(2);
+pub const COPY_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a busy Redis is asked for a copy again.
-pub const COPY_AGAIN: Duration = Duration::from_millis(100);
+pub const COPY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the end of a large file may take: it is synchronized and read once more.
-pub const FILE_ENDS: Duration = Duration::from_secs(600);
+pub const FILE_FINISH_TIMEOUT: Duration = Duration::from_secs(600);
 /// Nothing is written to an unfinished file for this long: its node was killed. The clocks of this machine and of a file
 /// server may differ.
-pub const DRAFT_ABANDONED: Duration = Duration::from_secs(3600);
+pub const TEMP_FILE_MAX_IDLE: Duration = Duration::from_secs(3600);
 /// Interval at which such files are looked for.
-pub const DRAFTS_SWEPT: Duration = Duration::from_secs(600);
+pub const TEMP_FILE_CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
 /// Pause after a connection could not be accepted, for example because no file descriptor is free.
-pub const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long Redis may take to connect to the sidecar that sends a file. It tries once a second.
-pub const LOADER_AWAITED: Duration = Duration::from_secs(10);
+pub const LOADER_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Loading a file is cancelled if Redis neither sends nor reads for this long.
-pub const LOADER_STALLED: Duration = Duration::from_secs(30);
+pub const LOADER_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length of one pause of a master's writes. Detaching ends it. If this node dies, it ends after
 /// this time.
 pub const RESCUE_PAUSE_MS: u32 = 10_000;
 /// Interval at which this pause is renewed.
-pub const RESCUE_PAUSE_RENEWED: Duration = Duration::from_secs(2);
+pub const RESCUE_PAUSE_RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// After this time with a working link, earlier failures to resync are forgotten.
-pub const RESYNC_SETTLED: Duration = Duration::from_secs(5);
+pub const RESYNC_STABLE_AFTER: Duration = Duration::from_secs(5);
 /// A link that is down for this long is a reason to ask the master for its version. The transfer of a
 /// small copy that cannot be loaded is seldom seen.
-pub const LINK_EXPECTED: Duration = Duration::from_secs(3);
+pub const LINK_DOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// A replica that is missing for this long is forgotten.
-pub const REPLICA_FORGOTTEN: Duration = Duration::from_secs(60);
+pub const FORGET_REPLICA_AFTER: Duration = Duration::from_secs(60);
 /// How long a replica is detached if it cannot load the copy of its master. Each attempt empties
 /// it, and costs the master a fork.
-pub const LOAD_RESTS: Duration = Duration::from_secs(60);
-/// The same for copies that fail for another reason: the pause begins with [`LOAD_RESTS`] and doubles up to this. The master may
+pub const MIN_RESYNC_BACKOFF: Duration = Duration::from_secs(60);
+/// The same for copies that fail for another reason: the pause begins with [`MIN_RESYNC_BACKOFF`] and doubles up to this. The master may
 /// have been repaired meanwhile.
-pub const COPY_RESTS_MAX: Duration = Duration::from_secs(120);
+pub const MAX_RESYNC_BACKOFF: Duration = Duration::from_secs(120);
 
 // A server outside of the hive
 
 /// Longest silence of the old server. A Redis sends its replicas something every ten seconds, and less while it
 /// prepares a copy.
-pub const STREAM_SILENT: Duration = Duration::from_secs(60);
+pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two attempts to connect to the old server. The local Redis waits for the answer meanwhile, and hears from its
 /// sidecar as often.
-pub const STREAM_AGAIN: Duration = Duration::from_millis(500);
+pub const STREAM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the old server may take to answer.
-pub const OLD_SERVER_ANSWERS: Duration = Duration::from_secs(2);
+pub const EXTERNAL_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The writers of the old server wait at most this long if this node dies before the end of its writes.
-pub const OLD_WRITERS_PAUSED: Duration = Duration::from_secs(5);
+pub const CUTOVER_PAUSE_DURATION: Duration = Duration::from_secs(5);
 /// The same for writers that are to be held after the cutover. It must not end before their server refuses writes again: if
 /// this node dies, the node that watches the cutover ends it.
-pub const OLD_WRITERS_HELD: Duration = Duration::from_secs(24 * 3600);
+pub const CUTOVER_HOLD_DURATION: Duration = Duration::from_secs(24 * 3600);
 /// A cutover that holds writers is cancelled if it takes longer. After a minute the watching node ends their pause.
-pub const HELD_WITHIN: Duration = Duration::from_secs(30);
+pub const HELD_CUTOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The clients of the old server are disconnected when the local Redis is a master, at the latest after this time: then
 /// their pause is about to end.
-pub const PROMOTION_AWAITED: Duration = Duration::from_secs(4);
+pub const PROMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the local Redis may take to receive the last writes.
-pub const LAST_WRITES: Duration = Duration::from_secs(1);
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which it is asked for them. Writers wait meanwhile.
-pub const LAST_WRITES_READ: Duration = Duration::from_millis(1);
+pub const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long another hive may take to show that it elects no new master. Its nodes read the state of the old one several
 /// times a second.
-pub const HANDOVER_SEEN: Duration = Duration::from_secs(3);
+pub const HANDOVER_CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes that would elect another master do that within this time.
-pub const HANDOVER_STEADY: Duration = Duration::from_secs(1);
+pub const HANDOVER_STABLE_AFTER: Duration = Duration::from_secs(1);
 /// How long the old server is asked to accept writes again, after a failure.
-pub const OLD_WRITERS_RELEASED: Duration = Duration::from_secs(10);
+pub const CUTOVER_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_leaves_time_for_several_tries() {
-        assert!(BUSY_AGAIN * 10 < ANSWER_TIMEOUT && ANSWER_TIMEOUT < SPARE_KEPT);
-        assert!(BACKLOG_POLL * 10 < BACKLOG_TIMEOUT && BACKLOG_TIMEOUT < ANSWER_TIMEOUT);
-        assert!(SUBSCRIBED_AGAIN < MARKER_DEADLINE);
-        assert!(LAST_WRITES_READ * 10 < LAST_WRITES);
+    fn timeouts_leave_time_for_several_retries() {
+        assert!(
+            BUSY_RETRY_INTERVAL * 10 < REPLY_TIMEOUT && REPLY_TIMEOUT < SPARE_CONNECTION_TIMEOUT
+        );
+        assert!(BACKLOG_POLL_INTERVAL * 10 < BACKLOG_TIMEOUT && BACKLOG_TIMEOUT < REPLY_TIMEOUT);
+        assert!(RESUBSCRIBE_DELAY < MARKER_TIMEOUT);
+        assert!(CATCH_UP_POLL_INTERVAL * 10 < CATCH_UP_TIMEOUT);
     }
 
     /// A pause of writes ends by itself if this node dies, so it outlasts what happens under it.
     #[test]
     fn writes_stay_paused_until_the_copy_is_complete() {
         let rescue = Duration::from_millis(RESCUE_PAUSE_MS.into());
-        assert!(RESCUE_PAUSE_RENEWED * 2 < rescue);
-        assert!(LAST_WRITES + OLD_SERVER_ANSWERS < OLD_WRITERS_PAUSED);
+        assert!(RESCUE_PAUSE_RENEW_INTERVAL * 2 < rescue);
+        assert!(CATCH_UP_TIMEOUT + EXTERNAL_REPLY_TIMEOUT < CUTOVER_PAUSE_DURATION);
         assert!(
-            LAST_WRITES + HANDOVER_SEEN < OLD_WRITERS_PAUSED && HANDOVER_STEADY < HANDOVER_SEEN
+            CATCH_UP_TIMEOUT + HANDOVER_CONFIRM_TIMEOUT < CUTOVER_PAUSE_DURATION
+                && HANDOVER_STABLE_AFTER < HANDOVER_CONFIRM_TIMEOUT
         );
         assert!(
-            PROMOTION_AWAITED < OLD_WRITERS_PAUSED && OLD_WRITERS_PAUSED < OLD_WRITERS_RELEASED
+            PROMOTION_TIMEOUT < CUTOVER_PAUSE_DURATION
+                && CUTOVER_PAUSE_DURATION < CUTOVER_RELEASE_TIMEOUT
         );
     }
 
     #[test]
-    fn a_file_that_ends_is_not_abandoned() {
-        assert!(COPY_STALLED + FILE_ENDS < DRAFT_ABANDONED / 2);
+    fn a_file_that_is_being_finished_is_not_abandoned() {
+        assert!(COPY_STALL_TIMEOUT + FILE_FINISH_TIMEOUT < TEMP_FILE_MAX_IDLE / 2);
     }
 }

@@ -4,7 +4,7 @@
 
 /// The position relative to quotes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Quotes {
+pub(super) enum QuoteState {
     /// Outside of quotes.
     #[default]
     Outside,
@@ -20,31 +20,31 @@ pub(super) enum Quotes {
     Closed,
 }
 
-impl Quotes {
+impl QuoteState {
     /// Processes the next byte of the line. Returns false if it is not allowed.
     pub(super) fn push(&mut self, byte: u8) -> bool {
         *self = match (*self, byte) {
-            (Quotes::Outside, b'"') => Quotes::Double,
-            (Quotes::Outside, b'\'') => Quotes::Single,
-            (Quotes::Outside, _) => Quotes::Outside,
-            (Quotes::Double, b'"') | (Quotes::Single, b'\'') => Quotes::Closed,
-            (Quotes::Double, b'\\') => Quotes::DoubleEscape,
-            (Quotes::Double | Quotes::DoubleEscape, _) => Quotes::Double,
-            (Quotes::Single | Quotes::SingleEscape, b'\\') => Quotes::SingleEscape,
-            (Quotes::Single | Quotes::SingleEscape, _) => Quotes::Single,
-            (Quotes::Closed, b' ' | b'\t' | b'\r') => Quotes::Outside,
-            (Quotes::Closed, _) => return false,
+            (QuoteState::Outside, b'"') => QuoteState::Double,
+            (QuoteState::Outside, b'\'') => QuoteState::Single,
+            (QuoteState::Outside, _) => QuoteState::Outside,
+            (QuoteState::Double, b'"') | (QuoteState::Single, b'\'') => QuoteState::Closed,
+            (QuoteState::Double, b'\\') => QuoteState::DoubleEscape,
+            (QuoteState::Double | QuoteState::DoubleEscape, _) => QuoteState::Double,
+            (QuoteState::Single | QuoteState::SingleEscape, b'\\') => QuoteState::SingleEscape,
+            (QuoteState::Single | QuoteState::SingleEscape, _) => QuoteState::Single,
+            (QuoteState::Closed, b' ' | b'\t' | b'\r') => QuoteState::Outside,
+            (QuoteState::Closed, _) => return false,
         };
         true
     }
 
     /// Whether the line may end here.
     pub(super) fn may_end(self) -> bool {
-        matches!(self, Quotes::Outside | Quotes::Closed)
+        matches!(self, QuoteState::Outside | QuoteState::Closed)
     }
 }
 
 /// C's `isspace`.
-pub(super) fn is_blank(byte: u8) -> bool {
+pub(super) fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }

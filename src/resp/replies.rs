@@ -1,12 +1,12 @@
 //! Finds the ends of replies.
 
-use crate::lead::Lead;
+use crate::lead::FramePrefix;
 use crate::pieces;
-use crate::pieces::{Before, Integer, Pushed};
+use crate::pieces::{CachedHeader, IntegerParser, IntegerProgress};
 
 /// Maximum length of a line without its line end. Lines of Redis itself are far shorter, but
 /// scripts and modules may answer anything.
-const LINE_MAX: u32 = 64 * 1024;
+const MAX_REPLY_LINE_BYTES: u32 = 64 * 1024;
 
 /// Finds the ends of replies, for all types of RESP2 and RESP3.
 ///
@@ -18,69 +18,69 @@ const LINE_MAX: u32 = 64 * 1024;
 pub struct Replies {
     /// Number of frames that must end before the current one is complete, including itself; 0
     /// between frames. Frames of an attribute before it count too.
-    left: u64,
-    state: State,
+    open_frames: u64,
+    state: ReplyScanState,
     /// Type of the current or last frame; 0 while there are only attributes.
     kind: u8,
     /// Type of the current line.
-    item: u8,
-    lead: Lead,
+    line_kind: u8,
+    prefix: FramePrefix,
 }
 
 /// The first thing in a piece of input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The current or next frame ends after this many bytes of the input (at least 1).
-    Whole {
+    Complete {
         /// Position of its end.
         end: usize,
         /// The frame.
-        frame: Frame,
+        frame: ReplyFrame,
     },
     /// The input ends within a frame, or is empty.
-    Part {
+    Partial {
         /// Missing bytes of the bulk string in which the input ends, including its line end; 0 if
         /// it does not end in one.
-        body: u64,
+        body_remaining: u64,
     },
     /// This is not RESP. The rest cannot be parsed.
-    Lost,
+    Invalid,
 }
 
 /// A complete frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct ReplyFrame {
     /// Its type byte: `+`, `-`, `:`, `$`, `*`, `_`, `,`, `#`, `(`, `!`, `=`, `%`, `~` or `>`. An
     /// attribute (`|`) belongs to the frame after it.
     pub kind: u8,
     /// The last element (at any depth), or the frame itself, if it is an integer. In replies to
     /// SUBSCRIBE and UNSUBSCRIBE this is the number of subscriptions.
-    pub last: Option<i64>,
+    pub last_integer: Option<i64>,
 }
 
 /// What the next byte belongs to.
 #[derive(Clone, Copy, Debug, Default)]
-enum State {
+enum ReplyScanState {
     /// The type byte of a frame.
     #[default]
     Type,
     /// A line with an integer.
-    Integer(Integer),
+    Integer(IntegerParser),
     /// Any other line: its length up to here, and whether its last byte was a carriage return.
     Line(u32, bool),
     /// A body of which this many bytes are missing.
     Body(u64),
-    Lost,
+    Invalid,
 }
 
 /// The result of a step.
-enum Step {
+enum ReplyScanStep {
     /// It consumed this many bytes, at least 1, and no element is complete.
-    Taken(usize),
+    Consumed(usize),
     /// It consumed this many bytes, at least 1, and completed an element: this integer, or
     /// something else.
     Element(usize, Option<i64>),
-    Lost,
+    Invalid,
 }
 
 impl Replies {
@@ -88,11 +88,11 @@ impl Replies {
     /// `end`. After `Lost`, the result is always `Lost`.
     #[inline(always)]
     pub fn next(&mut self, input: &[u8]) -> Reply {
-        if self.left == 0
-            && let Some((end, frame)) = simple(input)
+        if self.open_frames == 0
+            && let Some((end, frame)) = parse_simple_frame(input)
         {
-            self.lead.begin();
-            return Reply::Whole { end, frame };
+            self.prefix.reset();
+            return Reply::Complete { end, frame };
         }
         self.scan(input)
     }
@@ -100,19 +100,20 @@ impl Replies {
     /// Skips up to `most` complete frames of the simplest kinds. Returns their number, and the end
     /// of the last one; 0 within a frame.
     #[inline(always)]
-    pub fn run(&self, input: &[u8], most: u64) -> (u64, usize) {
-        let (mut found, mut at) = (0, 0);
-        if self.left == 0 {
-            let mut before = Before::default();
-            while found < most
+    pub fn skip_simple(&self, input: &[u8], max: u64) -> (u64, usize) {
+        let (mut count, mut at) = (0, 0);
+        if self.open_frames == 0 {
+            let mut cached = CachedHeader::default();
+            while count < max
                 && let Some(rest) = input.get(at..)
-                && let Some(length) = before.again(rest).or_else(|| first(rest, &mut before))
+                && let Some(length) =
+                    cached.matching_len(rest).or_else(|| cache_simple_frame(rest, &mut cached))
             {
                 at += length;
-                found += 1;
+                count += 1;
             }
         }
-        (found, at)
+        (count, at)
     }
 
     fn scan(&mut self, input: &[u8]) -> Reply {
@@ -121,205 +122,217 @@ impl Replies {
         let mut from = 0;
         while let Some(rest @ [first, ..]) = input.get(at..) {
             let step = match self.state {
-                State::Type => {
-                    let outermost = self.begins_frame(*first);
-                    if outermost {
+                ReplyScanState::Type => {
+                    let is_top_level = self.starts_frame(*first);
+                    if is_top_level {
                         from = at;
                     }
-                    self.typed(*first, outermost, rest)
+                    self.scan_type(*first, is_top_level, rest)
                 }
-                State::Integer(integer) => self.integer(integer, rest),
-                State::Line(length, returned) => self.line(length, returned, rest),
-                State::Body(left) => self.body(left, rest),
-                State::Lost => Step::Lost,
+                ReplyScanState::Integer(integer) => self.scan_integer(integer, rest),
+                ReplyScanState::Line(length, after_cr) => self.scan_line(length, after_cr, rest),
+                ReplyScanState::Body(remaining) => self.scan_body(remaining, rest),
+                ReplyScanState::Invalid => ReplyScanStep::Invalid,
             };
-            let (taken, last) = match step {
-                Step::Taken(taken) => {
-                    at += taken;
+            let (consumed, last_integer) = match step {
+                ReplyScanStep::Consumed(consumed) => {
+                    at += consumed;
                     continue;
                 }
-                Step::Element(taken, last) => (taken, last),
-                Step::Lost => {
-                    self.state = State::Lost;
-                    return Reply::Lost;
+                ReplyScanStep::Element(consumed, last_integer) => (consumed, last_integer),
+                ReplyScanStep::Invalid => {
+                    self.state = ReplyScanState::Invalid;
+                    return Reply::Invalid;
                 }
             };
-            at += taken;
-            if let Some(frame) = self.element_ended(last) {
-                self.lead.end(input, from, at);
-                return Reply::Whole { end: at, frame };
+            at += consumed;
+            if let Some(frame) = self.finish_element(last_integer) {
+                self.prefix.finish(input, from, at);
+                return Reply::Complete { end: at, frame };
             }
         }
-        self.part(input.get(from..).unwrap_or_default())
+        self.finish_partial(input.get(from..).unwrap_or_default())
     }
 
     /// `bytes` more of the current body were skipped (spliced). They must not exceed its length.
     ///
     /// Returns the frame if they completed it, because `next` does not report it then.
-    /// [`Self::lead`] of any input returns its first bytes, as far as they were seen.
+    /// [`Self::prefix`] of any input returns its first bytes, as far as they were seen.
     #[must_use]
-    pub fn skip(&mut self, bytes: u64) -> Option<Frame> {
-        let State::Body(left) = self.state else { return None };
-        debug_assert!(bytes <= left, "{bytes} bytes of a body that has {left}");
-        self.lead.close();
-        if bytes < left {
-            self.state = State::Body(left - bytes);
+    pub fn skip_body(&mut self, bytes: u64) -> Option<ReplyFrame> {
+        let ReplyScanState::Body(remaining) = self.state else { return None };
+        debug_assert!(bytes <= remaining, "{bytes} bytes of a body that has {remaining}");
+        self.prefix.seal();
+        if bytes < remaining {
+            self.state = ReplyScanState::Body(remaining - bytes);
             return None;
         }
-        self.element_ended(None)
+        self.finish_element(None)
     }
 
     /// Whether the next byte starts a frame.
-    pub fn between(&self) -> bool {
-        self.left == 0
+    pub fn is_at_boundary(&self) -> bool {
+        self.open_frames == 0
     }
 
     /// The first bytes (up to 48) of the last complete frame, without attributes, even if it
     /// arrived in pieces. `whole` is the input of the last call of `next`, up to the returned end.
-    pub fn lead<'a>(&'a self, whole: &'a [u8]) -> &'a [u8] {
-        self.lead.of(whole)
+    pub fn prefix<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
+        self.prefix.get(input)
     }
 
     /// Whether a top-level frame can start with this type byte.
-    fn begins_frame(&mut self, kind: u8) -> bool {
-        if self.left == 0 {
-            self.left = 1;
+    fn starts_frame(&mut self, kind: u8) -> bool {
+        if self.open_frames == 0 {
+            self.open_frames = 1;
             self.kind = 0;
-            self.lead.begin();
+            self.prefix.reset();
         }
-        let begins = self.left == 1 && self.kind == 0 && kind != b'|';
-        if begins {
+        let starts = self.open_frames == 1 && self.kind == 0 && kind != b'|';
+        if starts {
             self.kind = kind;
         }
-        begins
+        starts
     }
 
-    fn part(&mut self, seen: &[u8]) -> Reply {
-        if self.left > 0 && self.kind != 0 {
-            self.lead.keep(seen);
+    fn finish_partial(&mut self, bytes: &[u8]) -> Reply {
+        if self.open_frames > 0 && self.kind != 0 {
+            self.prefix.append(bytes);
         }
         match self.state {
-            State::Lost => Reply::Lost,
-            State::Body(body) => Reply::Part { body },
-            _ => Reply::Part { body: 0 },
+            ReplyScanState::Invalid => Reply::Invalid,
+            ReplyScanState::Body(body_remaining) => Reply::Partial { body_remaining },
+            _ => Reply::Partial { body_remaining: 0 },
         }
     }
 
     /// At a type byte.
-    fn typed(&mut self, kind: u8, outermost: bool, rest: &[u8]) -> Step {
-        if let Some((taken, frame)) = simple(rest) {
-            return Step::Element(taken, frame.last);
+    fn scan_type(&mut self, kind: u8, is_top_level: bool, rest: &[u8]) -> ReplyScanStep {
+        if let Some((consumed, frame)) = parse_simple_frame(rest) {
+            return ReplyScanStep::Element(consumed, frame.last_integer);
         }
-        self.item = kind;
+        self.line_kind = kind;
         match kind {
-            b'+' | b'-' | b',' | b'(' | b'_' | b'#' => self.state = State::Line(0, false),
-            b'>' if !outermost => return Step::Lost,
+            b'+' | b'-' | b',' | b'(' | b'_' | b'#' => self.state = ReplyScanState::Line(0, false),
+            b'>' if !is_top_level => return ReplyScanStep::Invalid,
             b':' | b'$' | b'!' | b'=' | b'*' | b'~' | b'%' | b'|' | b'>' => {
-                if let Some((value, taken)) = pieces::usual(rest) {
-                    return self.integer_read(value as i64, taken);
+                if let Some((value, consumed)) = pieces::parse_header_fast(rest) {
+                    return self.finish_integer(value as i64, consumed);
                 }
-                self.state = State::Integer(Integer::NEW);
+                self.state = ReplyScanState::Integer(IntegerParser::NEW);
             }
-            _ => return Step::Lost,
+            _ => return ReplyScanStep::Invalid,
         }
-        Step::Taken(1)
+        ReplyScanStep::Consumed(1)
     }
 
     /// Within the line of an integer.
-    fn integer(&mut self, mut integer: Integer, rest: &[u8]) -> Step {
+    fn scan_integer(&mut self, mut integer: IntegerParser, rest: &[u8]) -> ReplyScanStep {
         for (at, &byte) in rest.iter().enumerate() {
             match integer.push(byte) {
-                Pushed::More => {}
-                Pushed::Whole(value) => return self.integer_read(value, at + 1),
-                Pushed::Wrong => return Step::Lost,
+                IntegerProgress::Incomplete => {}
+                IntegerProgress::Complete(value) => return self.finish_integer(value, at + 1),
+                IntegerProgress::Invalid => return ReplyScanStep::Invalid,
             }
         }
-        self.state = State::Integer(integer);
-        Step::Taken(rest.len())
+        self.state = ReplyScanState::Integer(integer);
+        ReplyScanStep::Consumed(rest.len())
     }
 
-    fn integer_read(&mut self, value: i64, taken: usize) -> Step {
-        self.state = State::Type;
-        match (self.item, value) {
-            (b':', _) => return Step::Element(taken, Some(value)),
-            (b'$' | b'*', -1) => return Step::Element(taken, None),
-            (_, ..0) => return Step::Lost,
+    fn finish_integer(&mut self, value: i64, consumed: usize) -> ReplyScanStep {
+        self.state = ReplyScanState::Type;
+        match (self.line_kind, value) {
+            (b':', _) => return ReplyScanStep::Element(consumed, Some(value)),
+            (b'$' | b'*', -1) => return ReplyScanStep::Element(consumed, None),
+            (_, ..0) => return ReplyScanStep::Invalid,
             (b'$' | b'!' | b'=', _) => {
-                self.state = State::Body(value as u64 + 2);
-                return Step::Taken(taken);
+                self.state = ReplyScanState::Body(value as u64 + 2);
+                return ReplyScanStep::Consumed(consumed);
             }
             _ => {}
         }
-        let each = if matches!(self.item, b'%' | b'|') { 2 } else { 1 };
-        let Some(left) = self.left.checked_add(value as u64 * each) else { return Step::Lost };
-        self.left = left;
-        if self.item == b'|' { Step::Taken(taken) } else { Step::Element(taken, None) }
+        let frames_per_item = if matches!(self.line_kind, b'%' | b'|') { 2 } else { 1 };
+        let Some(remaining) = self.open_frames.checked_add(value as u64 * frames_per_item) else {
+            return ReplyScanStep::Invalid;
+        };
+        self.open_frames = remaining;
+        if self.line_kind == b'|' {
+            ReplyScanStep::Consumed(consumed)
+        } else {
+            ReplyScanStep::Element(consumed, None)
+        }
     }
 
     /// Within a line of which `length` bytes were read. `returned`: the last one was a carriage
     /// return.
-    fn line(&mut self, length: u32, mut returned: bool, rest: &[u8]) -> Step {
-        let room = (LINE_MAX + 2 - length) as usize;
-        for (at, &byte) in rest.iter().enumerate().take(room) {
-            if returned && byte == b'\n' {
-                self.state = State::Type;
-                return match (self.item, length as usize + at - 1) {
-                    (b'_', 1..) | (b'#', 0 | 2..) => Step::Lost,
-                    _ => Step::Element(at + 1, None),
+    fn scan_line(&mut self, length: u32, mut after_cr: bool, rest: &[u8]) -> ReplyScanStep {
+        let max_len = (MAX_REPLY_LINE_BYTES + 2 - length) as usize;
+        for (at, &byte) in rest.iter().enumerate().take(max_len) {
+            if after_cr && byte == b'\n' {
+                self.state = ReplyScanState::Type;
+                return match (self.line_kind, length as usize + at - 1) {
+                    (b'_', 1..) | (b'#', 0 | 2..) => ReplyScanStep::Invalid,
+                    _ => ReplyScanStep::Element(at + 1, None),
                 };
             }
-            returned = byte == b'\r';
+            after_cr = byte == b'\r';
         }
-        if rest.len() >= room {
-            return Step::Lost;
+        if rest.len() >= max_len {
+            return ReplyScanStep::Invalid;
         }
-        self.state = State::Line(length + rest.len() as u32, returned);
-        Step::Taken(rest.len())
+        self.state = ReplyScanState::Line(length + rest.len() as u32, after_cr);
+        ReplyScanStep::Consumed(rest.len())
     }
 
     /// Within a body.
-    fn body(&mut self, left: u64, rest: &[u8]) -> Step {
-        let Some(taken) = pieces::body(left, rest) else { return Step::Lost };
-        if (taken as u64) < left {
-            self.state = State::Body(left - taken as u64);
-            return Step::Taken(taken);
+    fn scan_body(&mut self, remaining: u64, rest: &[u8]) -> ReplyScanStep {
+        let Some(consumed) = pieces::body_len(remaining, rest) else {
+            return ReplyScanStep::Invalid;
+        };
+        if (consumed as u64) < remaining {
+            self.state = ReplyScanState::Body(remaining - consumed as u64);
+            return ReplyScanStep::Consumed(consumed);
         }
-        Step::Element(taken, None)
+        ReplyScanStep::Element(consumed, None)
     }
 
     /// Returns the frame if it is complete too.
-    fn element_ended(&mut self, last: Option<i64>) -> Option<Frame> {
-        self.state = State::Type;
-        self.left -= 1;
-        (self.left == 0).then_some(Frame { kind: self.kind, last })
+    fn finish_element(&mut self, last_integer: Option<i64>) -> Option<ReplyFrame> {
+        self.state = ReplyScanState::Type;
+        self.open_frames -= 1;
+        (self.open_frames == 0).then_some(ReplyFrame { kind: self.kind, last_integer })
     }
 }
 
 /// The length of the frame with which `input` starts, if it is a simple one. Errors are left to [`Replies::next`],
 /// because they are counted.
-fn first(input: &[u8], before: &mut Before) -> Option<usize> {
+fn cache_simple_frame(input: &[u8], cached: &mut CachedHeader) -> Option<usize> {
     if input.first() == Some(&b'-') {
         return None;
     }
-    let (length, _) = simple(input)?;
-    before.set(input, length);
+    let (length, _) = parse_simple_frame(input)?;
+    cached.store(input, length);
     Some(length)
 }
 
 /// The frame with which `input` starts, if it is complete and of one of the simplest kinds, as most
 /// frames are.
 #[inline(always)]
-fn simple(input: &[u8]) -> Option<(usize, Frame)> {
+fn parse_simple_frame(input: &[u8]) -> Option<(usize, ReplyFrame)> {
     let kind = *input.first()?;
-    let (end, last) = match kind {
-        b'+' | b'-' => (pieces::line(input).filter(|end| *end <= LINE_MAX as usize)?, None),
+    let (end, last_integer) = match kind {
+        b'+' | b'-' => {
+            (pieces::line_len(input).filter(|end| *end <= MAX_REPLY_LINE_BYTES as usize)?, None)
+        }
         b'_' if input.starts_with(b"_\r\n") => (3, None),
-        b'$' => (pieces::bulk(input).or_else(|| input.starts_with(b"$-1\r\n").then_some(5))?, None),
+        b'$' => {
+            (pieces::bulk_len(input).or_else(|| input.starts_with(b"$-1\r\n").then_some(5))?, None)
+        }
         b':' => {
-            let (value, end) = pieces::usual(input)?;
+            let (value, end) = pieces::parse_header_fast(input)?;
             (end, Some(value as i64))
         }
         _ => return None,
     };
-    Some((end, Frame { kind, last }))
+    Some((end, ReplyFrame { kind, last_integer }))
 }

@@ -1,13 +1,13 @@
 //! Finds the ends of requests.
 
 use crate::pieces;
-use crate::pieces::{Integer, Pushed, Words};
-use crate::quotes::Quotes;
+use crate::pieces::{HeaderCache, IntegerParser, IntegerProgress};
+use crate::quotes::QuoteState;
 
 /// Maximum length of an inline request without its line feed: Redis's `PROTO_INLINE_MAX_SIZE`.
-const LINE_MAX: u32 = 64 * 1024;
+const MAX_INLINE_BYTES: u32 = 64 * 1024;
 /// Maximum number of arguments of a request.
-const WORDS_MAX: u64 = i32::MAX as u64;
+const MAX_REQUEST_ARGS: u64 = i32::MAX as u64;
 
 /// Finds the ends of requests: arrays of bulk strings, and inline requests.
 ///
@@ -19,51 +19,51 @@ const WORDS_MAX: u64 = i32::MAX as u64;
 /// bulk string by both, and an inline request must not contain a zero byte.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Requests {
-    state: State,
+    state: RequestScanState,
     /// Number of array elements that are not complete; 0 until their count was read.
-    words: u32,
+    remaining_args: u32,
 }
 
 /// The first thing in a piece of input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     /// The current or next request ends after this many bytes of the input (at least 1).
-    Whole {
+    Complete {
         /// Position of its end.
         end: usize,
     },
     /// The input ends within a request, or is empty.
-    Part {
+    Partial {
         /// Missing bytes of the bulk string in which the input ends, including its line end; 0 if
         /// it does not end in one.
-        body: u64,
+        body_remaining: u64,
     },
     /// This is not RESP, or exceeds the limits of Redis. The rest cannot be parsed.
-    Lost,
+    Invalid,
 }
 
 /// What the next byte belongs to.
 #[derive(Clone, Copy, Debug, Default)]
-enum State {
+enum RequestScanState {
     #[default]
-    Between,
+    Start,
     /// The type byte of an array element.
-    Word,
+    ArgStart,
     /// The number of elements, or the length of an element.
-    Length(Integer),
+    Length(IntegerParser),
     /// An element of which this many bytes are missing.
     Body(u64),
-    Inline(Quotes, u32),
-    Lost,
+    Inline(QuoteState, u32),
+    Invalid,
 }
 
 /// The result of a step.
-enum Step {
+enum RequestScanStep {
     /// It consumed this many bytes, at least 1, and the request continues.
-    Taken(usize),
+    Consumed(usize),
     /// It consumed this many bytes, at least 1, and the request is complete.
-    Whole(usize),
-    Lost,
+    Complete(usize),
+    Invalid,
 }
 
 impl Requests {
@@ -71,16 +71,17 @@ impl Requests {
     /// `end`. After `Lost`, the result is always `Lost`.
     #[inline(always)]
     pub fn next(&mut self, input: &[u8]) -> Request {
-        if let State::Between = self.state
+        if let RequestScanState::Start = self.state
             && let [b'*', ..] = input
-            && let Some((words @ 1..=WORDS_MAX, line)) = pieces::usual(input)
+            && let Some((arg_count @ 1..=MAX_REQUEST_ARGS, header_len)) =
+                pieces::parse_header_fast(input)
         {
-            let (words, at) = pieces::bulks(words, line, input);
-            if words == 0 {
-                return Request::Whole { end: at };
+            let (arg_count, at) = pieces::skip_bulks(arg_count, header_len, input);
+            if arg_count == 0 {
+                return Request::Complete { end: at };
             }
-            self.words = words as u32;
-            self.state = State::Word;
+            self.remaining_args = arg_count as u32;
+            self.state = RequestScanState::ArgStart;
             return self.scan(at, input);
         }
         self.scan(0, input)
@@ -89,50 +90,50 @@ impl Requests {
     /// Skips complete requests whose command is `plain`. Returns their number, and the end of the
     /// last one; 0 within a request.
     #[inline(always)]
-    pub fn run(&self, input: &[u8], plain: impl Fn(&[u8]) -> bool) -> (u64, usize) {
-        let (mut found, mut at) = (0, 0);
-        if let State::Between = self.state {
-            let mut words = Words::default();
+    pub fn skip_plain(&self, input: &[u8], is_plain: impl Fn(&[u8]) -> bool) -> (u64, usize) {
+        let (mut count, mut at) = (0, 0);
+        if let RequestScanState::Start = self.state {
+            let mut headers = HeaderCache::default();
             while let Some(rest) = input.get(at..)
-                && let Some(length) = usual(rest, &plain, &mut words)
+                && let Some(length) = plain_request_len(rest, &is_plain, &mut headers)
             {
                 at += length;
-                found += 1;
+                count += 1;
             }
         }
-        (found, at)
+        (count, at)
     }
 
     fn scan(&mut self, mut at: usize, input: &[u8]) -> Request {
         while let Some(rest @ [first, ..]) = input.get(at..) {
             let step = match self.state {
-                State::Between if *first == b'*' => {
-                    self.state = State::Length(Integer::NEW);
-                    Step::Taken(1)
+                RequestScanState::Start if *first == b'*' => {
+                    self.state = RequestScanState::Length(IntegerParser::NEW);
+                    RequestScanStep::Consumed(1)
                 }
-                State::Between => self.inline(Quotes::default(), 0, rest),
-                State::Word => self.word(*first, rest),
-                State::Length(length) => self.length(length, rest),
-                State::Body(left) => self.body(left, rest),
-                State::Inline(quotes, length) => self.inline(quotes, length, rest),
-                State::Lost => Step::Lost,
+                RequestScanState::Start => self.scan_inline(QuoteState::default(), 0, rest),
+                RequestScanState::ArgStart => self.scan_arg(*first, rest),
+                RequestScanState::Length(length) => self.scan_length(length, rest),
+                RequestScanState::Body(remaining) => self.scan_body(remaining, rest),
+                RequestScanState::Inline(quotes, length) => self.scan_inline(quotes, length, rest),
+                RequestScanState::Invalid => RequestScanStep::Invalid,
             };
             match step {
-                Step::Taken(taken) => at += taken,
-                Step::Whole(taken) => {
-                    self.state = State::Between;
-                    return Request::Whole { end: at + taken };
+                RequestScanStep::Consumed(consumed) => at += consumed,
+                RequestScanStep::Complete(consumed) => {
+                    self.state = RequestScanState::Start;
+                    return Request::Complete { end: at + consumed };
                 }
-                Step::Lost => {
-                    self.state = State::Lost;
-                    return Request::Lost;
+                RequestScanStep::Invalid => {
+                    self.state = RequestScanState::Invalid;
+                    return Request::Invalid;
                 }
             }
         }
         match self.state {
-            State::Lost => Request::Lost,
-            State::Body(body) => Request::Part { body },
-            _ => Request::Part { body: 0 },
+            RequestScanState::Invalid => Request::Invalid,
+            RequestScanState::Body(body_remaining) => Request::Partial { body_remaining },
+            _ => Request::Partial { body_remaining: 0 },
         }
     }
 
@@ -140,94 +141,104 @@ impl Requests {
     ///
     /// Returns whether they completed the request, because `next` does not report it then.
     #[must_use]
-    pub fn skip(&mut self, bytes: u64) -> bool {
-        let State::Body(left) = self.state else { return false };
-        debug_assert!(bytes <= left, "{bytes} bytes of a body that has {left}");
-        if bytes < left {
-            self.state = State::Body(left - bytes);
+    pub fn skip_body(&mut self, bytes: u64) -> bool {
+        let RequestScanState::Body(remaining) = self.state else { return false };
+        debug_assert!(bytes <= remaining, "{bytes} bytes of a body that has {remaining}");
+        if bytes < remaining {
+            self.state = RequestScanState::Body(remaining - bytes);
             return false;
         }
-        self.word_ended()
+        self.finish_arg()
     }
 
     /// Whether the next byte starts a request.
-    pub fn between(&self) -> bool {
-        matches!(self.state, State::Between)
+    pub fn is_at_boundary(&self) -> bool {
+        matches!(self.state, RequestScanState::Start)
     }
 
     /// At the start of an element.
-    fn word(&mut self, first: u8, rest: &[u8]) -> Step {
+    fn scan_arg(&mut self, first: u8, rest: &[u8]) -> RequestScanStep {
         if first != b'$' {
-            return Step::Lost;
+            return RequestScanStep::Invalid;
         }
-        let (words, taken) = pieces::bulks(u64::from(self.words), 0, rest);
-        self.words = words as u32;
-        if words == 0 {
-            return Step::Whole(taken);
+        let (arg_count, consumed) = pieces::skip_bulks(u64::from(self.remaining_args), 0, rest);
+        self.remaining_args = arg_count as u32;
+        if arg_count == 0 {
+            return RequestScanStep::Complete(consumed);
         }
-        if taken > 0 {
-            return Step::Taken(taken);
+        if consumed > 0 {
+            return RequestScanStep::Consumed(consumed);
         }
-        self.state = State::Length(Integer::NEW);
-        Step::Taken(1)
+        self.state = RequestScanState::Length(IntegerParser::NEW);
+        RequestScanStep::Consumed(1)
     }
 
     /// Within the line of an integer.
-    fn length(&mut self, mut length: Integer, rest: &[u8]) -> Step {
+    fn scan_length(&mut self, mut length: IntegerParser, rest: &[u8]) -> RequestScanStep {
         for (at, &byte) in rest.iter().enumerate() {
             match length.push(byte) {
-                Pushed::More => {}
-                Pushed::Whole(value) => return self.length_read(value, at + 1),
-                Pushed::Wrong => return Step::Lost,
+                IntegerProgress::Incomplete => {}
+                IntegerProgress::Complete(value) => return self.finish_length(value, at + 1),
+                IntegerProgress::Invalid => return RequestScanStep::Invalid,
             }
         }
-        self.state = State::Length(length);
-        Step::Taken(rest.len())
+        self.state = RequestScanState::Length(length);
+        RequestScanStep::Consumed(rest.len())
     }
 
-    fn length_read(&mut self, value: i64, taken: usize) -> Step {
-        match (self.words, u64::try_from(value)) {
-            (0, Ok(0) | Err(_)) => return Step::Whole(taken),
-            (0, Ok(words @ 1..=WORDS_MAX)) => {
-                self.words = words as u32;
-                self.state = State::Word;
+    fn finish_length(&mut self, value: i64, consumed: usize) -> RequestScanStep {
+        match (self.remaining_args, u64::try_from(value)) {
+            (0, Ok(0) | Err(_)) => return RequestScanStep::Complete(consumed),
+            (0, Ok(arg_count @ 1..=MAX_REQUEST_ARGS)) => {
+                self.remaining_args = arg_count as u32;
+                self.state = RequestScanState::ArgStart;
             }
-            (1.., Ok(length)) => self.state = State::Body(length + 2),
-            _ => return Step::Lost,
+            (1.., Ok(length)) => self.state = RequestScanState::Body(length + 2),
+            _ => return RequestScanStep::Invalid,
         }
-        Step::Taken(taken)
+        RequestScanStep::Consumed(consumed)
     }
 
     /// Within an element.
-    fn body(&mut self, left: u64, rest: &[u8]) -> Step {
-        let Some(taken) = pieces::body(left, rest) else { return Step::Lost };
-        if (taken as u64) < left {
-            self.state = State::Body(left - taken as u64);
-            return Step::Taken(taken);
+    fn scan_body(&mut self, remaining: u64, rest: &[u8]) -> RequestScanStep {
+        let Some(consumed) = pieces::body_len(remaining, rest) else {
+            return RequestScanStep::Invalid;
+        };
+        if (consumed as u64) < remaining {
+            self.state = RequestScanState::Body(remaining - consumed as u64);
+            return RequestScanStep::Consumed(consumed);
         }
-        if self.word_ended() { Step::Whole(taken) } else { Step::Taken(taken) }
+        if self.finish_arg() {
+            RequestScanStep::Complete(consumed)
+        } else {
+            RequestScanStep::Consumed(consumed)
+        }
     }
 
     /// Returns whether the request is complete too.
-    fn word_ended(&mut self) -> bool {
-        self.words -= 1;
-        self.state = if self.words == 0 { State::Between } else { State::Word };
-        self.words == 0
+    fn finish_arg(&mut self) -> bool {
+        self.remaining_args -= 1;
+        self.state = if self.remaining_args == 0 {
+            RequestScanState::Start
+        } else {
+            RequestScanState::ArgStart
+        };
+        self.remaining_args == 0
     }
 
     /// Within an inline request of which `length` bytes were read.
-    fn inline(&mut self, mut quotes: Quotes, length: u32, rest: &[u8]) -> Step {
-        let room = (LINE_MAX - length) as usize;
+    fn scan_inline(&mut self, mut quotes: QuoteState, length: u32, rest: &[u8]) -> RequestScanStep {
+        let max_len = (MAX_INLINE_BYTES - length) as usize;
         for (at, &byte) in rest.iter().enumerate() {
             match byte {
-                b'\n' if quotes.may_end() => return Step::Whole(at + 1),
-                b'\n' | 0 => return Step::Lost,
-                _ if at == room || !quotes.push(byte) => return Step::Lost,
+                b'\n' if quotes.may_end() => return RequestScanStep::Complete(at + 1),
+                b'\n' | 0 => return RequestScanStep::Invalid,
+                _ if at == max_len || !quotes.push(byte) => return RequestScanStep::Invalid,
                 _ => {}
             }
         }
-        self.state = State::Inline(quotes, length + rest.len() as u32);
-        Step::Taken(rest.len())
+        self.state = RequestScanState::Inline(quotes, length + rest.len() as u32);
+        RequestScanStep::Consumed(rest.len())
     }
 }
 
@@ -235,16 +246,20 @@ impl Requests {
 /// requests that are complete: arrays of up to nine elements, of which the first has up to nine
 /// bytes.
 #[inline(always)]
-fn usual(input: &[u8], plain: impl Fn(&[u8]) -> bool, words: &mut Words) -> Option<usize> {
-    let begin = input.first_chunk()?;
-    let &[_, count @ b'1'..=b'9', _, _, _, length @ b'1'..=b'9', _, _] = begin else { return None };
-    if !pieces::is_like(begin, b"*?\r\n$?\r\n") {
+fn plain_request_len(
+    input: &[u8],
+    is_plain: impl Fn(&[u8]) -> bool,
+    headers: &mut HeaderCache,
+) -> Option<usize> {
+    let head = input.first_chunk()?;
+    let &[_, count @ b'1'..=b'9', _, _, _, length @ b'1'..=b'9', _, _] = head else { return None };
+    if !pieces::matches_pattern(head, b"*?\r\n$?\r\n") {
         return None;
     }
     let (name, rest) = input.get(8..)?.split_at_checked(usize::from(length - b'0'))?;
     let rest = rest.strip_prefix(b"\r\n")?;
-    if !plain(name) {
+    if !is_plain(name) {
         return None;
     }
-    Some(8 + name.len() + 2 + words.length(usize::from(count - b'1'), rest)?)
+    Some(8 + name.len() + 2 + headers.bulks_len(usize::from(count - b'1'), rest)?)
 }

@@ -4,78 +4,80 @@
 use bytes::{Buf, BytesMut};
 
 /// The arguments of a request. The first one is the name of the command.
-type Words = Vec<Vec<u8>>;
+type RequestArgs = Vec<Vec<u8>>;
 
 /// Maximum size of a request. The longest one that clients of Sentinel need is an `AUTH` with 1
 /// KiB. An incomplete request uses at most 20 KiB of memory.
-const REQUEST_MAX_BYTES: usize = 8 * 1024;
+const MAX_SMALL_REQUEST_BYTES: usize = 8 * 1024;
 /// Maximum number of arguments. Short ones need more memory than their size.
-const WORDS_MAX: usize = 128;
+const MAX_SMALL_REQUEST_ARGS: usize = 128;
 /// Longer than `*128\r\n` and `$8192\r\n`.
-const HEADER_MAX_BYTES: usize = 32;
+const MAX_HEADER_BYTES: usize = 32;
 
 /// An invalid request, with the error of Redis. The rest of the connection cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Protocol error: {0}")]
-pub struct Malformed(&'static str);
+pub struct MalformedRequest(&'static str);
 
-/// Received bytes, and the request that is being read. [`crate::Requests`] has no limits, and copies
+/// Received bytes, and the request that is being read. [`crate::PendingSwitchovers`] has no limits, and copies
 /// nothing.
 #[derive(Debug, Default)]
-pub struct SmallRequests {
+pub struct RequestParser {
     /// Bytes that were not parsed yet.
     pub buffer: BytesMut,
     /// Bytes of the buffer that are known to have no line end.
-    looked: usize,
-    words: Words,
+    scanned: usize,
+    args: RequestArgs,
     /// Number of missing arguments.
-    missing: usize,
+    remaining_args: usize,
     /// The length of the current argument.
-    length: Option<usize>,
+    arg_len: Option<usize>,
     /// Number of parsed bytes of this request.
-    taken: usize,
+    consumed: usize,
 }
 
-impl SmallRequests {
+impl RequestParser {
     /// The next complete request; `None`: more data is needed. Empty requests are skipped.
     ///
     /// # Errors
     ///
     /// The input is not a request, or too large.
-    pub fn next_request(&mut self) -> Result<Option<Words>, Malformed> {
+    pub fn next_request(&mut self) -> Result<Option<RequestArgs>, MalformedRequest> {
         loop {
-            if self.missing > 0 {
-                if !self.word()? {
+            if self.remaining_args > 0 {
+                if !self.parse_arg()? {
                     return Ok(None);
                 }
-                if self.missing == 0 {
-                    self.taken = 0;
-                    return Ok(Some(std::mem::take(&mut self.words)));
+                if self.remaining_args == 0 {
+                    self.consumed = 0;
+                    return Ok(Some(std::mem::take(&mut self.args)));
                 }
             } else if self.buffer.first() == Some(&b'*') {
-                let Some(count) = self.header("too big mbulk count string")? else {
+                let Some(count) = self.parse_header("too big mbulk count string")? else {
                     return Ok(None);
                 };
                 // An array without elements, which Redis ignores.
                 let count = usize::try_from(count).unwrap_or(0);
-                if count > WORDS_MAX {
-                    return Err(Malformed("invalid multibulk length"));
+                if count > MAX_SMALL_REQUEST_ARGS {
+                    return Err(MalformedRequest("invalid multibulk length"));
                 }
-                self.missing = count;
-                self.taken = if count == 0 { 0 } else { self.taken };
+                self.remaining_args = count;
+                self.consumed = if count == 0 { 0 } else { self.consumed };
             } else {
-                let Some(line) = self.line(REQUEST_MAX_BYTES, "too big inline request")? else {
+                let Some(line) =
+                    self.parse_line(MAX_SMALL_REQUEST_BYTES, "too big inline request")?
+                else {
                     return Ok(None);
                 };
-                self.taken = 0;
-                let blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
-                let words = line[..].split(blank).filter(|word| !word.is_empty());
-                let words: Words = words.map(<[u8]>::to_vec).collect();
-                if words.len() > WORDS_MAX {
-                    return Err(Malformed("too big inline request"));
+                self.consumed = 0;
+                let is_space = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
+                let args = line[..].split(is_space).filter(|arg| !arg.is_empty());
+                let args: RequestArgs = args.map(<[u8]>::to_vec).collect();
+                if args.len() > MAX_SMALL_REQUEST_ARGS {
+                    return Err(MalformedRequest("too big inline request"));
                 }
-                if !words.is_empty() {
-                    return Ok(Some(words));
+                if !args.is_empty() {
+                    return Ok(Some(args));
                 }
             }
         }
@@ -83,60 +85,73 @@ impl SmallRequests {
 
     /// Whether a request is incomplete.
     pub fn is_partial(&self) -> bool {
-        self.missing > 0 || !self.buffer.is_empty()
+        self.remaining_args > 0 || !self.buffer.is_empty()
     }
 
     /// Parses an argument, if it is complete.
-    fn word(&mut self) -> Result<bool, Malformed> {
-        let length = match self.length {
+    fn parse_arg(&mut self) -> Result<bool, MalformedRequest> {
+        let length = match self.arg_len {
             Some(length) => length,
             None => {
                 if self.buffer.first().is_some_and(|first| *first != b'$') {
-                    return Err(Malformed("expected '$'"));
+                    return Err(MalformedRequest("expected '$'"));
                 }
-                let Some(length) = self.header("too big bulk count string")? else {
+                let Some(length) = self.parse_header("too big bulk count string")? else {
                     return Ok(false);
                 };
                 let length = usize::try_from(length).unwrap_or(usize::MAX);
-                if length > REQUEST_MAX_BYTES - self.taken.min(REQUEST_MAX_BYTES) {
-                    return Err(Malformed("invalid bulk length"));
+                if length > MAX_SMALL_REQUEST_BYTES - self.consumed.min(MAX_SMALL_REQUEST_BYTES) {
+                    return Err(MalformedRequest("invalid bulk length"));
                 }
-                *self.length.insert(length)
+                *self.arg_len.insert(length)
             }
         };
         if self.buffer.len() < length + 2 {
             return Ok(false);
         }
-        self.words.push(self.buffer.split_to(length).to_vec());
+        self.args.push(self.buffer.split_to(length).to_vec());
         // Redis does not check the two bytes after an argument either.
         self.buffer.advance(2);
-        self.taken += length + 2;
-        (self.length, self.missing) = (None, self.missing - 1);
+        self.consumed += length + 2;
+        (self.arg_len, self.remaining_args) = (None, self.remaining_args - 1);
         Ok(true)
     }
 
     /// Parses a line such as `*3` or `$11`, without its first byte.
-    fn header(&mut self, too_long: &'static str) -> Result<Option<i64>, Malformed> {
-        let Some(line) = self.line(HEADER_MAX_BYTES, too_long)? else { return Ok(None) };
+    fn parse_header(
+        &mut self,
+        too_long_message: &'static str,
+    ) -> Result<Option<i64>, MalformedRequest> {
+        let Some(line) = self.parse_line(MAX_HEADER_BYTES, too_long_message)? else {
+            return Ok(None);
+        };
         let number = std::str::from_utf8(&line[1..]).ok().and_then(|text| text.parse().ok());
-        let wrong =
+        let message =
             if line[0] == b'*' { "invalid multibulk length" } else { "invalid bulk length" };
-        number.map(Some).ok_or(Malformed(wrong))
+        number.map(Some).ok_or(MalformedRequest(message))
     }
 
     /// Parses a line, without its end.
-    fn line(&mut self, max: usize, too_long: &'static str) -> Result<Option<BytesMut>, Malformed> {
-        let end = self.buffer[self.looked..].iter().position(|byte| *byte == b'\n');
-        let Some(end) = end.map(|end| self.looked + end) else {
-            self.looked = self.buffer.len();
-            return if self.looked > max { Err(Malformed(too_long)) } else { Ok(None) };
+    fn parse_line(
+        &mut self,
+        max: usize,
+        too_long_message: &'static str,
+    ) -> Result<Option<BytesMut>, MalformedRequest> {
+        let end = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n');
+        let Some(end) = end.map(|end| self.scanned + end) else {
+            self.scanned = self.buffer.len();
+            return if self.scanned > max {
+                Err(MalformedRequest(too_long_message))
+            } else {
+                Ok(None)
+            };
         };
-        self.looked = 0;
+        self.scanned = 0;
         if end > max {
-            return Err(Malformed(too_long));
+            return Err(MalformedRequest(too_long_message));
         }
         let mut line = self.buffer.split_to(end + 1);
-        self.taken += line.len();
+        self.consumed += line.len();
         line.truncate(end);
         if line.last() == Some(&b'\r') {
             line.truncate(end - 1);
@@ -150,32 +165,39 @@ mod tests {
     use super::*;
 
     /// All requests in these bytes, given in pieces of `piece` bytes.
-    fn read(bytes: &[u8], piece: usize) -> Result<Vec<Vec<String>>, Malformed> {
-        let mut requests = SmallRequests::default();
-        let mut found = Vec::new();
-        for part in bytes.chunks(piece) {
-            requests.buffer.extend_from_slice(part);
-            while let Some(request) = requests.next_request()? {
-                let words = request.iter().map(|word| String::from_utf8_lossy(word).into_owned());
-                found.push(words.collect());
+    fn parse_in_chunks(
+        bytes: &[u8],
+        chunk_size: usize,
+    ) -> Result<Vec<Vec<String>>, MalformedRequest> {
+        let mut parser = RequestParser::default();
+        let mut parsed = Vec::new();
+        for chunk in bytes.chunks(chunk_size) {
+            parser.buffer.extend_from_slice(chunk);
+            while let Some(request) = parser.next_request()? {
+                let args = request.iter().map(|arg| String::from_utf8_lossy(arg).into_owned());
+                parsed.push(args.collect());
             }
         }
-        Ok(found)
+        Ok(parsed)
     }
 
     #[test]
-    fn requests_are_read_however_they_are_cut() {
+    fn requests_are_parsed_in_any_chunk_size() {
         let bytes =
             b"*2\r\n$4\r\nPING\r\n$3\r\na\r\n\r\n*0\r\n*-1\r\n\r\n  ping  you \n*1\r\n$0\r\n\r\n";
         let expected: Vec<Vec<&str>> = vec![vec!["PING", "a\r\n"], vec!["ping", "you"], vec![""]];
-        for piece in 1..=bytes.len() {
-            assert_eq!(read(bytes, piece).expect("fine"), expected, "pieces of {piece}");
+        for chunk_size in 1..=bytes.len() {
+            assert_eq!(
+                parse_in_chunks(bytes, chunk_size).expect("fine"),
+                expected,
+                "pieces of {chunk_size}"
+            );
         }
     }
 
     #[test]
-    fn what_is_no_request_is_told_in_the_words_of_redis() {
-        for (bytes, why) in [
+    fn malformed_requests_get_the_error_messages_of_redis() {
+        for (bytes, expected) in [
             (&b"*129\r\n"[..], "invalid multibulk length"),
             (b"*9999999999999999999\r\n", "invalid multibulk length"),
             (b"*\xff\r\n", "invalid multibulk length"),
@@ -187,31 +209,38 @@ mod tests {
             (b"*1000000000000000000000000000000000", "too big mbulk count string"),
             (b"*1\r\n$1000000000000000000000000000000000", "too big bulk count string"),
         ] {
-            let told = read(bytes, 1).err().map_or(String::new(), |error| error.0.to_owned());
-            assert_eq!(told, why, "{}", String::from_utf8_lossy(bytes));
+            let message =
+                parse_in_chunks(bytes, 1).err().map_or(String::new(), |error| error.0.to_owned());
+            assert_eq!(message, expected, "{}", String::from_utf8_lossy(bytes));
         }
     }
 
     #[test]
     fn a_request_is_never_larger_than_its_limit() {
-        let word = |length: usize| format!("${length}\r\n{}\r\n", "x".repeat(length));
-        let fits = format!("*2\r\n{}{}", word(4_000), word(4_000));
-        assert_eq!(read(fits.as_bytes(), 1000).expect("fine").len(), 1);
-        let large = format!("*2\r\n{}{}", word(5_000), word(5_000));
-        assert_eq!(read(large.as_bytes(), 1000), Err(Malformed("invalid bulk length")));
-        let line = "x".repeat(REQUEST_MAX_BYTES + 1);
-        assert_eq!(read(line.as_bytes(), 1000), Err(Malformed("too big inline request")));
+        let arg = |length: usize| format!("${length}\r\n{}\r\n", "x".repeat(length));
+        let fits = format!("*2\r\n{}{}", arg(4_000), arg(4_000));
+        assert_eq!(parse_in_chunks(fits.as_bytes(), 1000).expect("fine").len(), 1);
+        let large = format!("*2\r\n{}{}", arg(5_000), arg(5_000));
+        assert_eq!(
+            parse_in_chunks(large.as_bytes(), 1000),
+            Err(MalformedRequest("invalid bulk length"))
+        );
+        let line = "x".repeat(MAX_SMALL_REQUEST_BYTES + 1);
+        assert_eq!(
+            parse_in_chunks(line.as_bytes(), 1000),
+            Err(MalformedRequest("too big inline request"))
+        );
     }
 
     #[test]
-    fn a_request_that_has_begun_is_partial() {
-        let mut requests = SmallRequests::default();
-        assert!(!requests.is_partial());
-        requests.buffer.extend_from_slice(b"*1\r\n");
-        assert_eq!(requests.next_request(), Ok(None));
-        assert!(requests.buffer.is_empty() && requests.is_partial());
-        requests.buffer.extend_from_slice(b"$1\r\nx\r\n");
-        assert_eq!(requests.next_request(), Ok(Some(vec![b"x".to_vec()])));
-        assert!(!requests.is_partial());
+    fn a_started_request_is_partial() {
+        let mut parser = RequestParser::default();
+        assert!(!parser.is_partial());
+        parser.buffer.extend_from_slice(b"*1\r\n");
+        assert_eq!(parser.next_request(), Ok(None));
+        assert!(parser.buffer.is_empty() && parser.is_partial());
+        parser.buffer.extend_from_slice(b"$1\r\nx\r\n");
+        assert_eq!(parser.next_request(), Ok(Some(vec![b"x".to_vec()])));
+        assert!(!parser.is_partial());
     }
 }

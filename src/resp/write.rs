@@ -5,32 +5,32 @@ use std::io::Write;
 use zeroize::Zeroizing;
 
 /// Maximum length of a line with a length: the type byte, 20 digits and the line end.
-const LENGTH_MAX: usize = 23;
+const MAX_LENGTH_LINE_BYTES: usize = 23;
 
 /// A request. It may contain a password: a buffer that grows would leave parts of it in memory.
-pub fn request<W: AsRef<[u8]>>(words: &[W]) -> Zeroizing<Vec<u8>> {
-    let words = || words.iter().map(AsRef::as_ref);
-    let mut out = Zeroizing::new(Vec::with_capacity(request_max(words())));
-    put_request(&mut out, words().count(), words());
+pub fn encode_request<W: AsRef<[u8]>>(args: &[W]) -> Zeroizing<Vec<u8>> {
+    let args = || args.iter().map(AsRef::as_ref);
+    let mut out = Zeroizing::new(Vec::with_capacity(max_request_len(args())));
+    append_request(&mut out, args().count(), args());
     out
 }
 
 /// Upper bound for the size of a request with these arguments.
-pub fn request_max<'a>(words: impl Iterator<Item = &'a [u8]>) -> usize {
-    LENGTH_MAX + words.map(|word| LENGTH_MAX + word.len() + 2).sum::<usize>()
+pub fn max_request_len<'a>(args: impl Iterator<Item = &'a [u8]>) -> usize {
+    MAX_LENGTH_LINE_BYTES + args.map(|arg| MAX_LENGTH_LINE_BYTES + arg.len() + 2).sum::<usize>()
 }
 
 /// Appends a request with `count` arguments.
-pub fn put_request<'a>(out: &mut Vec<u8>, count: usize, words: impl Iterator<Item = &'a [u8]>) {
-    put_length(out, b'*', count);
-    for word in words {
-        put_length(out, b'$', word.len());
-        out.extend_from_slice(word);
+pub fn append_request<'a>(out: &mut Vec<u8>, count: usize, args: impl Iterator<Item = &'a [u8]>) {
+    append_length(out, b'*', count);
+    for arg in args {
+        append_length(out, b'$', arg.len());
+        out.extend_from_slice(arg);
         out.extend_from_slice(b"\r\n");
     }
 }
 
-fn put_length(out: &mut Vec<u8>, kind: u8, length: usize) {
+fn append_length(out: &mut Vec<u8>, kind: u8, length: usize) {
     out.push(kind);
     out.extend_from_slice(length.to_string().as_bytes());
     out.extend_from_slice(b"\r\n");
@@ -38,7 +38,7 @@ fn put_length(out: &mut Vec<u8>, kind: u8, length: usize) {
 
 /// The protocol of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Protocol {
+pub enum RespVersion {
     /// The default of a new connection.
     #[default]
     Resp2,
@@ -47,71 +47,71 @@ pub enum Protocol {
 }
 
 /// Appends replies to `out`.
-pub struct Answer<'a> {
+pub struct ReplyWriter<'a> {
     /// The encoded replies.
     pub out: &'a mut Vec<u8>,
     /// The protocol.
-    pub protocol: Protocol,
+    pub protocol: RespVersion,
 }
 
-impl Answer<'_> {
+impl ReplyWriter<'_> {
     /// A simple string such as `+OK`.
     pub fn simple(&mut self, text: &str) {
-        self.line('+', text);
+        self.write_line('+', text);
     }
 
     /// An error; the first word of `text` is its code.
     pub fn error(&mut self, text: &str) {
-        self.line('-', text);
+        self.write_line('-', text);
     }
 
     /// A number.
     pub fn integer(&mut self, number: i64) {
-        self.line(':', number);
+        self.write_line(':', number);
     }
 
     /// A string of any bytes.
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) {
         let bytes = bytes.as_ref();
-        self.line('$', bytes.len());
+        self.write_line('$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
     /// A null string.
     pub fn null(&mut self) {
-        self.out.extend_from_slice(if self.resp3() { b"_\r\n" } else { b"$-1\r\n" });
+        self.out.extend_from_slice(if self.is_resp3() { b"_\r\n" } else { b"$-1\r\n" });
     }
 
     /// A null array.
     pub fn null_array(&mut self) {
-        self.out.extend_from_slice(if self.resp3() { b"_\r\n" } else { b"*-1\r\n" });
+        self.out.extend_from_slice(if self.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
     }
 
     /// An array with this many elements, which follow.
     pub fn array(&mut self, len: usize) {
-        self.line('*', len);
+        self.write_line('*', len);
     }
 
     /// A map with this many keys, which follow, each with its value.
     pub fn map(&mut self, len: usize) {
-        if self.resp3() { self.line('%', len) } else { self.line('*', 2 * len) }
+        if self.is_resp3() { self.write_line('%', len) } else { self.write_line('*', 2 * len) }
     }
 
     /// A set with this many elements, which follow.
     pub fn set(&mut self, len: usize) {
-        self.line(if self.resp3() { '~' } else { '*' }, len);
+        self.write_line(if self.is_resp3() { '~' } else { '*' }, len);
     }
 
     /// A push message with this many elements, which follow.
     pub fn push(&mut self, len: usize) {
-        self.line(if self.resp3() { '>' } else { '*' }, len);
+        self.write_line(if self.is_resp3() { '>' } else { '*' }, len);
     }
 
     /// A text of several lines.
     pub fn verbatim(&mut self, text: &str) {
-        if self.resp3() {
-            self.line('=', text.len() + 4);
+        if self.is_resp3() {
+            self.write_line('=', text.len() + 4);
             self.out.extend_from_slice(b"txt:");
             self.out.extend_from_slice(text.as_bytes());
             self.out.extend_from_slice(b"\r\n");
@@ -121,11 +121,11 @@ impl Answer<'_> {
     }
 
     /// Whether the client uses RESP3.
-    pub fn resp3(&self) -> bool {
-        self.protocol == Protocol::Resp3
+    pub fn is_resp3(&self) -> bool {
+        self.protocol == RespVersion::Resp3
     }
 
-    fn line(&mut self, kind: char, text: impl std::fmt::Display) {
+    fn write_line(&mut self, kind: char, text: impl std::fmt::Display) {
         let start = self.out.len();
         // Writing to a Vec cannot fail.
         let _ = write!(self.out, "{kind}{text}");
@@ -141,23 +141,23 @@ impl Answer<'_> {
 mod tests {
     use super::*;
 
-    fn written(protocol: Protocol, write: impl Fn(&mut Answer<'_>)) -> String {
+    fn encode_replies(protocol: RespVersion, write: impl Fn(&mut ReplyWriter<'_>)) -> String {
         let mut out = Vec::new();
-        write(&mut Answer { out: &mut out, protocol });
+        write(&mut ReplyWriter { out: &mut out, protocol });
         String::from_utf8(out).expect("text")
     }
 
     #[test]
     fn a_request_fits_into_its_buffer() {
-        let words = [&b"SCRIPT"[..], b"LOAD", b"return\r\n1"];
-        let written = request(&words);
+        let args = [&b"SCRIPT"[..], b"LOAD", b"return\r\n1"];
+        let written = encode_request(&args);
         assert_eq!(&written[..], b"*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n$9\r\nreturn\r\n1\r\n");
-        assert!(written.len() <= request_max(words.into_iter()));
+        assert!(written.len() <= max_request_len(args.into_iter()));
     }
 
     #[test]
     fn both_protocols_are_written() {
-        let all = |reply: &mut Answer<'_>| {
+        let write_all = |reply: &mut ReplyWriter<'_>| {
             reply.simple("OK");
             reply.error("ERR one\r\n+OK");
             reply.integer(-3);
@@ -172,11 +172,11 @@ mod tests {
         };
         let start = "+OK\r\n-ERR one  +OK\r\n:-3\r\n$3\r\na\r\n\r\n";
         assert_eq!(
-            written(Protocol::Resp2, all),
+            encode_replies(RespVersion::Resp2, write_all),
             format!("{start}$-1\r\n*-1\r\n*1\r\n*4\r\n*3\r\n*4\r\n$1\r\nb\r\n")
         );
         assert_eq!(
-            written(Protocol::Resp3, all),
+            encode_replies(RespVersion::Resp3, write_all),
             format!("{start}_\r\n_\r\n*1\r\n%2\r\n~3\r\n>4\r\n=5\r\ntxt:b\r\n")
         );
     }

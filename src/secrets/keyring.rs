@@ -7,29 +7,29 @@ use std::time::{Duration, Instant};
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
 
-use crate::reading::{READ_EVERY, keep_reading};
+use crate::reading::{RELOAD_INTERVAL, reload_periodically};
 use crate::{SecretSource, Secrets, SecretsError};
 
 /// What a secret allows.
 #[derive(Clone, Copy, Debug)]
-pub enum Allows {
+pub enum SecretKind {
     /// `--secret-file`: to be a node, and to change the hive.
-    Everything,
+    Hive,
     /// `--client-secret-file`: a proxy beside an application reads routes.
-    Routes,
+    Client,
     /// `--view-secret-file`: people look at everything, and change nothing.
     View,
 }
 
 /// The secrets of one kind that are in force. Clones see every change.
 #[derive(Clone, Debug)]
-pub struct Keyring(watch::Receiver<InForce>);
+pub struct Keyring(watch::Receiver<KeyringState>);
 
 #[derive(Clone, Debug, Default)]
-struct InForce {
+struct KeyringState {
     secrets: Arc<Secrets>,
     /// Why the current content of the file is not used.
-    fault: Option<SecretsError>,
+    error: Option<SecretsError>,
     /// When the file was last read successfully; `None` without a file.
     read_at: Option<Instant>,
 }
@@ -44,26 +44,30 @@ impl Default for Keyring {
 impl Keyring {
     /// Secrets that never change.
     pub fn fixed(secrets: Secrets) -> Keyring {
-        let in_force = InForce { secrets: secrets.into(), ..InForce::default() };
-        Keyring(watch::channel(in_force).1)
+        let state = KeyringState { secrets: secrets.into(), ..KeyringState::default() };
+        Keyring(watch::channel(state).1)
     }
 
     /// The secrets of the start, and later the ones in the file. Requires a tokio runtime. Reading
     /// stops when the last clone is dropped.
-    pub fn start(source: SecretSource, allows: Allows) -> Keyring {
-        Keyring::reading(source, allows, READ_EVERY)
+    pub fn start(source: SecretSource, kind: SecretKind) -> Keyring {
+        Keyring::start_with_interval(source, kind, RELOAD_INTERVAL)
     }
 
     /// Like [`Keyring::start`], with this interval between two reads.
-    pub fn reading(source: SecretSource, allows: Allows, every: Duration) -> Keyring {
+    pub fn start_with_interval(
+        source: SecretSource,
+        kind: SecretKind,
+        interval: Duration,
+    ) -> Keyring {
         let read_at = source.file.as_ref().map(|_| Instant::now());
-        let in_force = InForce { secrets: source.secrets, fault: None, read_at };
-        let (sender, receiver) = watch::channel(in_force);
+        let state = KeyringState { secrets: source.secrets, error: None, read_at };
+        let (sender, receiver) = watch::channel(state);
         if let Some(file) = source.file {
             let path = file.clone();
             let read = move || Secrets::read(&path);
-            let take = move |in_force: &mut InForce, read| in_force.take(allows, &file, read);
-            tokio::spawn(keep_reading(every, sender, read, take));
+            let apply = move |state: &mut KeyringState, read| state.apply_reload(kind, &file, read);
+            tokio::spawn(reload_periodically(interval, sender, read, apply));
         }
         Keyring(receiver)
     }
@@ -75,7 +79,7 @@ impl Keyring {
 
     /// Why the current content of `--secret-file` is not in force.
     pub fn problem(&self) -> Option<Problem> {
-        self.0.borrow().fault.as_ref().map(problem)
+        self.0.borrow().error.as_ref().map(secret_file_problem)
     }
 
     /// Time since the file was last read successfully; `None` without a file.
@@ -91,49 +95,54 @@ impl Keyring {
     }
 }
 
-fn problem(fault: &SecretsError) -> Problem {
-    Problem::new(Code::SecretFile, &[fault])
+fn secret_file_problem(error: &SecretsError) -> Problem {
+    Problem::new(Code::SecretFile, &[error])
 }
 
-impl InForce {
+impl KeyringState {
     /// Applies the result of a read. Returns whether anything changed. If the file cannot be used,
     /// the previous secrets stay in force.
-    fn take(&mut self, allows: Allows, file: &Path, read: Result<Secrets, SecretsError>) -> bool {
-        match read {
+    fn apply_reload(
+        &mut self,
+        kind: SecretKind,
+        file: &Path,
+        result: Result<Secrets, SecretsError>,
+    ) -> bool {
+        match result {
             Ok(secrets) => {
                 self.read_at = Some(Instant::now());
-                let cured = self.fault.take().is_some();
+                let recovered = self.error.take().is_some();
                 let changed = secrets != *self.secrets;
                 if changed {
-                    log_change(allows, file, secrets.all().len());
+                    log_secrets_changed(kind, file, secrets.all().len());
                     self.secrets = secrets.into();
                 }
-                changed || cured
+                changed || recovered
             }
-            Err(fault) => {
-                let news = self.fault.as_ref() != Some(&fault);
-                if news {
-                    log_fault(allows, &fault);
+            Err(error) => {
+                let is_new = self.error.as_ref() != Some(&error);
+                if is_new {
+                    log_reload_error(kind, &error);
                 }
-                self.fault = Some(fault);
-                news
+                self.error = Some(error);
+                is_new
             }
         }
     }
 }
 
-fn log_change(allows: Allows, file: &Path, count: usize) {
+fn log_secrets_changed(kind: SecretKind, file: &Path, count: usize) {
     let file = file.display();
-    match allows {
-        Allows::Everything => tracing::info!(
+    match kind {
+        SecretKind::Hive => tracing::info!(
             event = "secrets_changed", %file, count, "using the new content of --secret-file"
         ),
-        Allows::Routes => tracing::info!(
+        SecretKind::Client => tracing::info!(
             event = "client_secrets_changed",
             count,
             "using the new content of --client-secret-file"
         ),
-        Allows::View => tracing::info!(
+        SecretKind::View => tracing::info!(
             event = "view_secrets_changed",
             count,
             "using the new content of --view-secret-file"
@@ -141,22 +150,22 @@ fn log_change(allows: Allows, file: &Path, count: usize) {
     }
 }
 
-fn log_fault(allows: Allows, fault: &SecretsError) {
-    let what = fault.to_string();
-    match allows {
-        Allows::Everything => tracing::warn!(
+fn log_reload_error(kind: SecretKind, error: &SecretsError) {
+    let message = error.to_string();
+    match kind {
+        SecretKind::Hive => tracing::warn!(
             event = "secrets_unusable",
-            what = &*problem(fault),
+            what = &*secret_file_problem(error),
             "cannot use the new content of --secret-file"
         ),
-        Allows::Routes => tracing::warn!(
+        SecretKind::Client => tracing::warn!(
             event = "client_secrets_unusable",
-            what,
+            what = message,
             "cannot use the new content of --client-secret-file"
         ),
-        Allows::View => tracing::warn!(
+        SecretKind::View => tracing::warn!(
             event = "view_secrets_unusable",
-            what,
+            what = message,
             "cannot use the new content of --view-secret-file"
         ),
     }
@@ -203,7 +212,7 @@ mod tests {
         fn keyring(&self) -> Keyring {
             let secrets = Arc::new(Secrets::read(&self.file()).expect("secrets"));
             let source = SecretSource { secrets, file: Some(self.file()) };
-            Keyring::reading(source, Allows::Everything, Duration::from_millis(5))
+            Keyring::start_with_interval(source, SecretKind::Hive, Duration::from_millis(5))
         }
     }
 
@@ -214,7 +223,7 @@ mod tests {
         }
     }
 
-    async fn change(keyring: &mut Keyring) {
+    async fn wait_for_change(keyring: &mut Keyring) {
         timeout(Duration::from_secs(10), keyring.changed()).await.expect("a change");
     }
 
@@ -224,46 +233,46 @@ mod tests {
         let mut keyring = mount.keyring();
         assert!(keyring.secrets().accepts(OLD));
         mount.swap("2", &format!("{OLD}\n{NEW}\n"));
-        change(&mut keyring).await;
+        wait_for_change(&mut keyring).await;
         assert!(keyring.secrets().accepts(OLD) && keyring.secrets().accepts(NEW));
         mount.swap("3", NEW);
-        change(&mut keyring).await;
+        wait_for_change(&mut keyring).await;
         assert!(!keyring.secrets().accepts(OLD) && keyring.secrets().accepts(NEW));
     }
 
     #[tokio::test]
-    async fn a_broken_file_changes_nothing_and_is_told_until_it_is_mended() {
+    async fn a_broken_file_changes_nothing_and_is_reported_until_it_is_fixed() {
         let mount = Mount::new("broken");
         let mut keyring = mount.keyring();
         mount.swap("2", "short");
-        change(&mut keyring).await;
+        wait_for_change(&mut keyring).await;
         assert!(keyring.secrets().accepts(OLD));
         let problem = keyring.problem().expect("a problem");
         let broken_for = keyring.read_age();
         assert!(broken_for.is_some());
         assert!(problem.contains("hive-secret: the secret in line 1 is shorter"), "{problem}");
         std::fs::remove_file(mount.0.join("..data")).expect("the link");
-        change(&mut keyring).await;
+        wait_for_change(&mut keyring).await;
         assert!(keyring.problem().expect("a problem").contains("cannot read"));
         mount.swap("3", OLD);
-        change(&mut keyring).await;
+        wait_for_change(&mut keyring).await;
         assert_eq!(keyring.problem(), None);
         assert!(keyring.secrets().accepts(OLD));
-        let read_again = async {
+        let reloaded = async {
             while keyring.read_age() >= broken_for {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(10), read_again).await.expect("it is read again");
+        timeout(Duration::from_secs(10), reloaded).await.expect("it is read again");
     }
 
     #[tokio::test]
-    async fn a_problem_is_told_once() {
-        let mut in_force = InForce::default();
+    async fn a_problem_is_reported_once() {
+        let mut state = KeyringState::default();
         let file = Path::new("/etc/hive/secret");
-        let mut told = |error| in_force.take(Allows::View, file, Err(error));
-        assert!(told(SecretsError::Empty));
-        assert!(!told(SecretsError::Empty));
-        assert!(told(SecretsError::TooMany));
+        let mut is_reported = |error| state.apply_reload(SecretKind::View, file, Err(error));
+        assert!(is_reported(SecretsError::Empty));
+        assert!(!is_reported(SecretsError::Empty));
+        assert!(is_reported(SecretsError::TooMany));
     }
 }

@@ -18,24 +18,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blake2::{Blake2s256, Digest};
-pub use keyring::{Allows, Keyring};
+pub use keyring::{Keyring, SecretKind};
 use secrecy::SecretString;
 use subtle::ConstantTimeEq;
-use text::Text;
+use text::DecodedText;
 use zeroize::Zeroizing;
 
 /// Minimum length of a secret, in bytes.
-pub const MIN_BYTES: usize = 16;
+pub const MIN_SECRET_BYTES: usize = 16;
 /// Maximum length of a secret, in bytes.
-pub const MAX_BYTES: usize = 1024;
+pub const MAX_SECRET_BYTES: usize = 1024;
 /// Maximum number of secrets.
 pub const MAX_SECRETS: usize = 8;
 /// Maximum size of a secret file.
 pub const MAX_FILE_BYTES: usize = 16 * 1024;
 
 /// Hashed before the secret, so that keys for different purposes are independent.
-const PEER_KEY: &[u8] = b"redis-hive peer key 1\0";
-const BEARER: &[u8] = b"redis-hive bearer 1\0";
+const PEER_KEY_CONTEXT: &[u8] = b"redis-hive peer key 1\0";
+const BEARER_CONTEXT: &[u8] = b"redis-hive bearer 1\0";
 
 /// Why a text or file contains no usable secrets. The error never contains a part of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,11 +74,11 @@ pub enum SecretsError {
     /// There are more than [`MAX_SECRETS`].
     #[error("more than {MAX_SECRETS} secrets")]
     TooMany,
-    /// A secret has fewer than [`MIN_BYTES`] bytes.
-    #[error("the secret in line {0} is shorter than {MIN_BYTES} characters")]
+    /// A secret has fewer than [`MIN_SECRET_BYTES`] bytes.
+    #[error("the secret in line {0} is shorter than {MIN_SECRET_BYTES} characters")]
     TooShort(usize),
-    /// A secret has more than [`MAX_BYTES`] bytes.
-    #[error("the secret in line {0} is longer than {MAX_BYTES} characters")]
+    /// A secret has more than [`MAX_SECRET_BYTES`] bytes.
+    #[error("the secret in line {0} is longer than {MAX_SECRET_BYTES} characters")]
     TooLong(usize),
     /// A secret contains a space, a control character, or a character that is not ASCII.
     #[error("the secret in line {0} has a character that is not visible ASCII")]
@@ -90,27 +90,27 @@ pub enum SecretsError {
 ///
 /// # Errors
 /// [`SecretsError::NoText`]: an unreadable value must not count as missing.
-pub fn variable(name: &'static str) -> Option<Result<SecretString, SecretsError>> {
+pub fn secret_from_env(name: &'static str) -> Option<Result<SecretString, SecretsError>> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
     Some(value.into_string().map(SecretString::from).map_err(|_| SecretsError::NoText(name)))
 }
 
 /// One secret. It is wiped when its last clone is dropped, and never printed.
 #[derive(Clone)]
-pub struct Secret(Arc<Keys>);
+pub struct Secret(Arc<SecretKeys>);
 
-struct Keys {
+struct SecretKeys {
     text: SecretString,
     peer_key: Zeroizing<[u8; 32]>,
-    bearer: Zeroizing<[u8; 32]>,
+    bearer_hash: Zeroizing<[u8; 32]>,
 }
 
 impl Secret {
     fn new(text: &str) -> Secret {
-        Secret(Arc::new(Keys {
+        Secret(Arc::new(SecretKeys {
             text: SecretString::from(text),
-            peer_key: derive(PEER_KEY, text),
-            bearer: derive(BEARER, text),
+            peer_key: derive_key(PEER_KEY_CONTEXT, text),
+            bearer_hash: derive_key(BEARER_CONTEXT, text),
         }))
     }
 
@@ -124,15 +124,15 @@ impl Secret {
         &self.0.peer_key
     }
 
-    fn is(&self, bearer: &[u8; 32]) -> subtle::Choice {
-        self.0.bearer.ct_eq(bearer)
+    fn matches_hash(&self, hash: &[u8; 32]) -> subtle::Choice {
+        self.0.bearer_hash.ct_eq(hash)
     }
 }
 
 /// Compares in constant time.
 impl PartialEq for Secret {
     fn eq(&self, other: &Secret) -> bool {
-        self.is(&other.0.bearer).into()
+        self.matches_hash(&other.0.bearer_hash).into()
     }
 }
 
@@ -161,20 +161,20 @@ impl Secrets {
     /// # Errors
     /// [`SecretsError`], which names the file.
     pub fn read(path: &Path) -> Result<Secrets, SecretsError> {
-        let bytes = reading::read_bytes(path, MAX_FILE_BYTES)?;
+        let bytes = reading::read_small_file(path, MAX_FILE_BYTES)?;
         Secrets::decode(&bytes)
-            .map_err(|why| SecretsError::In { path: path.to_owned(), why: Box::new(why) })
+            .map_err(|reason| SecretsError::In { path: path.to_owned(), why: Box::new(reason) })
     }
 
     fn decode(bytes: &[u8]) -> Result<Secrets, SecretsError> {
-        let text = Text::read(bytes)?;
+        let text = DecodedText::decode(bytes)?;
         let mut secrets: Vec<Secret> = Vec::new();
-        for (number, line) in text.lines() {
+        for (line_number, line) in text.numbered_lines() {
             let line = line.trim_matches([' ', '\t', '\r']);
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            judge(number, line)?;
+            validate_secret(line_number, line)?;
             let secret = Secret::new(line);
             if secrets.contains(&secret) {
                 continue;
@@ -205,12 +205,12 @@ impl Secrets {
     /// Whether this is one of the secrets; always false if there are none. The duration depends
     /// only on the length of `bearer` and the number of secrets, not on their content.
     pub fn accepts(&self, bearer: &str) -> bool {
-        if bearer.len() > MAX_BYTES {
+        if bearer.len() > MAX_SECRET_BYTES {
             return false;
         }
-        let given = derive(BEARER, bearer);
-        let found = self.0.iter().map(|secret| secret.is(&given));
-        found.fold(subtle::Choice::from(0), |any, this| any | this).into()
+        let hash = derive_key(BEARER_CONTEXT, bearer);
+        let matches = self.0.iter().map(|secret| secret.matches_hash(&hash));
+        matches.fold(subtle::Choice::from(0), |any, matched| any | matched).into()
     }
 }
 
@@ -223,18 +223,18 @@ pub struct SecretSource {
     pub file: Option<PathBuf>,
 }
 
-fn judge(number: usize, line: &str) -> Result<(), SecretsError> {
+fn validate_secret(line_number: usize, line: &str) -> Result<(), SecretsError> {
     if !line.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(SecretsError::BadCharacter(number));
+        return Err(SecretsError::BadCharacter(line_number));
     }
     match line.len() {
-        ..MIN_BYTES => Err(SecretsError::TooShort(number)),
-        MIN_BYTES..=MAX_BYTES => Ok(()),
-        _ => Err(SecretsError::TooLong(number)),
+        ..MIN_SECRET_BYTES => Err(SecretsError::TooShort(line_number)),
+        MIN_SECRET_BYTES..=MAX_SECRET_BYTES => Ok(()),
+        _ => Err(SecretsError::TooLong(line_number)),
     }
 }
 
-fn derive(purpose: &[u8], text: &str) -> Zeroizing<[u8; 32]> {
+fn derive_key(purpose: &[u8], text: &str) -> Zeroizing<[u8; 32]> {
     let mut hash = Blake2s256::new();
     hash.update(purpose);
     hash.update(text.as_bytes());
@@ -266,33 +266,33 @@ mod tests {
     #[test]
     fn what_windows_saves_is_the_same_secret() {
         let text = format!("\u{feff}{ONE}\r\n{TWO}\r\n");
-        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [text.into_bytes(), wide, format!("{ONE}\r{TWO}").into_bytes()] {
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into_bytes(), utf16, format!("{ONE}\r{TWO}").into_bytes()] {
             assert_eq!(texts(&Secrets::decode(&bytes).expect("secrets")), [ONE, TWO]);
         }
     }
 
     #[test]
-    fn what_is_no_secret_is_told_by_its_line_and_never_shown() {
+    fn an_invalid_secret_is_reported_by_line_and_never_printed() {
         let x = |count: usize| "x".repeat(count);
         let many: Vec<String> = (0..=MAX_SECRETS).map(|n| format!("{ONE}{n}")).collect();
         let cases = [
             (String::new(), SecretsError::Empty),
             ("\n# nothing\n \n".into(), SecretsError::Empty),
-            (format!("{ONE}\n{}", x(MIN_BYTES - 1)), SecretsError::TooShort(2)),
-            (x(MAX_BYTES + 1), SecretsError::TooLong(1)),
+            (format!("{ONE}\n{}", x(MIN_SECRET_BYTES - 1)), SecretsError::TooShort(2)),
+            (x(MAX_SECRET_BYTES + 1), SecretsError::TooLong(1)),
             ("a secret of several words".into(), SecretsError::BadCharacter(1)),
             (format!("{ONE}\u{200b}"), SecretsError::BadCharacter(1)),
             (format!("{ONE}\n\n{TWO}\0"), SecretsError::BadCharacter(3)),
             (many.join("\n"), SecretsError::TooMany),
         ];
-        for (text, wanted) in cases {
+        for (text, expected) in cases {
             let error = Secrets::parse(&text).expect_err("no secrets");
-            assert_eq!(error, wanted);
+            assert_eq!(error, expected);
             assert!(!error.to_string().contains("secret-of-this-test"), "{error}");
         }
-        for fits in [MIN_BYTES, MAX_BYTES] {
-            assert!(Secrets::parse(&x(fits)).is_ok());
+        for len in [MIN_SECRET_BYTES, MAX_SECRET_BYTES] {
+            assert!(Secrets::parse(&x(len)).is_ok());
         }
     }
 
@@ -310,16 +310,16 @@ mod tests {
     #[test]
     fn nothing_of_a_secret_is_printed() {
         let secrets = Secrets::parse(&format!("{ONE}\n{TWO}")).expect("secrets");
-        let shown = format!("{secrets:?} {:#?}", secrets.first());
-        assert!(!shown.contains("secret-of"), "{shown}");
+        let debug = format!("{secrets:?} {:#?}", secrets.first());
+        assert!(!debug.contains("secret-of"), "{debug}");
         let key = format!("{:?}", secrets.first().expect("one").peer_key());
-        assert!(!shown.contains(&key[1..20]), "{shown}");
+        assert!(!debug.contains(&key[1..20]), "{debug}");
     }
 
     #[test]
     fn the_keys_of_two_purposes_differ() {
         let secret = Secret::new(ONE);
-        assert_ne!(*secret.0.peer_key, *secret.0.bearer);
+        assert_ne!(*secret.0.peer_key, *secret.0.bearer_hash);
         assert_ne!(secret.peer_key(), Secret::new(TWO).peer_key());
     }
 
@@ -332,14 +332,14 @@ mod tests {
         let file = dir.join(format!("redis-hive-secret-{}", std::process::id()));
         std::fs::write(&file, vec![b'#'; MAX_FILE_BYTES + 1]).expect("a file");
         assert_eq!(Secrets::read(&file), Err(SecretsError::FileTooLong(MAX_FILE_BYTES)));
-        for (bytes, wanted) in [
+        for (bytes, expected) in [
             (vec![b'#'; MAX_FILE_BYTES], "there is no secret in it"),
             (b"#\n\xff\xff".to_vec(), "line 2 is no text: save it as UTF-8"),
             (b"#\nshort".to_vec(), "the secret in line 2 is shorter than 16 characters"),
         ] {
             std::fs::write(&file, bytes).expect("a file");
             let error = Secrets::read(&file).expect_err("no secret").to_string();
-            assert_eq!(error, format!("{}: {wanted}", file.display()));
+            assert_eq!(error, format!("{}: {expected}", file.display()));
         }
         std::fs::remove_file(&file).expect("the file");
     }

@@ -10,25 +10,25 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 /// The byte-order mark, which shows the encoding of a text.
-pub const MARK: char = '\u{feff}';
+pub const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// The encoding of the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
+pub enum TextEncoding {
     /// UTF-8
-    Plain,
+    Utf8,
     /// UTF-8 with a byte-order mark.
-    Marked,
+    Utf8WithBom,
     /// UTF-16, in either byte order.
     Utf16,
 }
 
 /// The decoded text. It is wiped when dropped.
-pub struct Text {
+pub struct DecodedText {
     /// The text without a byte-order mark.
     pub content: Zeroizing<String>,
     /// Its original encoding.
-    pub encoding: Encoding,
+    pub encoding: TextEncoding,
 }
 
 /// The first line, counted from 1, that is not text.
@@ -36,33 +36,33 @@ pub struct Text {
 #[error("line {0} is no text: save it as UTF-8")]
 pub struct NoText(pub usize);
 
-impl Text {
+impl DecodedText {
     /// Decodes a text.
     ///
     /// # Errors
     /// [`NoText`] if it is neither UTF-8 nor UTF-16.
-    pub fn read(bytes: &[u8]) -> Result<Text, NoText> {
-        let big = |pair: [u8; 2]| u16::from_be_bytes(pair);
-        let little = |pair: [u8; 2]| u16::from_le_bytes(pair);
+    pub fn decode(bytes: &[u8]) -> Result<DecodedText, NoText> {
+        let big_endian = |pair: [u8; 2]| u16::from_be_bytes(pair);
+        let little_endian = |pair: [u8; 2]| u16::from_le_bytes(pair);
         match bytes {
-            [0xff, 0xfe, rest @ ..] => wide(rest, little),
-            [0xfe, 0xff, rest @ ..] => wide(rest, big),
+            [0xff, 0xfe, rest @ ..] => decode_utf16(rest, little_endian),
+            [0xfe, 0xff, rest @ ..] => decode_utf16(rest, big_endian),
             // No text starts with a NUL character or has one as its second character.
-            [first, 0, ..] if *first != 0 => wide(bytes, little),
-            [0, second, ..] if *second != 0 => wide(bytes, big),
-            _ => narrow(bytes),
+            [first, 0, ..] if *first != 0 => decode_utf16(bytes, little_endian),
+            [0, second, ..] if *second != 0 => decode_utf16(bytes, big_endian),
+            _ => decode_utf8(bytes),
         }
     }
 
     /// The lines with their numbers, without line ends.
-    pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        lines(&self.content)
+    pub fn numbered_lines(&self) -> impl Iterator<Item = (usize, &str)> {
+        numbered_lines(&self.content)
     }
 }
 
 /// The lines of a text with their numbers from 1, without line ends: LF or CRLF, or CR if there is
 /// no LF.
-pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines: Vec<&str> = match text.contains('\n') {
         true => text.lines().collect(),
         false => text.split_terminator('\r').collect(),
@@ -70,63 +70,63 @@ pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(lines)
 }
 
-fn narrow(bytes: &[u8]) -> Result<Text, NoText> {
+fn decode_utf8(bytes: &[u8]) -> Result<DecodedText, NoText> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
         let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-        NoText(line_after(std::str::from_utf8(before).unwrap_or_default()))
+        NoText(last_line_number(std::str::from_utf8(before).unwrap_or_default()))
     })?;
-    let (content, encoding) = match text.strip_prefix(MARK) {
-        Some(content) => (content, Encoding::Marked),
-        None => (text, Encoding::Plain),
+    let (content, encoding) = match text.strip_prefix(BYTE_ORDER_MARK) {
+        Some(content) => (content, TextEncoding::Utf8WithBom),
+        None => (text, TextEncoding::Utf8),
     };
-    Ok(Text { content: Zeroizing::new(content.to_owned()), encoding })
+    Ok(DecodedText { content: Zeroizing::new(content.to_owned()), encoding })
 }
 
 /// The number of the line in which this text ends.
-fn line_after(text: &str) -> usize {
-    lines(text).count() + usize::from(text.is_empty() || text.ends_with(['\n', '\r']))
+fn last_line_number(text: &str) -> usize {
+    numbered_lines(text).count() + usize::from(text.is_empty() || text.ends_with(['\n', '\r']))
 }
 
-fn wide(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<Text, NoText> {
+fn decode_utf16(bytes: &[u8], to_unit: impl Fn([u8; 2]) -> u16) -> Result<DecodedText, NoText> {
     // Two bytes of UTF-16 become at most four bytes of UTF-8. So the buffer does not grow and
     // leaves no copies in memory.
     let mut content = Zeroizing::new(String::with_capacity(bytes.len() * 2));
     let pairs = bytes.chunks_exact(2);
-    let whole = pairs.remainder().is_empty();
-    let units = pairs.map(|pair| unit([pair[0], pair[1]]));
+    let is_complete = pairs.remainder().is_empty();
+    let units = pairs.map(|pair| to_unit([pair[0], pair[1]]));
     for character in char::decode_utf16(units) {
         match character {
             Ok(character) => content.push(character),
-            Err(_) => return Err(NoText(line_after(&content))),
+            Err(_) => return Err(NoText(last_line_number(&content))),
         }
     }
-    if !whole {
-        return Err(NoText(line_after(&content)));
+    if !is_complete {
+        return Err(NoText(last_line_number(&content)));
     }
-    Ok(Text { content, encoding: Encoding::Utf16 })
+    Ok(DecodedText { content, encoding: TextEncoding::Utf16 })
 }
 
 /// The source of a text, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum TextSource {
     /// A file.
     File(PathBuf),
     /// An environment variable.
     Variable(&'static str),
 }
 
-impl Place {
+impl TextSource {
     /// The file at this path.
-    pub fn file(path: &Path) -> Place {
-        Place::File(path.to_owned())
+    pub fn file(path: &Path) -> TextSource {
+        TextSource::File(path.to_owned())
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for TextSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::File(path) => path.display().fmt(f),
-            Place::Variable(name) => f.write_str(name),
+            TextSource::File(path) => path.display().fmt(f),
+            TextSource::Variable(name) => f.write_str(name),
         }
     }
 }
@@ -140,31 +140,31 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_save_a_text_is_read_alike() {
+    fn every_encoding_decodes_to_the_same_lines() {
         let text = "first\nzweite Zeile é 🐝\n\nlast";
-        let marked = format!("{MARK}{text}");
+        let with_bom = format!("{BYTE_ORDER_MARK}{text}");
         let cases = [
-            (text.as_bytes().to_vec(), Encoding::Plain),
-            (text.replace('\n', "\r\n").into_bytes(), Encoding::Plain),
-            (text.replace('\n', "\r").into_bytes(), Encoding::Plain),
-            (format!("{text}\n").into_bytes(), Encoding::Plain),
-            (marked.clone().into_bytes(), Encoding::Marked),
-            (utf16(&marked, u16::to_le_bytes), Encoding::Utf16),
-            (utf16(&marked, u16::to_be_bytes), Encoding::Utf16),
-            (utf16(&text.replace('\n', "\r\n"), u16::to_le_bytes), Encoding::Utf16),
-            (utf16(text, u16::to_be_bytes), Encoding::Utf16),
+            (text.as_bytes().to_vec(), TextEncoding::Utf8),
+            (text.replace('\n', "\r\n").into_bytes(), TextEncoding::Utf8),
+            (text.replace('\n', "\r").into_bytes(), TextEncoding::Utf8),
+            (format!("{text}\n").into_bytes(), TextEncoding::Utf8),
+            (with_bom.clone().into_bytes(), TextEncoding::Utf8WithBom),
+            (utf16(&with_bom, u16::to_le_bytes), TextEncoding::Utf16),
+            (utf16(&with_bom, u16::to_be_bytes), TextEncoding::Utf16),
+            (utf16(&text.replace('\n', "\r\n"), u16::to_le_bytes), TextEncoding::Utf16),
+            (utf16(text, u16::to_be_bytes), TextEncoding::Utf16),
         ];
         for (bytes, encoding) in cases {
-            let read = Text::read(&bytes).expect("text");
-            let lines: Vec<_> = read.lines().collect();
+            let decoded = DecodedText::decode(&bytes).expect("text");
+            let lines: Vec<_> = decoded.numbered_lines().collect();
             assert_eq!(lines, [(1, "first"), (2, "zweite Zeile é 🐝"), (3, ""), (4, "last")]);
-            assert_eq!(read.encoding, encoding);
+            assert_eq!(decoded.encoding, encoding);
         }
-        assert_eq!(Text::read(b"").expect("nothing").lines().count(), 0);
+        assert_eq!(DecodedText::decode(b"").expect("nothing").numbered_lines().count(), 0);
     }
 
     #[test]
-    fn what_is_no_text_is_told_by_its_line() {
+    fn invalid_text_is_reported_by_line() {
         for (bytes, line) in [
             (&b"\xff\xff"[..], 1),
             (b"a\xe9b", 1),
@@ -173,7 +173,7 @@ mod tests {
             (b"\xff\xfea\0\n\0b", 2),
             (b"\xff\xfe\x00\xd8", 1),
         ] {
-            assert_eq!(Text::read(bytes).err(), Some(NoText(line)), "{bytes:?}");
+            assert_eq!(DecodedText::decode(bytes).err(), Some(NoText(line)), "{bytes:?}");
         }
     }
 }

@@ -1,75 +1,84 @@
 //! `SENTINEL` and its subcommands.
 
-use hive_resp::Answer;
+use hive_resp::ReplyWriter;
 
-use crate::commands::Command;
+use crate::commands::SentinelCommand;
 use crate::fields;
-use crate::fields::Fields;
-use crate::session::Session;
-use crate::topology::Master;
+use crate::fields::InstanceFields;
+use crate::session::SentinelSession;
+use crate::topology::TopologyMaster;
 
 const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 
 /// `SENTINEL ...`
-pub(super) fn sentinel(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
-    session.answer_sub("sentinel", ASKS, args, reply);
+pub(super) fn handle_sentinel(
+    session: &mut SentinelSession,
+    args: &[Vec<u8>],
+    reply: &mut ReplyWriter<'_>,
+) {
+    session.handle_subcommand("sentinel", SENTINEL_SUBCOMMANDS, args, reply);
 }
 
 /// The most frequent ones come first.
-const ASKS: &[Command] = &[
-    Command::new("get-master-addr-by-name", 3, address),
-    Command::new("masters", 2, masters),
-    Command::new("master", 3, master),
-    Command::new("replicas", 3, replicas),
-    Command::new("slaves", 3, replicas),
-    Command::new("sentinels", 3, nodes),
-    Command::new("ckquorum", 3, quorum),
-    Command::new("myid", 2, |s, _, r| r.bulk(&s.site.settings.id)),
-    Command::new("pending-scripts", 2, |_, _, r| r.array(0)),
-    Command::new("info-cache", -3, |_, _, r| r.array(0)),
-    Command::new("help", 2, help),
-    Command::new("failover", -2, |_, _, r| refuse(r, "use `redis-hive switchover [--to IP]`")),
-    Command::new("set", -2, |_, _, r| refuse(r, FLAGS)),
-    Command::new("config", -2, |_, _, r| refuse(r, FLAGS)),
-    Command::new("monitor", -2, |_, _, r| refuse(r, ONE_MASTER)),
-    Command::new("remove", -2, |_, _, r| refuse(r, ONE_MASTER)),
-    Command::new("reset", -2, |_, _, r| {
-        refuse(
+const SENTINEL_SUBCOMMANDS: &[SentinelCommand] = &[
+    SentinelCommand::new("get-master-addr-by-name", 3, handle_get_master_addr),
+    SentinelCommand::new("masters", 2, handle_masters),
+    SentinelCommand::new("master", 3, handle_master),
+    SentinelCommand::new("replicas", 3, handle_replicas),
+    SentinelCommand::new("slaves", 3, handle_replicas),
+    SentinelCommand::new("sentinels", 3, handle_sentinels),
+    SentinelCommand::new("ckquorum", 3, handle_ckquorum),
+    SentinelCommand::new("myid", 2, |s, _, r| r.bulk(&s.shared.settings.id)),
+    SentinelCommand::new("pending-scripts", 2, |_, _, r| r.array(0)),
+    SentinelCommand::new("info-cache", -3, |_, _, r| r.array(0)),
+    SentinelCommand::new("help", 2, handle_help),
+    SentinelCommand::new("failover", -2, |_, _, r| {
+        reply_unsupported(r, "use `redis-hive switchover [--to IP]`")
+    }),
+    SentinelCommand::new("set", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+    SentinelCommand::new("config", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
+    SentinelCommand::new("monitor", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
+    SentinelCommand::new("remove", -2, |_, _, r| reply_unsupported(r, ONE_MASTER_HINT)),
+    SentinelCommand::new("reset", -2, |_, _, r| {
+        reply_unsupported(
             r,
             "nodes that leave DNS are removed automatically; `redis-hive status` lists all nodes",
         );
     }),
-    Command::new("flushconfig", -2, |_, _, r| {
-        refuse(r, "redis-hive stores no configuration on disk")
+    SentinelCommand::new("flushconfig", -2, |_, _, r| {
+        reply_unsupported(r, "redis-hive stores no configuration on disk")
     }),
-    Command::new("simulate-failure", -2, |_, _, r| {
-        refuse(r, "use `redis-hive dev` to test failures");
+    SentinelCommand::new("simulate-failure", -2, |_, _, r| {
+        reply_unsupported(r, "use `redis-hive dev` to test failures");
     }),
-    Command::new("is-master-down-by-addr", -2, |_, _, r| {
-        refuse(r, "nodes vote in their own protocol; see SENTINEL MASTERS");
+    SentinelCommand::new("is-master-down-by-addr", -2, |_, _, r| {
+        reply_unsupported(r, "nodes vote in their own protocol; see SENTINEL MASTERS");
     }),
-    Command::new("debug", -2, |_, _, r| refuse(r, FLAGS)),
+    SentinelCommand::new("debug", -2, |_, _, r| reply_unsupported(r, USE_FLAGS_HINT)),
 ];
 
-const FLAGS: &str = "settings are flags of `redis-hive run`; `redis-hive check` tests them";
-const ONE_MASTER: &str =
+const USE_FLAGS_HINT: &str =
+    "settings are flags of `redis-hive run`; `redis-hive check` tests them";
+const ONE_MASTER_HINT: &str =
     "a hive has one master, which it finds itself; --sentinel-name sets its name";
 
-fn refuse(reply: &mut Answer<'_>, instead: &str) {
-    reply.error(&format!(
-        "ERR redis-hive cannot be controlled through Sentinel commands: {instead}"
-    ));
+fn reply_unsupported(reply: &mut ReplyWriter<'_>, hint: &str) {
+    reply.error(&format!("ERR redis-hive cannot be controlled through Sentinel commands: {hint}"));
 }
 
-fn is_named(session: &Session, name: &[u8]) -> bool {
-    session.site.settings.name.as_bytes() == name
+fn is_master_name(session: &SentinelSession, name: &[u8]) -> bool {
+    session.shared.settings.name.as_bytes() == name
 }
 
 /// `GET-MASTER-ADDR-BY-NAME`
-fn address(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
+fn handle_get_master_addr(
+    session: &mut SentinelSession,
+    args: &[Vec<u8>],
+    reply: &mut ReplyWriter<'_>,
+) {
     let topology = session.topology();
-    match topology.reachable_master().filter(|_| is_named(session, &args[0])) {
-        Some(Master { node, .. }) => {
+    match topology.reachable_master().filter(|_| is_master_name(session, &args[0])) {
+        Some(TopologyMaster { instance: node, .. }) => {
             reply.array(2);
             reply.bulk(node.addr.ip().to_string());
             reply.bulk(node.addr.port().to_string());
@@ -78,74 +87,79 @@ fn address(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
     }
 }
 
-fn masters(session: &mut Session, _: &[Vec<u8>], reply: &mut Answer<'_>) {
+fn handle_masters(session: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     let topology = session.topology();
     reply.array(usize::from(topology.master.is_some()));
     if let Some(master) = &topology.master {
-        write(&fields::of_master(&session.site.settings, &topology, master), reply);
+        write_fields(&fields::master_fields(&session.shared.settings, &topology, master), reply);
     }
 }
 
-fn master(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
+fn handle_master(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
     let topology = session.topology();
-    match topology.master.as_ref().filter(|_| is_named(session, &args[0])) {
+    match topology.master.as_ref().filter(|_| is_master_name(session, &args[0])) {
         Some(master) => {
-            write(&fields::of_master(&session.site.settings, &topology, master), reply);
+            write_fields(
+                &fields::master_fields(&session.shared.settings, &topology, master),
+                reply,
+            );
         }
         None => reply.error(NO_SUCH_MASTER),
     }
 }
 
-fn replicas(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
-    if !is_named(session, &args[0]) {
+fn handle_replicas(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
         return reply.error(NO_SUCH_MASTER);
     }
     let topology = session.topology();
     reply.array(topology.replicas.len());
     for replica in &topology.replicas {
-        write(&fields::of_replica(&session.site.settings, &topology, replica), reply);
+        write_fields(&fields::replica_fields(&session.shared.settings, &topology, replica), reply);
     }
 }
 
 /// `SENTINELS`
-fn nodes(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
-    if !is_named(session, &args[0]) {
+fn handle_sentinels(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
         return reply.error(NO_SUCH_MASTER);
     }
     let topology = session.topology();
-    reply.array(topology.nodes.len());
-    for node in &topology.nodes {
-        write(&fields::of_node(&session.site.settings, node), reply);
+    reply.array(topology.sentinels.len());
+    for node in &topology.sentinels {
+        write_fields(&fields::sentinel_fields(&session.shared.settings, node), reply);
     }
 }
 
 /// `CKQUORUM`
-fn quorum(session: &mut Session, args: &[Vec<u8>], reply: &mut Answer<'_>) {
-    if !is_named(session, &args[0]) {
+fn handle_ckquorum(session: &mut SentinelSession, args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    if !is_master_name(session, &args[0]) {
         return reply.error(NO_SUCH_MASTER);
     }
-    let usable = session.topology().usable();
-    if usable >= session.site.settings.quorum as usize {
+    let reachable = session.topology().reachable_sentinels();
+    if reachable >= session.shared.settings.quorum as usize {
         reply.simple(&format!(
-            "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
+            "OK {reachable} usable Sentinels. Quorum and failover authorization can be reached"
         ));
     } else {
         reply.error(&format!(
-            "NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the \
+            "NOQUORUM {reachable} usable Sentinels. Not enough available Sentinels to reach the \
              specified quorum for this master"
         ));
     }
 }
 
-fn help(_: &mut Session, _: &[Vec<u8>], reply: &mut Answer<'_>) {
-    reply.array(ASKS.len() + 1);
+fn handle_help(_: &mut SentinelSession, _: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    reply.array(SENTINEL_SUBCOMMANDS.len() + 1);
     reply.simple(
         "SENTINEL <subcommand> of redis-hive; subcommands that would change something are refused:",
     );
-    ASKS.iter().for_each(|ask| reply.simple(&ask.name.to_uppercase()));
+    SENTINEL_SUBCOMMANDS
+        .iter()
+        .for_each(|subcommand| reply.simple(&subcommand.name.to_uppercase()));
 }
 
-fn write(fields: &Fields, reply: &mut Answer<'_>) {
+fn write_fields(fields: &InstanceFields, reply: &mut ReplyWriter<'_>) {
     reply.map(fields.len());
     for (name, value) in fields {
         reply.bulk(name);

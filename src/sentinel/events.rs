@@ -3,12 +3,12 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
-use crate::Settings;
-use crate::topology::{Master, Node, Topology};
+use crate::SentinelSettings;
+use crate::topology::{Topology, TopologyInstance, TopologyMaster};
 
 /// A message and its channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Event {
+pub(super) struct SentinelEvent {
     /// Such as `+switch-master`.
     pub channel: &'static str,
     /// The message in the format of Sentinel.
@@ -16,91 +16,99 @@ pub(super) struct Event {
 }
 
 /// All changes between two states, in the order in which Sentinel publishes them.
-pub(super) fn between(settings: &Settings, old: &Topology, new: &Topology) -> Vec<Event> {
+pub(super) fn topology_events(
+    settings: &SentinelSettings,
+    old: &Topology,
+    new: &Topology,
+) -> Vec<SentinelEvent> {
     let Some(master) = &new.master else { return Vec::new() };
-    let mut story = Story { name: &settings.name, master, events: Vec::new() };
-    let switched = story.master(old.master.as_ref(), settings.quorum, new.usable());
-    story.replicas(if switched { &[] } else { &old.replicas }, &new.replicas);
+    let mut diff = TopologyDiff { name: &settings.name, master, events: Vec::new() };
+    let switched =
+        diff.diff_master(old.master.as_ref(), settings.quorum, new.reachable_sentinels());
+    diff.diff_replicas(if switched { &[] } else { &old.replicas }, &new.replicas);
     // Nodes that were known before the first master have not been published yet.
-    story.nodes(if old.master.is_none() { &[] } else { &old.nodes }, &new.nodes);
-    story.events
+    diff.diff_sentinels(if old.master.is_none() { &[] } else { &old.sentinels }, &new.sentinels);
+    diff.events
 }
 
-struct Story<'a> {
+struct TopologyDiff<'a> {
     name: &'a str,
     /// The current master.
-    master: &'a Master,
-    events: Vec<Event>,
+    master: &'a TopologyMaster,
+    events: Vec<SentinelEvent>,
 }
 
-impl Story<'_> {
+impl TopologyDiff<'_> {
     /// Publishes changes of the master. Returns whether it is another one.
-    fn master(&mut self, old: Option<&Master>, quorum: u32, usable: usize) -> bool {
+    fn diff_master(&mut self, old: Option<&TopologyMaster>, quorum: u32, reachable: usize) -> bool {
         let new = self.master;
-        let at = place(new.node.addr);
+        let addr = format_addr(new.instance.addr);
         let Some(old) = old else {
-            self.tell("+monitor", format!("master {} {at} quorum {quorum}", self.name));
+            self.push("+monitor", format!("master {} {addr} quorum {quorum}", self.name));
             return true;
         };
-        if old.node.addr != new.node.addr {
-            let from = place(old.node.addr);
-            self.tell("+switch-master", format!("{} {from} {at}", self.name));
+        if old.instance.addr != new.instance.addr {
+            let old_addr = format_addr(old.instance.addr);
+            self.push("+switch-master", format!("{} {old_addr} {addr}", self.name));
             return true;
         }
-        if old.node.up != new.node.up {
-            let whole = format!("master {} {at}", self.name);
-            if new.node.up {
-                self.tell("-sdown", whole.clone());
-                self.tell("-odown", whole);
+        if old.instance.up != new.instance.up {
+            let instance = format!("master {} {addr}", self.name);
+            if new.instance.up {
+                self.push("-sdown", instance.clone());
+                self.push("-odown", instance);
             } else {
-                self.tell("+sdown", whole.clone());
-                self.tell("+odown", format!("{whole} #quorum {usable}/{quorum}"));
+                self.push("+sdown", instance.clone());
+                self.push("+odown", format!("{instance} #quorum {reachable}/{quorum}"));
             }
         }
         false
     }
 
-    fn replicas(&mut self, old: &[crate::Replica], new: &[crate::Replica]) {
+    fn diff_replicas(&mut self, old: &[crate::TopologyReplica], new: &[crate::TopologyReplica]) {
         for replica in new {
-            let then = old.iter().find(|then| then.node.addr == replica.node.addr);
-            let done = then.is_some_and(|then| !then.link_up) && replica.link_up;
+            let previous =
+                old.iter().find(|previous| previous.instance.addr == replica.instance.addr);
+            let reconfigured =
+                previous.is_some_and(|previous| !previous.link_up) && replica.link_up;
             let channels = [
-                then.is_none().then_some("+slave"),
-                down_or_up(then.map(|then| &then.node), &replica.node),
-                done.then_some("+slave-reconf-done"),
+                previous.is_none().then_some("+slave"),
+                sdown_channel(previous.map(|previous| &previous.instance), &replica.instance),
+                reconfigured.then_some("+slave-reconf-done"),
             ];
-            self.instance(channels, "slave", replica.node.addr, &replica.node);
+            self.push_instance(channels, "slave", replica.instance.addr, &replica.instance);
         }
     }
 
-    fn nodes(&mut self, old: &[Node], new: &[Node]) {
+    fn diff_sentinels(&mut self, old: &[TopologyInstance], new: &[TopologyInstance]) {
         for node in new {
-            let then = old.iter().find(|then| then.addr == node.addr);
-            let channels = [then.is_none().then_some("+sentinel"), down_or_up(then, node)];
-            self.instance(channels, "sentinel", &node.id, node);
+            let previous = old.iter().find(|previous| previous.addr == node.addr);
+            let channels =
+                [previous.is_none().then_some("+sentinel"), sdown_channel(previous, node)];
+            self.push_instance(channels, "sentinel", &node.id, node);
         }
     }
 
-    fn tell(&mut self, channel: &'static str, message: String) {
-        self.events.push(Event { channel, message });
+    fn push(&mut self, channel: &'static str, message: String) {
+        self.events.push(SentinelEvent { channel, message });
     }
 
     /// Publishes an instance of a master on these channels, in the format of Sentinel.
-    fn instance(
+    fn push_instance(
         &mut self,
         channels: impl IntoIterator<Item = Option<&'static str>>,
         kind: &str,
         name: impl Display,
-        node: &Node,
+        node: &TopologyInstance,
     ) {
         for channel in channels.into_iter().flatten() {
-            let (at, master) = (place(node.addr), place(self.master.node.addr));
-            self.tell(channel, format!("{kind} {name} {at} @ {} {master}", self.name));
+            let (addr, master) = (format_addr(node.addr), format_addr(self.master.instance.addr));
+            self.push(channel, format!("{kind} {name} {addr} @ {} {master}", self.name));
         }
     }
 }
 
-fn down_or_up(old: Option<&Node>, new: &Node) -> Option<&'static str> {
+fn sdown_channel(old: Option<&TopologyInstance>, new: &TopologyInstance) -> Option<&'static str> {
     match (old.is_none_or(|old| old.up), new.up) {
         (true, false) => Some("+sdown"),
         (false, true) => Some("-sdown"),
@@ -109,7 +117,7 @@ fn down_or_up(old: Option<&Node>, new: &Node) -> Option<&'static str> {
 }
 
 /// An address in the format of Sentinel.
-fn place(addr: SocketAddr) -> String {
+fn format_addr(addr: SocketAddr) -> String {
     format!("{} {}", addr.ip(), addr.port())
 }
 
@@ -117,19 +125,19 @@ fn place(addr: SocketAddr) -> String {
 mod tests {
     use super::*;
     use crate::examples::settings;
-    use crate::topology::examples::three;
+    use crate::topology::examples::three_nodes;
 
-    fn told(old: &Topology, new: &Topology) -> Vec<String> {
-        let events = between(&settings(), old, new);
+    fn published(old: &Topology, new: &Topology) -> Vec<String> {
+        let events = topology_events(&settings(), old, new);
         events.into_iter().map(|event| format!("{} {}", event.channel, event.message)).collect()
     }
 
     #[test]
-    fn a_hive_that_is_seen_first_is_told_in_full() {
-        let one = three(1, 0).following(&Topology::default());
-        assert_eq!(told(&Topology::default(), &Topology::default()), [""; 0]);
+    fn the_first_topology_is_published_in_full() {
+        let one = three_nodes(1, 0).with_history(&Topology::default());
+        assert_eq!(published(&Topology::default(), &Topology::default()), [""; 0]);
         assert_eq!(
-            told(&Topology::default(), &one),
+            published(&Topology::default(), &one),
             [
                 "+monitor master mymaster 10.0.0.1 6379 quorum 2",
                 "+slave slave 10.0.0.2:6379 10.0.0.2 6379 @ mymaster 10.0.0.1 6379",
@@ -140,38 +148,39 @@ mod tests {
                  @ mymaster 10.0.0.1 6379",
             ]
         );
-        assert_eq!(told(&one, &three(1, 0).following(&one)), [""; 0], "nothing new");
+        assert_eq!(published(&one, &three_nodes(1, 0).with_history(&one)), [""; 0], "nothing new");
     }
 
     #[test]
-    fn nodes_that_were_there_before_the_first_master_are_told_with_it() {
-        let before = Topology { master: None, ..three(1, 0) }.following(&Topology::default());
-        assert_eq!(told(&Topology::default(), &before), [""; 0]);
-        let mut first = three(1, 0);
-        first.nodes[1].up = false;
-        let told = told(&before, &first.following(&before));
-        let of_nodes: Vec<&str> =
-            told.iter().filter_map(|it| it.split_once(" sentinel ")).map(|(it, _)| it).collect();
-        assert_eq!(of_nodes, ["+sentinel", "+sentinel", "+sdown"]);
+    fn nodes_known_before_the_first_master_are_published_with_it() {
+        let before =
+            Topology { master: None, ..three_nodes(1, 0) }.with_history(&Topology::default());
+        assert_eq!(published(&Topology::default(), &before), [""; 0]);
+        let mut first = three_nodes(1, 0);
+        first.sentinels[1].up = false;
+        let lines = published(&before, &first.with_history(&before));
+        let node_channels: Vec<&str> =
+            lines.iter().filter_map(|it| it.split_once(" sentinel ")).map(|(it, _)| it).collect();
+        assert_eq!(node_channels, ["+sentinel", "+sentinel", "+sdown"]);
     }
 
     /// The lines that a real Sentinel published when its master was killed.
     #[test]
-    fn a_failover_is_told_as_sentinel_tells_it() {
-        let healthy = three(1, 0).following(&Topology::default());
-        let lost = Topology { master: None, ..three(1, 0) }.following(&healthy);
+    fn a_failover_is_published_as_by_sentinel() {
+        let healthy = three_nodes(1, 0).with_history(&Topology::default());
+        let lost = Topology { master: None, ..three_nodes(1, 0) }.with_history(&healthy);
         assert_eq!(
-            told(&healthy, &lost),
+            published(&healthy, &lost),
             [
                 "+sdown master mymaster 10.0.0.1 6379",
                 "+odown master mymaster 10.0.0.1 6379 #quorum 3/2",
             ]
         );
-        let mut after = three(2, 0);
-        (after.replicas[0].node.up, after.replicas[2].link_up) = (false, false);
-        let after = after.following(&lost);
+        let mut after = three_nodes(2, 0);
+        (after.replicas[0].instance.up, after.replicas[2].link_up) = (false, false);
+        let after = after.with_history(&lost);
         assert_eq!(
-            told(&lost, &after),
+            published(&lost, &after),
             [
                 "+switch-master mymaster 10.0.0.1 6379 10.0.0.2 6379",
                 "+slave slave 10.0.0.1:6379 10.0.0.1 6379 @ mymaster 10.0.0.2 6379",
@@ -180,7 +189,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            told(&after, &three(2, 0).following(&after)),
+            published(&after, &three_nodes(2, 0).with_history(&after)),
             [
                 "-sdown slave 10.0.0.1:6379 10.0.0.1 6379 @ mymaster 10.0.0.2 6379",
                 "+slave-reconf-done slave 10.0.0.3:6379 10.0.0.3 6379 @ mymaster 10.0.0.2 6379",
@@ -189,13 +198,13 @@ mod tests {
     }
 
     #[test]
-    fn a_master_that_comes_back_and_a_hive_that_goes_are_told() {
-        let healthy = three(1, 0).following(&Topology::default());
-        let lost = Topology { master: None, ..three(1, 0) }.following(&healthy);
-        let mut back = three(1, 0);
-        back.nodes[1].up = false;
+    fn a_returning_master_and_a_lost_node_are_published() {
+        let healthy = three_nodes(1, 0).with_history(&Topology::default());
+        let lost = Topology { master: None, ..three_nodes(1, 0) }.with_history(&healthy);
+        let mut back = three_nodes(1, 0);
+        back.sentinels[1].up = false;
         assert_eq!(
-            told(&lost, &back.following(&lost)),
+            published(&lost, &back.with_history(&lost)),
             [
                 "-sdown master mymaster 10.0.0.1 6379",
                 "-odown master mymaster 10.0.0.1 6379",

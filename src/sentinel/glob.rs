@@ -2,22 +2,24 @@
 
 /// Whether the complete `text` matches a pattern with `*`, `?`, `[a-z]`, `[^a-z]` and `\`, by the
 /// rules of Redis. The number of steps is at most the product of both lengths.
-pub(super) fn fits(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut rest, mut left) = (pattern, text);
+pub(super) fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
+    let (mut pattern_rest, mut text_rest) = (pattern, text);
     // The last star: the pattern after it, and the text after its current match.
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
-        if let Some((b'*', after)) = rest.split_first() {
-            (rest, star) = (after, Some((after, left)));
+        if let Some((b'*', after)) = pattern_rest.split_first() {
+            (pattern_rest, star) = (after, Some((after, text_rest)));
             continue;
         }
-        let step = left.split_first().and_then(|(byte, tail)| Some((one(rest, *byte)?, tail)));
+        let step = text_rest
+            .split_first()
+            .and_then(|(byte, tail)| Some((match_byte(pattern_rest, *byte)?, tail)));
         match (step, star) {
-            (Some(step), _) => (rest, left) = step,
-            (None, _) if rest.is_empty() && left.is_empty() => return true,
+            (Some(step), _) => (pattern_rest, text_rest) = step,
+            (None, _) if pattern_rest.is_empty() && text_rest.is_empty() => return true,
             // Extend the match of the star by one byte.
             (None, Some((after, [_, tail @ ..]))) => {
-                (rest, left, star) = (after, tail, Some((after, tail)));
+                (pattern_rest, text_rest, star) = (after, tail, Some((after, tail)));
             }
             (None, _) => return false,
         }
@@ -25,17 +27,17 @@ pub(super) fn fits(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// The rest of the pattern, if this byte matches its first element.
-fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+fn match_byte(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
         [b'?', rest @ ..] => Some(rest),
-        [b'[', rest @ ..] => class(rest, byte),
+        [b'[', rest @ ..] => match_class(rest, byte),
         [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
     }
 }
 
 /// The pattern after `]`, if this byte is in the class. A class without `]` ends with the pattern.
-fn class(mut pattern: &[u8], byte: u8) -> Option<&[u8]> {
+fn match_class(mut pattern: &[u8], byte: u8) -> Option<&[u8]> {
     let inverted = pattern.first() == Some(&b'^');
     pattern = &pattern[usize::from(inverted)..];
     let mut found = false;
@@ -65,7 +67,7 @@ fn class(mut pattern: &[u8], byte: u8) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::fits;
+    use super::glob_matches;
 
     #[test]
     fn patterns_are_read_as_redis_reads_them() {
@@ -96,7 +98,11 @@ mod tests {
             ("\\", "\\", true),
             ("**", "ab", true),
         ] {
-            assert_eq!(fits(pattern.as_bytes(), text.as_bytes()), expected, "{pattern} {text}");
+            assert_eq!(
+                glob_matches(pattern.as_bytes(), text.as_bytes()),
+                expected,
+                "{pattern} {text}"
+            );
         }
     }
 
@@ -104,6 +110,6 @@ mod tests {
     #[test]
     fn many_stars_cost_little() {
         let pattern = "*a".repeat(100) + "b";
-        assert!(!fits(pattern.as_bytes(), "a".repeat(200).as_bytes()));
+        assert!(!glob_matches(pattern.as_bytes(), "a".repeat(200).as_bytes()));
     }
 }

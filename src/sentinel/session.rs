@@ -2,120 +2,120 @@
 
 use std::sync::Arc;
 
-use hive_resp::{Answer, Protocol};
+use hive_resp::{ReplyWriter, RespVersion};
 
-use crate::commands::Command;
-use crate::events::Event;
-use crate::subscriptions::Subscriptions;
-use crate::{Counters, Site, Topology, commands};
+use crate::commands::SentinelCommand;
+use crate::events::SentinelEvent;
+use crate::subscriptions::SentinelSubscriptions;
+use crate::{SentinelCounters, SentinelShared, Topology, commands};
 
 /// Maximum size of text from a client in an error.
-const QUOTED_BYTES: usize = 128;
+const MAX_QUOTED_BYTES: usize = 128;
 
 /// A client.
-pub(super) struct Session {
-    pub site: Arc<Site>,
+pub(super) struct SentinelSession {
+    pub shared: Arc<SentinelShared>,
     /// Its number, from 1.
     pub id: u64,
-    pub protocol: Protocol,
+    pub protocol: RespVersion,
     /// `CLIENT SETNAME`
     pub name: Vec<u8>,
-    pub subscriptions: Subscriptions,
+    pub subscriptions: SentinelSubscriptions,
     /// The connection ends after the current reply.
     pub closing: bool,
 }
 
-impl Session {
+impl SentinelSession {
     /// The state before the first request.
-    pub fn new(site: Arc<Site>, id: u64) -> Session {
-        Session {
-            site,
+    pub fn new(shared: Arc<SentinelShared>, id: u64) -> SentinelSession {
+        SentinelSession {
+            shared,
             id,
-            protocol: Protocol::default(),
+            protocol: RespVersion::default(),
             name: Vec::new(),
-            subscriptions: Subscriptions::default(),
+            subscriptions: SentinelSubscriptions::default(),
             closing: false,
         }
     }
 
     /// Answers a request with at least one argument.
-    pub fn answer(&mut self, request: &[Vec<u8>], out: &mut Vec<u8>) {
-        Counters::add(&self.site.counters.commands);
-        let mut reply = Answer { out, protocol: self.protocol };
+    pub fn handle_request(&mut self, request: &[Vec<u8>], out: &mut Vec<u8>) {
+        SentinelCounters::increment(&self.shared.counters.commands);
+        let mut reply = ReplyWriter { out, protocol: self.protocol };
         let Some((name, args)) = request.split_first() else { return };
-        let Some(command) = find(commands::ALL, name) else {
-            return unknown(name, args, &mut reply);
+        let Some(command) = find_command(commands::COMMANDS, name) else {
+            return reply_unknown_command(name, args, &mut reply);
         };
-        if !command.takes(request.len()) {
-            return wrong_number(command.name, &mut reply);
+        if !command.accepts_arg_count(request.len()) {
+            return reply_wrong_arity(command.name, &mut reply);
         }
-        let subscribed = self.protocol == Protocol::Resp2 && self.subscriptions.any();
-        if subscribed && !command.while_subscribed {
+        let subscribed = self.protocol == RespVersion::Resp2 && self.subscriptions.is_subscribed();
+        if subscribed && !command.allowed_while_subscribed {
             let name = command.name;
             return reply.error(&format!(
                 "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
                  RESET are allowed in this context"
             ));
         }
-        (command.answer)(self, args, &mut reply);
+        (command.handler)(self, args, &mut reply);
     }
 
     /// Sends an event, if the client has subscribed to it.
-    pub fn tell(&self, event: &Event, out: &mut Vec<u8>) {
-        self.subscriptions.tell(event, &mut Answer { out, protocol: self.protocol });
+    pub fn write_event(&self, event: &SentinelEvent, out: &mut Vec<u8>) {
+        self.subscriptions.write_event(event, &mut ReplyWriter { out, protocol: self.protocol });
     }
 
     /// The current topology.
     pub fn topology(&self) -> Arc<Topology> {
-        Arc::clone(&self.site.topology.borrow())
+        Arc::clone(&self.shared.topology.borrow())
     }
 
     /// Answers a request with a subcommand, which is the first of `args`.
-    pub fn answer_sub(
+    pub fn handle_subcommand(
         &mut self,
         container: &str,
-        commands: &[Command],
+        commands: &[SentinelCommand],
         args: &[Vec<u8>],
-        reply: &mut Answer<'_>,
+        reply: &mut ReplyWriter<'_>,
     ) {
         let Some((name, rest)) = args.split_first() else { return };
-        match find(commands, name) {
+        match find_command(commands, name) {
             None => {
                 let help = container.to_uppercase();
-                let name = quoted(name);
+                let name = truncate_for_error(name);
                 reply.error(&format!("ERR unknown subcommand '{name}'. Try {help} HELP."));
             }
-            Some(command) if !command.takes(args.len() + 1) => {
-                wrong_number(&format!("{container}|{}", command.name), reply);
+            Some(command) if !command.accepts_arg_count(args.len() + 1) => {
+                reply_wrong_arity(&format!("{container}|{}", command.name), reply);
             }
-            Some(command) => (command.answer)(self, rest, reply),
+            Some(command) => (command.handler)(self, rest, reply),
         }
     }
 }
 
-fn find<'a>(commands: &'a [Command], name: &[u8]) -> Option<&'a Command> {
+fn find_command<'a>(commands: &'a [SentinelCommand], name: &[u8]) -> Option<&'a SentinelCommand> {
     commands.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
-fn unknown(name: &[u8], args: &[Vec<u8>], reply: &mut Answer<'_>) {
-    let mut told = String::new();
+fn reply_unknown_command(name: &[u8], args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
+    let mut quoted_args = String::new();
     for arg in args {
-        if told.len() >= QUOTED_BYTES {
+        if quoted_args.len() >= MAX_QUOTED_BYTES {
             break;
         }
-        told += &format!("'{}' ", quoted(arg));
+        quoted_args += &format!("'{}' ", truncate_for_error(arg));
     }
     reply.error(&format!(
-        "ERR unknown command '{}', with args beginning with: {told}",
-        quoted(name)
+        "ERR unknown command '{}', with args beginning with: {quoted_args}",
+        truncate_for_error(name)
     ));
 }
 
-fn wrong_number(name: &str, reply: &mut Answer<'_>) {
+fn reply_wrong_arity(name: &str, reply: &mut ReplyWriter<'_>) {
     reply.error(&format!("ERR wrong number of arguments for '{name}' command"));
 }
 
 /// The beginning of text from a client.
-pub(super) fn quoted(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(&bytes[..bytes.len().min(QUOTED_BYTES)])
+pub(super) fn truncate_for_error(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_QUOTED_BYTES)])
 }

@@ -3,14 +3,14 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// `20261121T090000Z`
-pub fn utc(now: SystemTime) -> String {
-    let seconds = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
-    let [year, month, day, hour, minute, second] = date_time(seconds);
+pub fn format_compact_utc(time: SystemTime) -> String {
+    let seconds = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
+    let [year, month, day, hour, minute, second] = date_time_parts(seconds);
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
 
 /// Year, month, day, hour, minute and second at this time, in seconds since the Unix epoch.
-pub(crate) fn date_time(seconds: u64) -> [u64; 6] {
+pub(crate) fn date_time_parts(seconds: u64) -> [u64; 6] {
     let (days, time) = (seconds / 86_400, seconds % 86_400);
     // Years start in March, so that the leap day comes last; 400 years have 146,097 days.
     let days = days + 719_468;
@@ -25,10 +25,10 @@ pub(crate) fn date_time(seconds: u64) -> [u64; 6] {
 }
 
 /// Seconds since the Unix epoch; `None` for any other text.
-pub fn seconds(text: &str) -> Option<u64> {
+pub fn parse_compact_utc(text: &str) -> Option<u64> {
     let (day, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
-    if day.len() != 8 || time.len() != 6 || !digits(day) || !digits(time) {
+    let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit());
+    if day.len() != 8 || time.len() != 6 || !is_digits(day) || !is_digits(time) {
         return None;
     }
     let number = |text: &str, from, to| text.get(from..to)?.parse::<u64>().ok();
@@ -40,7 +40,7 @@ pub fn seconds(text: &str) -> Option<u64> {
     let days = days.checked_sub(719_469)?;
     let seconds = days * 86_400 + hour * 3600 + minute * 60 + second;
     // This also refuses days that no month has.
-    (utc(UNIX_EPOCH + Duration::from_secs(seconds)) == text).then_some(seconds)
+    (format_compact_utc(UNIX_EPOCH + Duration::from_secs(seconds)) == text).then_some(seconds)
 }
 
 #[cfg(test)]
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn times_are_written_as_the_calendar_has_them_and_read_again() {
-        for (since, text) in [
+        for (unix_seconds, text) in [
             (0, "19700101T000000Z"),
             (951_782_399, "20000228T235959Z"),
             (951_782_400, "20000229T000000Z"),
@@ -58,8 +58,8 @@ mod tests {
             (1_798_761_599, "20261231T235959Z"),
             (4_107_542_400, "21000301T000000Z"),
         ] {
-            assert_eq!(utc(UNIX_EPOCH + Duration::from_secs(since)), text);
-            assert_eq!(seconds(text), Some(since), "{text}");
+            assert_eq!(format_compact_utc(UNIX_EPOCH + Duration::from_secs(unix_seconds)), text);
+            assert_eq!(parse_compact_utc(text), Some(unix_seconds), "{text}");
         }
     }
 
@@ -76,7 +76,7 @@ mod tests {
             "2026é31T235959Z",
             "+0261231T235959Z",
         ] {
-            assert_eq!(seconds(text), None, "{text}");
+            assert_eq!(parse_compact_utc(text), None, "{text}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::problem::Found;
+use crate::problem::DiagnosedProblem;
 
 /// A problem, with the explanation from the list in [`crate::problem`]. Each cause is followed by
 /// its effects.
@@ -26,17 +26,17 @@ pub struct Diagnosis {
     pub nodes: Vec<IpAddr>,
 }
 
-impl From<&Found> for Diagnosis {
-    fn from(found: &Found) -> Diagnosis {
-        let entry = found.problem.code.entry();
+impl From<&DiagnosedProblem> for Diagnosis {
+    fn from(diagnosed: &DiagnosedProblem) -> Diagnosis {
+        let entry = diagnosed.problem.code.entry();
         Diagnosis {
-            code: entry.word.to_owned(),
-            level: entry.level.word().to_owned(),
-            text: found.problem.to_string(),
-            means: entry.means.to_owned(),
+            code: entry.id.to_owned(),
+            level: entry.severity.as_str().to_owned(),
+            text: diagnosed.problem.to_string(),
+            means: entry.meaning.to_owned(),
             advice: entry.advice.to_owned(),
-            cause: found.cause.map(|cause| cause.entry().word.to_owned()),
-            nodes: found.problem.nodes.clone(),
+            cause: diagnosed.cause.map(|cause| cause.entry().id.to_owned()),
+            nodes: diagnosed.problem.nodes.clone(),
         }
     }
 }

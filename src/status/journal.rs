@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::requester::Requester;
 
 /// Maximum number of entries.
-const KEPT: usize = 256;
+const MAX_JOURNAL_ENTRIES: usize = 256;
 
 /// An entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct Transition {
     /// Its number in this run of the sidecar, from 1.
     #[serde(default)]
     pub seq: u64,
-    /// The time, in the format of [`crate::timestamp`].
+    /// The time, in the format of [`crate::format_timestamp`].
     pub at: String,
     /// The epoch that began.
     pub epoch: u64,
@@ -62,18 +62,18 @@ pub struct Transition {
     pub requester: Option<Requester>,
     /// Its phases, as this node saw them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub phases: Vec<Phase>,
+    pub phases: Vec<TransitionPhase>,
     /// The copies between which this node chose. Not in `/status`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub offers: Vec<Offer>,
+    pub offers: Vec<CandidateCopy>,
     /// The votes that this node received or gave. Not in `/status`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub votes: Vec<Vote>,
+    pub votes: Vec<VoteRecord>,
 }
 
 /// A phase of a transition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Phase {
+pub struct TransitionPhase {
     /// `prepare`, `hold` or `handover` of a switchover; `ask`, `consent`, `freeze` or `promote` of an election; `open`.
     pub name: String,
     /// Its duration in microseconds.
@@ -82,7 +82,7 @@ pub struct Phase {
 
 /// A candidate in an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Offer {
+pub struct CandidateCopy {
     /// Its node.
     pub node: IpAddr,
     /// `blank`, `coming` or `complete`; `None`: it has no Redis, or one that never answered.
@@ -97,7 +97,7 @@ pub struct Offer {
 
 /// The answer to a vote request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Vote {
+pub struct VoteRecord {
     /// The node that answered.
     pub by: IpAddr,
     /// The node that requested the vote.
@@ -112,116 +112,117 @@ pub struct Vote {
 
 impl Transition {
     /// Without the parts that only `/transitions` and complete `/events` contain.
-    pub fn brief(&self) -> Transition {
+    pub fn to_brief(&self) -> Transition {
         Transition { offers: Vec::new(), votes: Vec::new(), ..self.clone() }
     }
 }
 
 /// The journal of one run of the sidecar. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Journal(Arc<Inner>);
+pub struct Journal(Arc<JournalShared>);
 
 /// The journal no longer has some changes that the reader has not seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Behind;
+pub struct ReaderLagged;
 
 #[derive(Debug)]
-struct Inner {
-    run: String,
-    book: Mutex<Book>,
-    newest: watch::Sender<u64>,
+struct JournalShared {
+    run_id: String,
+    state: Mutex<JournalState>,
+    latest_change: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Book {
+struct JournalState {
     /// Entries by number, oldest first, each with the number of its last change.
-    pages: VecDeque<(u64, Arc<Transition>)>,
-    seq: u64,
+    entries: VecDeque<(u64, Arc<Transition>)>,
+    last_seq: u64,
     /// Every new or completed entry is a change.
-    changes: u64,
+    last_change: u64,
     /// The newest change of a removed entry.
-    forgotten: u64,
+    last_evicted: u64,
 }
 
 impl Journal {
     /// An empty journal for this run.
-    pub fn new(run: String) -> Journal {
-        let (newest, _) = watch::channel(0);
-        Journal(Arc::new(Inner { run, book: Mutex::default(), newest }))
+    pub fn new(run_id: String) -> Journal {
+        let (latest_change, _) = watch::channel(0);
+        Journal(Arc::new(JournalShared { run_id, state: Mutex::default(), latest_change }))
     }
 
     /// Adds an entry and returns its number, which is set here.
     pub fn push(&self, transition: Transition) -> u64 {
-        let mut book = lock(&self.0.book);
-        book.seq += 1;
-        book.changes += 1;
-        if book.pages.len() >= KEPT
-            && let Some((change, _)) = book.pages.pop_front()
+        let mut state = lock(&self.0.state);
+        state.last_seq += 1;
+        state.last_change += 1;
+        if state.entries.len() >= MAX_JOURNAL_ENTRIES
+            && let Some((change, _)) = state.entries.pop_front()
         {
-            book.forgotten = book.forgotten.max(change);
+            state.last_evicted = state.last_evicted.max(change);
         }
-        let (change, seq) = (book.changes, book.seq);
-        book.pages.push_back((change, Arc::new(Transition { seq, ..transition })));
-        drop(book);
-        self.0.newest.send_replace(change);
+        let (change, seq) = (state.last_change, state.last_seq);
+        state.entries.push_back((change, Arc::new(Transition { seq, ..transition })));
+        drop(state);
+        self.0.latest_change.send_replace(change);
         seq
     }
 
     /// Completes an entry, if it still exists.
-    pub fn amend(&self, seq: u64, complete: impl FnOnce(&mut Transition)) {
-        let mut book = lock(&self.0.book);
-        let next = book.changes + 1;
-        let Some((change, page)) = book.pages.iter_mut().find(|(_, page)| page.seq == seq) else {
+    pub fn amend(&self, seq: u64, update: impl FnOnce(&mut Transition)) {
+        let mut state = lock(&self.0.state);
+        let next = state.last_change + 1;
+        let Some((change, entry)) = state.entries.iter_mut().find(|(_, entry)| entry.seq == seq)
+        else {
             return;
         };
-        complete(Arc::make_mut(page));
+        update(Arc::make_mut(entry));
         *change = next;
-        book.changes = next;
-        drop(book);
-        self.0.newest.send_replace(next);
+        state.last_change = next;
+        drop(state);
+        self.0.latest_change.send_replace(next);
     }
 
     /// All entries with a higher number, newest last.
-    pub fn after(&self, seq: u64) -> Vec<Arc<Transition>> {
-        let book = lock(&self.0.book);
-        let pages = book.pages.iter().map(|(_, page)| page);
-        pages.filter(|page| page.seq > seq).cloned().collect()
+    pub fn entries_after(&self, seq: u64) -> Vec<Arc<Transition>> {
+        let state = lock(&self.0.state);
+        let entries = state.entries.iter().map(|(_, entry)| entry);
+        entries.filter(|entry| entry.seq > seq).cloned().collect()
     }
 
     /// The last entries, newest last, without candidates and votes.
-    pub fn last(&self, count: usize) -> Vec<Transition> {
-        let book = lock(&self.0.book);
-        let skipped = book.pages.len().saturating_sub(count);
-        book.pages.iter().skip(skipped).map(|(_, page)| page.brief()).collect()
+    pub fn last_entries(&self, count: usize) -> Vec<Transition> {
+        let state = lock(&self.0.state);
+        let skipped = state.entries.len().saturating_sub(count);
+        state.entries.iter().skip(skipped).map(|(_, entry)| entry.to_brief()).collect()
     }
 
     /// The oldest change after this one, if there is any, with the current content of its entry.
     ///
     /// # Errors
     ///
-    /// [`Behind`] if some of the later changes were removed.
-    pub fn next(&self, after: u64) -> Result<Option<(u64, Arc<Transition>)>, Behind> {
-        let book = lock(&self.0.book);
-        if after < book.forgotten {
-            return Err(Behind);
+    /// [`ReaderLagged`] if some of the later changes were removed.
+    pub fn next_change(&self, after: u64) -> Result<Option<(u64, Arc<Transition>)>, ReaderLagged> {
+        let state = lock(&self.0.state);
+        if after < state.last_evicted {
+            return Err(ReaderLagged);
         }
-        let newer = book.pages.iter().filter(|(change, _)| *change > after);
+        let newer = state.entries.iter().filter(|(change, _)| *change > after);
         Ok(newer.min_by_key(|(change, _)| *change).cloned())
     }
 
     /// The last change before the oldest entry.
-    pub fn forgotten(&self) -> u64 {
-        lock(&self.0.book).forgotten
+    pub fn last_evicted(&self) -> u64 {
+        lock(&self.0.state).last_evicted
     }
 
     /// Identifies the run of the sidecar.
-    pub fn run(&self) -> &str {
-        &self.0.run
+    pub fn run_id(&self) -> &str {
+        &self.0.run_id
     }
 
     /// The number of the newest change. Also used to wait for the next one.
-    pub fn changes(&self) -> watch::Receiver<u64> {
-        self.0.newest.subscribe()
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.0.latest_change.subscribe()
     }
 }
 
@@ -237,57 +238,63 @@ mod tests {
     fn the_newest_are_kept_and_numbered() {
         let journal = Journal::new("run".to_owned());
         (1..=300).for_each(|epoch| assert_eq!(journal.push(entry(epoch)), epoch));
-        let all = journal.after(0);
-        assert_eq!(all.len(), KEPT);
-        assert!(all.iter().all(|page| page.seq == page.epoch));
-        assert_eq!(all.first().map(|page| page.seq), Some(45));
-        assert_eq!(journal.after(298).len(), 2);
-        assert_eq!(journal.last(32).first().map(|page| page.seq), Some(269));
+        let all = journal.entries_after(0);
+        assert_eq!(all.len(), MAX_JOURNAL_ENTRIES);
+        assert!(all.iter().all(|entry| entry.seq == entry.epoch));
+        assert_eq!(all.first().map(|entry| entry.seq), Some(45));
+        assert_eq!(journal.entries_after(298).len(), 2);
+        assert_eq!(journal.last_entries(32).first().map(|entry| entry.seq), Some(269));
     }
 
     /// The entries that changed after this change, by `seq`.
-    fn news(journal: &Journal, mut after: u64) -> Result<Vec<u64>, Behind> {
-        let mut news = Vec::new();
-        while let Some((change, page)) = journal.next(after)? {
+    fn changed_after(journal: &Journal, mut after: u64) -> Result<Vec<u64>, ReaderLagged> {
+        let mut changed = Vec::new();
+        while let Some((change, entry)) = journal.next_change(after)? {
             after = change;
-            news.push(page.seq);
+            changed.push(entry.seq);
         }
-        Ok(news)
+        Ok(changed)
     }
 
     #[test]
-    fn an_amended_entry_is_news_again_and_keeps_its_place() {
+    fn an_amended_entry_is_a_new_change_and_keeps_its_position() {
         let journal = Journal::new("run".to_owned());
         let first = journal.push(entry(1));
         journal.push(entry(2));
-        assert_eq!(news(&journal, 0), Ok(vec![1, 2]));
-        journal.amend(first, |page| page.bytes_given_up = Some(7));
-        assert_eq!(news(&journal, 2), Ok(vec![1]));
-        assert_eq!(news(&journal, 0), Ok(vec![2, 1]));
-        assert_eq!(journal.last(9)[0].bytes_given_up, Some(7));
+        assert_eq!(changed_after(&journal, 0), Ok(vec![1, 2]));
+        journal.amend(first, |entry| entry.bytes_given_up = Some(7));
+        assert_eq!(changed_after(&journal, 2), Ok(vec![1]));
+        assert_eq!(changed_after(&journal, 0), Ok(vec![2, 1]));
+        assert_eq!(journal.last_entries(9)[0].bytes_given_up, Some(7));
         journal.amend(99, |_| unreachable!("there is none"));
     }
 
     #[test]
-    fn who_is_too_far_behind_learns_that() {
+    fn a_reader_that_is_too_far_behind_gets_an_error() {
         let journal = Journal::new("run".to_owned());
-        (0..KEPT as u64).for_each(|epoch| _ = journal.push(entry(epoch)));
-        assert_eq!(news(&journal, 0).map(|news| news.len()), Ok(KEPT));
+        (0..MAX_JOURNAL_ENTRIES as u64).for_each(|epoch| _ = journal.push(entry(epoch)));
+        assert_eq!(
+            changed_after(&journal, 0).map(|changed| changed.len()),
+            Ok(MAX_JOURNAL_ENTRIES)
+        );
         journal.push(entry(999));
-        assert_eq!(news(&journal, 0), Err(Behind));
-        assert_eq!(news(&journal, journal.forgotten()).map(|news| news.len()), Ok(KEPT));
+        assert_eq!(changed_after(&journal, 0), Err(ReaderLagged));
+        assert_eq!(
+            changed_after(&journal, journal.last_evicted()).map(|changed| changed.len()),
+            Ok(MAX_JOURNAL_ENTRIES)
+        );
     }
 
     #[test]
-    fn a_brief_entry_lacks_offers_and_votes_alone() {
-        let offer = Offer {
+    fn a_brief_entry_lacks_only_candidates_and_votes() {
+        let candidate = CandidateCopy {
             node: IpAddr::from([10, 0, 0, 1]),
             state: None,
             offset: 1,
             keys: 1,
             priority: 100,
         };
-        let phase = Phase { name: "ask".to_owned(), us: 1 };
+        let phase = TransitionPhase { name: "ask".to_owned(), us: 1 };
         let plain = Transition {
             seq: 1,
             at: "now".to_owned(),
@@ -308,6 +315,6 @@ mod tests {
             offers: Vec::new(),
             votes: Vec::new(),
         };
-        assert_eq!(Transition { offers: vec![offer], ..plain.clone() }.brief(), plain);
+        assert_eq!(Transition { offers: vec![candidate], ..plain.clone() }.to_brief(), plain);
     }
 }

@@ -14,33 +14,33 @@ mod time;
 use std::net::{IpAddr, SocketAddr};
 
 pub use diagnosis::Diagnosis;
-use hive_election::words;
+use hive_election::string_enum;
 pub use journal::Transition;
-use names::{Directory, Names};
+use names::{NodeDirectory, NodeNames};
 use serde::{Deserialize, Serialize};
-pub use servers::{CopyState, MemoryStatus, RedisRole, RedisStatus};
-pub use time::{now, timestamp};
+pub use servers::{MemoryStatus, RedisStatus, ReportedCopyState, ReportedRedisRole};
+pub use time::{format_timestamp, timestamp_now};
 
 /// What one node knows at one moment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The version of redis-hive.
     pub version: String,
-    /// The node's clock at this moment, in the form of [`timestamp`].
+    /// The node's clock at this moment, in the form of [`format_timestamp`].
     #[serde(default)]
     pub at: String,
     /// The address at which other nodes reach it.
     pub node: IpAddr,
     /// What people call it.
     #[serde(default)]
-    pub names: Names,
+    pub names: NodeNames,
     /// The name of the hive.
     pub name: String,
     /// Identifies this start of the node: 16 hexadecimal digits, because JavaScript would round a
     /// number.
     pub incarnation: String,
     /// Its role.
-    pub role: Role,
+    pub role: ReportedRole,
     /// The highest epoch that it knows.
     pub epoch: u64,
     /// When it last lost its leader, in milliseconds since the Unix epoch: its election timestamp.
@@ -71,7 +71,7 @@ pub struct Status {
     pub members: Option<MembersStatus>,
     /// The copies of a write; `None` without `--sync-replicas`.
     #[serde(default)]
-    pub sync: Option<SyncStatus>,
+    pub sync: Option<SyncReplicasStatus>,
     /// How its proxy handles clients.
     pub route: RouteKind,
     /// The local Redis.
@@ -95,7 +95,7 @@ pub struct Status {
     pub backup: Option<BackupStatus>,
     /// What this node has for an empty hive; `None` without `--restore-from`.
     #[serde(default)]
-    pub restore_from: Option<FirstBackup>,
+    pub restore_from: Option<RestoreFromStatus>,
     /// The site that this hive copies; `None` if it is promoted, or no standby site.
     #[serde(default)]
     pub standby: Option<StandbyStatus>,
@@ -107,9 +107,9 @@ pub struct Status {
 
 impl Status {
     /// The names of this node and of the others.
-    pub fn directory(&self) -> Directory<'_> {
+    pub fn directory(&self) -> NodeDirectory<'_> {
         let peers = self.peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
-        Directory::new(peers.chain([(self.node, &self.names)]))
+        NodeDirectory::new(peers.chain([(self.node, &self.names)]))
     }
 }
 
@@ -126,11 +126,11 @@ fn usual_priority() -> u32 {
     100
 }
 
-words! {
+string_enum! {
     /// The role of a node.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
-    pub enum Role {
+    pub enum ReportedRole {
         /// It does not know enough yet to take part.
         Starting = "starting",
         /// It has a leader.
@@ -161,7 +161,7 @@ pub struct MembersStatus {
 
 /// The copies of a write besides the master's (`--sync-replicas`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncStatus {
+pub struct SyncReplicasStatus {
     /// `--sync-replicas`
     pub replicas: u32,
     /// The number of copies that a reply to a write waits for now.
@@ -177,12 +177,12 @@ pub struct SyncStatus {
     pub reads: bool,
     /// The last time in which too few copies confirmed writes.
     #[serde(default)]
-    pub last_wait: Option<CopyWait>,
+    pub last_wait: Option<SyncWait>,
 }
 
 /// A time in which clients got no replies to writes, or errors, because too few copies confirmed them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyWait {
+pub struct SyncWait {
     /// When it began.
     pub since: String,
     /// When it ended; `None`: it lasts.
@@ -191,7 +191,7 @@ pub struct CopyWait {
     pub why: String,
 }
 
-words! {
+string_enum! {
     /// How a proxy handles clients.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
@@ -212,9 +212,9 @@ pub struct PeerStatus {
     pub addr: SocketAddr,
     /// What people call it; empty if its version does not report that.
     #[serde(default)]
-    pub names: Names,
+    pub names: NodeNames,
     /// The role that it reported; `None` if it was never heard.
-    pub role: Option<Role>,
+    pub role: Option<ReportedRole>,
     /// The highest epoch that it knows.
     pub epoch: Option<u64>,
     /// Milliseconds since its last message.
@@ -249,10 +249,10 @@ pub struct PeerStatus {
     pub redis: Option<RedisStatus>,
 }
 
-words! {
+string_enum! {
     /// Whether another node answers. The web page uses the same rules.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum Reach {
+    pub enum Reachability {
         /// It answers, or was never heard.
         Reachable = "reachable",
         /// It should answer, but does not.
@@ -264,11 +264,13 @@ words! {
 
 impl PeerStatus {
     /// Whether it answers.
-    pub fn reach(&self) -> Reach {
+    pub fn reachability(&self) -> Reachability {
         match self.last_heard_ms.is_some() && !self.reachable {
-            false => Reach::Reachable,
-            true if self.role == Some(Role::Draining) || !self.listed => Reach::Stopped,
-            true => Reach::Silent,
+            false => Reachability::Reachable,
+            true if self.role == Some(ReportedRole::Draining) || !self.listed => {
+                Reachability::Stopped
+            }
+            true => Reachability::Silent,
         }
     }
 }
@@ -299,7 +301,7 @@ pub struct StandbyStatus {
 
 /// The newest usable backup in `--restore-from`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FirstBackup {
+pub struct RestoreFromStatus {
     /// The node has read the directory.
     pub known: bool,
     /// When it was begun, in seconds since the Unix epoch; `None`: there is none.
@@ -335,12 +337,12 @@ pub struct ProxyStatus {
     pub bytes_down: u64,
     /// The read endpoint; `None` without one.
     #[serde(default)]
-    pub read: Option<ReadStatus>,
+    pub read: Option<ReadEndpointStatus>,
 }
 
 /// The read endpoint of this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReadStatus {
+pub struct ReadEndpointStatus {
     /// Its connected clients.
     pub clients: u64,
     /// New clients are connected to the local Redis, not to the master of another node.

@@ -1,9 +1,9 @@
 //! `GET /metrics`: counters and measurements of a node, for Prometheus. The node writes what is not in its status
-//! ([`Measured`]).
+//! ([`MetricsSource`]).
 //!
 //! The format is OpenMetrics if the client accepts it, otherwise the older text format.
 //! `docs/metrics.md` describes every metric. Labels have fixed values, except for the names of
-//! peers and replicas, of which only the first [`PEERS_MAX`] are included. So the size of the
+//! peers and replicas, of which only the first [`MAX_PEER_SERIES`] are included. So the size of the
 //! answer does not grow with the load.
 
 mod encode;
@@ -12,197 +12,215 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-pub use encode::{About, Buckets, Labels, Page, by, labelled, one};
+pub use encode::{
+    HistogramBuckets, Labels, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
+};
 
-use crate::names::Names;
+use crate::names::NodeNames;
 use crate::problem::Code;
-use crate::{CopyState, PeerStatus, Reach, RedisRole, RedisStatus, Role, RouteKind, Status};
+use crate::{
+    PeerStatus, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
+    RouteKind, Status,
+};
 
 /// Maximum number of peers, and of replicas, with metrics of their own.
-pub const PEERS_MAX: usize = 64;
+pub const MAX_PEER_SERIES: usize = 64;
 
 /// Measurements of the node that are not in its status.
-pub trait Measured: std::fmt::Debug + Send + Sync {
+pub trait MetricsSource: std::fmt::Debug + Send + Sync {
     /// Writes their metrics.
-    fn write(&self, page: &mut Page);
+    fn write(&self, page: &mut MetricsPage);
 }
 
 /// Nothing was measured yet.
-impl Measured for () {
-    fn write(&self, _: &mut Page) {}
+impl MetricsSource for () {
+    fn write(&self, _: &mut MetricsPage) {}
 }
 
 /// The data for one answer.
 #[derive(Clone, Debug)]
-pub struct Moment {
+pub struct NodeScrape {
     pub status: Arc<Status>,
-    pub measured: Arc<dyn Measured>,
+    pub source: Arc<dyn MetricsSource>,
     /// Number of clients of `/events`.
-    pub listeners: usize,
+    pub event_subscribers: usize,
 }
 
 /// The page in the older format, for tests of measurements.
-pub fn text_of(status: Status, measured: impl Measured + 'static) -> String {
-    let (status, measured) = (Arc::new(status), Arc::new(measured));
-    let mut page = Page::new(false);
-    Moment { status, measured, listeners: 0 }.write(&mut page);
-    page.end()
+pub fn render_metrics(status: Status, source: impl MetricsSource + 'static) -> String {
+    let (status, source) = (Arc::new(status), Arc::new(source));
+    let mut page = MetricsPage::new(false);
+    NodeScrape { status, source, event_subscribers: 0 }.write(&mut page);
+    page.finish()
 }
 
-fn version(page: &mut Page) {
-    let version = by("version", [(env!("CARGO_PKG_VERSION"), 1)]);
-    page.gauge(About::of("build_info", "Which version runs; always 1"), version)
+fn write_build_info(page: &mut MetricsPage) {
+    let version = by_label("version", [(env!("CARGO_PKG_VERSION"), 1)]);
+    page.gauge(MetricFamily::new("build_info", "Which version runs; always 1"), version)
 }
 
 /// The metrics of a proxy beside an application, which has no status.
 #[derive(Debug)]
-pub struct Beside(pub Arc<dyn Measured>);
+pub struct AppProxyScrape(pub Arc<dyn MetricsSource>);
 
-impl Measured for Beside {
-    fn write(&self, page: &mut Page) {
-        version(page);
+impl MetricsSource for AppProxyScrape {
+    fn write(&self, page: &mut MetricsPage) {
+        write_build_info(page);
         self.0.write(page);
     }
 }
 
-impl Measured for Moment {
-    fn write(&self, page: &mut Page) {
-        self.hive(page);
-        self.leadership(page);
-        self.peers(page);
-        self.redis(page);
-        self.copies(page);
-        self.standby(page);
-        self.measured.write(page);
+impl MetricsSource for NodeScrape {
+    fn write(&self, page: &mut MetricsPage) {
+        self.write_hive(page);
+        self.write_leadership(page);
+        self.write_peers(page);
+        self.write_redis(page);
+        self.write_copies(page);
+        self.write_standby(page);
+        self.source.write(page);
     }
 }
 
-impl Moment {
-    fn hive(&self, page: &mut Page) {
+impl NodeScrape {
+    fn write_hive(&self, page: &mut MetricsPage) {
         let status = &*self.status;
-        version(page);
-        let roles = Role::ALL.map(|role| (role.word(), u64::from(status.role == role)));
-        page.gauge(About::of("role", "The role of this node: its series is 1"), by("role", roles));
-        let routes = RouteKind::ALL.map(|it| (it.word(), u64::from(status.route == it)));
+        write_build_info(page);
+        let roles = ReportedRole::ALL.map(|role| (role.as_str(), u64::from(status.role == role)));
         page.gauge(
-            About::of("route", "What the proxy does with clients: that series is 1"),
-            by("route", routes),
+            MetricFamily::new("role", "The role of this node: its series is 1"),
+            by_label("role", roles),
         );
-        page.single("paused", "Whether failovers are paused", u64::from(status.paused));
+        let routes = RouteKind::ALL.map(|it| (it.as_str(), u64::from(status.route == it)));
+        page.gauge(
+            MetricFamily::new("route", "What the proxy does with clients: that series is 1"),
+            by_label("route", routes),
+        );
+        page.simple_gauge("paused", "Whether failovers are paused", u64::from(status.paused));
         let problems = status.problems.len() as u64;
-        page.single("problems", "Number of problems that /status reports", problems);
-        let found: BTreeSet<(&str, &str)> =
+        page.simple_gauge("problems", "Number of problems that /status reports", problems);
+        let diagnosed: BTreeSet<(&str, &str)> =
             status.diagnosis.iter().map(|it| (it.code.as_str(), it.level.as_str())).collect();
-        let found = found.into_iter();
+        let diagnosed = diagnosed.into_iter();
         page.gauge(
-            About::of("problem", "The current problems, one series each; always 1"),
-            found.map(|(code, level)| (labelled([("code", code), ("level", level)]), 1)),
+            MetricFamily::new("problem", "The current problems, one series each; always 1"),
+            diagnosed.map(|(code, level)| (to_labels([("code", code), ("level", level)]), 1)),
         );
-        page.single("event_listeners", "Open connections to /events", self.listeners as u64)
+        page.simple_gauge(
+            "event_listeners",
+            "Open connections to /events",
+            self.event_subscribers as u64,
+        )
     }
 
-    fn leadership(&self, page: &mut Page) {
+    fn write_leadership(&self, page: &mut MetricsPage) {
         let status = &*self.status;
-        page.single("epoch", "The current epoch, or the highest that was seen", status.epoch);
+        page.simple_gauge("epoch", "The current epoch, or the highest that was seen", status.epoch);
         let lease = status.lease_ms.map(|ms| ms as f64 / 1000.0);
-        let about = About::seconds("lease_remaining", "The rest of the lease; only with --quorum");
-        page.gauge(about, one(lease));
+        let family =
+            MetricFamily::seconds("lease_remaining", "The rest of the lease; only with --quorum");
+        page.gauge(family, unlabelled(lease));
         let sync = status.sync.as_ref();
         let copies = sync.map(|it| [("needed", it.needed), ("confirming", it.confirming)]);
         let copies = copies.into_iter().flatten().map(|(kind, count)| (kind, u64::from(count)));
         let help = "Copies of a write besides the master's; --sync-replicas";
-        page.gauge(About::of("write_copies", help), by("kind", copies));
-        let took = sync.and_then(|sync| sync.confirm_us).map(|micros| micros as f64 / 1e6);
+        page.gauge(MetricFamily::new("write_copies", help), by_label("kind", copies));
+        let seconds = sync.and_then(|sync| sync.confirm_us).map(|micros| micros as f64 / 1e6);
         let help = "How long the newest confirmation of a write took";
-        page.gauge(About::seconds("write_confirmation", help), one(took))
+        page.gauge(MetricFamily::seconds("write_confirmation", help), unlabelled(seconds))
     }
 
-    fn peers(&self, page: &mut Page) {
+    fn write_peers(&self, page: &mut MetricsPage) {
         let status = &*self.status;
         // Addresses at which no node was ever heard are not among the peers.
-        let known = |ip: &IpAddr| status.peers.iter().any(|peer| peer.addr.ip() == *ip);
-        let silent = Code::NodeSilent.entry().word;
+        let is_peer = |ip: &IpAddr| status.peers.iter().any(|peer| peer.addr.ip() == *ip);
+        let silent = Code::NodeSilent.entry().id;
         let silent = status.diagnosis.iter().filter(|it| it.code == silent);
         let unheard =
-            silent.flat_map(|it| &it.nodes).filter(|ip| !known(ip)).map(|_| Reach::Silent);
-        let all: Vec<_> = status.peers.iter().map(PeerStatus::reach).chain(unheard).collect();
+            silent.flat_map(|it| &it.nodes).filter(|ip| !is_peer(ip)).map(|_| Reachability::Silent);
+        let all: Vec<_> =
+            status.peers.iter().map(PeerStatus::reachability).chain(unheard).collect();
         let count = |state| all.iter().filter(|it| **it == state).count() as u64;
-        let states = Reach::ALL.map(|state| (state.word(), count(state)));
+        let states = Reachability::ALL.map(|state| (state.as_str(), count(state)));
         let help = "Other nodes: reachable in both directions, silent, or stopped on purpose";
-        page.gauge(About::of("peers", help), by("state", states));
+        page.gauge(MetricFamily::new("peers", help), by_label("state", states));
         let mut peers: Vec<_> = status.peers.iter().collect();
         peers.sort_by_key(|peer| peer.addr);
-        peers.truncate(PEERS_MAX);
+        peers.truncate(MAX_PEER_SERIES);
         let port = peers.first().map_or(6390, |peer| peer.addr.port());
-        let own = (SocketAddr::new(status.node, port), &status.names);
-        let all = peers.iter().map(|peer| (peer.addr, &peer.names)).chain([own]);
+        let own_node = (SocketAddr::new(status.node, port), &status.names);
+        let all = peers.iter().map(|peer| (peer.addr, &peer.names)).chain([own_node]);
         page.gauge(
-            About::of("node_info", "The names of every node; always 1"),
-            all.map(|(addr, Names { member, pod, machine })| {
+            MetricFamily::new("node_info", "The names of every node; always 1"),
+            all.map(|(addr, NodeNames { member, pod, machine })| {
                 let names = [("name", member), ("pod", pod), ("machine", machine)];
                 let addr = addr.to_string();
-                (labelled([[("peer", &addr)].as_slice(), &names].concat()), 1)
+                (to_labels([[("peer", &addr)].as_slice(), &names].concat()), 1)
             }),
         );
         let ages = peers.iter().filter_map(|peer| Some((peer.addr, peer.last_heard_ms?)));
         let ages = ages.map(|(addr, ms)| (addr.to_string(), ms as f64 / 1000.0));
         let help = "Time since the last message of a node";
-        page.gauge(About::seconds("peer_heartbeat_age", help), by("peer", ages));
+        page.gauge(MetricFamily::seconds("peer_heartbeat_age", help), by_label("peer", ages));
         let lag = |redis: &RedisStatus| redis.lag_bytes;
         let lags = peers.iter().filter_map(|peer| Some((peer.addr, lag(peer.redis.as_ref()?)?)));
         let lags = lags.map(|(addr, lag)| (addr.to_string(), lag));
         let help = "How far the Redis of a node is behind the master";
-        page.gauge(About::bytes("peer_replication_lag", help), by("peer", lags))
+        page.gauge(MetricFamily::bytes("peer_replication_lag", help), by_label("peer", lags))
     }
 
-    fn redis(&self, page: &mut Page) {
+    fn write_redis(&self, page: &mut MetricsPage) {
         let redis = &self.status.redis;
         // The last known values of a Redis that does not answer are not current.
-        let now = |what: bool| u64::from(redis.up && what);
-        let roles = RedisRole::ALL.map(|role| (role.word(), now(redis.role == Some(role))));
-        page.single("redis_up", "Whether the local Redis answers", u64::from(redis.up));
+        let if_up = |value: bool| u64::from(redis.up && value);
+        let roles =
+            ReportedRedisRole::ALL.map(|role| (role.as_str(), if_up(redis.role == Some(role))));
+        page.simple_gauge("redis_up", "Whether the local Redis answers", u64::from(redis.up));
         page.gauge(
-            About::of("redis_role", "The role of the local Redis: its series is 1"),
-            by("role", roles),
+            MetricFamily::new("redis_role", "The role of the local Redis: its series is 1"),
+            by_label("role", roles),
         );
-        let (complete, current) = (now(redis.complete), now(redis.current));
-        page.single("copy_complete", "Whether the local copy is complete", complete);
-        page.single("copy_current", "Whether the local copy is in sync", current);
+        let (complete, in_sync) = (if_up(redis.complete), if_up(redis.current));
+        page.simple_gauge("copy_complete", "Whether the local copy is complete", complete);
+        page.simple_gauge("copy_current", "Whether the local copy is in sync", in_sync);
         let offset = redis.role.map(|_| redis.offset);
         let help = "The replication offset of the local Redis";
-        page.gauge(About::bytes("replication_offset", help), one(offset));
+        page.gauge(MetricFamily::bytes("replication_offset", help), unlabelled(offset));
         let help = "How far the local Redis is behind the master";
-        page.gauge(About::bytes("replication_lag", help), one(redis.lag_bytes));
+        page.gauge(MetricFamily::bytes("replication_lag", help), unlabelled(redis.lag_bytes));
         let age = self.status.dns.as_ref().map(|dns| dns.age_ms as f64 / 1000.0);
-        page.gauge(About::seconds("dns_answer_age", "Time since the last DNS lookup"), one(age))
+        page.gauge(
+            MetricFamily::seconds("dns_answer_age", "Time since the last DNS lookup"),
+            unlabelled(age),
+        )
     }
 
     /// A Redis that does not answer may have lost its copy, and a witness has none.
-    fn copies(&self, page: &mut Page) {
-        let servers = self.status.servers_in_reach().map(|(_, redis)| redis);
-        let known: Vec<_> = servers.filter(|redis| redis.up).collect();
-        let count = |is: &dyn Fn(&RedisStatus) -> bool| {
-            known.iter().filter(|redis| is(redis)).count() as u64
+    fn write_copies(&self, page: &mut MetricsPage) {
+        let servers = self.status.reachable_servers().map(|(_, redis)| redis);
+        let answering: Vec<_> = servers.filter(|redis| redis.up).collect();
+        let count = |matches: &dyn Fn(&RedisStatus) -> bool| {
+            answering.iter().filter(|redis| matches(redis)).count() as u64
         };
-        let behind = CopyState::ALL.into_iter().rev().map(|state| {
-            (state.word(), count(&|redis| !redis.current && redis.state == Some(state)))
+        let behind = ReportedCopyState::ALL.into_iter().rev().map(|state| {
+            (state.as_str(), count(&|redis| !redis.current && redis.state == Some(state)))
         });
         let states = [("current", count(&|redis| redis.current))].into_iter().chain(behind);
-        let about = About::of("copies", "Copies on all reachable nodes, by their state");
-        page.gauge(about, by("state", states))
+        let family = MetricFamily::new("copies", "Copies on all reachable nodes, by their state");
+        page.gauge(family, by_label("state", states))
     }
 
-    fn standby(&self, page: &mut Page) {
-        let site = self.status.standby.as_ref();
+    fn write_standby(&self, page: &mut MetricsPage) {
+        let standby_status = self.status.standby.as_ref();
         let help = "1 while the hive is a standby site, and has no data of its own";
-        page.single("standby", help, u64::from(site.is_some()));
-        let copying = site.filter(|standby| standby.copies);
+        page.simple_gauge("standby", help, u64::from(standby_status.is_some()));
+        let copying = standby_status.filter(|standby| standby.copies);
         let connected = copying.map(|it| u64::from(it.lag_bytes.is_some()));
         let help = "1 while this node of a standby site has a complete copy and receives every write; \
                     only the node that copies has it";
-        page.gauge(About::of("standby_follows", help), one(connected));
+        page.gauge(MetricFamily::new("standby_follows", help), unlabelled(connected));
         let lag = copying.and_then(|it| it.lag_bytes);
         let help = "Writes of the first site that this standby site lacks";
-        page.gauge(About::bytes("standby_lag", help), one(lag))
+        page.gauge(MetricFamily::bytes("standby_lag", help), unlabelled(lag))
     }
 }

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a name, in characters. Longer ones are cut off.
-const NAME_MAX: usize = 64;
+const MAX_NAME_CHARS: usize = 64;
 /// Maximum length of a reason, in characters.
-const REASON_MAX: usize = 256;
+const MAX_REASON_CHARS: usize = 256;
 
 /// The author of a request for a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,9 +25,9 @@ impl Requester {
     /// Shortens the texts of a request that came from this address.
     pub fn new(by: &str, reason: &str, address: Option<IpAddr>) -> Requester {
         Requester {
-            by: shortened(by, NAME_MAX),
+            by: sanitize(by, MAX_NAME_CHARS),
             address: address.map(|ip| ip.to_canonical()),
-            reason: shortened(reason, REASON_MAX),
+            reason: sanitize(reason, MAX_REASON_CHARS),
         }
     }
 }
@@ -47,7 +47,7 @@ impl fmt::Display for Requester {
 }
 
 /// On one line, without control characters.
-fn shortened(text: &str, max: usize) -> String {
+fn sanitize(text: &str, max: usize) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());
     let line = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ");
     line.chars().take(max).collect()

@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hive_election::words;
+use hive_election::string_enum;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::{Role, Status};
+use crate::{ReportedRole, Status};
 
 impl Status {
     /// The Redis servers of all nodes that this one knows.
@@ -16,14 +16,14 @@ impl Status {
     }
 
     /// The Redis servers of this node and of the nodes in reach, with the IPs of their nodes.
-    pub fn servers_in_reach(&self) -> impl Iterator<Item = (IpAddr, &RedisStatus)> {
+    pub fn reachable_servers(&self) -> impl Iterator<Item = (IpAddr, &RedisStatus)> {
         let peers = self.peers.iter().filter(|peer| peer.reachable);
         let peers = peers.filter_map(|peer| Some((peer.addr.ip(), peer.redis.as_ref()?)));
         peers.chain(self.own_server().map(|redis| (self.node, redis)))
     }
 
     fn own_server(&self) -> Option<&RedisStatus> {
-        (self.role != Role::Witness).then_some(&self.redis)
+        (self.role != ReportedRole::Witness).then_some(&self.redis)
     }
 
     /// The Redis that accepts writes, if its node is known.
@@ -33,9 +33,11 @@ impl Status {
 }
 
 /// A node of a later version may use further words.
-fn known<'de, D: Deserializer<'de>, T: DeserializeOwned>(from: D) -> Result<Option<T>, D::Error> {
-    let word = Option::<Value>::deserialize(from)?;
-    Ok(word.and_then(|word| serde_json::from_value(word).ok()))
+fn known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    let value = Option::<Value>::deserialize(deserializer)?;
+    Ok(value.and_then(|value| serde_json::from_value(value).ok()))
 }
 
 /// The Redis of a node.
@@ -48,10 +50,10 @@ pub struct RedisStatus {
     pub up: bool,
     /// `None` while unknown.
     #[serde(default, deserialize_with = "known")]
-    pub role: Option<RedisRole>,
+    pub role: Option<ReportedRedisRole>,
     /// The state of its copy.
     #[serde(default, deserialize_with = "known")]
-    pub state: Option<CopyState>,
+    pub state: Option<ReportedCopyState>,
     /// Its version.
     #[serde(default)]
     pub version: Option<String>,
@@ -83,11 +85,11 @@ pub struct RedisStatus {
     pub memory: Option<MemoryStatus>,
 }
 
-words! {
+string_enum! {
     /// The role of a Redis.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
-    pub enum RedisRole {
+    pub enum ReportedRedisRole {
         /// It accepts writes.
         Master = "master",
         /// It has a master.
@@ -95,11 +97,11 @@ words! {
     }
 }
 
-words! {
+string_enum! {
     /// The state of a copy.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
-    pub enum CopyState {
+    pub enum ReportedCopyState {
         /// Empty.
         Blank = "blank",
         /// Syncing.
@@ -130,13 +132,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_with_words_of_a_later_version_is_read() {
-        let known = RedisStatus { role: Some(RedisRole::Replica), ..RedisStatus::default() };
+    fn a_status_with_values_of_a_later_version_is_read() {
+        let known =
+            RedisStatus { role: Some(ReportedRedisRole::Replica), ..RedisStatus::default() };
         let text = serde_json::to_string(&known).expect("JSON");
         assert_eq!(serde_json::from_str::<RedisStatus>(&text).ok(), Some(known));
         let later =
             text.replace("replica", "relay").replace("\"state\":null", "\"state\":\"frozen\"");
-        let read: RedisStatus = serde_json::from_str(&later).expect("readable");
-        assert_eq!(read, RedisStatus::default());
+        let parsed: RedisStatus = serde_json::from_str(&later).expect("readable");
+        assert_eq!(parsed, RedisStatus::default());
     }
 }

@@ -3,196 +3,212 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::Part;
+use hive_test_support::chaos::hive::NodePart;
 use hive_test_support::chaos::watch;
 
-use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
+use super::run::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+};
 
 /// Each once in every run.
-pub const STEPS: [Step; 10] = [
-    Step { name: "the leader's hive is killed", loss: Loss::None, within: SOON, run: leaders_hive },
-    Step {
+pub const CRASH_STEPS: [ChaosStep; 10] = [
+    ChaosStep {
+        name: "the leader's hive is killed",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_leader_sidecar,
+    },
+    ChaosStep {
         name: "a follower's hive is killed",
-        loss: Loss::None,
-        within: SOON,
-        run: followers_hive,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_follower_sidecar,
     },
-    Step { name: "all hives are killed at once", loss: Loss::None, within: SOON, run: all_nodes },
-    Step {
+    ChaosStep {
+        name: "all hives are killed at once",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_all_sidecars,
+    },
+    ChaosStep {
         name: "the master's Redis is killed, back at once",
-        loss: Loss::Tail,
-        within: SOON,
-        run: masters_redis,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_master_redis,
     },
-    Step {
+    ChaosStep {
         name: "a replica's Redis is killed",
-        loss: Loss::None,
-        within: SOON,
-        run: replicas_redis,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_replica_redis,
     },
-    Step {
+    ChaosStep {
         name: "the leader's pod is killed, back on its address",
-        loss: Loss::Tail,
-        within: SOON,
-        run: leaders_pod,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_leader_pod,
     },
-    Step {
+    ChaosStep {
         name: "a follower's pod is replaced",
-        loss: Loss::None,
-        within: SOON,
-        run: followers_pod,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: replace_follower_pod,
     },
-    Step {
+    ChaosStep {
         name: "the leader's node vanishes silently and is replaced",
-        loss: Loss::Tail,
-        within: SOON,
-        run: vanish,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: power_off_leader,
     },
-    Step {
+    ChaosStep {
         name: "a Redis over its memory limit is killed",
-        loss: Loss::Tail,
-        within: SOON,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
         run: out_of_memory,
     },
-    Step {
+    ChaosStep {
         name: "a stranger's Redis takes the address of a dead pod",
-        loss: Loss::Tail,
-        within: SOON,
-        run: stranger,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: foreign_redis_takes_address,
     },
 ];
 
 /// The same for long runs.
-pub const MORE: [Step; 2] = [
-    Step {
+pub const LONG_CRASH_STEPS: [ChaosStep; 2] = [
+    ChaosStep {
         name: "all hives are killed in turn",
-        loss: Loss::None,
-        within: SOON,
-        run: hives_in_turn,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_sidecars_in_turn,
     },
-    Step {
+    ChaosStep {
         name: "two of three pods are killed at once",
-        loss: Loss::Tail,
-        within: SOON,
-        run: two_pods,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: kill_two_pods,
     },
 ];
 
 /// All copies go.
-pub const DISASTERS: [Step; 2] = [
-    Step {
+pub const DISASTER_STEPS: [ChaosStep; 2] = [
+    ChaosStep {
         name: "the whole set is killed and starts anew",
-        loss: Loss::All,
-        within: LATER,
-        run: whole_set,
+        allowed_loss: AllowedLoss::All,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: kill_all_pods,
     },
-    Step {
+    ChaosStep {
         name: "the master's Redis restarts without the boot fence",
-        loss: Loss::All,
-        within: LATER,
-        run: unfenced,
+        allowed_loss: AllowedLoss::All,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: restart_master_unfenced,
     },
 ];
 
-fn io<T>(result: std::io::Result<T>) -> Result<T, String> {
+fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
     result.map_err(|e| e.to_string())
 }
 
-fn leaders_hive(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    c.wait(100, 400);
-    io(c.hive.kill(before.leader, Part::Hive))?;
-    c.wait(300, 900);
-    io(c.hive.revive(before.leader, Part::Hive))?;
-    let after = c.ready()?;
+fn kill_leader_sidecar(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    chaos.sleep_between(100, 400);
+    stringify_error(chaos.hive.kill(before.leader, NodePart::Sidecar))?;
+    chaos.sleep_between(300, 900);
+    stringify_error(chaos.hive.restart(before.leader, NodePart::Sidecar))?;
+    let after = chaos.wait_until_ready()?;
     if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
 }
 
-fn followers_hive(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let host = c.other(before.leader);
-    io(c.hive.kill(host, Part::Hive))?;
-    c.wait(300, 900);
-    io(c.hive.revive(host, Part::Hive))?;
-    let after = c.ready()?;
-    if after.stays(before) { Ok(()) } else { Err(format!("{before:?} became {after:?}")) }
-}
-
-fn hives_in_turn(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    for host in c.hive.hosts() {
-        io(c.hive.kill(host, Part::Hive))?;
-        c.wait(50, 300);
-        io(c.hive.revive(host, Part::Hive))?;
-        c.wait(100, 600);
+fn kill_follower_sidecar(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.leader);
+    stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
+    chaos.sleep_between(300, 900);
+    stringify_error(chaos.hive.restart(host, NodePart::Sidecar))?;
+    let after = chaos.wait_until_ready()?;
+    if after.is_unchanged_from(before) {
+        Ok(())
+    } else {
+        Err(format!("{before:?} became {after:?}"))
     }
-    let after = c.ready()?;
-    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
 }
 
-pub fn all_nodes(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    for host in c.hive.hosts() {
-        io(c.hive.kill(host, Part::Hive))?;
+fn kill_sidecars_in_turn(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    for host in chaos.hive.hosts() {
+        stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
+        chaos.sleep_between(50, 300);
+        stringify_error(chaos.hive.restart(host, NodePart::Sidecar))?;
+        chaos.sleep_between(100, 600);
     }
-    c.wait(200, 600);
-    c.revive_all()?;
-    let after = c.ready()?;
+    let after = chaos.wait_until_ready()?;
     if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
 }
 
-pub fn masters_redis(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    io(c.hive.kill(before.master, Part::Redis))?;
-    io(c.hive.revive(before.master, Part::Redis))?;
-    let after = c.ready()?;
+pub fn kill_all_sidecars(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    for host in chaos.hive.hosts() {
+        stringify_error(chaos.hive.kill(host, NodePart::Sidecar))?;
+    }
+    chaos.sleep_between(200, 600);
+    chaos.restart_all()?;
+    let after = chaos.wait_until_ready()?;
+    if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
+}
+
+pub fn kill_master_redis(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
+    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    let after = chaos.wait_until_ready()?;
     if after.master != before.master { Ok(()) } else { Err("the empty one is master".into()) }
 }
 
-fn replicas_redis(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let host = c.other(before.master);
-    io(c.hive.kill(host, Part::Redis))?;
-    c.wait(100, 500);
-    io(c.hive.revive(host, Part::Redis))
+fn kill_replica_redis(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.master);
+    stringify_error(chaos.hive.kill(host, NodePart::Redis))?;
+    chaos.sleep_between(100, 500);
+    stringify_error(chaos.hive.restart(host, NodePart::Redis))
 }
 
-pub fn leaders_pod(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    io(c.hive.kill(before.leader, Part::Both))?;
-    c.wait(0, 1000);
-    io(c.hive.revive(before.leader, Part::Both))
+pub fn kill_leader_pod(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    stringify_error(chaos.hive.kill(before.leader, NodePart::Both))?;
+    chaos.sleep_between(0, 1000);
+    stringify_error(chaos.hive.restart(before.leader, NodePart::Both))
 }
 
-fn followers_pod(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let host = c.other(before.leader);
-    io(c.hive.remove(host))?;
-    io(c.hive.add())?;
+fn replace_follower_pod(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.leader);
+    stringify_error(chaos.hive.remove(host))?;
+    stringify_error(chaos.hive.add())?;
     Ok(())
 }
 
 /// No RST tells anybody: the wire is pulled first.
-fn vanish(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    io(c.hive.lab.change(|net| {
+fn power_off_leader(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    stringify_error(chaos.hive.network.update(|net| {
         net.down.insert(before.leader);
     }))?;
-    io(c.hive.kill(before.leader, Part::Both))?;
-    c.wait(1500, 2000);
-    io(c.hive.remove(before.leader))?;
-    io(c.hive.add())?;
+    stringify_error(chaos.hive.kill(before.leader, NodePart::Both))?;
+    chaos.sleep_between(1500, 2000);
+    stringify_error(chaos.hive.remove(before.leader))?;
+    stringify_error(chaos.hive.add())?;
     Ok(())
 }
 
 /// What the kernel does to a container over its limit.
-fn out_of_memory(c: &mut Chaos) -> Done {
-    const MORE_MIB: u64 = 12;
-    let before = c.ready()?;
-    let pid = c.hive.redis_pid(before.master).ok_or("no Redis")?;
-    let rss = || watch::usage(pid).map_or(0, |u| u.rss_mib);
-    let limit = rss() + MORE_MIB;
-    let mut master = c.hive.redis(before.master).map_err(|e| e.to_string())?;
+fn out_of_memory(chaos: &mut ChaosRun) -> StepResult {
+    const HEADROOM_MIB: u64 = 12;
+    let before = chaos.wait_until_ready()?;
+    let pid = chaos.hive.redis_pid(before.master).ok_or("no Redis")?;
+    let rss = || watch::process_usage(pid).map_or(0, |u| u.rss_mib);
+    let limit = rss() + HEADROOM_MIB;
+    let mut master = chaos.hive.redis(before.master).map_err(|e| e.to_string())?;
     let start = Instant::now();
     for number in 0_u32.. {
         let value = vec![b'x'; 1 << 19];
@@ -201,94 +217,99 @@ fn out_of_memory(c: &mut Chaos) -> Done {
         if rss() > limit {
             break;
         }
-        if start.elapsed() > SOON {
+        if start.elapsed() > RECOVERY_TIMEOUT {
             return Err("Redis does not grow".into());
         }
     }
-    io(c.hive.kill(before.master, Part::Redis))?;
-    c.wait(50, 300);
-    io(c.hive.revive(before.master, Part::Redis))?;
-    let after = c.ready()?;
-    let mut master = c.hive.redis(after.master).map_err(|e| e.to_string())?;
+    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
+    chaos.sleep_between(50, 300);
+    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    let after = chaos.wait_until_ready()?;
+    let mut master = chaos.hive.redis(after.master).map_err(|e| e.to_string())?;
     let fills: Vec<String> = (0..60).map(|n| format!("fill:{n}")).collect();
     redis::cmd("DEL").arg(fills).exec(&mut master).map_err(|e| e.to_string())
 }
 
-fn two_pods(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let other = c.other(before.leader);
+fn kill_two_pods(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let other = chaos.random_other(before.leader);
     for host in [before.leader, other] {
-        io(c.hive.kill(host, Part::Both))?;
+        stringify_error(chaos.hive.kill(host, NodePart::Both))?;
     }
-    c.wait(300, 1200);
-    c.revive_all()
+    chaos.sleep_between(300, 1200);
+    chaos.restart_all()
 }
 
 /// The pod is gone, its address is still listed, and a Redis of somebody else answers there: a
 /// master with data of its own.
-fn stranger(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    io(c.hive.kill(before.leader, Part::Both))?;
+fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    stringify_error(chaos.hive.kill(before.leader, NodePart::Both))?;
     let host = before.leader;
     // It is no copy of this hive, and may be a master.
-    c.hive.watch.remove(host);
-    let log = c.hive.dir().join(format!("stranger-{host}.log"));
-    let server = c.hive.server().to_owned();
+    chaos.hive.monitor.remove(host);
+    let log = chaos.hive.dir().join(format!("stranger-{host}.log"));
+    let server = chaos.hive.server().to_owned();
     let args = ["--port", "6379", "--bind", "0.0.0.0", "--protected-mode", "no", "--save", ""];
     let args = args.iter().map(std::ffi::OsString::from).collect();
-    let stranger = io(hive_test_support::chaos::hive::launch(host, Path::new(&server), args, log))?;
+    let foreign_redis = stringify_error(hive_test_support::chaos::hive::launch(
+        host,
+        Path::new(&server),
+        args,
+        log,
+    ))?;
     let start = Instant::now();
-    let set = |c: &Chaos| -> redis::RedisResult<()> {
-        let mut redis = c.hive.redis(host)?;
+    let set = |chaos: &ChaosRun| -> redis::RedisResult<()> {
+        let mut redis = chaos.hive.redis(host)?;
         redis::cmd("SET").arg("of a stranger").arg(1).exec(&mut redis)
     };
-    while let Err(e) = set(c) {
-        if start.elapsed() > SOON {
+    while let Err(e) = set(chaos) {
+        if start.elapsed() > RECOVERY_TIMEOUT {
             return Err(format!("the stranger does not start: {e}"));
         }
         std::thread::sleep(Duration::from_millis(10));
     }
-    c.wait(1500, 2500);
-    c.hive.settle(SOON)?;
-    let mut redis = c.hive.redis(host).map_err(|e| e.to_string())?;
+    chaos.sleep_between(1500, 2500);
+    chaos.hive.wait_until_stable(RECOVERY_TIMEOUT)?;
+    let mut redis = chaos.hive.redis(host).map_err(|e| e.to_string())?;
     let text: String = redis::cmd("INFO").query(&mut redis).map_err(|e| e.to_string())?;
-    drop(stranger);
+    drop(foreign_redis);
     if !text.contains("role:master") || !text.contains("db0:keys=1,") {
         return Err("somebody commanded the stranger".into());
     }
-    let master = c.hive.settled()?;
-    let mut found = c.hive.redis(master).map_err(|e| e.to_string())?;
-    let stolen: bool =
+    let master = chaos.hive.agreed_master()?;
+    let mut found = chaos.hive.redis(master).map_err(|e| e.to_string())?;
+    let has_foreign_key: bool =
         redis::cmd("EXISTS").arg("of a stranger").query(&mut found).map_err(|e| e.to_string())?;
-    if stolen {
+    if has_foreign_key {
         return Err("the hive holds the stranger's data".into());
     }
-    io(c.hive.remove(host))?;
-    io(c.hive.add())?;
+    stringify_error(chaos.hive.remove(host))?;
+    stringify_error(chaos.hive.add())?;
     Ok(())
 }
 
-fn whole_set(c: &mut Chaos) -> Done {
-    c.forget()?;
-    for host in c.hive.hosts() {
-        io(c.hive.kill(host, Part::Both))?;
+fn kill_all_pods(chaos: &mut ChaosRun) -> StepResult {
+    chaos.expect_data_loss()?;
+    for host in chaos.hive.hosts() {
+        stringify_error(chaos.hive.kill(host, NodePart::Both))?;
     }
-    c.wait(100, 500);
-    c.revive_all()?;
-    c.hive.settle(Duration::from_secs(20))?;
-    c.load.history.forget();
-    c.replant()
+    chaos.sleep_between(100, 500);
+    chaos.restart_all()?;
+    chaos.hive.wait_until_stable(Duration::from_secs(20))?;
+    chaos.load.history.clear_writes();
+    chaos.rewrite_canary()
 }
 
 /// This is what the fence is for: without it data may go, but the hive has to find together again.
-fn unfenced(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    c.forget()?;
-    c.hive.set_fenced(before.master, false);
-    io(c.hive.kill(before.master, Part::Redis))?;
-    io(c.hive.revive(before.master, Part::Redis))?;
-    c.hive.settle(Duration::from_secs(20))?;
-    c.hive.set_fenced(before.master, true);
-    c.load.history.forget();
-    c.replant()
+fn restart_master_unfenced(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    chaos.expect_data_loss()?;
+    chaos.hive.set_fenced(before.master, false);
+    stringify_error(chaos.hive.kill(before.master, NodePart::Redis))?;
+    stringify_error(chaos.hive.restart(before.master, NodePart::Redis))?;
+    chaos.hive.wait_until_stable(Duration::from_secs(20))?;
+    chaos.hive.set_fenced(before.master, true);
+    chaos.load.history.clear_writes();
+    chaos.rewrite_canary()
 }

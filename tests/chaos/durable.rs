@@ -1,108 +1,127 @@
 //! `--sync-replicas 1`: while one copy at a time is missing, nothing that was acknowledged is lost.
 
-use hive_test_support::chaos::history::now;
-use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::history::now_us;
+use hive_test_support::chaos::load::LoadConfig;
 
-use super::mix::{break_node, mend};
-use super::plan::{DRAIN, FEW, Means, Plan};
-use super::run::{Chaos, Done, LATER, Loss, Step};
+use super::mix::{inject_node_fault, undo_fault};
+use super::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
+use super::run::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
 use super::{crash, quorum};
 
 /// With `--sync-reads` in this list, reads and registers are judged strictly.
-const SETTINGS: &[&str] =
+const DURABLE_ARGS: &[&str] =
     &["--quorum", "2", "--members", "n1,n2,n3", "--sync-replicas", "1", "--sync-reads", "on"];
 /// How long one step breaks things by chance, microseconds.
-const ROUND: u64 = 10_000_000;
+const RANDOM_STEP_US: u64 = 10_000_000;
 /// Steps of one hive in a long run: its histories become long, and few failures need a new one.
-const ROUNDS: usize = 6;
+const RANDOM_STEPS_PER_HIVE: usize = 6;
 /// Between two rounds with two copies missing there are so many with one.
-const COVERED: u64 = 4;
+const COVERED_PER_UNCOVERED: u64 = 4;
 
 /// Copies resync, and count again in a new epoch.
-const STEPS: [Step; 5] = [
-    Step {
+const DURABLE_STEPS: [ChaosStep; 5] = [
+    ChaosStep {
         name: "the master's Redis is killed, other copies have every write",
-        loss: Loss::None,
-        within: LATER,
-        run: crash::masters_redis,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: crash::kill_master_redis,
     },
-    Step {
+    ChaosStep {
         name: "the leader's pod is killed, other copies have every write",
-        loss: Loss::None,
-        within: LATER,
-        run: crash::leaders_pod,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: crash::kill_leader_pod,
     },
-    Step {
+    ChaosStep {
         name: "the leader is cut off and acknowledges nothing alone",
-        loss: Loss::None,
-        within: LATER,
-        run: quorum::cut,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: quorum::isolate_quorum_leader,
     },
-    Step {
+    ChaosStep {
         name: "all hives are killed at once while replies wait",
-        loss: Loss::None,
-        within: LATER,
-        run: crash::all_nodes,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: crash::kill_all_sidecars,
     },
-    CHANCE,
+    RANDOM_COVERED_STEP,
 ];
 
-const CHANCE: Step = Step {
+const RANDOM_COVERED_STEP: ChaosStep = ChaosStep {
     name: "random faults, one copy missing at a time",
-    loss: Loss::None,
-    within: LATER,
-    run: |c| break_by_chance(c, 1),
+    allowed_loss: AllowedLoss::None,
+    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+    run: |chaos| inject_random_faults(chaos, 1),
 };
 
 /// More than the setting covers: what is lost is printed with its cause.
-const BEYOND: Step = Step {
+const RANDOM_UNCOVERED_STEP: ChaosStep = ChaosStep {
     name: "random faults, two copies missing at a time",
-    loss: Loss::All,
-    within: LATER,
-    run: |c| break_by_chance(c, 2),
+    allowed_loss: AllowedLoss::All,
+    recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+    run: |chaos| inject_random_faults(chaos, 2),
 };
 
 /// Three members, and each fault once.
-pub fn run(plan: &mut Plan) {
-    hive(plan, "durable", plan.seed, &STEPS);
+pub fn run_durable(runner: &mut Runner) {
+    run_durable_steps(runner, "durable", runner.seed, &DURABLE_STEPS);
 }
 
 /// One hive of a long run; what happens follows from the seed.
-pub fn by_chance(plan: &mut Plan, seed: u64) {
-    if seed.is_multiple_of(COVERED + 1) {
-        hive(plan, &format!("durable, not covered {seed}"), seed, &[BEYOND; 2]);
+pub fn run_durable_random(runner: &mut Runner, seed: u64) {
+    if seed.is_multiple_of(COVERED_PER_UNCOVERED + 1) {
+        run_durable_steps(
+            runner,
+            &format!("durable, not covered {seed}"),
+            seed,
+            &[RANDOM_UNCOVERED_STEP; 2],
+        );
     } else {
-        hive(plan, &format!("durable by chance {seed}"), seed, &[CHANCE; ROUNDS]);
+        run_durable_steps(
+            runner,
+            &format!("durable by chance {seed}"),
+            seed,
+            &[RANDOM_COVERED_STEP; RANDOM_STEPS_PER_HIVE],
+        );
     }
 }
 
-fn hive(plan: &mut Plan, name: &str, seed: u64, steps: &[Step]) {
-    let args = SETTINGS.iter().chain(&["--drain-timeout", DRAIN]);
+fn run_durable_steps(runner: &mut Runner, name: &str, seed: u64, steps: &[ChaosStep]) {
+    let args = DURABLE_ARGS.iter().chain(&["--drain-timeout", DRAIN_TIMEOUT]);
     let args: Vec<String> = args.map(|arg| (*arg).to_owned()).collect();
-    let amount = Amount { reads_stay: SETTINGS.contains(&"--sync-reads"), registers: 6, ..FEW };
-    plan.work(name, Means { nodes: 3, witness: false, args: &args, amount, seed }, steps);
+    let load_config = LoadConfig {
+        durable_reads: DURABLE_ARGS.contains(&"--sync-reads"),
+        register_clients: 6,
+        ..LIGHT_LOAD
+    };
+    runner.run_steps_on(
+        name,
+        HiveSpec { nodes: 3, witness: false, args: &args, load_config, seed },
+        steps,
+    );
 }
 
 /// Breaks something of so many nodes at a time. A copy is missing until its resync has ended, so the next fault waits
 /// for that.
-fn break_by_chance(c: &mut Chaos, nodes: usize) -> Done {
-    let end = now() + ROUND;
-    while now() < end {
-        c.ready()?;
-        let mut broken = Vec::new();
-        let mut whole = c.hive.hosts();
+fn inject_random_faults(chaos: &mut ChaosRun, nodes: usize) -> StepResult {
+    let end = now_us() + RANDOM_STEP_US;
+    while now_us() < end {
+        chaos.wait_until_ready()?;
+        let mut active_faults = Vec::new();
+        let mut intact = chaos.hive.hosts();
         for _ in 0..nodes {
-            let host = c.rng.pick(&whole);
-            whole.retain(|other| *other != host);
-            if let Some((name, what)) = break_node(c, host, !broken.is_empty())? {
-                broken.push((c.begin(name, vec![host]), what));
+            let host = chaos.rng.pick(&intact);
+            intact.retain(|other| *other != host);
+            if let Some((name, active)) = inject_node_fault(chaos, host, !active_faults.is_empty())?
+            {
+                active_faults.push((chaos.start_fault(name, vec![host]), active));
             }
-            c.wait(0, 500);
+            chaos.sleep_between(0, 500);
         }
-        c.wait(100, 3000);
-        for (fault, what) in broken {
-            mend(c, &what, &[])?;
-            c.end(fault);
+        chaos.sleep_between(100, 3000);
+        for (fault, active) in active_faults {
+            undo_fault(chaos, &active, &[])?;
+            chaos.end_fault(fault);
         }
     }
     Ok(())

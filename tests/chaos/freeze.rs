@@ -2,149 +2,157 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::{Part, connect};
+use hive_test_support::chaos::hive::{NodePart, connect};
 use hive_test_support::chaos::lab;
 use redis_hive::cli::dev::launch::REDIS_PORT;
 
-use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
+use super::run::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+};
 
 /// Each once in every run.
-pub const STEPS: [Step; 6] = [
-    Step {
+pub const FREEZE_STEPS: [ChaosStep; 6] = [
+    ChaosStep {
         name: "the leader's hive stands still for 2 s",
-        loss: Loss::None,
-        within: SOON,
-        run: leaders_hive,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: freeze_leader_sidecar,
     },
-    Step {
+    ChaosStep {
         name: "the master's Redis stands still for 3 s",
-        loss: Loss::None,
-        within: SOON,
-        run: masters_redis_briefly,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: freeze_master_briefly,
     },
-    Step {
+    ChaosStep {
         name: "the master's Redis stands still for 9 s",
-        loss: Loss::Tail,
-        within: LATER,
-        run: masters_redis_long,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: freeze_master_long,
     },
-    Step {
+    ChaosStep {
         name: "the leader's pod stands still for 3 s",
-        loss: Loss::Tail,
-        within: SOON,
-        run: leaders_pod,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: freeze_leader_pod,
     },
-    Step {
+    ChaosStep {
         name: "a script blocks the master's Redis for 3 s",
-        loss: Loss::None,
-        within: SOON,
-        run: script_briefly,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: run_short_script,
     },
-    Step {
+    ChaosStep {
         name: "a script blocks the master's Redis for 12 s",
-        loss: Loss::None,
-        within: SOON,
-        run: script_long,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: run_long_script,
     },
 ];
 
 /// The same for long runs.
-pub const MORE: [Step; 2] = [
-    Step {
+pub const LONG_FREEZE_STEPS: [ChaosStep; 2] = [
+    ChaosStep {
         name: "a follower's hive stands still for 2 s",
-        loss: Loss::None,
-        within: SOON,
-        run: followers_hive,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: freeze_follower_sidecar,
     },
-    Step {
+    ChaosStep {
         name: "a follower's pod stands still for 2 s",
-        loss: Loss::None,
-        within: SOON,
-        run: followers_pod,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: freeze_follower_pod,
     },
 ];
 
-fn io<T>(result: std::io::Result<T>) -> Result<T, String> {
+fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
     result.map_err(|e| e.to_string())
 }
 
-fn stand(c: &mut Chaos, host: u8, part: Part, ms: u64) -> Done {
-    io(c.hive.freeze(host, part))?;
-    c.wait(ms, ms);
-    io(c.hive.thaw(host, part))
+fn freeze_for(chaos: &mut ChaosRun, host: u8, part: NodePart, ms: u64) -> StepResult {
+    stringify_error(chaos.hive.freeze(host, part))?;
+    chaos.sleep_between(ms, ms);
+    stringify_error(chaos.hive.thaw(host, part))
 }
 
-fn leaders_hive(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    stand(c, before.leader, Part::Hive, 2000)?;
-    let after = c.ready()?;
+fn freeze_leader_sidecar(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    freeze_for(chaos, before.leader, NodePart::Sidecar, 2000)?;
+    let after = chaos.wait_until_ready()?;
     if after.master == before.master { Ok(()) } else { Err("a living master was moved".into()) }
 }
 
-fn followers_hive(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let host = c.other(before.leader);
-    stand(c, host, Part::Hive, 2000)?;
-    let after = c.ready()?;
-    if after.stays(before) { Ok(()) } else { Err(format!("{before:?} became {after:?}")) }
+fn freeze_follower_sidecar(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.leader);
+    freeze_for(chaos, host, NodePart::Sidecar, 2000)?;
+    let after = chaos.wait_until_ready()?;
+    if after.is_unchanged_from(before) {
+        Ok(())
+    } else {
+        Err(format!("{before:?} became {after:?}"))
+    }
 }
 
-fn masters_redis_briefly(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    stand(c, before.master, Part::Redis, 3000)?;
-    same(c, before)
+fn freeze_master_briefly(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    freeze_for(chaos, before.master, NodePart::Redis, 3000)?;
+    expect_same_master(chaos, before)
 }
 
-fn masters_redis_long(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    stand(c, before.master, Part::Redis, 9000)?;
-    let after = c.ready()?;
+fn freeze_master_long(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    freeze_for(chaos, before.master, NodePart::Redis, 9000)?;
+    let after = chaos.wait_until_ready()?;
     if after.master != before.master { Ok(()) } else { Err("no failover".into()) }
 }
 
-fn leaders_pod(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    stand(c, before.leader, Part::Both, 3000)
+fn freeze_leader_pod(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    freeze_for(chaos, before.leader, NodePart::Both, 3000)
 }
 
-fn followers_pod(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let host = c.other(before.leader);
-    stand(c, host, Part::Both, 2000)?;
-    same(c, before)
+fn freeze_follower_pod(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.leader);
+    freeze_for(chaos, host, NodePart::Both, 2000)?;
+    expect_same_master(chaos, before)
 }
 
-fn script_briefly(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    block(before.master, 3)?;
-    same(c, before)
+fn run_short_script(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    block_with_script(before.master, 3)?;
+    expect_same_master(chaos, before)
 }
 
-fn script_long(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    block(before.master, 12)?;
-    same(c, before)
+fn run_long_script(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    block_with_script(before.master, 12)?;
+    expect_same_master(chaos, before)
 }
 
 /// Keeps a Redis busy for about this long, by a script that only computes. After five seconds
 /// Redis answers everybody that it is busy, and lets the script be stopped.
-fn block(host: u8, seconds: u64) -> Done {
-    const COUNT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end return 1";
-    const PROBE: u64 = 20_000_000;
-    let addr = std::net::SocketAddr::from((lab::watched(host), REDIS_PORT));
+fn block_with_script(host: u8, seconds: u64) -> StepResult {
+    const BUSY_SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end return 1";
+    const CALIBRATION_ITERATIONS: u64 = 20_000_000;
+    let addr = std::net::SocketAddr::from((lab::monitor_ip(host), REDIS_PORT));
     let open = || connect(addr, Duration::from_secs(60)).map_err(|e| e.to_string());
     let mut connection = open()?;
-    let mut run = |turns: u64| {
+    let mut run = |iterations: u64| {
         let start = Instant::now();
-        let done = redis::cmd("EVAL").arg(COUNT).arg(0).arg(turns).exec(&mut connection);
-        (start.elapsed(), done)
+        let result =
+            redis::cmd("EVAL").arg(BUSY_SCRIPT).arg(0).arg(iterations).exec(&mut connection);
+        (start.elapsed(), result)
     };
     // How fast it counts depends on the machine and on what else runs.
-    let (probe, done) = run(PROBE);
-    done.map_err(|e| e.to_string())?;
+    let (calibration, result) = run(CALIBRATION_ITERATIONS);
+    result.map_err(|e| e.to_string())?;
     let stopped = seconds > 5;
     let wanted = if stopped { 10 * seconds } else { seconds };
-    let turns = wanted * 1_000_000 * PROBE / (probe.as_micros() as u64).max(1);
+    let iterations =
+        wanted * 1_000_000 * CALIBRATION_ITERATIONS / (calibration.as_micros() as u64).max(1);
     if stopped {
         let mut other = open()?;
         std::thread::spawn(move || {
@@ -152,7 +160,7 @@ fn block(host: u8, seconds: u64) -> Done {
             let _ = redis::cmd("SCRIPT").arg("KILL").exec(&mut other);
         });
     }
-    let (took, _) = run(turns);
+    let (took, _) = run(iterations);
     let wanted = Duration::from_secs(seconds);
     if took < wanted * 2 / 3 || took > wanted * 2 {
         println!("     note: the script ran for {took:.1?} instead of {wanted:?}");
@@ -161,8 +169,11 @@ fn block(host: u8, seconds: u64) -> Done {
 }
 
 /// There was no failover.
-fn same(c: &mut Chaos, before: hive_test_support::chaos::hive::Agreed) -> Done {
-    let after = c.ready()?;
+fn expect_same_master(
+    chaos: &mut ChaosRun,
+    before: hive_test_support::chaos::hive::Agreement,
+) -> StepResult {
+    let after = chaos.wait_until_ready()?;
     if after.master == before.master {
         Ok(())
     } else {

@@ -4,64 +4,69 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::history::{Ack, Seen, now};
-use hive_test_support::chaos::hive::{Agreed, Hive, connect};
+use hive_test_support::chaos::history::{AckedWrite, Observations, now_us};
+use hive_test_support::chaos::hive::{Agreement, ChaosHive, connect};
 use hive_test_support::chaos::registers::REGISTERS;
-use hive_test_support::chaos::watch::Usage;
+use hive_test_support::chaos::watch::ResourceUsage;
 use hive_test_support::chaos::{history, lab, registers};
 use redis_hive::cli::dev::launch::PROXY_PORT;
 
-use super::run::{Chaos, LATER, Loss, SOON, Step, Verdict};
-use super::score::Tally;
+use super::run::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepOutcome,
+};
+use super::score::Counters;
 
 /// A replica has everything within this time. TCP tries a cut connection again only after about as
 /// long as it was cut.
-const COPIES: Duration = Duration::from_secs(15);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// What was acknowledged longer than this before a crash has left the master.
-const TAIL: u64 = 1_000_000;
+const MAX_LOSS_WINDOW_US: u64 = 1_000_000;
 /// How much more than at the start a process may take when all is well again.
-const MORE_MIB: u64 = 64;
-const MORE_FDS: u64 = 100;
+const MAX_GROWTH_MIB: u64 = 64;
+const MAX_GROWTH_FDS: u64 = 100;
 
-impl Chaos {
+impl ChaosRun {
     /// Looks for what was acknowledged, on the master and on every copy.
-    pub fn judge_writes(&mut self, step: &Step, agreed: Agreed, start: u64) -> Vec<String> {
-        let until = now();
+    pub fn check_writes(&mut self, step: &ChaosStep, agreed: Agreement, start: u64) -> Vec<String> {
+        let until = now_us();
         let history = &self.load.history;
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         let missing = self
             .hive
             .redis(agreed.master)
-            .and_then(|mut master| history.missing(&mut master, until, false));
+            .and_then(|mut master| history.missing_writes(&mut master, until, false));
         let lost = match missing {
             Ok(lost) => lost,
             Err(e) => {
                 return vec![format!("the master {} does not tell its keys: {e}", agreed.master)];
             }
         };
-        let told = history::tell(&lost, &self.faults);
-        let unexplained = |ack: &Ack| {
-            let fault = history::blame(&self.faults, ack.at, ack.by);
-            step.loss != Loss::All
-                && fault.is_none_or(|f| ack.at + TAIL < f.start || f.start < start)
+        let reports = history::describe(&lost, &self.faults);
+        let unexplained = |ack: &AckedWrite| {
+            let fault = history::find_cause(&self.faults, ack.acked_at, ack.executed_by);
+            step.allowed_loss != AllowedLoss::All
+                && fault
+                    .is_none_or(|f| ack.acked_at + MAX_LOSS_WINDOW_US < f.start || f.start < start)
         };
-        if step.loss == Loss::None {
-            wrong.extend(told.iter().map(|line| format!("LOST WRITES: {line}")));
+        if step.allowed_loss == AllowedLoss::None {
+            violations.extend(reports.iter().map(|line| format!("LOST WRITES: {line}")));
         } else {
-            told.iter().for_each(|line| println!("     lost: {line}"));
-            let strange = lost.iter().filter(|(_, ack)| unexplained(ack)).count();
-            if strange > 0 {
-                wrong.push(format!("{strange} of the lost writes are explained by no fault"));
+            reports.iter().for_each(|line| println!("     lost: {line}"));
+            let unexplained_count = lost.iter().filter(|(_, ack)| unexplained(ack)).count();
+            if unexplained_count > 0 {
+                violations.push(format!(
+                    "{unexplained_count} of the lost writes are explained by no fault"
+                ));
             }
         }
         for host in self.hive.hosts() {
             if host != agreed.master && Some(host) != self.witness {
-                wrong.extend(self.judge_copy(host, until, &lost));
+                violations.extend(self.check_replica(host, until, &lost));
             }
         }
-        self.load.history.checked(until, &lost);
-        self.tally.missing += lost.len() as u64;
-        wrong
+        self.load.history.mark_checked(until, &lost);
+        self.counters.missing += lost.len() as u64;
+        violations
     }
 
     /// Reads every register once through the master's node, so that its last write is judged too.
@@ -70,12 +75,13 @@ impl Chaos {
             return Ok(());
         }
         let registers = &self.load.history.registers;
-        let addr = SocketAddr::from((lab::watched(master), PROXY_PORT));
+        let addr = SocketAddr::from((lab::monitor_ip(master), PROXY_PORT));
         let read = || -> redis::RedisResult<()> {
             let mut connection = connect(addr, Duration::from_secs(3))?;
             for register in 0..REGISTERS {
-                let request = registers.begin(register, None);
-                registers.end(request, registers::ask(&mut connection, register, None)?);
+                let request = registers.start(register, None);
+                registers
+                    .finish(request, registers::access_register(&mut connection, register, None)?);
             }
             Ok(())
         };
@@ -84,46 +90,51 @@ impl Chaos {
 
     /// With `--sync-replicas` no `INCR` returns what another one returned, and registers are linearizable: without
     /// `--sync-reads` only as far as no write is concerned that was never acknowledged.
-    pub fn judge_order(&mut self, step: &Step, seen: &Seen) -> Vec<String> {
+    pub fn check_ordering(&mut self, step: &ChaosStep, observations: &Observations) -> Vec<String> {
         if !self.durable {
             return Vec::new();
         }
-        let mut judged = self.load.history.registers.judge();
-        if self.reads_stay {
-            judged.wrong = std::mem::take(&mut judged.back);
+        let mut conflicts = self.load.history.registers.find_conflicts();
+        if self.durable_reads {
+            conflicts.acknowledged = std::mem::take(&mut conflicts.all);
         }
-        self.tally.doubles += seen.doubles.len() as u64;
-        self.tally.conflicts = judged.wrong.len() as u64;
-        self.tally.back = judged.back.len() as u64;
-        let wrong = seen.doubles.iter().take(5).chain(judged.wrong.iter().take(5)).cloned();
-        if step.loss != Loss::All {
-            return wrong.collect();
+        self.counters.doubles += observations.duplicate_results.len() as u64;
+        self.counters.conflicts = conflicts.acknowledged.len() as u64;
+        self.counters.back = conflicts.all.len() as u64;
+        let violations = observations
+            .duplicate_results
+            .iter()
+            .take(5)
+            .chain(conflicts.acknowledged.iter().take(5))
+            .cloned();
+        if step.allowed_loss != AllowedLoss::All {
+            return violations.collect();
         }
-        wrong.for_each(|line| println!("     not covered: {line}"));
+        violations.for_each(|line| println!("     not covered: {line}"));
         Vec::new()
     }
 
     /// What the hive went through, and what it lost.
-    pub fn total(&self) -> Tally {
+    pub fn total_counters(&self) -> Counters {
         let history = &self.load.history;
-        Tally {
+        Counters {
             writes: history.written.load(Ordering::Relaxed),
-            counted: history.results(),
+            counted: history.incr_count(),
             registers: if self.durable { REGISTERS.into() } else { 0 },
-            requests: history.registers.answered(),
-            ..self.tally
+            requests: history.registers.finished_count(),
+            ..self.counters
         }
     }
 
     /// A replica may be a moment behind.
-    fn judge_copy(&self, host: u8, until: u64, lost: &[(u8, Ack)]) -> Option<String> {
-        let deadline = Instant::now() + COPIES;
+    fn check_replica(&self, host: u8, until: u64, lost: &[(u8, AckedWrite)]) -> Option<String> {
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
             let missing = self
                 .hive
                 .redis(host)
-                .and_then(|mut copy| self.load.history.missing(&mut copy, until, false));
-            let why = match missing {
+                .and_then(|mut copy| self.load.history.missing_writes(&mut copy, until, false));
+            let reason = match missing {
                 Ok(mut missing) => {
                     missing.retain(|m| !lost.contains(m));
                     if missing.is_empty() {
@@ -134,66 +145,68 @@ impl Chaos {
                 Err(e) => format!("the copy of {host} does not tell its keys: {e}"),
             };
             if Instant::now() > deadline {
-                return Some(why);
+                return Some(reason);
             }
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
     /// Everything that was ever acknowledged and not lost before is still there.
-    pub fn judge_all(&mut self) -> Verdict {
-        let until = now();
-        let found = self.hive.settle(LATER).and_then(|(agreed, _)| {
+    pub fn check_all_writes(&mut self) -> StepOutcome {
+        let until = now_us();
+        let found = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT).and_then(|(agreed, _)| {
             let mut master = self.hive.redis(agreed.master).map_err(|e| e.to_string())?;
-            self.load.history.missing(&mut master, until, true).map_err(|e| e.to_string())
+            self.load.history.missing_writes(&mut master, until, true).map_err(|e| e.to_string())
         });
-        let disturbed = self.disturbance().is_some();
+        let disturbed = self.take_disturbance().is_some();
         match found {
             Ok(lost) => {
-                self.tally.missing += lost.len() as u64;
-                Verdict { wrong: history::tell(&lost, &self.faults), stalled: false }
+                self.counters.missing += lost.len() as u64;
+                StepOutcome { violations: history::describe(&lost, &self.faults), stalled: false }
             }
-            Err(why) => Verdict { wrong: vec![why], stalled: disturbed },
+            Err(reason) => StepOutcome { violations: vec![reason], stalled: disturbed },
         }
     }
 
     /// Subscribers hear, and those who wait get something.
-    pub fn judge_liveness(&self) -> Option<String> {
+    pub fn check_liveness(&self) -> Option<String> {
         let history = &self.load.history;
         let count =
-            || [history.heard.load(Ordering::Relaxed), history.popped.load(Ordering::Relaxed)];
+            || [history.received.load(Ordering::Relaxed), history.popped.load(Ordering::Relaxed)];
         let before = count();
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
         while Instant::now() < deadline {
-            if count().iter().zip(before).all(|(now, then)| *now > then) {
+            if count().iter().zip(before).all(|(now, earlier)| *now > earlier) {
                 return None;
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        let [heard, popped] = count();
+        let [received, popped] = count();
         Some(format!(
-            "within {SOON:?} the subscriber heard {} messages, and BLPOP got {} elements",
-            heard - before[0],
+            "within {RECOVERY_TIMEOUT:?} the subscriber heard {} messages, and BLPOP got {} elements",
+            received - before[0],
             popped - before[1]
         ))
     }
 
-    pub fn judge_growth(&self) -> Option<String> {
-        let now = largest(&self.hive);
-        let grown =
-            now.rss_mib > self.base.rss_mib + MORE_MIB || now.fds > self.base.fds + MORE_FDS;
-        grown.then(|| format!("a sidecar takes {now:?}; at the start it was {:?}", self.base))
+    pub fn check_resource_growth(&self) -> Option<String> {
+        let now = max_sidecar_usage(&self.hive);
+        let grown = now.rss_mib > self.baseline_usage.rss_mib + MAX_GROWTH_MIB
+            || now.fds > self.baseline_usage.fds + MAX_GROWTH_FDS;
+        grown.then(|| {
+            format!("a sidecar takes {now:?}; at the start it was {:?}", self.baseline_usage)
+        })
     }
 }
 
 /// The most that any sidecar takes.
-pub fn largest(hive: &Hive) -> Usage {
-    let mut most = Usage::default();
-    for [_, sidecar] in hive.watch.usage().values() {
+pub fn max_sidecar_usage(hive: &ChaosHive) -> ResourceUsage {
+    let mut max = ResourceUsage::default();
+    for [_, sidecar] in hive.monitor.usage().values() {
         if let Some(usage) = sidecar {
-            most.rss_mib = most.rss_mib.max(usage.rss_mib);
-            most.fds = most.fds.max(usage.fds);
+            max.rss_mib = max.rss_mib.max(usage.rss_mib);
+            max.fds = max.fds.max(usage.fds);
         }
     }
-    most
+    max
 }

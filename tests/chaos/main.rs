@@ -31,19 +31,19 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
 use redis_hive::cli::dev::nodes::find_redis_server;
-use score::Score;
+use score::RunSummary;
 
 /// What the names of all our folders begin with.
-const PREFIX: &str = "redis-hive-chaos-";
+const DIR_PREFIX: &str = "redis-hive-chaos-";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
         // This binary is also the relay that it puts beside a node, and each lane of itself.
-        ["--relay", ms, ip] => relay::main(ms, ip),
-        ["--lane", lane, seed, server] => match (lane.parse(), seed.parse()) {
-            (Ok(lane), Ok(seed)) => run_lane(lane, seed, Path::new(server)),
+        ["--relay", ms, ip] => relay::run_delay_relay(ms, ip),
+        ["--lane", shard, seed, server] => match (shard.parse(), seed.parse()) {
+            (Ok(shard), Ok(seed)) => run_shard(shard, seed, Path::new(server)),
             _ => ExitCode::FAILURE,
         },
         // Runners of tests ask first what there is.
@@ -58,50 +58,51 @@ fn main() -> ExitCode {
 /// Runs all lanes at once and adds up what they say.
 fn run_all() -> ExitCode {
     let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
-    let ready = server.map_or_else(find_redis_server, Ok).and_then(|s| lab::way().map(|_| s));
+    let ready =
+        server.map_or_else(find_redis_server, Ok).and_then(|s| lab::find_launcher().map(|_| s));
     let server = match ready {
         Ok(server) => server,
-        Err(why) if std::env::var("CI").is_ok_and(|ci| ci == "true") => {
-            eprintln!("chaos cannot run: {why}");
+        Err(reason) if std::env::var("CI").is_ok_and(|ci| ci == "true") => {
+            eprintln!("chaos cannot run: {reason}");
             return ExitCode::FAILURE;
         }
-        Err(why) => {
-            eprintln!("SKIPPED, NOTHING WAS TESTED: {why}");
+        Err(reason) => {
+            eprintln!("SKIPPED, NOTHING WAS TESTED: {reason}");
             return ExitCode::SUCCESS;
         }
     };
-    let given = std::env::var("HIVE_CHAOS_SEED").ok().and_then(|v| v.parse::<u64>().ok());
+    let env_seed = std::env::var("HIVE_CHAOS_SEED").ok().and_then(|v| v.parse::<u64>().ok());
     let clock = || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let seed = given.unwrap_or_else(|| clock().map_or(1, |t| t.as_millis() as u64 % 1_000_000));
+    let seed = env_seed.unwrap_or_else(|| clock().map_or(1, |t| t.as_millis() as u64 % 1_000_000));
     println!("chaos against {}, seed {seed}: HIVE_CHAOS_SEED={seed} repeats it", server.display());
-    let lanes: Vec<_> = (0..plan::LANES)
-        .map(|lane| {
+    let shards: Vec<_> = (0..plan::SHARDS)
+        .map(|shard| {
             let server = server.clone();
-            std::thread::spawn(move || follow(lane, seed, &server))
+            std::thread::spawn(move || spawn_shard(shard, seed, &server))
         })
         .collect();
     let start = Instant::now();
-    let mut score = Score::default();
-    for lane in lanes {
+    let mut score = RunSummary::default();
+    for shard in shards {
         // A lane without a result has failed.
-        let ended = lane.join().ok().and_then(Result::ok).flatten();
-        score += ended.unwrap_or_else(|| Score { failed: 1, ..Score::default() });
+        let shard_score = shard.join().ok().and_then(Result::ok).flatten();
+        score += shard_score.unwrap_or_else(|| RunSummary { failed: 1, ..RunSummary::default() });
     }
-    let Score { passed, failed, disturbed, .. } = score;
-    let verdict = if failed == 0 { "ok" } else { "FAILED" };
+    let RunSummary { passed, failed, disturbed, .. } = score;
+    let result = if failed == 0 { "ok" } else { "FAILED" };
     let minutes = start.elapsed().as_secs_f64() / 60.0;
     print!("{minutes:.0} minutes with {}\n{}", server.display(), score.summary());
     if disturbed > 0 {
         println!("{disturbed} steps were not judged: the machine was too busy in each attempt");
     }
-    println!("test result: {verdict}. {passed} passed; {failed} failed; seed {seed}");
+    println!("test result: {result}. {passed} passed; {failed} failed; seed {seed}");
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs one lane, prints what it says, and returns its score.
-fn follow(lane: u64, seed: u64, server: &Path) -> std::io::Result<Option<Score>> {
+fn spawn_shard(shard: u64, seed: u64, server: &Path) -> std::io::Result<Option<RunSummary>> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--lane", &lane.to_string(), &seed.to_string()]).arg(server);
+    command.args(["--lane", &shard.to_string(), &seed.to_string()]).arg(server);
     // The end of its input tells it that this process is gone.
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut score = None;
@@ -109,36 +110,36 @@ fn follow(lane: u64, seed: u64, server: &Path) -> std::io::Result<Option<Score>>
         let line = line?;
         match line.strip_prefix("score ") {
             Some(text) => score = serde_json::from_str(text).ok(),
-            None => println!("{lane}| {line}"),
+            None => println!("{shard}| {line}"),
         }
     }
     child.wait()?;
     // What was mounted there is gone with it.
-    let _ = std::fs::remove_dir(std::env::temp_dir().join(format!("{PREFIX}{}", child.id())));
+    let _ = std::fs::remove_dir(std::env::temp_dir().join(format!("{DIR_PREFIX}{}", child.id())));
     Ok(score)
 }
 
 /// One lane, in its namespaces.
-fn run_lane(lane: u64, seed: u64, server: &Path) -> ExitCode {
-    if let Err(why) = lab::enter() {
-        eprintln!("chaos cannot run: {why}");
+fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
+    if let Err(reason) = lab::enter_namespaces() {
+        eprintln!("chaos cannot run: {reason}");
         return ExitCode::FAILURE;
     }
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(1);
     });
-    let dir = match files() {
+    let dir = match create_work_dir() {
         Ok(dir) => dir,
         Err(e) => {
             eprintln!("chaos cannot write its files: {e}");
             return ExitCode::FAILURE;
         }
     };
-    let score = plan::run(server, &dir, lane, seed);
+    let score = plan::run_shard_steps(server, &dir, shard, seed);
     if score.failed > 0 || std::env::var_os("HIVE_DEV_KEEP").is_some() {
-        match keep(&dir) {
-            Ok(kept) => println!("the logs of all nodes are kept in {}", kept.display()),
+        match save_logs(&dir) {
+            Ok(log_dir) => println!("the logs of all nodes are kept in {}", log_dir.display()),
             Err(e) => println!("the logs of all nodes cannot be kept: {e}"),
         }
     }
@@ -148,25 +149,25 @@ fn run_lane(lane: u64, seed: u64, server: &Path) -> ExitCode {
 
 /// A folder for the files of this run, in memory and gone with this process; it is named after it,
 /// and the empty ones that earlier runs left are removed.
-fn files() -> std::io::Result<PathBuf> {
-    let all = std::env::temp_dir();
-    for entry in std::fs::read_dir(&all)?.flatten() {
+fn create_work_dir() -> std::io::Result<PathBuf> {
+    let temp_dir = std::env::temp_dir();
+    for entry in std::fs::read_dir(&temp_dir)?.flatten() {
         let name = entry.file_name();
-        let pid = name.to_str().and_then(|n| n.strip_prefix(PREFIX));
+        let pid = name.to_str().and_then(|n| n.strip_prefix(DIR_PREFIX));
         if pid.is_some_and(|pid| !PathBuf::from(format!("/proc/{pid}")).exists()) {
             // Only an empty one can be removed so; one that holds logs stays.
             let _ = std::fs::remove_dir(entry.path());
         }
     }
-    let dir = all.join(format!("{PREFIX}{}", std::process::id()));
+    let dir = temp_dir.join(format!("{DIR_PREFIX}{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
-    lab::in_memory(&dir)?;
+    lab::mount_tmpfs(&dir)?;
     Ok(dir)
 }
 
 /// Copies all logs to where they outlive this process.
-fn keep(dir: &Path) -> std::io::Result<PathBuf> {
-    let kept = std::env::temp_dir().join(format!("{PREFIX}{}-logs", std::process::id()));
+fn save_logs(dir: &Path) -> std::io::Result<PathBuf> {
+    let log_dir = std::env::temp_dir().join(format!("{DIR_PREFIX}{}-logs", std::process::id()));
     let mut folders = vec![dir.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder)?.flatten() {
@@ -174,11 +175,11 @@ fn keep(dir: &Path) -> std::io::Result<PathBuf> {
             if path.is_dir() {
                 folders.push(path);
             } else if path.extension().is_some_and(|e| e == "log") {
-                let to = kept.join(path.strip_prefix(dir).unwrap_or(&path));
+                let to = log_dir.join(path.strip_prefix(dir).unwrap_or(&path));
                 to.parent().map(std::fs::create_dir_all).transpose()?;
                 std::fs::copy(&path, to)?;
             }
         }
     }
-    Ok(kept)
+    Ok(log_dir)
 }

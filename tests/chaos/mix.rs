@@ -2,190 +2,209 @@
 
 use std::time::Duration;
 
-use hive_test_support::chaos::hive::Part;
-use hive_test_support::chaos::hive::service::Fault;
-use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::hive::NodePart;
+use hive_test_support::chaos::hive::service::DnsFault;
+use hive_test_support::chaos::load::LoadConfig;
 use hive_test_support::chaos::net::Ports;
 
-use super::plan::{DRAIN, FEW, Means, Plan};
+use super::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
 use super::planned;
 use super::rng::Rng;
-use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
+use super::run::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+};
 
 /// How long faults go on in one round.
 const ROUND_MS: u64 = 9_000;
 
 /// One round on a hive of its own; what happens follows from the seed alone.
-pub fn run(plan: &mut Plan, seed: u64) {
-    let nodes = Rng::new(seed).between(3, if plan.long { 6 } else { 5 }) as usize;
-    let args = ["--drain-timeout".to_owned(), DRAIN.to_owned()];
-    let means = Means { nodes, witness: false, args: &args, amount: FEW, seed };
-    let step = Step { name: "a mix of faults", loss: Loss::Tail, within: LATER, run: round };
-    plan.work(&format!("mix {seed}"), means, &[step]);
+pub fn run_random_mix(runner: &mut Runner, seed: u64) {
+    let nodes = Rng::new(seed).between(3, if runner.long_run { 6 } else { 5 }) as usize;
+    let args = ["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()];
+    let spec = HiveSpec { nodes, witness: false, args: &args, load_config: LIGHT_LOAD, seed };
+    let step = ChaosStep {
+        name: "a mix of faults",
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: random_fault_round,
+    };
+    runner.run_steps_on(&format!("mix {seed}"), spec, &[step]);
 }
 
 /// A data set that takes a while to copy, and all pods replaced.
-pub fn big_data_set(plan: &mut Plan) {
-    let step = Step {
+pub fn run_large_data_set(runner: &mut Runner) {
+    let step = ChaosStep {
         name: "rolling replacement of 200 MB",
-        loss: Loss::None,
-        within: LATER,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
         run: fill_and_roll,
     };
-    let amount = Amount { big_every: None, ..FEW };
-    plan.hive("200 MB", 3, &["--drain-timeout".into(), DRAIN.into()], amount, &[step]);
+    let load_config = LoadConfig { large_value_interval: None, ..LIGHT_LOAD };
+    runner.run_steps(
+        "200 MB",
+        3,
+        &["--drain-timeout".into(), DRAIN_TIMEOUT.into()],
+        load_config,
+        &[step],
+    );
 }
 
-fn fill_and_roll(c: &mut Chaos) -> Done {
-    const FILL: &str = "local v = string.rep('x', 1000) for i = 1, 2000 do \
+fn fill_and_roll(chaos: &mut ChaosRun) -> StepResult {
+    const FILL_SCRIPT: &str = "local v = string.rep('x', 1000) for i = 1, 2000 do \
                         redis.call('SET', 'fill:' .. ARGV[1] .. ':' .. i, v) end";
-    let before = c.ready()?;
-    let mut master = c.hive.redis(before.master).map_err(|e| e.to_string())?;
+    let before = chaos.wait_until_ready()?;
+    let mut master = chaos.hive.redis(before.master).map_err(|e| e.to_string())?;
     for part in 0..100 {
         redis::cmd("EVAL")
-            .arg(FILL)
+            .arg(FILL_SCRIPT)
             .arg(0)
             .arg(part)
             .exec(&mut master)
             .map_err(|e| e.to_string())?;
     }
-    planned::rolling(c)?;
-    let after = c.ready()?;
-    let mut master = c.hive.redis(after.master).map_err(|e| e.to_string())?;
+    planned::rolling_update(chaos)?;
+    let after = chaos.wait_until_ready()?;
+    let mut master = chaos.hive.redis(after.master).map_err(|e| e.to_string())?;
     let keys: u64 = redis::cmd("DBSIZE").query(&mut master).map_err(|e| e.to_string())?;
     if keys > 200_000 { Ok(()) } else { Err(format!("{keys} of more than 200000 keys are left")) }
 }
 
 /// Something that was broken and has to be mended.
-pub enum Broken {
-    Dead(u8, Part),
-    Frozen(u8, Part),
-    Wires,
+pub enum ActiveFault {
+    Dead(u8, NodePart),
+    Frozen(u8, NodePart),
+    Network,
     Dns,
-    Gone,
+    Replaced,
 }
 
 /// At most two things are broken at once, and one node stays untouched: what no set could survive
 /// has its own steps.
-fn round(c: &mut Chaos) -> Done {
-    let begin = hive_test_support::chaos::history::now();
-    let elapsed_ms = || (hive_test_support::chaos::history::now() - begin) / 1000;
-    c.ready()?;
-    let mut broken: Vec<(usize, u64, Broken)> = Vec::new();
-    while elapsed_ms() < ROUND_MS || !broken.is_empty() {
-        let late = elapsed_ms();
+fn random_fault_round(chaos: &mut ChaosRun) -> StepResult {
+    let started = hive_test_support::chaos::history::now_us();
+    let elapsed_ms = || (hive_test_support::chaos::history::now_us() - started) / 1000;
+    chaos.wait_until_ready()?;
+    let mut active_faults: Vec<(usize, u64, ActiveFault)> = Vec::new();
+    while elapsed_ms() < ROUND_MS || !active_faults.is_empty() {
+        let elapsed = elapsed_ms();
         let (due, rest): (Vec<_>, Vec<_>) =
-            broken.into_iter().partition(|(_, until, _)| *until <= late);
-        broken = rest;
-        for (fault, _, what) in due {
-            mend(c, &what, &broken)?;
-            c.end(fault);
+            active_faults.into_iter().partition(|(_, until, _)| *until <= elapsed);
+        active_faults = rest;
+        for (fault, _, active) in due {
+            undo_fault(chaos, &active, &active_faults)?;
+            chaos.end_fault(fault);
         }
-        if late < ROUND_MS && broken.len() < 2 && c.rng.chance(1, 2) {
-            let span = c.rng.between(100, 4000);
-            if let Some((name, host, what)) = break_something(c, &broken)? {
-                let fault = c.begin(format!("{name} for {span} ms"), vec![host]);
-                broken.push((fault, elapsed_ms() + span, what));
+        if elapsed < ROUND_MS && active_faults.len() < 2 && chaos.rng.chance(1, 2) {
+            let duration_ms = chaos.rng.between(100, 4000);
+            if let Some((name, host, active)) = inject_random_fault(chaos, &active_faults)? {
+                let fault = chaos.start_fault(format!("{name} for {duration_ms} ms"), vec![host]);
+                active_faults.push((fault, elapsed_ms() + duration_ms, active));
             }
         }
-        c.wait(100, 500);
+        chaos.sleep_between(100, 500);
     }
-    c.hive.lab.change(|net| net.heal()).map_err(|e| e.to_string())?;
-    c.revive_all()
+    chaos.hive.network.update(|net| net.heal()).map_err(|e| e.to_string())?;
+    chaos.restart_all()
 }
 
-fn break_something(
-    c: &mut Chaos,
-    broken: &[(usize, u64, Broken)],
-) -> Result<Option<(String, u8, Broken)>, String> {
-    let hosts: Vec<u8> = c.hive.hosts();
-    let touched = |host: &u8| {
-        broken
+fn inject_random_fault(
+    chaos: &mut ChaosRun,
+    active_faults: &[(usize, u64, ActiveFault)],
+) -> Result<Option<(String, u8, ActiveFault)>, String> {
+    let hosts: Vec<u8> = chaos.hive.hosts();
+    let is_affected = |host: &u8| {
+        active_faults
             .iter()
-            .any(|(_, _, b)| matches!(b, Broken::Dead(h, _) | Broken::Frozen(h, _) if h == host))
+            .any(|(_, _, b)| matches!(b, ActiveFault::Dead(h, _) | ActiveFault::Frozen(h, _) if h == host))
     };
-    let whole: Vec<u8> = hosts.iter().copied().filter(|h| !touched(h)).collect();
+    let intact: Vec<u8> = hosts.iter().copied().filter(|h| !is_affected(h)).collect();
     // Two copies stay, whatever happens.
-    if whole.len() < 3 {
+    if intact.len() < 3 {
         return Ok(None);
     }
-    let host = c.rng.pick(&whole);
-    let wires = broken.iter().any(|(_, _, b)| matches!(b, Broken::Wires));
-    let found = break_node(c, host, wires)?;
-    Ok(found.map(|(name, what)| (name, host, what)))
+    let host = chaos.rng.pick(&intact);
+    let network_faulty = active_faults.iter().any(|(_, _, b)| matches!(b, ActiveFault::Network));
+    let found = inject_node_fault(chaos, host, network_faulty)?;
+    Ok(found.map(|(name, active)| (name, host, active)))
 }
 
 /// Breaks something of this node, or nothing if the wires are already broken.
-pub fn break_node(
-    c: &mut Chaos,
+pub fn inject_node_fault(
+    chaos: &mut ChaosRun,
     host: u8,
-    wires: bool,
-) -> Result<Option<(String, Broken)>, String> {
+    network_faulty: bool,
+) -> Result<Option<(String, ActiveFault)>, String> {
     let io = |result: std::io::Result<()>| result.map_err(|e| e.to_string());
-    let part = c.rng.pick(&[Part::Redis, Part::Hive, Part::Both]);
-    let ports = c.rng.pick(&[Ports::All, Ports::Hive, Ports::Redis]);
-    let others = c.others(host);
-    let other = c.rng.pick(&others);
+    let part = chaos.rng.pick(&[NodePart::Redis, NodePart::Sidecar, NodePart::Both]);
+    let ports = chaos.rng.pick(&[Ports::All, Ports::Peer, Ports::Redis]);
+    let others = chaos.others(host);
+    let other = chaos.rng.pick(&others);
     // A new pod has a new name, which no list of members has.
-    let kind = c.rng.between(0, if c.durable { 9 } else { 10 });
-    let (name, what) = match kind {
+    let kind = chaos.rng.between(0, if chaos.durable { 9 } else { 10 });
+    let (name, active) = match kind {
         0 | 1 => {
-            io(c.hive.kill(host, part))?;
-            (format!("{part:?} of {host} dead"), Broken::Dead(host, part))
+            io(chaos.hive.kill(host, part))?;
+            (format!("{part:?} of {host} dead"), ActiveFault::Dead(host, part))
         }
         2 | 3 => {
-            io(c.hive.freeze(host, part))?;
-            (format!("{part:?} of {host} frozen"), Broken::Frozen(host, part))
+            io(chaos.hive.freeze(host, part))?;
+            (format!("{part:?} of {host} frozen"), ActiveFault::Frozen(host, part))
         }
-        4 if !wires => {
-            io(c.hive.lab.change(|net| net.cut(&[host], &others, ports)))?;
-            (format!("{ports:?} of {host} cut"), Broken::Wires)
+        4 if !network_faulty => {
+            io(chaos.hive.network.update(|net| net.cut(&[host], &others, ports)))?;
+            (format!("{ports:?} of {host} cut"), ActiveFault::Network)
         }
-        5 if !wires => {
-            io(c.hive.lab.change(|net| net.cut_one_way(host, other, ports)))?;
-            (format!("{ports:?} from {host} to {other} cut"), Broken::Wires)
+        5 if !network_faulty => {
+            io(chaos.hive.network.update(|net| net.cut_one_way(host, other, ports)))?;
+            (format!("{ports:?} from {host} to {other} cut"), ActiveFault::Network)
         }
-        6 if !wires => {
-            let percent = c.rng.between(10, 31) as u8;
-            io(c.hive.lab.change(|net| {
+        6 if !network_faulty => {
+            let percent = chaos.rng.between(10, 31) as u8;
+            io(chaos.hive.network.update(|net| {
                 net.loss.insert(host, percent);
             }))?;
-            (format!("{percent} % of the packets of {host} lost"), Broken::Wires)
+            (format!("{percent} % of the packets of {host} lost"), ActiveFault::Network)
         }
-        7 if !wires => {
-            io(c.hive.lab.change(|net| {
+        7 if !network_faulty => {
+            io(chaos.hive.network.update(|net| {
                 net.down.insert(host);
             }))?;
-            (format!("the wire of {host} pulled"), Broken::Wires)
+            (format!("the wire of {host} pulled"), ActiveFault::Network)
         }
         8 => {
-            let slow = Fault::Slow(Duration::from_millis(500));
-            let fault = c.rng.pick(&[Fault::ServFail, Fault::Drop, slow]);
-            c.hive.dns.set_fault(fault);
-            (format!("DNS {fault:?}"), Broken::Dns)
+            let slow = DnsFault::Slow(Duration::from_millis(500));
+            let fault = chaos.rng.pick(&[DnsFault::ServFail, DnsFault::Drop, slow]);
+            chaos.hive.dns.set_fault(fault);
+            (format!("DNS {fault:?}"), ActiveFault::Dns)
         }
         9 => {
-            io(c.hive.remove(host))?;
-            let new = c.hive.add().map_err(|e| e.to_string())?;
-            (format!("pod {host} replaced by {new}"), Broken::Gone)
+            io(chaos.hive.remove(host))?;
+            let new = chaos.hive.add().map_err(|e| e.to_string())?;
+            (format!("pod {host} replaced by {new}"), ActiveFault::Replaced)
         }
         _ => return Ok(None),
     };
-    Ok(Some((name, what)))
+    Ok(Some((name, active)))
 }
 
-pub fn mend(c: &mut Chaos, what: &Broken, still: &[(usize, u64, Broken)]) -> Done {
-    let done = match what {
-        Broken::Dead(host, part) => c.hive.revive(*host, *part),
-        Broken::Frozen(host, part) => c.hive.thaw(*host, *part),
-        Broken::Wires => c.hive.lab.change(|net| net.heal()),
-        Broken::Dns => {
-            if !still.iter().any(|(_, _, b)| matches!(b, Broken::Dns)) {
-                c.hive.dns.set_fault(Fault::None);
+pub fn undo_fault(
+    chaos: &mut ChaosRun,
+    active: &ActiveFault,
+    remaining: &[(usize, u64, ActiveFault)],
+) -> StepResult {
+    let result = match active {
+        ActiveFault::Dead(host, part) => chaos.hive.restart(*host, *part),
+        ActiveFault::Frozen(host, part) => chaos.hive.thaw(*host, *part),
+        ActiveFault::Network => chaos.hive.network.update(|net| net.heal()),
+        ActiveFault::Dns => {
+            if !remaining.iter().any(|(_, _, b)| matches!(b, ActiveFault::Dns)) {
+                chaos.hive.dns.set_fault(DnsFault::None);
             }
             Ok(())
         }
-        Broken::Gone => c.hive.settle(SOON).map_or(Ok(()), |_| Ok(())),
+        ActiveFault::Replaced => {
+            chaos.hive.wait_until_stable(RECOVERY_TIMEOUT).map_or(Ok(()), |_| Ok(()))
+        }
     };
-    done.map_err(|e| e.to_string())
+    result.map_err(|e| e.to_string())
 }

@@ -4,207 +4,245 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::Setting;
-use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::hive::HiveSettings;
+use hive_test_support::chaos::load::LoadConfig;
 
 use super::rng::Rng;
-use super::run::{Chaos, Step, Verdict};
-use super::score::Score;
+use super::run::{ChaosRun, ChaosStep, StepOutcome};
+use super::score::RunSummary;
 use super::{confirmed, crash, durable, freeze, mix, planned, quorum, wires};
 
 /// The clients of the short run.
-pub const FEW: Amount = Amount {
+pub const LIGHT_LOAD: LoadConfig = LoadConfig {
     writers: 4,
-    pause: Duration::from_millis(2),
-    big_every: Some(Duration::from_millis(250)),
-    slow: 0,
-    reads_stay: true,
-    registers: 0,
+    write_interval: Duration::from_millis(2),
+    large_value_interval: Some(Duration::from_millis(250)),
+    script_seconds: 0,
+    durable_reads: true,
+    register_clients: 0,
 };
 
 /// Clients that stay make a stopping hive use its whole drain timeout.
-pub const DRAIN: &str = "1s";
+pub const DRAIN_TIMEOUT: &str = "1s";
 /// How often a step is done again that failed while the machine stood still.
-const AGAIN: u32 = 2;
+const MAX_RETRIES: u32 = 2;
 
 /// What a hive is made of.
 #[derive(Clone, Copy)]
-pub struct Means<'a> {
+pub struct HiveSpec<'a> {
     pub nodes: usize,
     pub witness: bool,
     pub args: &'a [String],
-    pub amount: Amount,
+    pub load_config: LoadConfig,
     pub seed: u64,
 }
 
 /// One run.
-pub struct Plan<'a> {
+pub struct Runner<'a> {
     server: &'a Path,
     dir: &'a Path,
     pub seed: u64,
-    only: Option<String>,
-    pub long: bool,
-    score: Score,
-    hives: u32,
+    filter: Option<String>,
+    pub long_run: bool,
+    score: RunSummary,
+    hives_started: u32,
 }
 
 /// Whether the clients of this node share connections.
-fn shares(host: u8) -> bool {
+fn node_uses_shared_pool(host: u8) -> bool {
     std::env::var("HIVE_TEST_POOL_MODE").map_or(host.is_multiple_of(2), |mode| mode == "shared")
 }
 
 /// So many processes share the work; each has namespaces of its own.
-pub const LANES: u64 = 2;
+pub const SHARDS: u64 = 2;
 
 /// Works through everything that is this lane's.
-pub fn run(server: &Path, dir: &Path, lane: u64, seed: u64) -> Score {
-    let number = |name: &str| std::env::var(name).ok().and_then(|v| v.parse::<u64>().ok());
-    let minutes = number("HIVE_CHAOS_MINUTES").unwrap_or(0);
+pub fn run_shard_steps(server: &Path, dir: &Path, shard: u64, seed: u64) -> RunSummary {
+    let env_number = |name: &str| std::env::var(name).ok().and_then(|v| v.parse::<u64>().ok());
+    let minutes = env_number("HIVE_CHAOS_MINUTES").unwrap_or(0);
     let end = Instant::now() + Duration::from_secs(60 * minutes);
-    let mut plan = Plan {
+    let mut runner = Runner {
         server,
         dir,
         seed,
-        only: std::env::var("HIVE_CHAOS_ONLY").ok(),
-        long: minutes > 0,
-        score: Score::default(),
-        hives: 0,
+        filter: std::env::var("HIVE_CHAOS_ONLY").ok(),
+        long_run: minutes > 0,
+        score: RunSummary::default(),
+        hives_started: 0,
     };
-    if let Err(why) = hive_test_support::chaos::history::self_check()
-        .and_then(|()| hive_test_support::chaos::news::self_check())
+    if let Err(reason) = hive_test_support::chaos::history::self_check_history()
+        .and_then(|()| hive_test_support::chaos::news::self_check_message_order())
     {
-        plan.count("the history's own check", seed, &[why]);
+        runner.record_result("the history's own check", seed, &[reason]);
     }
-    let args = ["--drain-timeout".to_owned(), DRAIN.to_owned()];
-    let mut three = |name: &str, steps: &[Step], more: &[Step]| {
-        plan.hive(name, 3, &args, FEW, steps);
-        if plan.long {
-            plan.hive(name, 3, &args, FEW, more);
+    let args = ["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()];
+    let mut run_on_three_nodes = |name: &str, steps: &[ChaosStep], long_steps: &[ChaosStep]| {
+        runner.run_steps(name, 3, &args, LIGHT_LOAD, steps);
+        if runner.long_run {
+            runner.run_steps(name, 3, &args, LIGHT_LOAD, long_steps);
         }
     };
-    if lane == 0 {
-        three("crashes", &crash::STEPS, &crash::MORE);
-        three("standstills", &freeze::STEPS, &freeze::MORE);
-        three("planned changes", &planned::STEPS, &planned::MORE);
-        three("disasters", &crash::DISASTERS, &[]);
-        plan.hive("confirmed writes", 3, &args, confirmed::SMALL, &confirmed::STEPS);
+    if shard == 0 {
+        run_on_three_nodes("crashes", &crash::CRASH_STEPS, &crash::LONG_CRASH_STEPS);
+        run_on_three_nodes("standstills", &freeze::FREEZE_STEPS, &freeze::LONG_FREEZE_STEPS);
+        run_on_three_nodes(
+            "planned changes",
+            &planned::PLANNED_STEPS,
+            &planned::LONG_PLANNED_STEPS,
+        );
+        run_on_three_nodes("disasters", &crash::DISASTER_STEPS, &[]);
+        runner.run_steps(
+            "confirmed writes",
+            3,
+            &args,
+            confirmed::SMALL_VALUES_LOAD,
+            &confirmed::CONFIRMED_WRITE_STEPS,
+        );
     } else {
-        three("wires", &wires::STEPS, &wires::MORE);
-        quorum::run(&mut plan);
-        durable::run(&mut plan);
-        mix::run(&mut plan, seed);
+        run_on_three_nodes("wires", &wires::NETWORK_STEPS, &wires::LONG_NETWORK_STEPS);
+        quorum::run_quorum(&mut runner);
+        durable::run_durable(&mut runner);
+        mix::run_random_mix(&mut runner, seed);
     }
-    if plan.long && lane == 0 {
-        mix::big_data_set(&mut plan);
+    if runner.long_run && shard == 0 {
+        mix::run_large_data_set(&mut runner);
     }
-    let mut round = 1 + lane;
-    while plan.long && Instant::now() < end {
-        let hives = plan.hives;
-        mix::run(&mut plan, seed + round);
-        durable::by_chance(&mut plan, seed + round);
-        if plan.hives == hives {
+    let mut round = 1 + shard;
+    while runner.long_run && Instant::now() < end {
+        let hives = runner.hives_started;
+        mix::run_random_mix(&mut runner, seed + round);
+        durable::run_durable_random(&mut runner, seed + round);
+        if runner.hives_started == hives {
             // Nobody asked for them.
             break;
         }
-        round += LANES;
+        round += SHARDS;
     }
-    plan.score
+    runner.score
 }
 
-impl Plan<'_> {
+impl Runner<'_> {
     /// Does these steps to one hive. After a step that went wrong, the next one gets a new hive.
-    pub fn hive(
+    pub fn run_steps(
         &mut self,
         name: &str,
         nodes: usize,
         args: &[String],
-        amount: Amount,
-        steps: &[Step],
+        load_config: LoadConfig,
+        steps: &[ChaosStep],
     ) {
-        self.work(name, Means { nodes, witness: false, args, amount, seed: self.seed }, steps);
+        self.run_steps_on(
+            name,
+            HiveSpec { nodes, witness: false, args, load_config, seed: self.seed },
+            steps,
+        );
     }
 
     /// The same with two nodes and a hive without a Redis.
-    pub fn hive_with_witness(
+    pub fn run_steps_with_witness(
         &mut self,
         name: &str,
         args: &[String],
-        amount: Amount,
-        steps: &[Step],
+        load_config: LoadConfig,
+        steps: &[ChaosStep],
     ) {
-        self.work(name, Means { nodes: 2, witness: true, args, amount, seed: self.seed }, steps);
+        self.run_steps_on(
+            name,
+            HiveSpec { nodes: 2, witness: true, args, load_config, seed: self.seed },
+            steps,
+        );
     }
 
     /// The same to a hive that is made of this.
-    pub fn work(&mut self, name: &str, means: Means, steps: &[Step]) {
-        let mut chaos: Option<Chaos> = None;
-        let wanted: Vec<&Step> = steps.iter().filter(|s| self.wanted(name, s.name)).collect();
-        let mut todo: VecDeque<(&Step, u32)> = wanted.into_iter().map(|s| (s, 0)).collect();
+    pub fn run_steps_on(&mut self, name: &str, spec: HiveSpec, steps: &[ChaosStep]) {
+        let mut chaos: Option<ChaosRun> = None;
+        let selected: Vec<&ChaosStep> =
+            steps.iter().filter(|s| self.is_selected(name, s.name)).collect();
+        let mut todo: VecDeque<(&ChaosStep, u32)> = selected.into_iter().map(|s| (s, 0)).collect();
         while let Some((step, tries)) = todo.pop_front() {
-            let mut open = match chaos.take() {
-                Some(open) => open,
-                None => match self.start(name, means) {
+            let mut running = match chaos.take() {
+                Some(running) => running,
+                None => match self.start_hive(name, spec) {
                     Some(new) => new,
                     None => return,
                 },
             };
-            let verdict = open.step(step);
-            if verdict.stalled && !verdict.wrong.is_empty() && tries < AGAIN {
+            let result = running.run_step(step);
+            if result.stalled && !result.violations.is_empty() && tries < MAX_RETRIES {
                 println!("     once more: that was this machine's fault");
                 todo.push_front((step, tries + 1));
-            } else if verdict.stalled && !verdict.wrong.is_empty() && self.long {
+            } else if result.stalled && !result.violations.is_empty() && self.long_run {
                 println!("     nothing is concluded from it; other steps of this run are like it");
                 self.score.disturbed += 1;
-            } else if self.count(&format!("{name}: {}", step.name), means.seed, &verdict.wrong) {
-                chaos = Some(open);
+            } else if self.record_result(
+                &format!("{name}: {}", step.name),
+                spec.seed,
+                &result.violations,
+            ) {
+                chaos = Some(running);
                 continue;
             }
-            self.score.add(&open);
+            self.score.add(&running);
         }
         if let Some(mut chaos) = chaos {
-            let Verdict { wrong, stalled } = chaos.judge_all();
-            if !wrong.is_empty() && stalled && self.long {
+            let StepOutcome { violations, stalled } = chaos.check_all_writes();
+            if !violations.is_empty() && stalled && self.long_run {
                 println!("     {name} is not judged at its end: the machine was too busy");
                 self.score.disturbed += 1;
-            } else if !wrong.is_empty() {
-                println!("FAIL {name}: lost later: {wrong:?}");
-                self.count(name, means.seed, &wrong);
+            } else if !violations.is_empty() {
+                println!("FAIL {name}: lost later: {violations:?}");
+                self.record_result(name, spec.seed, &violations);
             }
             self.score.add(&chaos);
         }
     }
 
     /// A new hive under load.
-    fn start(&mut self, name: &str, means: Means) -> Option<Chaos> {
-        self.hives += 1;
-        let dir = self.dir.join(format!("{}-{}", self.hives, name.replace(' ', "-")));
-        let setting =
-            Setting { server: self.server.to_owned(), hive_args: means.args.to_vec(), shares };
-        let kept = dir.clone();
-        let rng = Rng::new(means.seed);
-        match Chaos::start(setting, dir, means.nodes, means.witness, means.amount, rng, self.long) {
+    fn start_hive(&mut self, name: &str, spec: HiveSpec) -> Option<ChaosRun> {
+        self.hives_started += 1;
+        let dir = self.dir.join(format!("{}-{}", self.hives_started, name.replace(' ', "-")));
+        let settings = HiveSettings {
+            server: self.server.to_owned(),
+            sidecar_args: spec.args.to_vec(),
+            uses_shared_pool: node_uses_shared_pool,
+        };
+        let log_dir = dir.clone();
+        let rng = Rng::new(spec.seed);
+        match ChaosRun::start(
+            settings,
+            dir,
+            spec.nodes,
+            spec.witness,
+            spec.load_config,
+            rng,
+            self.long_run,
+        ) {
             Ok(chaos) => {
-                let args = means.args.join(" ");
-                println!("---- {name}: {} nodes, {args}; files in {}", means.nodes, kept.display());
+                let args = spec.args.join(" ");
+                println!(
+                    "---- {name}: {} nodes, {args}; files in {}",
+                    spec.nodes,
+                    log_dir.display()
+                );
                 Some(chaos)
             }
-            Err(why) => {
-                println!("FAIL {name}: {why}");
-                self.count(name, means.seed, &[why]);
+            Err(reason) => {
+                println!("FAIL {name}: {reason}");
+                self.record_result(name, spec.seed, &[reason]);
                 None
             }
         }
     }
 
     /// Whether the caller of the run asked for this.
-    fn wanted(&self, hive: &str, step: &str) -> bool {
-        let only = |text: &String| hive.contains(text.as_str()) || step.contains(text.as_str());
-        self.only.as_ref().is_none_or(only)
+    fn is_selected(&self, hive: &str, step: &str) -> bool {
+        let matches = |text: &String| hive.contains(text.as_str()) || step.contains(text.as_str());
+        self.filter.as_ref().is_none_or(matches)
     }
 
     /// Notes the result; true if it was good.
-    fn count(&mut self, name: &str, seed: u64, wrong: &[String]) -> bool {
-        if wrong.is_empty() {
+    fn record_result(&mut self, name: &str, seed: u64, violations: &[String]) -> bool {
+        if violations.is_empty() {
             self.score.passed += 1;
             return true;
         }

@@ -2,127 +2,138 @@
 
 use std::time::{Duration, Instant};
 
-use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
+use super::run::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+};
 
 /// A pod has to have stopped within this time: the drain and some more.
-const STOP: Duration = Duration::from_secs(25);
+const STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Each once in every run.
-pub const STEPS: [Step; 3] = [
-    Step { name: "switchover, three times", loss: Loss::None, within: SOON, run: switchover },
-    Step {
-        name: "rolling replacement, a new empty pod before each old one goes",
-        loss: Loss::None,
-        within: SOON,
-        run: rolling,
+pub const PLANNED_STEPS: [ChaosStep; 3] = [
+    ChaosStep {
+        name: "switchover, three times",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: repeat_switchover,
     },
-    Step {
+    ChaosStep {
+        name: "rolling replacement, a new empty pod before each old one goes",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: rolling_update,
+    },
+    ChaosStep {
         name: "rolling restart, each pod empty on its old address",
-        loss: Loss::None,
-        within: SOON,
-        run: restart,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: rolling_restart,
     },
 ];
 
 /// The same for long runs.
-pub const MORE: [Step; 2] = [
-    Step {
+pub const LONG_PLANNED_STEPS: [ChaosStep; 2] = [
+    ChaosStep {
         name: "the leader's pod is told to stop and replaced",
-        loss: Loss::None,
-        within: SOON,
-        run: leader,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: stop_and_replace_leader,
     },
-    Step {
+    ChaosStep {
         name: "a follower's pod is told to stop and replaced",
-        loss: Loss::None,
-        within: SOON,
-        run: follower,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: stop_and_replace_follower,
     },
 ];
 
-fn io<T>(result: std::io::Result<T>) -> Result<T, String> {
+fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
     result.map_err(|e| e.to_string())
 }
 
 /// The pod leaves the Service and gets its signal in the same moment, as in Kubernetes.
-fn stop(c: &mut Chaos, host: u8) -> Done {
-    c.hive.service.remove(host);
-    c.hive.stop(host, STOP)?;
+fn stop_pod(chaos: &mut ChaosRun, host: u8) -> StepResult {
+    chaos.hive.service.remove(host);
+    chaos.hive.stop(host, STOP_TIMEOUT)?;
     Ok(())
 }
 
 /// Waits for the pod's readiness.
-fn ready(c: &Chaos, host: u8) -> Done {
+fn wait_until_ready(chaos: &ChaosRun, host: u8) -> StepResult {
     let start = Instant::now();
-    while !c.hive.ready(host) {
-        if start.elapsed() > LATER {
-            return Err(format!("the pod {host} is not ready after {LATER:?}"));
+    while !chaos.hive.is_ready(host) {
+        if start.elapsed() > SLOW_RECOVERY_TIMEOUT {
+            return Err(format!("the pod {host} is not ready after {SLOW_RECOVERY_TIMEOUT:?}"));
         }
         std::thread::sleep(Duration::from_millis(20));
     }
     Ok(())
 }
 
-fn switchover(c: &mut Chaos) -> Done {
+fn repeat_switchover(chaos: &mut ChaosRun) -> StepResult {
     for _ in 0..3 {
-        let before = c.ready()?;
-        let host = c.rng.pick(&c.hive.hosts());
-        switch(c, host)?;
-        let after = c.ready()?;
+        let before = chaos.wait_until_ready()?;
+        let host = chaos.rng.pick(&chaos.hive.hosts());
+        request_switchover(chaos, host)?;
+        let after = chaos.wait_until_ready()?;
         if after.master == before.master {
             return Err("the switchover was reported as done, and the master did not move".into());
         }
-        c.wait(100, 300);
+        chaos.sleep_between(100, 300);
     }
     Ok(())
 }
 
 /// A follower that has not yet got a value of 1 MiB is refused; a moment later it has.
-fn switch(c: &mut Chaos, host: u8) -> Done {
+fn request_switchover(chaos: &mut ChaosRun, host: u8) -> StepResult {
     let start = Instant::now();
     loop {
-        match c.hive.command(host, &["switchover"]) {
-            Err(why) if why.contains("bytes behind") && start.elapsed() < SOON => c.wait(50, 100),
+        match chaos.hive.run_cli(host, &["switchover"]) {
+            Err(reason)
+                if reason.contains("bytes behind") && start.elapsed() < RECOVERY_TIMEOUT =>
+            {
+                chaos.sleep_between(50, 100)
+            }
             other => return other.map(|_| ()),
         }
     }
 }
 
-fn leader(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    stop(c, before.leader)?;
-    io(c.hive.remove(before.leader))?;
-    let new = io(c.hive.add())?;
-    ready(c, new)
+fn stop_and_replace_leader(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    stop_pod(chaos, before.leader)?;
+    stringify_error(chaos.hive.remove(before.leader))?;
+    let new = stringify_error(chaos.hive.add())?;
+    wait_until_ready(chaos, new)
 }
 
-fn follower(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let host = c.other(before.leader);
-    stop(c, host)?;
-    io(c.hive.remove(host))?;
-    let new = io(c.hive.add())?;
-    ready(c, new)
+fn stop_and_replace_follower(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let host = chaos.random_other(before.leader);
+    stop_pod(chaos, host)?;
+    stringify_error(chaos.hive.remove(host))?;
+    let new = stringify_error(chaos.hive.add())?;
+    wait_until_ready(chaos, new)
 }
 
 /// A Deployment's rolling update with one pod more.
-pub fn rolling(c: &mut Chaos) -> Done {
-    for host in c.hive.hosts() {
-        let new = io(c.hive.add())?;
-        ready(c, new)?;
-        stop(c, host)?;
-        io(c.hive.remove(host))?;
+pub fn rolling_update(chaos: &mut ChaosRun) -> StepResult {
+    for host in chaos.hive.hosts() {
+        let new = stringify_error(chaos.hive.add())?;
+        wait_until_ready(chaos, new)?;
+        stop_pod(chaos, host)?;
+        stringify_error(chaos.hive.remove(host))?;
     }
     Ok(())
 }
 
 /// A StatefulSet's: one pod less, the address stays.
-fn restart(c: &mut Chaos) -> Done {
-    for host in c.hive.hosts() {
-        stop(c, host)?;
-        io(c.hive.revive(host, hive_test_support::chaos::hive::Part::Both))?;
-        c.hive.service.add(host);
-        ready(c, host)?;
+fn rolling_restart(chaos: &mut ChaosRun) -> StepResult {
+    for host in chaos.hive.hosts() {
+        stop_pod(chaos, host)?;
+        stringify_error(chaos.hive.restart(host, hive_test_support::chaos::hive::NodePart::Both))?;
+        chaos.hive.service.add(host);
+        wait_until_ready(chaos, host)?;
     }
     Ok(())
 }

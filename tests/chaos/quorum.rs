@@ -1,173 +1,197 @@
 //! `--quorum 2`: never two masters, asserted on what clients were told and when. Every write tells
 //! which promotion of which Redis executed it; the times of two promotions may not overlap.
 
-use hive_test_support::chaos::hive::Part;
-use hive_test_support::chaos::load::Amount;
+use hive_test_support::chaos::hive::NodePart;
+use hive_test_support::chaos::load::LoadConfig;
 use hive_test_support::chaos::net::Ports;
 
 use super::confirmed;
-use super::plan::{DRAIN, FEW, Plan};
-use super::run::{Chaos, Done, LATER, Loss, SOON, Step};
+use super::plan::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
+use super::run::{
+    AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
+};
 
 /// Writers on all sides, some of them slow. On a busy machine their scripts block Redis for some seconds instead of one, so
-/// all may need [`LATER`] to be well.
-const BUSY: Amount = Amount { writers: 6, big_every: None, slow: 1, ..FEW };
+/// all may need [`SLOW_RECOVERY_TIMEOUT`] to be well.
+const BUSY_LOAD: LoadConfig =
+    LoadConfig { writers: 6, large_value_interval: None, script_seconds: 1, ..LIGHT_LOAD };
 
-const STEPS: [Step; 3] = [
-    Step {
+const QUORUM_STEPS: [ChaosStep; 3] = [
+    ChaosStep {
         name: "the leader is cut off at a random phase",
-        loss: Loss::Tail,
-        within: LATER,
-        run: cut,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: isolate_quorum_leader,
     },
-    Step {
+    ChaosStep {
         name: "the leader is cut off, its pod stands still for a while",
-        loss: Loss::Tail,
-        within: LATER,
-        run: cut_and_pod_frozen,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: isolate_and_freeze_pod,
     },
-    Step {
+    ChaosStep {
         name: "the leader's hive stands still, nothing is cut",
-        loss: Loss::Tail,
-        within: LATER,
-        run: frozen,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: SLOW_RECOVERY_TIMEOUT,
+        run: freeze_quorum_leader,
     },
 ];
 
 /// The same for long runs.
-const MORE: [Step; 2] = [
-    Step {
+const LONG_QUORUM_STEPS: [ChaosStep; 2] = [
+    ChaosStep {
         name: "only one direction of the leader's links lives",
-        loss: Loss::Tail,
-        within: SOON,
-        run: one_way,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: cut_random_direction,
     },
-    Step {
+    ChaosStep {
         name: "the leader is cut off, its hive stands still for a while",
-        loss: Loss::Tail,
-        within: SOON,
-        run: cut_and_frozen,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: isolate_and_freeze_sidecar,
     },
 ];
 
 /// Two copies and a vote.
-const WITNESS: [Step; 3] = [
-    Step { name: "the witness is killed", loss: Loss::None, within: SOON, run: without_witness },
-    Step {
+const WITNESS_STEPS: [ChaosStep; 3] = [
+    ChaosStep {
+        name: "the witness is killed",
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
+        run: without_witness,
+    },
+    ChaosStep {
         name: "the leader's pod is killed",
-        loss: Loss::Tail,
-        within: SOON,
+        allowed_loss: AllowedLoss::Tail,
+        recovery_timeout: RECOVERY_TIMEOUT,
         run: without_leader,
     },
-    Step {
+    ChaosStep {
         name: "the follower's pod is killed",
-        loss: Loss::None,
-        within: SOON,
+        allowed_loss: AllowedLoss::None,
+        recovery_timeout: RECOVERY_TIMEOUT,
         run: without_follower,
     },
 ];
 
 /// All hives with a quorum.
-pub fn run(plan: &mut Plan) {
-    let quorum = ["--quorum", "2", "--drain-timeout", DRAIN].map(str::to_owned);
-    let rounds = if plan.long { 10 } else { 1 };
+pub fn run_quorum(runner: &mut Runner) {
+    let quorum = ["--quorum", "2", "--drain-timeout", DRAIN_TIMEOUT].map(str::to_owned);
+    let rounds = if runner.long_run { 10 } else { 1 };
     for _ in 0..rounds {
-        plan.hive("quorum 2 of 3", 3, &quorum, BUSY, &STEPS);
-        if plan.long {
-            plan.hive("quorum 2 of 3", 3, &quorum, BUSY, &MORE);
+        runner.run_steps("quorum 2 of 3", 3, &quorum, BUSY_LOAD, &QUORUM_STEPS);
+        if runner.long_run {
+            runner.run_steps("quorum 2 of 3", 3, &quorum, BUSY_LOAD, &LONG_QUORUM_STEPS);
         }
     }
-    plan.hive("confirmed writes, quorum 2 of 3", 3, &quorum, confirmed::SMALL, &confirmed::STEPS);
-    plan.hive_with_witness("two nodes and a witness", &quorum, Amount { slow: 0, ..FEW }, &WITNESS);
+    runner.run_steps(
+        "confirmed writes, quorum 2 of 3",
+        3,
+        &quorum,
+        confirmed::SMALL_VALUES_LOAD,
+        &confirmed::CONFIRMED_WRITE_STEPS,
+    );
+    runner.run_steps_with_witness(
+        "two nodes and a witness",
+        &quorum,
+        LoadConfig { script_seconds: 0, ..LIGHT_LOAD },
+        &WITNESS_STEPS,
+    );
 }
 
-fn io<T>(result: std::io::Result<T>) -> Result<T, String> {
+fn stringify_error<T>(result: std::io::Result<T>) -> Result<T, String> {
     result.map_err(|e| e.to_string())
 }
 
 /// Cuts the leader off at any phase of its heartbeats; `frozen` stands still for a part of it.
-fn cut_leader(c: &mut Chaos, frozen: Option<Part>) -> Done {
-    let before = c.ready()?;
-    let others = c.others(before.leader);
-    c.wait(0, 400);
-    io(c.hive.lab.change(|net| net.cut(&[before.leader], &others, Ports::All)))?;
+fn isolate_leader_with(chaos: &mut ChaosRun, frozen: Option<NodePart>) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let others = chaos.others(before.leader);
+    chaos.sleep_between(0, 400);
+    stringify_error(
+        chaos.hive.network.update(|net| net.cut(&[before.leader], &others, Ports::All)),
+    )?;
     match frozen {
-        None => c.wait(2000, 2500),
+        None => chaos.sleep_between(2000, 2500),
         Some(part) => {
-            c.wait(0, 700);
-            io(c.hive.freeze(before.leader, part))?;
-            c.wait(500, 1800);
-            io(c.hive.thaw(before.leader, part))?;
-            c.wait(300, 800);
+            chaos.sleep_between(0, 700);
+            stringify_error(chaos.hive.freeze(before.leader, part))?;
+            chaos.sleep_between(500, 1800);
+            stringify_error(chaos.hive.thaw(before.leader, part))?;
+            chaos.sleep_between(300, 800);
         }
     }
-    let opened = c.hive.status(before.leader).is_some_and(|s| s["role"] == "leader");
-    io(c.hive.lab.change(|net| net.heal()))?;
-    if opened { Err("one of three still leads with a quorum of two".into()) } else { Ok(()) }
+    let still_leads = chaos.hive.status(before.leader).is_some_and(|s| s["role"] == "leader");
+    stringify_error(chaos.hive.network.update(|net| net.heal()))?;
+    if still_leads { Err("one of three still leads with a quorum of two".into()) } else { Ok(()) }
 }
 
-pub fn cut(c: &mut Chaos) -> Done {
-    cut_leader(c, None)
+pub fn isolate_quorum_leader(chaos: &mut ChaosRun) -> StepResult {
+    isolate_leader_with(chaos, None)
 }
 
-fn cut_and_frozen(c: &mut Chaos) -> Done {
-    cut_leader(c, Some(Part::Hive))
+fn isolate_and_freeze_sidecar(chaos: &mut ChaosRun) -> StepResult {
+    isolate_leader_with(chaos, Some(NodePart::Sidecar))
 }
 
-fn cut_and_pod_frozen(c: &mut Chaos) -> Done {
-    cut_leader(c, Some(Part::Both))
+fn isolate_and_freeze_pod(chaos: &mut ChaosRun) -> StepResult {
+    isolate_leader_with(chaos, Some(NodePart::Both))
 }
 
-fn one_way(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let mute = c.rng.chance(1, 2);
-    let others = c.others(before.leader);
-    c.wait(0, 400);
-    io(c.hive.lab.change(|net| {
+fn cut_random_direction(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let outbound = chaos.rng.chance(1, 2);
+    let others = chaos.others(before.leader);
+    chaos.sleep_between(0, 400);
+    stringify_error(chaos.hive.network.update(|net| {
         for other in others {
-            let (from, to) = if mute { (before.leader, other) } else { (other, before.leader) };
+            let (from, to) = if outbound { (before.leader, other) } else { (other, before.leader) };
             net.cut_one_way(from, to, Ports::All);
         }
     }))?;
-    c.wait(2000, 2500);
-    io(c.hive.lab.change(|net| net.heal()))
+    chaos.sleep_between(2000, 2500);
+    stringify_error(chaos.hive.network.update(|net| net.heal()))
 }
 
-fn frozen(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    c.wait(0, 400);
-    io(c.hive.freeze(before.leader, Part::Hive))?;
-    c.wait(300, 2500);
-    io(c.hive.thaw(before.leader, Part::Hive))
+fn freeze_quorum_leader(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    chaos.sleep_between(0, 400);
+    stringify_error(chaos.hive.freeze(before.leader, NodePart::Sidecar))?;
+    chaos.sleep_between(300, 2500);
+    stringify_error(chaos.hive.thaw(before.leader, NodePart::Sidecar))
 }
 
 /// Without this one the others go on, and are whole again with it.
-fn without(c: &mut Chaos, host: u8) -> Done {
-    io(c.hive.kill(host, Part::Both))?;
-    c.hive.service.remove(host);
-    let settled = c.hive.settle(SOON);
-    c.wait(300, 600);
-    io(c.hive.revive(host, if c.witness == Some(host) { Part::Hive } else { Part::Both }))?;
-    if c.witness != Some(host) {
-        c.hive.service.add(host);
+fn run_without(chaos: &mut ChaosRun, host: u8) -> StepResult {
+    stringify_error(chaos.hive.kill(host, NodePart::Both))?;
+    chaos.hive.service.remove(host);
+    let converged = chaos.hive.wait_until_stable(RECOVERY_TIMEOUT);
+    chaos.sleep_between(300, 600);
+    stringify_error(chaos.hive.restart(
+        host,
+        if chaos.witness == Some(host) { NodePart::Sidecar } else { NodePart::Both },
+    ))?;
+    if chaos.witness != Some(host) {
+        chaos.hive.service.add(host);
     }
-    settled.map(|_| ())
+    converged.map(|_| ())
 }
 
-fn without_witness(c: &mut Chaos) -> Done {
-    c.ready()?;
-    let host = c.witness.ok_or("no witness")?;
-    without(c, host)
+fn without_witness(chaos: &mut ChaosRun) -> StepResult {
+    chaos.wait_until_ready()?;
+    let host = chaos.witness.ok_or("no witness")?;
+    run_without(chaos, host)
 }
 
-fn without_leader(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    without(c, before.leader)
+fn without_leader(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    run_without(chaos, before.leader)
 }
 
-fn without_follower(c: &mut Chaos) -> Done {
-    let before = c.ready()?;
-    let witness = c.witness;
-    let host = c.others(before.leader).into_iter().find(|h| Some(*h) != witness);
-    without(c, host.ok_or("no follower")?)
+fn without_follower(chaos: &mut ChaosRun) -> StepResult {
+    let before = chaos.wait_until_ready()?;
+    let witness = chaos.witness;
+    let host = chaos.others(before.leader).into_iter().find(|h| Some(*h) != witness);
+    run_without(chaos, host.ok_or("no follower")?)
 }

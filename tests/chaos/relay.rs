@@ -12,30 +12,30 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// The relay listens this much above the port it stands for.
-const ABOVE: u16 = 10_000;
+const PORT_OFFSET: u16 = 10_000;
 /// So many pieces wait; then the sender does.
-const WAITING: usize = 1024;
+const MAX_QUEUED_CHUNKS: usize = 1024;
 
 /// The rules that lead what comes over the wire into the relay; what it sends on is local.
-pub fn rules() -> String {
+pub fn redirect_rules() -> String {
     let mut rules =
         "table ip chaos {\n chain in {\n  type nat hook prerouting priority -100;\n".to_owned();
     for port in [PEER_PORT, REDIS_PORT] {
-        rules += &format!("  iifname eth0 tcp dport {port} redirect to :{}\n", port + ABOVE);
+        rules += &format!("  iifname eth0 tcp dport {port} redirect to :{}\n", port + PORT_OFFSET);
     }
     rules + " }\n}\n"
 }
 
 /// Serves for ever: `ms` of delay in each direction, towards `ip`.
-pub fn main(ms: &str, ip: &str) -> ExitCode {
+pub fn run_delay_relay(ms: &str, ip: &str) -> ExitCode {
     let (Ok(ms), Ok(ip)) = (ms.parse(), ip.parse::<Ipv4Addr>()) else { return ExitCode::FAILURE };
     let delay = Duration::from_millis(ms);
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return ExitCode::FAILURE;
     };
     let served = runtime.block_on(async {
-        let peer = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT + ABOVE)).await?;
-        let redis = TcpListener::bind((Ipv4Addr::UNSPECIFIED, REDIS_PORT + ABOVE)).await?;
+        let peer = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT + PORT_OFFSET)).await?;
+        let redis = TcpListener::bind((Ipv4Addr::UNSPECIFIED, REDIS_PORT + PORT_OFFSET)).await?;
         tokio::try_join!(
             serve(peer, (ip, PEER_PORT).into(), delay),
             serve(redis, (ip, REDIS_PORT).into(), delay)
@@ -55,27 +55,30 @@ async fn serve(listener: TcpListener, to: SocketAddr, delay: Duration) -> std::i
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
             let (from_client, to_client) = client.into_split();
             let (from_server, to_server) = server.into_split();
-            tokio::join!(late(from_client, to_server, delay), late(from_server, to_client, delay));
+            tokio::join!(
+                copy_delayed(from_client, to_server, delay),
+                copy_delayed(from_server, to_client, delay)
+            );
         });
     }
 }
 
 /// Passes on what it reads, each piece after `delay`, in order.
-async fn late(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
-    let (queue, mut waiting) = mpsc::channel::<(Instant, Vec<u8>)>(WAITING);
+async fn copy_delayed(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
+    let (queue, mut waiting) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_QUEUED_CHUNKS);
     let read = async move {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(len @ 1..) = from.read(&mut buffer).await {
-            let piece = buffer.get(..len).unwrap_or_default().to_vec();
-            if queue.send((Instant::now() + delay, piece)).await.is_err() {
+            let chunk = buffer.get(..len).unwrap_or_default().to_vec();
+            if queue.send((Instant::now() + delay, chunk)).await.is_err() {
                 return;
             }
         }
     };
     let write = async move {
-        while let Some((due, piece)) = waiting.recv().await {
+        while let Some((due, chunk)) = waiting.recv().await {
             tokio::time::sleep_until(due).await;
-            if to.write_all(&piece).await.is_err() {
+            if to.write_all(&chunk).await.is_err() {
                 return;
             }
         }

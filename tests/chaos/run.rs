@@ -3,18 +3,18 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::history::{Fault, now};
-use hive_test_support::chaos::hive::{Agreed, Hive, Part, Setting};
-use hive_test_support::chaos::load::{Amount, Load};
-use hive_test_support::chaos::watch::{CANARY, Usage};
+use hive_test_support::chaos::history::{FaultRecord, now_us};
+use hive_test_support::chaos::hive::{Agreement, ChaosHive, HiveSettings, NodePart};
+use hive_test_support::chaos::load::{LoadConfig, Workload};
+use hive_test_support::chaos::watch::{CANARY_KEY, ResourceUsage};
 
-use super::judge::largest;
+use super::judge::max_sidecar_usage;
 use super::rng::Rng;
-use super::score::Tally;
+use super::score::Counters;
 
 /// What a step may cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum AllowedLoss {
     /// Nothing: planned changes, crashes of a hive alone, followers.
     None,
     /// What had not left a master that crashed, or what the losing side of a partition took.
@@ -25,86 +25,86 @@ pub enum Loss {
 
 /// Something that is done to a hive. Afterwards as many pods must run as before.
 #[derive(Clone, Copy)]
-pub struct Step {
+pub struct ChaosStep {
     pub name: &'static str,
-    pub loss: Loss,
+    pub allowed_loss: AllowedLoss,
     /// How soon after its end all must be well.
-    pub within: Duration,
-    pub run: fn(&mut Chaos) -> Done,
+    pub recovery_timeout: Duration,
+    pub run: fn(&mut ChaosRun) -> StepResult,
 }
 
 /// Why it could not be done.
-pub type Done = Result<(), String>;
+pub type StepResult = Result<(), String>;
 
 /// No step judges how fast a hive starts, and a busy machine needs long for it.
-const START: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// All must be well within this time of the last fault.
-pub const SOON: Duration = Duration::from_secs(5);
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same where `--redis-timeout` is part of it.
-pub const LATER: Duration = Duration::from_secs(10);
+pub const SLOW_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A machine that lets a sleeping thread wait for so long longer measures itself, not the hive: this
 /// and a heartbeat are most of a lease.
-const STALL: Duration = Duration::from_millis(250);
+const MAX_STALL: Duration = Duration::from_millis(250);
 /// So does one that gives the sidecars less than this part of the CPU time that they could use: everything takes several
 /// times as long.
-const SHARE: f64 = 0.25;
+const MIN_CPU_SHARE: f64 = 0.25;
 
 /// What became of a step.
-pub struct Verdict {
-    pub wrong: Vec<String>,
+pub struct StepOutcome {
+    pub violations: Vec<String>,
     /// The machine was too busy for a fair judgement, and nothing was lost that may not be lost.
     pub stalled: bool,
 }
 
 /// A hive under load.
-pub struct Chaos {
+pub struct ChaosRun {
     // The clients end first.
-    pub load: Load,
-    pub hive: Hive,
+    pub load: Workload,
+    pub hive: ChaosHive,
     pub rng: Rng,
-    pub faults: Vec<Fault>,
+    pub faults: Vec<FaultRecord>,
     /// The hive without a Redis, if there is one.
     pub witness: Option<u8>,
     /// There may never be two masters.
-    pub exclusive: bool,
+    pub has_quorum: bool,
     /// `--sync-replicas`: nothing that was acknowledged may be lost.
     pub durable: bool,
     /// Reads show nothing that may still be lost.
-    pub reads_stay: bool,
+    pub durable_reads: bool,
     /// Something was done that the settings do not cover.
-    pub beyond: bool,
+    pub uncovered: bool,
     /// What was found in all steps.
-    pub tally: Tally,
-    pub base: Usage,
+    pub counters: Counters,
+    pub baseline_usage: ResourceUsage,
     nodes: usize,
-    long: bool,
+    long_run: bool,
 }
 
-impl Chaos {
+impl ChaosRun {
     /// Starts `nodes` pods, waits until they are well, and lets the clients loose.
     pub fn start(
-        setting: Setting,
+        settings: HiveSettings,
         dir: PathBuf,
         nodes: usize,
         witness: bool,
-        amount: Amount,
+        load_config: LoadConfig,
         rng: Rng,
-        long: bool,
+        long_run: bool,
     ) -> Result<Self, String> {
         let text = |e: std::io::Error| format!("start: {e}");
-        let given = |flag| setting.hive_args.iter().any(|a| a == flag);
-        let (exclusive, durable) = (given("--quorum"), given("--sync-replicas"));
-        let mut hive = Hive::new(setting, dir).map_err(text)?;
+        let has_flag = |flag| settings.sidecar_args.iter().any(|a| a == flag);
+        let (has_quorum, durable) = (has_flag("--quorum"), has_flag("--sync-replicas"));
+        let mut hive = ChaosHive::new(settings, dir).map_err(text)?;
         // It is there first: a quorum needs it.
         let witness =
             witness.then(|| hive.add_with(&["--witness"], false)).transpose().map_err(text)?;
         for _ in 0..nodes {
             hive.add().map_err(text)?;
         }
-        let (agreed, _) = hive.settle(START)?;
-        plant(&hive, agreed, nodes - 1)?;
-        let base = largest(&hive);
-        let load = Load::start(&hive.service, amount);
+        let (agreed, _) = hive.wait_until_stable(STARTUP_TIMEOUT)?;
+        write_canary(&hive, agreed, nodes - 1)?;
+        let baseline_usage = max_sidecar_usage(&hive);
+        let load = Workload::start(&hive.service, load_config);
         let nodes = hive.hosts().len();
         Ok(Self {
             load,
@@ -112,26 +112,26 @@ impl Chaos {
             rng,
             faults: Vec::new(),
             witness,
-            exclusive,
+            has_quorum,
             durable,
-            reads_stay: amount.reads_stay,
-            beyond: false,
-            tally: Tally::default(),
-            base,
+            durable_reads: load_config.durable_reads,
+            uncovered: false,
+            counters: Counters::default(),
+            baseline_usage,
             nodes,
-            long,
+            long_run,
         })
     }
 
     /// Waits until all is well and the hive beside the master leads.
-    pub fn ready(&mut self) -> Result<Agreed, String> {
+    pub fn wait_until_ready(&mut self) -> Result<Agreement, String> {
         let start = Instant::now();
         loop {
-            let (agreed, _) = self.hive.settle(LATER)?;
+            let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
             if agreed.leader == agreed.master {
                 return Ok(agreed);
             }
-            if start.elapsed() > LATER {
+            if start.elapsed() > SLOW_RECOVERY_TIMEOUT {
                 return Err(format!("the leadership does not return to the master: {agreed:?}"));
             }
             std::thread::sleep(Duration::from_millis(20));
@@ -139,8 +139,8 @@ impl Chaos {
     }
 
     /// Whether there is time.
-    pub fn long(&self) -> bool {
-        self.long
+    pub fn is_long_run(&self) -> bool {
+        self.long_run
     }
 
     /// All nodes but this one.
@@ -149,154 +149,158 @@ impl Chaos {
     }
 
     /// Any node but this one.
-    pub fn other(&mut self, host: u8) -> u8 {
+    pub fn random_other(&mut self, host: u8) -> u8 {
         let others = self.others(host);
         self.rng.pick(&others)
     }
 
     /// Lets the clients work for a while; the seed says how long.
-    pub fn wait(&mut self, least_ms: u64, most_ms: u64) {
-        std::thread::sleep(Duration::from_millis(self.rng.between(least_ms, most_ms + 1)));
+    pub fn sleep_between(&mut self, min_ms: u64, max_ms: u64) {
+        std::thread::sleep(Duration::from_millis(self.rng.between(min_ms, max_ms + 1)));
     }
 
-    /// From now on a fault is there; the number is for [`Chaos::end`].
-    pub fn begin(&mut self, name: String, hosts: Vec<u8>) -> usize {
-        self.faults.push(Fault { name, hosts, start: now(), end: u64::MAX });
+    /// From now on a fault is there; the number is for [`ChaosRun::end_fault`].
+    pub fn start_fault(&mut self, name: String, hosts: Vec<u8>) -> usize {
+        self.faults.push(FaultRecord { name, hosts, start: now_us(), end: u64::MAX });
         self.faults.len() - 1
     }
 
     /// It is mended.
-    pub fn end(&mut self, fault: usize) {
+    pub fn end_fault(&mut self, fault: usize) {
         if let Some(fault) = self.faults.get_mut(fault) {
-            fault.end = now();
+            fault.end = now_us();
         }
     }
 
     /// Does it, waits until all is well, and judges. Returns what was wrong, after printing it.
-    pub fn step(&mut self, step: &Step) -> Verdict {
-        self.disturbance();
-        let broken = self.tally.broken();
-        self.beyond |= step.loss == Loss::All;
-        let start = now();
-        let acks = self.load.history.acks();
+    pub fn run_step(&mut self, step: &ChaosStep) -> StepOutcome {
+        self.take_disturbance();
+        let violations_before = self.counters.violation_count();
+        self.uncovered |= step.allowed_loss == AllowedLoss::All;
+        let start = now_us();
+        let acks = self.load.history.ack_count();
         let before = self.faults.len();
-        let whole = self.begin(step.name.to_owned(), Vec::new());
-        let mut wrong = Vec::new();
-        wrong.extend((step.run)(self).err());
-        let settled = self.hive.settle(step.within);
-        self.end(whole);
+        let step_fault = self.start_fault(step.name.to_owned(), Vec::new());
+        let mut violations = Vec::new();
+        violations.extend((step.run)(self).err());
+        let converged = self.hive.wait_until_stable(step.recovery_timeout);
+        self.end_fault(step_fault);
         // The mixed ones name their parts; those are to blame then.
         if self.faults.len() > before + 1 {
-            self.faults.remove(whole);
+            self.faults.remove(step_fault);
         }
-        self.tally.faults += (self.faults.len() - before) as u64;
-        let (mut took, written) = (None, self.load.history.acks().saturating_sub(acks));
-        match settled {
-            Ok((agreed, so_long)) => {
-                took = Some(so_long);
-                wrong.extend(self.judge_writes(step, agreed, start));
-                wrong.extend(self.judge_liveness());
-                wrong.extend(self.judge_growth());
-                wrong.extend(self.read_registers(agreed.master).err());
+        self.counters.faults += (self.faults.len() - before) as u64;
+        let (mut took, written) = (None, self.load.history.ack_count().saturating_sub(acks));
+        match converged {
+            Ok((agreed, elapsed)) => {
+                took = Some(elapsed);
+                violations.extend(self.check_writes(step, agreed, start));
+                violations.extend(self.check_liveness());
+                violations.extend(self.check_resource_growth());
+                violations.extend(self.read_registers(agreed.master).err());
             }
-            Err(why) => wrong.push(why),
+            Err(reason) => violations.push(reason),
         }
         if self.hive.hosts().len() != self.nodes {
-            wrong.push(format!("{} pods are left of {}", self.hive.hosts().len(), self.nodes));
+            violations.push(format!("{} pods are left of {}", self.hive.hosts().len(), self.nodes));
         }
-        let end = now();
-        let seen = self.load.history.take_seen();
-        wrong.extend(self.judge_order(step, &seen));
-        wrong.extend(seen.wrong_replies.iter().take(5).cloned());
-        if step.loss == Loss::None {
-            wrong.extend(seen.backsteps.iter().take(5).cloned());
-            wrong.extend(seen.disorder.iter().take(5).cloned());
+        let end = now_us();
+        let observations = self.load.history.take_observations();
+        violations.extend(self.check_ordering(step, &observations));
+        violations.extend(observations.wrong_replies.iter().take(5).cloned());
+        if step.allowed_loss == AllowedLoss::None {
+            violations.extend(observations.regressions.iter().take(5).cloned());
+            violations.extend(observations.anomalies.iter().take(5).cloned());
         }
-        if self.exclusive {
-            wrong.extend(self.load.history.overlaps(start));
+        if self.has_quorum {
+            violations.extend(self.load.history.overlapping_masters(start));
         }
-        wrong.extend(self.hive.watch.take_violations());
-        wrong.extend(self.hive.panics());
-        let disturbance = self.disturbance();
-        let (dark, worst) = self.load.history.outage(start, end);
+        violations.extend(self.hive.monitor.take_violations());
+        violations.extend(self.hive.panics());
+        let disturbance = self.take_disturbance();
+        let (total_outage, worst) = self.load.history.longest_outages(start, end);
         println!(
             "{} {:60} {:5.1} s, well after {}; dark {:5.2} s, worst client {:5.2} s, {:4} errors, \
              {written:5} writes, {:3} back{}",
-            if wrong.is_empty() { "ok  " } else { "FAIL" },
+            if violations.is_empty() { "ok  " } else { "FAIL" },
             step.name,
             (end - start) as f64 / 1e6,
             took.map_or("  never".into(), |t| format!("{:5.2} s", t.as_secs_f64())),
-            dark.as_secs_f64(),
+            total_outage.as_secs_f64(),
             worst.as_secs_f64(),
-            seen.errors,
-            seen.backsteps.len(),
-            disturbance.as_ref().map(|what| format!(", {what}")).unwrap_or_default(),
+            observations.errors,
+            observations.regressions.len(),
+            disturbance.as_ref().map(|description| format!(", {description}")).unwrap_or_default(),
         );
-        for line in &wrong {
+        for line in &violations {
             println!("       {line}");
         }
-        if !wrong.is_empty() {
-            self.hive.record();
-            for (kind, count) in &seen.kinds {
+        if !violations.is_empty() {
+            self.hive.dump_status();
+            for (kind, count) in &observations.errors_by_kind {
                 println!("       {count} x {kind}");
             }
-            for Fault { name, start, end, .. } in self.faults.get(before..).unwrap_or_default() {
+            for FaultRecord { name, start, end, .. } in
+                self.faults.get(before..).unwrap_or_default()
+            {
                 let (start, end) = (*start as f64 / 1e3, *end as f64 / 1e3);
                 println!("       {start:9.1} to {end:9.1} ms: {name}");
             }
         }
         // No pause of the machine excuses a broken promise.
-        let promised = self.durable && step.loss != Loss::All;
-        let is_broken =
-            (promised && self.tally.broken() > broken) || !seen.wrong_replies.is_empty();
-        Verdict { wrong, stalled: disturbance.is_some() && !is_broken }
+        let guaranteed = self.durable && step.allowed_loss != AllowedLoss::All;
+        let guarantee_violated = (guaranteed
+            && self.counters.violation_count() > violations_before)
+            || !observations.wrong_replies.is_empty();
+        StepOutcome { violations, stalled: disturbance.is_some() && !guarantee_violated }
     }
 
     /// What this machine did to all processes since this was asked last, if a fair judgement is not possible.
-    pub fn disturbance(&mut self) -> Option<String> {
-        let (stall, share) = (self.hive.watch.take_stall(), self.hive.watch.take_share());
-        if stall > STALL {
+    pub fn take_disturbance(&mut self) -> Option<String> {
+        let (stall, share) = (self.hive.monitor.take_stall(), self.hive.monitor.take_cpu_share());
+        if stall > MAX_STALL {
             return Some(format!("THE MACHINE STOOD STILL FOR {stall:.1?}"));
         }
         let percent = share * 100.0;
-        (share < SHARE).then(|| format!("OTHER PROGRAMS LEFT {percent:.0} % OF THE CPU TIME"))
+        (share < MIN_CPU_SHARE)
+            .then(|| format!("OTHER PROGRAMS LEFT {percent:.0} % OF THE CPU TIME"))
     }
 
     /// The data set was destroyed by intention: clients and judges start anew.
-    pub fn forget(&mut self) -> Done {
-        self.hive.watch.guard_canary(false);
-        self.load.history.forget();
+    pub fn expect_data_loss(&mut self) -> StepResult {
+        self.hive.monitor.require_canary(false);
+        self.load.history.clear_writes();
         Ok(())
     }
 
     /// A new canary, after a data set was destroyed.
-    pub fn replant(&mut self) -> Done {
-        let (agreed, _) = self.hive.settle(LATER)?;
+    pub fn rewrite_canary(&mut self) -> StepResult {
+        let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
         let copies = self.nodes - 1 - usize::from(self.witness.is_some());
-        plant(&self.hive, agreed, copies)
+        write_canary(&self.hive, agreed, copies)
     }
 
     /// Starts what does not run of every pod.
-    pub fn revive_all(&mut self) -> Done {
+    pub fn restart_all(&mut self) -> StepResult {
         for host in self.hive.hosts() {
-            let part = if Some(host) == self.witness { Part::Hive } else { Part::Both };
-            self.hive.revive(host, part).map_err(|e| e.to_string())?;
+            let part = if Some(host) == self.witness { NodePart::Sidecar } else { NodePart::Both };
+            self.hive.restart(host, part).map_err(|e| e.to_string())?;
         }
         Ok(())
     }
 }
 
 /// Writes the canary to every copy and guards it.
-fn plant(hive: &Hive, agreed: Agreed, copies: usize) -> Done {
+fn write_canary(hive: &ChaosHive, agreed: Agreement, copies: usize) -> StepResult {
     let write = || -> redis::RedisResult<usize> {
         let mut master = hive.redis(agreed.master)?;
-        redis::cmd("SET").arg(CANARY).arg(1).exec(&mut master)?;
+        redis::cmd("SET").arg(CANARY_KEY).arg(1).exec(&mut master)?;
         redis::cmd("WAIT").arg(copies).arg(2000).query(&mut master)
     };
-    let have = write().map_err(|e| format!("the canary: {e}"))?;
-    if have < copies {
-        return Err(format!("the canary reached {have} of {copies} replicas"));
+    let confirmations = write().map_err(|e| format!("the canary: {e}"))?;
+    if confirmations < copies {
+        return Err(format!("the canary reached {confirmations} of {copies} replicas"));
     }
-    hive.watch.guard_canary(true);
+    hive.monitor.require_canary(true);
     Ok(())
 }

@@ -4,26 +4,26 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-use super::run::Chaos;
+use super::run::ChaosRun;
 
 /// The result of one lane, or of all.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Score {
+pub struct RunSummary {
     pub passed: u32,
     pub failed: u32,
     /// Steps of a long run that the machine disturbed each time they were tried.
     pub disturbed: u32,
     /// Hives without `--sync-replicas`, which may lose the last writes before a crash.
-    pub available: Tally,
+    pub available: Counters,
     /// `--sync-replicas 1` with at most one copy missing at a time: nothing may be lost.
-    pub durable: Tally,
+    pub durable: Counters,
     /// The same with more copies missing than the setting covers.
-    pub beyond: Tally,
+    pub beyond: Counters,
 }
 
 /// What clients of some hives did, and what became of it.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Tally {
+pub struct Counters {
     pub faults: u64,
     /// Acknowledged writes of unique keys.
     pub writes: u64,
@@ -39,7 +39,7 @@ pub struct Tally {
     pub back: u64,
 }
 
-impl AddAssign for Tally {
+impl AddAssign for Counters {
     fn add_assign(&mut self, other: Self) {
         self.faults += other.faults;
         self.writes += other.writes;
@@ -53,7 +53,7 @@ impl AddAssign for Tally {
     }
 }
 
-impl AddAssign for Score {
+impl AddAssign for RunSummary {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
@@ -64,15 +64,15 @@ impl AddAssign for Score {
     }
 }
 
-impl Score {
+impl RunSummary {
     /// A hive has ended.
-    pub fn add(&mut self, chaos: &Chaos) {
-        let kind = match (chaos.durable, chaos.beyond) {
+    pub fn add(&mut self, chaos: &ChaosRun) {
+        let kind = match (chaos.durable, chaos.uncovered) {
             (false, _) => &mut self.available,
             (true, false) => &mut self.durable,
             (true, true) => &mut self.beyond,
         };
-        *kind += chaos.total();
+        *kind += chaos.total_counters();
     }
 
     /// One line for each kind of hive that there was.
@@ -82,18 +82,18 @@ impl Score {
             ("--sync-replicas 1, one copy missing at a time", &self.durable),
             ("--sync-replicas 1, two copies missing at a time", &self.beyond),
         ];
-        let seen = kinds.into_iter().filter(|(_, tally)| tally.faults > 0);
-        seen.map(|(kind, tally)| format!("{kind}: {}\n", tally.text())).collect()
+        let used = kinds.into_iter().filter(|(_, counters)| counters.faults > 0);
+        used.map(|(kind, counters)| format!("{kind}: {}\n", counters.describe())).collect()
     }
 }
 
-impl Tally {
+impl Counters {
     /// How often something was lost that a client had been promised.
-    pub fn broken(&self) -> u64 {
+    pub fn violation_count(&self) -> u64 {
         self.missing + self.doubles + self.conflicts
     }
 
-    fn text(&self) -> String {
+    fn describe(&self) -> String {
         let Self { faults, writes, missing, counted, doubles, .. } = self;
         let mut text = format!("{faults} faults, {writes} acknowledged writes, {missing} missing");
         if self.registers > 0 {

@@ -3,13 +3,13 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use hive_test_support::harness::{Hive, SOON, exe, http, wait_until};
+use hive_test_support::harness::{TIMEOUT, TestHive, exe, http, wait_until};
 use serde_json::Value;
 
-use super::beside::Beside;
+use super::beside::AppProxyProcess;
 
 /// The clients as `redis-hive clients` lists them.
-fn listed(http: &str) -> Vec<Value> {
+fn app_proxy_clients(http: &str) -> Vec<Value> {
     let mut command = Command::new(exe());
     let out = command.args(["clients", "--json", "--http", http]).output().expect("it runs");
     let text = [out.stdout, out.stderr].concat();
@@ -20,18 +20,19 @@ fn listed(http: &str) -> Vec<Value> {
 
 #[test]
 fn the_clients_of_an_application_are_seen() {
-    let Some(hive) = Hive::of(1) else { return };
+    let Some(hive) = TestHive::with_nodes(1) else { return };
     let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|it| it.local_addr());
     let addr: SocketAddr = free.expect("a free port");
     let port = addr.port().to_string();
-    let beside = Beside::start(&hive, &["--pool-mode", "shared", "--http-listen", &port]);
+    let app_proxy =
+        AppProxyProcess::start(&hive, &["--pool-mode", "shared", "--http-listen", &port]);
     let mut clients: Vec<redis::Connection> =
-        (0..20).map(|_| hive.connect(beside.addr).expect("a client")).collect();
+        (0..20).map(|_| hive.connect(app_proxy.addr).expect("a client")).collect();
     for client in &mut clients {
         redis::cmd("CLIENT").arg("SETNAME").arg("cart").exec(client).expect("a name");
         redis::cmd("INCR").arg("n").exec(client).expect("a write");
     }
-    let get = |path: &str| http::get(addr, path, SOON).expect("an answer");
+    let get = |path: &str| http::get(addr, path, TIMEOUT).expect("an answer");
     assert_eq!(get("/livez"), (200, "ok\n".to_owned()));
     assert_eq!(get("/status").0, 404);
     let (_, metrics) = get("/metrics");
@@ -42,13 +43,13 @@ fn the_clients_of_an_application_are_seen() {
         let is_one = |it: &&Value| it["name"] == "cart" && it["connection"] == "shared";
         all.iter().filter(is_one).count()
     };
-    let all = listed(&addr.to_string());
+    let all = app_proxy_clients(&addr.to_string());
     assert_eq!(shared(&all), 20, "{all:?}");
     // The other connections are those of the node, and of this test.
-    let connected = hive.counter(1, "connected_clients");
+    let connected = hive.info_counter(1, "connected_clients");
     assert!(connected < 20, "{connected} connections to the master");
     redis::cmd("MULTI").exec(&mut clients[0]).expect("a transaction");
-    wait_until("it has its own connection", SOON, || {
-        (shared(&listed(&addr.to_string())) == 19).then_some(())
+    wait_until("it has its own connection", TIMEOUT, || {
+        (shared(&app_proxy_clients(&addr.to_string())) == 19).then_some(())
     });
 }

@@ -8,28 +8,28 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{Hive, SOON, exe, redis_server, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::harness::{TIMEOUT, TestHive, exe, redis_server, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::ports::free_ports;
 
 /// The width of the terminal.
-const COLUMNS: usize = 80;
+const TERMINAL_COLUMNS: usize = 80;
 
 /// A running `redis-hive dev`, in a directory for temporary files of its own.
-struct Dev {
+struct DevProcess {
     child: Child,
     lines: Receiver<String>,
-    said: Vec<String>,
+    output: Vec<String>,
     port: u16,
     tmp: PathBuf,
 }
 
-impl Dev {
+impl DevProcess {
     /// Without a terminal.
     fn start(nodes: u8) -> Self {
-        Self::run(|port| {
+        Self::spawn(|port| {
             let mut dev = Command::new(exe());
             dev.args(["dev", "--nodes", &nodes.to_string(), "--base-port", &port.to_string()]);
             dev
@@ -38,9 +38,9 @@ impl Dev {
 
     /// On a terminal of `script`, which is the child. When `script` ends, `dev` receives SIGHUP.
     fn on_a_terminal(nodes: u8) -> Self {
-        Self::run(|port| {
+        Self::spawn(|port| {
             let dev = format!(
-                "stty cols {COLUMNS} rows 24 && exec \"$PROGRAM\" dev --nodes {nodes} --base-port {port}"
+                "stty cols {TERMINAL_COLUMNS} rows 24 && exec \"$PROGRAM\" dev --nodes {nodes} --base-port {port}"
             );
             let mut script = Command::new("script");
             script.args(["-qec", &dev, "/dev/null"]).env("SHELL", "/bin/sh").env("PROGRAM", exe());
@@ -48,7 +48,7 @@ impl Dev {
         })
     }
 
-    fn run(command: impl FnOnce(u16) -> Command) -> Self {
+    fn spawn(command: impl FnOnce(u16) -> Command) -> Self {
         // The write endpoint, and the read endpoint behind it.
         let [port, _] = free_ports();
         let tmp = std::env::temp_dir().join(format!("hive-dev-test-{}-{port}", std::process::id()));
@@ -69,19 +69,19 @@ impl Dev {
                 }
             }
         });
-        Self { child, lines, said: Vec::new(), port, tmp }
+        Self { child, lines, output: Vec::new(), port, tmp }
     }
 
     /// Reads on until a line contains all of this.
     #[track_caller]
-    fn expect(&mut self, words: &[&str]) -> String {
-        let deadline = Instant::now() + SOON;
+    fn expect_line(&mut self, fragments: &[&str]) -> String {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match self.lines.recv_timeout(left) {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.lines.recv_timeout(remaining) {
                 Ok(line) => {
-                    self.said.push(line.clone());
-                    if words.iter().all(|word| line.contains(word)) {
+                    self.output.push(line.clone());
+                    if fragments.iter().all(|fragment| line.contains(fragment)) {
                         return line;
                     }
                 }
@@ -90,18 +90,21 @@ impl Dev {
                     let mut errors = String::new();
                     let stderr =
                         self.child.stderr.take().map(|mut s| s.read_to_string(&mut errors));
-                    panic!("no line with {words:?} ({e}): {:#?} {errors} {stderr:?}", self.said)
+                    panic!(
+                        "no line with {fragments:?} ({e}): {:#?} {errors} {stderr:?}",
+                        self.output
+                    )
                 }
             }
         }
     }
 
-    fn tell(&mut self, line: &str) {
+    fn send_line(&mut self, line: &str) {
         let stdin = self.child.stdin.as_mut().expect("stdin");
         writeln!(stdin, "{line}").expect("write");
     }
 
-    fn press(&mut self, keys: &str) {
+    fn press_keys(&mut self, keys: &str) {
         let stdin = self.child.stdin.as_mut().expect("stdin");
         stdin.write_all(keys.as_bytes()).expect("write");
     }
@@ -114,7 +117,7 @@ impl Dev {
     fn children(&self) -> Vec<u32> {
         let all = std::fs::read_dir("/proc").expect("/proc").flatten();
         let ids = all.filter_map(|e| e.file_name().to_str()?.parse::<u32>().ok());
-        ids.filter(|id| parent(*id) == Some(self.child.id())).collect()
+        ids.filter(|id| parent_pid(*id) == Some(self.child.id())).collect()
     }
 
     #[track_caller]
@@ -125,7 +128,7 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -134,7 +137,7 @@ impl Drop for Dev {
 }
 
 /// The parent of a living process; `None` if it has ended.
-fn parent(id: u32) -> Option<u32> {
+fn parent_pid(id: u32) -> Option<u32> {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     // After the name in parentheses, which may hold anything: state, parent.
     let mut rest = stat.rsplit_once(')')?.1.split_whitespace();
@@ -142,13 +145,13 @@ fn parent(id: u32) -> Option<u32> {
 }
 
 #[track_caller]
-fn assert_gone(ids: &[u32]) {
+fn assert_exited(ids: &[u32]) {
     wait_until(&format!("{ids:?} are gone"), Duration::from_secs(5), || {
-        ids.iter().all(|id| parent(*id).is_none()).then_some(())
+        ids.iter().all(|id| parent_pid(*id).is_none()).then_some(())
     });
 }
 
-fn empty(dir: &Path) -> bool {
+fn is_empty_dir(dir: &Path) -> bool {
     std::fs::read_dir(dir).expect("directory").next().is_none()
 }
 
@@ -158,47 +161,47 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
     if redis_server().is_none() {
         return;
     }
-    let mut dev = Dev::start(3);
-    dev.expect(&["write endpoint", &format!("127.0.0.1:{}", dev.port)]);
-    dev.expect(&["read endpoint", &format!("127.0.0.1:{}", dev.port + 1)]);
+    let mut dev = DevProcess::start(3);
+    dev.expect_line(&["write endpoint", &format!("127.0.0.1:{}", dev.port)]);
+    dev.expect_line(&["read endpoint", &format!("127.0.0.1:{}", dev.port + 1)]);
     let write = std::net::SocketAddr::from(([127, 0, 0, 1], dev.port));
     let read = std::net::SocketAddr::from(([127, 0, 0, 1], dev.port + 1));
     let put = |key: &str| {
         let mut connection = connect(write, &Auth::None).ok()?;
         redis::cmd("SET").arg(key).arg("value").exec(&mut connection).ok()
     };
-    wait_until("a write", SOON, || put("one"));
-    wait_until("a read", SOON, || {
+    wait_until("a write", TIMEOUT, || put("one"));
+    wait_until("a read", TIMEOUT, || {
         let mut connection = connect(read, &Auth::None).ok()?;
         let value: Option<String> = redis::cmd("GET").arg("one").query(&mut connection).ok()?;
         (value.as_deref() == Some("value")).then_some(())
     });
-    let line = dev.expect(&["hive leader"]);
+    let line = dev.expect_line(&["hive leader"]);
     let leader = line.split_whitespace().nth(1).expect("a number").to_owned();
-    wait_until("three copies", SOON, || {
+    wait_until("three copies", TIMEOUT, || {
         let mut connection = connect(write, &Auth::None).ok()?;
         let have: u8 = redis::cmd("WAIT").arg(2).arg(100).query(&mut connection).ok()?;
         (have == 2).then_some(())
     });
 
-    dev.tell(&format!("kill {leader}"));
-    dev.expect(&["killed node", &leader]);
-    wait_until("a write after the kill", SOON, || put("two"));
-    dev.expect(&["hive leader"]);
-    wait_until("the first key is still there", SOON, || {
+    dev.send_line(&format!("kill {leader}"));
+    dev.expect_line(&["killed node", &leader]);
+    wait_until("a write after the kill", TIMEOUT, || put("two"));
+    dev.expect_line(&["hive leader"]);
+    wait_until("the first key is still there", TIMEOUT, || {
         let mut connection = connect(write, &Auth::None).ok()?;
         let value: Option<String> = redis::cmd("GET").arg("one").query(&mut connection).ok()?;
         (value.as_deref() == Some("value")).then_some(())
     });
-    dev.tell(&format!("revive {leader}"));
-    dev.expect(&[&format!("node {leader} "), "hive follower", "redis replica,"]);
+    dev.send_line(&format!("revive {leader}"));
+    dev.expect_line(&[&format!("node {leader} "), "hive follower", "redis replica,"]);
 
     let children = dev.children();
     assert_eq!(children.len(), 6);
     dev.signal(Signal::INT);
     assert_eq!(dev.wait(), Some(0));
-    assert_gone(&children);
-    assert!(empty(&dev.tmp), "files are left in {}", dev.tmp.display());
+    assert_exited(&children);
+    assert!(is_empty_dir(&dev.tmp), "files are left in {}", dev.tmp.display());
 }
 
 /// SIGKILL gives nobody a chance to clean up: the kernel must end the children.
@@ -207,13 +210,13 @@ fn no_process_survives_a_killed_dev() {
     if redis_server().is_none() {
         return;
     }
-    let mut dev = Dev::start(2);
-    dev.expect(&["node 2"]);
+    let mut dev = DevProcess::start(2);
+    dev.expect_line(&["node 2"]);
     let four = || Some(dev.children()).filter(|ids| ids.len() == 4);
-    let children = wait_until("four processes", SOON, four);
+    let children = wait_until("four processes", TIMEOUT, four);
     dev.signal(Signal::KILL);
     dev.wait();
-    assert_gone(&children);
+    assert_exited(&children);
 }
 
 #[test]
@@ -221,26 +224,26 @@ fn dev_ends_with_quit_and_with_sigterm() {
     if redis_server().is_none() {
         return;
     }
-    let mut told = Dev::start(1);
-    told.expect(&["node 1"]);
-    told.tell("fly 1");
-    told.expect(&["commands:"]);
-    told.tell("kill 7");
-    told.expect(&["no node 7"]);
-    let children = told.children();
-    told.tell("quit");
-    assert_eq!(told.wait(), Some(0));
-    assert_gone(&children);
-    assert!(empty(&told.tmp));
+    let mut scripted = DevProcess::start(1);
+    scripted.expect_line(&["node 1"]);
+    scripted.send_line("fly 1");
+    scripted.expect_line(&["commands:"]);
+    scripted.send_line("kill 7");
+    scripted.expect_line(&["no node 7"]);
+    let children = scripted.children();
+    scripted.send_line("quit");
+    assert_eq!(scripted.wait(), Some(0));
+    assert_exited(&children);
+    assert!(is_empty_dir(&scripted.tmp));
 
-    let mut ended = Dev::start(1);
-    ended.expect(&["node 1"]);
+    let mut ended = DevProcess::start(1);
+    ended.expect_line(&["node 1"]);
     let children = ended.children();
     assert_eq!(children.len(), 2);
     ended.signal(Signal::TERM);
     assert_eq!(ended.wait(), Some(0));
-    assert_gone(&children);
-    assert!(empty(&ended.tmp));
+    assert_exited(&children);
+    assert!(is_empty_dir(&ended.tmp));
 }
 
 /// A terminal sends these keys as escape sequences that contain digits.
@@ -249,15 +252,15 @@ fn insert_delete_and_function_keys_do_nothing() {
     if redis_server().is_none() {
         return;
     }
-    let mut dev = Dev::on_a_terminal(3);
-    dev.expect(&["keys:"]);
+    let mut dev = DevProcess::on_a_terminal(3);
+    dev.expect_line(&["keys:"]);
     let (insert, delete, f5, f12) = ("\x1b[2~", "\x1b[3~", "\x1b[15~", "\x1b[24~");
     // The answer to the last two keys shows that all keys before them were read.
-    dev.press(&[insert, delete, f5, f12, "f1"].concat());
-    dev.expect(&["frozen node 1"]);
+    dev.press_keys(&[insert, delete, f5, f12, "f1"].concat());
+    dev.expect_line(&["frozen node 1"]);
     let answers = ["killed", "no node", "press a letter"];
-    dev.said.retain(|line| answers.iter().any(|words| line.contains(words)));
-    assert_eq!(dev.said, [""; 0]);
+    dev.output.retain(|line| answers.iter().any(|fragments| line.contains(fragments)));
+    assert_eq!(dev.output, [""; 0]);
 }
 
 /// Lines of the table are not wrapped, so the end of a longer line would overwrite the last column.
@@ -266,50 +269,53 @@ fn the_table_and_the_keys_fit_80_columns() {
     if redis_server().is_none() {
         return;
     }
-    let mut dev = Dev::on_a_terminal(2);
-    dev.expect(&["follower", "replica"]);
-    dev.expect(&["quit"]);
-    let unwrapped = dev.said.iter().filter_map(|line| line.split_once("\x1b[?7l"));
+    let mut dev = DevProcess::on_a_terminal(2);
+    dev.expect_line(&["follower", "replica"]);
+    dev.expect_line(&["quit"]);
+    let unwrapped = dev.output.iter().filter_map(|line| line.split_once("\x1b[?7l"));
     let lines: Vec<&str> = unwrapped.map(|(_, line)| line.trim_end_matches("\x1b[?7h")).collect();
-    assert!(lines.iter().any(|line| line.contains("follower")), "{:#?}", dev.said);
+    assert!(lines.iter().any(|line| line.contains("follower")), "{:#?}", dev.output);
     let longest = lines.iter().max_by_key(|line| line.chars().count()).expect("a line");
-    assert!(longest.chars().count() <= COLUMNS, "more than {COLUMNS} columns: {longest}");
+    assert!(
+        longest.chars().count() <= TERMINAL_COLUMNS,
+        "more than {TERMINAL_COLUMNS} columns: {longest}"
+    );
 }
 
 #[test]
-fn dev_says_what_it_lacks() {
+fn dev_reports_missing_prerequisites() {
     let run = |args: &[&str], path: &str| {
         let out = Command::new(exe()).args(args).env("PATH", path).output().expect("run");
         (out.status.code(), String::from_utf8_lossy(&out.stderr).into_owned())
     };
-    let (code, said) = run(&["dev"], "/nonexistent");
-    assert_eq!(code, Some(69), "{said}");
-    assert!(said.contains("redis-server") && said.contains("apt-get install"), "{said}");
+    let (code, output) = run(&["dev"], "/nonexistent");
+    assert_eq!(code, Some(69), "{output}");
+    assert!(output.contains("redis-server") && output.contains("apt-get install"), "{output}");
     for nodes in ["0", "10", "-1", "many"] {
-        let (code, said) = run(&["dev", &format!("--nodes={nodes}")], "/nonexistent");
-        assert!(code.is_some_and(|c| c != 0) && said.contains("--nodes"), "{code:?} {said}");
+        let (code, output) = run(&["dev", &format!("--nodes={nodes}")], "/nonexistent");
+        assert!(code.is_some_and(|c| c != 0) && output.contains("--nodes"), "{code:?} {output}");
     }
     if let Some(server) = redis_server() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("bind");
         let port = taken.local_addr().expect("addr").port().to_string();
         let path = server.parent().expect("directory").display().to_string();
         if server.file_name().is_some_and(|n| n == "redis-server" || n == "valkey-server") {
-            let (code, said) = run(&["dev", "--base-port", &port], &path);
-            assert_eq!(code, Some(69), "{said}");
-            assert!(said.contains(&port) && said.contains("--base-port"), "{said}");
+            let (code, output) = run(&["dev", "--base-port", &port], &path);
+            assert_eq!(code, Some(69), "{output}");
+            assert!(output.contains(&port) && output.contains("--base-port"), "{output}");
         }
     }
 }
 
 /// What tests rely on: a node's parts end, hang and return as they are told.
 #[test]
-fn nodes_do_as_they_are_told() {
-    let Some(mut hive) = Hive::empty(|_| {}) else { return };
+fn nodes_obey_commands() {
+    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
     hive.start(1).expect("start");
     assert!(hive.start(1).is_err(), "twice at one address");
     // Not PING: behind the boot fence nearly everything is refused, INFO is not.
-    let ping = |hive: &Hive| hive.info(1, "run_id");
-    wait_until("Redis answers", SOON, || ping(&hive));
+    let ping = |hive: &TestHive| hive.info_field(1, "run_id");
+    wait_until("Redis answers", TIMEOUT, || ping(&hive));
     // The node is alone, so its Redis is promoted soon.
     let log = std::fs::read_to_string(hive.node(1).expect("node").redis_log()).expect("a log");
     let (before, _) = log.split_once("MASTER MODE").unwrap_or((&log, ""));
@@ -317,18 +323,18 @@ fn nodes_do_as_they_are_told() {
     let first = ping(&hive);
     let pids = hive.node(1).expect("node").pids();
     assert_eq!(pids.len(), 2);
-    hive.kill(1, Part::Redis).expect("kill");
-    assert!(!hive.node(1).expect("node").alive(Part::Redis));
-    assert!(hive.node(1).expect("node").alive(Part::Hive));
+    hive.kill(1, NodePart::Redis).expect("kill");
+    assert!(!hive.node(1).expect("node").is_running(NodePart::Redis));
+    assert!(hive.node(1).expect("node").is_running(NodePart::Sidecar));
     assert!(ping(&hive).is_none());
-    hive.revive(1, Part::Redis).expect("revive");
-    wait_until("Redis answers again", SOON, || ping(&hive));
+    hive.restart(1, NodePart::Redis).expect("revive");
+    wait_until("Redis answers again", TIMEOUT, || ping(&hive));
     assert_ne!(ping(&hive), first);
-    hive.freeze(1, Part::Redis).expect("freeze");
-    assert!(hive.node(1).expect("node").frozen(Part::Both));
-    hive.thaw(1, Part::Redis).expect("thaw");
-    wait_until("Redis woke", SOON, || ping(&hive));
-    assert!(hive.stop(1, Part::Redis, SOON).expect("stop"), "Redis stays after SIGTERM");
+    hive.freeze(1, NodePart::Redis).expect("freeze");
+    assert!(hive.node(1).expect("node").is_frozen(NodePart::Both));
+    hive.thaw(1, NodePart::Redis).expect("thaw");
+    wait_until("Redis woke", TIMEOUT, || ping(&hive));
+    assert!(hive.stop(1, NodePart::Redis, TIMEOUT).expect("stop"), "Redis stays after SIGTERM");
     let (dir, ip) = (hive.dir().to_owned(), hive.ip(1));
     assert_eq!(hive.dns().listed(), [std::net::IpAddr::V4(ip)]);
     hive.remove(1).expect("remove");

@@ -3,80 +3,80 @@
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_kept_everywhere, fill};
-use hive_test_support::harness::service::Fault;
-use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{Writer, assert_all_have_keys, write_keys};
+use hive_test_support::harness::service::DnsFault;
+use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::health::await_cause;
+use super::health::wait_for_cause;
 
 /// The time to the first leader. It is shorter than the five seconds for which glibc waits for a missing answer.
-const FIRST_LEADER: Duration = Duration::from_secs(4);
+const FIRST_LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Half a minute of SERVFAIL, half a minute of silence: leader, master and copies stay. Then the leader dies, and its
 /// successor needs no DNS either.
 #[test]
 fn dns_fails_for_a_minute_with_no_effect() {
-    let Some(mut hive) = Hive::of(3) else { return };
-    let before = hive.settle();
-    let keys = fill(&hive, before.leader, "kept", 100, 2);
-    let full = hive.fulls(&[1, 2, 3]);
-    let unchanged = |hive: &Hive| hive.keeps(&[1, 2, 3], before);
+    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    let before = hive.wait_until_stable();
+    let keys = write_keys(&hive, before.leader, "kept", 100, 2);
+    let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
+    let unchanged = |hive: &TestHive| hive.still_agrees(&[1, 2, 3], before);
     holds_for("nothing happens", Duration::from_secs(5), || unchanged(&hive));
     let writers: Vec<Writer> = (1..=3)
-        .map(|host| Writer::calm(&hive, &format!("by{host}"), &[hive.proxy(host)]))
+        .map(|host| Writer::start_slow(&hive, &format!("by{host}"), &[hive.write_addr(host)]))
         .collect();
-    for fault in [Fault::ServFail, Fault::Drop] {
+    for fault in [DnsFault::ServFail, DnsFault::Drop] {
         hive.dns().set_fault(fault);
-        let asked = hive.dns().queries();
+        let queries_before = hive.dns().query_count();
         holds_for("nobody notices", Duration::from_secs(30), || unchanged(&hive));
-        assert!(hive.dns().queries() > asked, "nobody even asked");
+        assert!(hive.dns().query_count() > queries_before, "nobody even asked");
     }
-    hive.settle_as(before);
+    hive.assert_stable_as(before);
     for writer in writers {
         let written = writer.stop();
         assert_eq!(written.errors, 0, "{:?}", written.first_error);
     }
-    assert_eq!(hive.fulls(&[1, 2, 3]), full, "a Redis was copied again");
-    hive.kill(before.leader, Part::Both).expect("kill");
-    let after = hive.settle();
+    assert_eq!(hive.full_sync_counts(&[1, 2, 3]), full_syncs, "a Redis was copied again");
+    hive.kill(before.leader, NodePart::Both).expect("kill");
+    let after = hive.wait_until_stable();
     assert_ne!(after.master, before.master);
-    assert_kept_everywhere(&mut hive, after.leader, &keys);
+    assert_all_have_keys(&mut hive, after.leader, &keys);
 }
 
 /// Three empty hives start while DNS is dead: they wait, and elect one leader when it returns.
 #[test]
-fn empty_hives_wait_for_dns() {
-    let Some(mut hive) = Hive::empty(|_| {}) else { return };
-    hive.dns().set_fault(Fault::ServFail);
+fn empty_nodes_wait_for_dns() {
+    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
+    hive.dns().set_fault(DnsFault::ServFail);
     (1..=3).for_each(|host| hive.start(host).expect("start"));
-    wait_until("all answer", SOON, || {
+    wait_until("all answer", TIMEOUT, || {
         (1..=3).all(|host| hive.status(host).is_some()).then_some(())
     });
     holds_for("nobody leads", Duration::from_secs(2), || {
         (1..=3).all(|host| hive.status_text(host, "/role") != "leader")
     });
-    await_cause(&hive, 1, "DNS: the last lookup");
-    hive.dns().set_fault(Fault::None);
-    hive.settle();
+    wait_for_cause(&hive, 1, "DNS: the last lookup");
+    hive.dns().set_fault(DnsFault::None);
+    hive.wait_until_stable();
 }
 
 /// Some resolvers cannot do AAAA. Three empty nodes have a leader behind them all the same.
 #[test]
 fn a_resolver_without_aaaa_delays_no_leader() {
-    let silent = Fault::NoAaaa { silent: true };
-    for fault in [Fault::AaaaDenied, Fault::NoAaaa { silent: false }, silent] {
+    let silent = DnsFault::NoAaaa { silent: true };
+    for fault in [DnsFault::AaaaNxDomain, DnsFault::NoAaaa { silent: false }, silent] {
         let mut times = Vec::new();
         // A busy machine may delay a start, but hardly three.
-        while times.last().is_none_or(|took| *took >= FIRST_LEADER) {
+        while times.last().is_none_or(|took| *took >= FIRST_LEADER_TIMEOUT) {
             assert!(times.len() < 3, "{fault:?}: a leader after {times:?}");
-            let Some(mut hive) = Hive::empty(|_| {}) else { return };
+            let Some(mut hive) = TestHive::empty(|_| {}) else { return };
             hive.dns().set_fault(fault);
             (1..=3).for_each(|host| hive.start(host).expect("start"));
-            let begun = Instant::now();
-            wait_until("a leader", SOON, || hive.agreed(&[1, 2, 3]));
-            times.push(begun.elapsed());
-            hive.settle();
+            let started = Instant::now();
+            wait_until("a leader", TIMEOUT, || hive.agreement(&[1, 2, 3]));
+            times.push(started.elapsed());
+            hive.wait_until_stable();
         }
         println!("{fault:?}: a leader after {times:?}");
     }
@@ -85,31 +85,32 @@ fn a_resolver_without_aaaa_delays_no_leader() {
 /// A resolver with DNS64 invents an IPv6 address for every node. Three nodes do not count as six.
 #[test]
 fn ipv6_addresses_that_lead_nowhere_are_no_nodes() {
-    let Some(mut hive) = Hive::empty(|o| o.hive_args = ["--quorum", "2"].map(String::from).into())
+    let Some(mut hive) =
+        TestHive::empty(|o| o.sidecar_args = ["--quorum", "2"].map(String::from).into())
     else {
         return;
     };
     // Nothing is ever sent to such an address without a network interface.
     (1..=3).for_each(|host| hive.dns().list(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, host)));
     (1..=3).for_each(|host| hive.start(host).expect("start"));
-    hive.settle_within(2 * SOON);
+    hive.wait_until_stable_for(2 * TIMEOUT);
 }
 
 /// An address without anybody behind it delays neither the start nor a failover.
 #[test]
 fn dns_lists_a_dead_address() {
-    let Some(mut hive) = Hive::empty(|_| {}) else { return };
+    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
     let dead = hive.ip(200);
     hive.dns().list(dead);
     (1..=3).for_each(|host| hive.start(host).expect("start"));
-    let before = hive.settle();
-    let keys = fill(&hive, before.leader, "kept", 100, 2);
-    hive.kill(before.leader, Part::Both).expect("kill");
-    let after = hive.settle();
+    let before = hive.wait_until_stable();
+    let keys = write_keys(&hive, before.leader, "kept", 100, 2);
+    hive.kill(before.leader, NodePart::Both).expect("kill");
+    let after = hive.wait_until_stable();
     assert_ne!(after.master, before.master);
-    assert_kept_everywhere(&mut hive, after.leader, &keys);
+    assert_all_have_keys(&mut hive, after.leader, &keys);
     let silent = format!("{dead}:6390 has been silent");
-    wait_until("the dead address is named", SOON, || {
+    wait_until("the dead address is named", TIMEOUT, || {
         hive.status(after.leader)?.to_string().contains(&silent).then_some(())
     });
 }
@@ -120,43 +121,43 @@ fn dns_lists_a_dead_address() {
 /// not for ever: whichever comes first leads in each of them. The core's own tests have equal ones.
 #[test]
 fn of_equal_timestamps_9_beats_10() {
-    let Some(mut hive) = Hive::empty(|_| {}) else { return };
+    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
     hive.start(11).expect("start");
-    hive.settle();
+    hive.wait_until_stable();
     hive.start(9).expect("start");
     hive.start(10).expect("start");
     let mut others_first = 0;
     for _ in 0..20 {
-        let before = hive.settle();
+        let before = hive.wait_until_stable();
         if before.leader != 11 {
             // Only a crash moves the leadership yet: take both others away for a moment.
             others_first += 1;
             for host in [9, 10] {
-                hive.kill(host, Part::Both).expect("kill");
+                hive.kill(host, NodePart::Both).expect("kill");
             }
-            hive.settle();
+            hive.wait_until_stable();
             for host in [9, 10] {
-                hive.revive(host, Part::Both).expect("revive");
+                hive.restart(host, NodePart::Both).expect("revive");
             }
             continue;
         }
-        wait_until("both copies are equal", SOON, || {
-            let offset = |host| hive.info(host, "master_repl_offset");
+        wait_until("both copies are equal", TIMEOUT, || {
+            let offset = |host| hive.info_field(host, "master_repl_offset");
             (offset(9)? == offset(11)? && offset(10)? == offset(11)?).then_some(())
         });
-        hive.kill(11, Part::Both).expect("kill");
-        let after = hive.settle();
-        let stood = |host: u8| {
+        hive.kill(11, NodePart::Both).expect("kill");
+        let after = hive.wait_until_stable();
+        let election_timestamp = |host: u8| {
             let status = hive.status(host).expect("status");
             status["election_timestamp"].as_u64().expect("election_timestamp in /status")
         };
-        let (nine, ten) = (stood(9), stood(10));
+        let (nine, ten) = (election_timestamp(9), election_timestamp(10));
         let winner = if nine <= ten { 9 } else { 10 };
         assert_eq!(after.leader, winner, "timestamps of .9 {nine}, of .10 {ten}");
         if nine == ten {
             return;
         }
-        hive.revive(11, Part::Both).expect("revive");
+        hive.restart(11, NodePart::Both).expect("revive");
     }
     assert!(others_first < 20, "11 has never led");
     eprintln!("NOT SEEN: equal timestamps, in {} rounds", 20 - others_first);

@@ -7,119 +7,129 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_kept, fill, missing};
-use hive_test_support::harness::{Agreed, Hive, SOON, holds_for, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
+use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, holds_for, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive hangs while its Redis lives: it is replaced, the master stays, and when it
 /// wakes it does not lead in its old epoch. (It may be handed the leadership again, in a new one.)
 #[test]
-fn a_hung_leader_hive_is_replaced() {
-    let Some(mut hive) = Hive::of(3) else { return };
-    let before = hive.settle();
+fn a_hung_leader_sidecar_is_replaced() {
+    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    let before = hive.wait_until_stable();
     let old = before.leader;
     let other = hive.follower(before);
-    let writer = Writer::start(&hive, "meanwhile", &[hive.proxy(other)]);
-    hive.freeze(old, Part::Hive).expect("freeze");
-    let after = hive.settle();
+    let writer = Writer::start(&hive, "meanwhile", &[hive.write_addr(other)]);
+    hive.freeze(old, NodePart::Sidecar).expect("freeze");
+    let after = hive.wait_until_stable();
     assert_ne!(after.leader, old);
     assert!(after.epoch > before.epoch);
     assert_eq!(after.master, before.master, "a living master stays master");
     writer.wait_for(100);
 
-    let knocker = Knocker::start(vec![hive.proxy(old)], "woken");
-    knocker.wait_for_tries(2);
-    hive.thaw(old, Part::Hive).expect("thaw");
-    assert_wakes_humble(&hive, before);
-    hive.settle();
+    let one_shot = OneShotWriter::start(vec![hive.write_addr(old)], "woken");
+    one_shot.wait_for_tries(2);
+    hive.thaw(old, NodePart::Sidecar).expect("thaw");
+    assert_steps_down_after_thaw(&hive, before);
+    hive.wait_until_stable();
     let written = writer.stop();
     assert_eq!(written.errors, 0, "{:?}", written.first_error);
     let mut keys = written.acked;
-    keys.extend(knocker.stop());
-    assert_kept(&hive, other, &[1, 2, 3], &keys);
+    keys.extend(one_shot.stop());
+    assert_has_keys(&hive, other, &[1, 2, 3], &keys);
 }
 
 /// Hive and Redis of the leader hang together: another one is master. When they wake, nothing is
 /// written to the old Redis as a master, neither through its hive nor past it.
 #[test]
 fn a_hung_leader_is_replaced_and_wakes_fenced() {
-    let Some(mut hive) = Hive::of(3) else { return };
-    let before = hive.settle();
+    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    let before = hive.wait_until_stable();
     let old = before.leader;
-    let keys = fill(&hive, old, "kept", 200, 2);
+    let keys = write_keys(&hive, old, "kept", 200, 2);
     let other = hive.follower(before);
-    hive.freeze(old, Part::Both).expect("freeze");
-    let after = hive.settle();
+    hive.freeze(old, NodePart::Both).expect("freeze");
+    let after = hive.wait_until_stable();
     assert_ne!(after.master, before.master);
     assert!(after.epoch > before.epoch);
-    assert_kept(&hive, other, &[after.master], &keys);
+    assert_has_keys(&hive, other, &[after.master], &keys);
 
     // Clients that the old pair accepts when it wakes.
-    let through = Knocker::start(vec![hive.proxy(old)], "through");
-    let past = Knocker::start(vec![hive.redis(old)], "past");
-    through.wait_for_tries(2);
-    past.wait_for_tries(2);
-    hive.thaw(old, Part::Both).expect("thaw");
-    assert_wakes_humble(&hive, before);
-    let healed = hive.settle();
-    assert_eq!(healed.master, after.master, "who wakes takes nothing over");
-    let (through, past) = (through.stop(), past.stop());
-    assert_eq!(past, [""; 0], "the old Redis took writes after it woke");
-    assert_eq!(missing(&hive, hive.proxy(other), &through), [""; 0], "acknowledged, then lost");
-    assert_kept(&hive, other, &[1, 2, 3], &keys);
-    assert_eq!(hive.info(old, "role").as_deref(), Some("slave"));
+    let via_proxy = OneShotWriter::start(vec![hive.write_addr(old)], "through");
+    let direct = OneShotWriter::start(vec![hive.redis_addr(old)], "past");
+    via_proxy.wait_for_tries(2);
+    direct.wait_for_tries(2);
+    hive.thaw(old, NodePart::Both).expect("thaw");
+    assert_steps_down_after_thaw(&hive, before);
+    let recovered = hive.wait_until_stable();
+    assert_eq!(recovered.master, after.master, "who wakes takes nothing over");
+    let (via_proxy, direct) = (via_proxy.stop(), direct.stop());
+    assert_eq!(direct, [""; 0], "the old Redis took writes after it woke");
+    assert_eq!(
+        missing_keys_at(&hive, hive.write_addr(other), &via_proxy),
+        [""; 0],
+        "acknowledged, then lost"
+    );
+    assert_has_keys(&hive, other, &[1, 2, 3], &keys);
+    assert_eq!(hive.info_field(old, "role").as_deref(), Some("slave"));
 }
 
 #[test]
 fn a_hung_leader_redis_is_replaced() {
-    let Some(mut hive) = Hive::with(3, |o| {
+    let Some(mut hive) = TestHive::with_options(3, |o| {
         // Short, so that the test is: the default lets a script of five seconds pass.
         o.redis_args = ["--lua-time-limit", "500"].map(String::from).into();
-        o.hive_args = ["--redis-timeout", "2s"].map(String::from).into();
+        o.sidecar_args = ["--redis-timeout", "2s"].map(String::from).into();
     }) else {
         return;
     };
-    let before = hive.settle();
-    let keys = fill(&hive, before.leader, "kept", 200, 2);
-    hive.freeze(before.master, Part::Redis).expect("freeze");
+    let before = hive.wait_until_stable();
+    let keys = write_keys(&hive, before.leader, "kept", 200, 2);
+    hive.freeze(before.master, NodePart::Redis).expect("freeze");
     let others: Vec<u8> = (1..=3).filter(|h| *h != before.master).collect();
-    let after = wait_until("another Redis is master", SOON, || {
-        hive.agreed(&[1, 2, 3]).filter(|now| now.master != before.master)
+    let after = wait_until("another Redis is master", TIMEOUT, || {
+        hive.agreement(&[1, 2, 3]).filter(|now| now.master != before.master)
     });
-    assert_kept(&hive, others[0], &others, &keys);
-    hive.thaw(before.master, Part::Redis).expect("thaw");
-    assert_eq!(hive.settle().master, after.master);
-    assert_kept(&hive, others[0], &[1, 2, 3], &keys);
+    assert_has_keys(&hive, others[0], &others, &keys);
+    hive.thaw(before.master, NodePart::Redis).expect("thaw");
+    assert_eq!(hive.wait_until_stable().master, after.master);
+    assert_has_keys(&hive, others[0], &[1, 2, 3], &keys);
 }
 
 /// First a follower's sidecar, then its Redis too.
 #[test]
 fn a_follower_stopped_for_two_seconds_wakes_and_nothing_happens() {
-    let Some(mut hive) = Hive::of(3) else { return };
-    [Part::Hive, Part::Both].into_iter().for_each(|part| sleepy_follower(&mut hive, part));
+    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    [NodePart::Sidecar, NodePart::Both]
+        .into_iter()
+        .for_each(|part| assert_follower_freeze_is_harmless(&mut hive, part));
 }
 
 #[track_caller]
-fn sleepy_follower(hive: &mut Hive, part: Part) {
-    let before = hive.settle();
-    let full = hive.counter(before.master, "sync_full");
-    let sleeper = hive.follower(before);
-    let awake: Vec<u8> = (1..=3).filter(|h| *h != sleeper).collect();
-    let writer = Writer::calm(hive, &format!("{part:?}"), &[hive.proxy(awake[0])]);
-    hive.freeze(sleeper, part).expect("freeze");
-    holds_for("the others stay in place", Duration::from_secs(2), || hive.keeps(&awake, before));
-    hive.thaw(sleeper, part).expect("thaw");
-    assert!(hive.settle().stays(before));
-    holds_for("all stay in place", Duration::from_secs(2), || hive.keeps(&[1, 2, 3], before));
+fn assert_follower_freeze_is_harmless(hive: &mut TestHive, part: NodePart) {
+    let before = hive.wait_until_stable();
+    let full_syncs = hive.info_counter(before.master, "sync_full");
+    let frozen = hive.follower(before);
+    let running: Vec<u8> = (1..=3).filter(|h| *h != frozen).collect();
+    let writer = Writer::start_slow(hive, &format!("{part:?}"), &[hive.write_addr(running[0])]);
+    hive.freeze(frozen, part).expect("freeze");
+    holds_for("the others stay in place", Duration::from_secs(2), || {
+        hive.still_agrees(&running, before)
+    });
+    hive.thaw(frozen, part).expect("thaw");
+    assert!(hive.wait_until_stable().is_unchanged_from(before));
+    holds_for("all stay in place", Duration::from_secs(2), || {
+        hive.still_agrees(&[1, 2, 3], before)
+    });
     let written = writer.stop();
     assert_eq!(written.errors, 0, "{:?}", written.first_error);
-    assert_eq!(hive.counter(before.master, "sync_full"), full);
-    assert_kept(hive, sleeper, &[1, 2, 3], &written.acked);
+    assert_eq!(hive.info_counter(before.master, "sync_full"), full_syncs);
+    assert_has_keys(hive, frozen, &[1, 2, 3], &written.acked);
 }
 
 /// A hive that led when it fell asleep gives its old epoch up at once, and for good.
 #[track_caller]
-fn assert_wakes_humble(hive: &Hive, before: Agreed) {
+fn assert_steps_down_after_thaw(hive: &TestHive, before: Agreement) {
     let leads_as_before = || {
         let status = hive.status(before.leader)?;
         Some(status["role"] == "leader" && status["epoch"] == before.epoch)
@@ -131,13 +141,13 @@ fn assert_wakes_humble(hive: &Hive, before: Agreed) {
 }
 
 /// Connects anew for every write and sends it in one go, without waiting for anything first.
-struct Knocker {
+struct OneShotWriter {
     stop: Arc<AtomicBool>,
     tries: Arc<AtomicU64>,
     threads: Vec<JoinHandle<Vec<String>>>,
 }
 
-impl Knocker {
+impl OneShotWriter {
     fn start(addrs: Vec<SocketAddr>, prefix: &str) -> Self {
         let (stop, tries) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let threads = (0..2)
@@ -152,7 +162,7 @@ impl Knocker {
                         }
                         tries.fetch_add(1, Ordering::Relaxed);
                         let key = format!("{prefix}:{number}");
-                        if knock(addrs[number % addrs.len()], &key).unwrap_or(false) {
+                        if write_once(addrs[number % addrs.len()], &key).unwrap_or(false) {
                             acked.push(key);
                         }
                         std::thread::sleep(Duration::from_millis(1));
@@ -166,7 +176,7 @@ impl Knocker {
 
     #[track_caller]
     fn wait_for_tries(&self, tries: u64) {
-        wait_until("clients knock", SOON, || {
+        wait_until("clients knock", TIMEOUT, || {
             (self.tries.load(Ordering::Relaxed) >= tries).then_some(())
         });
     }
@@ -178,16 +188,16 @@ impl Knocker {
     }
 }
 
-impl Drop for Knocker {
+impl Drop for OneShotWriter {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-fn knock(addr: SocketAddr, key: &str) -> std::io::Result<bool> {
-    let patience = Duration::from_secs(5);
-    let mut stream = TcpStream::connect_timeout(&addr, patience)?;
-    stream.set_read_timeout(Some(patience))?;
+fn write_once(addr: SocketAddr, key: &str) -> std::io::Result<bool> {
+    let timeout = Duration::from_secs(5);
+    let mut stream = TcpStream::connect_timeout(&addr, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
     stream.write_all(format!("SET {key} 1\r\n").as_bytes())?;
     let mut reply = [0_u8; 64];
     let len = stream.read(&mut reply)?;

@@ -1,20 +1,22 @@
 //! Importing from a Redis that is older than those of a hive may be: Redis 6.0.
 
-use hive_test_support::clients::{Writer, assert_kept, fill};
-use hive_test_support::harness::SOON;
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
+use hive_test_support::harness::TIMEOUT;
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::import::{dies_in_the_cutover, loses_a_right};
-use super::old_server::{OLD, Old, import, importer, refused};
-use super::restore::{saving, succeeds};
+use super::import::{run_importer_crash_in_cutover, run_source_revokes_permission};
+use super::old_server::{
+    SOURCE_HOST, SourceServer, assert_refused, import_command, importing_node,
+};
+use super::restore::{assert_succeeds, hive_with_rescue_dir};
 use super::servers::binary;
 
-const SERVER: &str = "redis-6.0";
+const OLD_SERVER_NAME: &str = "redis-6.0";
 
-fn setting(old: &Old, name: &str) -> String {
-    let mut ask = redis::cmd("CONFIG");
+fn config_get(old: &SourceServer, name: &str) -> String {
+    let mut query = redis::cmd("CONFIG");
     let found: Vec<String> =
-        ask.arg("GET").arg(name).query(&mut old.connect()).expect("the setting");
+        query.arg("GET").arg(name).query(&mut old.connect()).expect("the setting");
     found.into_iter().nth(1).unwrap_or_default()
 }
 
@@ -22,40 +24,41 @@ fn setting(old: &Old, name: &str) -> String {
 /// works as before.
 #[test]
 fn a_server_before_6_2_is_imported_while_clients_write() {
-    let Some(program) = binary(SERVER) else { return };
-    let Some((mut hive, _)) = saving(2) else { return };
-    hive.settle();
-    let (old, keys) = Old::start(&hive, &program, OLD, &["--min-replicas-max-lag", "7"], 300);
+    let Some(program) = binary(OLD_SERVER_NAME) else { return };
+    let Some((mut hive, _)) = hive_with_rescue_dir(2) else { return };
+    hive.wait_until_stable();
+    let (old, keys) =
+        SourceServer::start(&hive, &program, SOURCE_HOST, &["--min-replicas-max-lag", "7"], 300);
     let writer = Writer::start(&hive, "while", &[old.addr]);
-    succeeds(import(&hive, 1, &["start", &old.url()]));
+    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
     writer.wait_for(100);
-    refused(import(&hive, 1, &["cutover", "--hold", "2"]), "leave out --hold");
-    let busy = importer(&hive);
-    hive.freeze(busy, Part::Redis).expect("freeze");
-    refused(import(&hive, 1, &["cutover"]), "has not taken over");
-    hive.thaw(busy, Part::Redis).expect("thaw");
+    assert_refused(import_command(&hive, 1, &["cutover", "--hold", "2"]), "leave out --hold");
+    let importing_host = importing_node(&hive);
+    hive.freeze(importing_host, NodePart::Redis).expect("freeze");
+    assert_refused(import_command(&hive, 1, &["cutover"]), "has not taken over");
+    hive.thaw(importing_host, NodePart::Redis).expect("thaw");
     writer.wait_for(100);
-    assert_eq!(setting(&old, "min-replicas-to-write"), "0");
+    assert_eq!(config_get(&old, "min-replicas-to-write"), "0");
 
-    let ended = succeeds(import(&hive, 1, &["cutover"]));
+    let ended = assert_succeeds(import_command(&hive, 1, &["cutover"]));
     assert!(ended.contains("Writes were refused for"), "{ended}");
     let written = writer.stop();
-    hive.settle_within(2 * SOON);
-    assert_kept(&hive, 1, &[1, 2], &[keys, written.acked].concat());
-    fill(&hive, 1, "new", 10, 1);
+    hive.wait_until_stable_for(2 * TIMEOUT);
+    assert_has_keys(&hive, 1, &[1, 2], &[keys, written.acked].concat());
+    write_keys(&hive, 1, "new", 10, 1);
     let refusal = old.set("late").expect_err("it accepts no write").to_string();
     assert!(refusal.contains("read only"), "{refusal}");
-    assert_eq!(setting(&old, "min-replicas-to-write"), "0", "it is as before");
+    assert_eq!(config_get(&old, "min-replicas-to-write"), "0", "it is as before");
 }
 
 #[test]
 fn a_refused_command_does_not_stop_the_writers_of_a_server_before_6_2() {
-    let Some(program) = binary(SERVER) else { return };
-    loses_a_right(Some(&program), &[]);
+    let Some(program) = binary(OLD_SERVER_NAME) else { return };
+    run_source_revokes_permission(Some(&program), &[]);
 }
 
 #[test]
 fn a_server_before_6_2_accepts_writes_again_if_the_importing_node_dies() {
-    let Some(program) = binary(SERVER) else { return };
-    dies_in_the_cutover(Some(&program));
+    let Some(program) = binary(OLD_SERVER_NAME) else { return };
+    run_importer_crash_in_cutover(Some(&program));
 }

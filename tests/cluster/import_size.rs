@@ -3,25 +3,29 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use hive_test_support::harness::{Hive, SOON, wait_until};
+use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
 
-use super::old_server::{Old, import, refused};
-use super::restore::{said, start_saving, succeeds};
+use super::old_server::{SourceServer, assert_refused, import_command};
+use super::restore::{assert_succeeds, output_text, start_with_rescue_dir};
 
 /// `maxmemory` of all servers.
-const LIMIT: &str = "12mb";
+const MAXMEMORY: &str = "12mb";
 
 /// A cache at its limit uses more memory than `maxmemory`, because the writes that a slow replica has not read do not count.
 #[test]
 fn a_full_cache_is_imported_by_servers_of_its_size() {
-    let size = ["--maxmemory", LIMIT, "--maxmemory-policy", "allkeys-lru"];
-    let Some(mut hive) = Hive::empty(|options| options.redis_args.extend(size.map(Into::into)))
+    let size = ["--maxmemory", MAXMEMORY, "--maxmemory-policy", "allkeys-lru"];
+    let Some(mut hive) = TestHive::empty(|options| options.redis_args.extend(size.map(Into::into)))
     else {
         return;
     };
-    start_saving(&mut hive, 2, &[]);
-    hive.settle();
-    let (old, _) = Old::of(&hive, &[&size[..], &["--repl-diskless-sync", "no"]].concat(), 0);
+    start_with_rescue_dir(&mut hive, 2, &[]);
+    hive.wait_until_stable();
+    let (old, _) = SourceServer::start_default(
+        &hive,
+        &[&size[..], &["--repl-diskless-sync", "no"]].concat(),
+        0,
+    );
     let fill = || {
         let (mut pipe, value) = (redis::pipe(), "x".repeat(10_000));
         (0..1_500).for_each(|n| _ = pipe.cmd("SET").arg(n).arg(&value).ignore());
@@ -35,39 +39,39 @@ fn a_full_cache_is_imported_by_servers_of_its_size() {
         let found = all.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         found?.trim_end().parse::<u64>().ok()
     };
-    wait_until("its copy is on the way", SOON, || {
+    wait_until("its copy is on the way", TIMEOUT, || {
         (info("connected_slaves")? == 1 && info("rdb_bgsave_in_progress")? == 0).then_some(())
     });
     fill();
     assert!(info("used_memory") > info("maxmemory"), "the buffer counts as used memory");
-    succeeds(import(&hive, 1, &["start", &old.url()]));
+    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
 }
 
 /// The old server grows while a replica follows it. A replica ignores `maxmemory`, but the next master would refuse all writes.
 #[test]
 fn data_that_has_outgrown_the_hive_is_not_taken_over() {
-    let size = ["--maxmemory", LIMIT];
-    let Some(mut hive) = Hive::empty(|options| options.redis_args.extend(size.map(Into::into)))
+    let size = ["--maxmemory", MAXMEMORY];
+    let Some(mut hive) = TestHive::empty(|options| options.redis_args.extend(size.map(Into::into)))
     else {
         return;
     };
-    start_saving(&mut hive, 2, &[]);
-    hive.settle();
-    let (old, _) = Old::of(&hive, &[], 10);
-    succeeds(import(&hive, 1, &["start", &old.url()]));
+    start_with_rescue_dir(&mut hive, 2, &[]);
+    hive.wait_until_stable();
+    let (old, _) = SourceServer::start_default(&hive, &[], 10);
+    assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
     let (mut pipe, value) = (redis::pipe(), "x".repeat(10_000));
     (0..1_500).for_each(|n| _ = pipe.cmd("SET").arg(n).arg(&value).ignore());
     pipe.exec(&mut old.connect()).expect("fill");
-    wait_until("the status names the cure", SOON, || {
-        let shown = import(&hive, 1, &["status"]).output().expect("the command");
-        said(&shown).contains("raise it on all nodes").then_some(())
+    wait_until("the status names the cure", TIMEOUT, || {
+        let output = import_command(&hive, 1, &["status"]).output().expect("the command");
+        output_text(&output).contains("raise it on all nodes").then_some(())
     });
-    refused(import(&hive, 1, &["cutover"]), "maxmemory");
+    assert_refused(import_command(&hive, 1, &["cutover"]), "maxmemory");
     old.set("later").expect("the old server accepts writes");
     for host in 1..=2 {
         let mut raise = redis::cmd("CONFIG");
         let raise = raise.arg("SET").arg("maxmemory").arg("64mb");
-        raise.exec(&mut hive.connect(hive.redis(host)).expect("connect")).expect("a setting");
+        raise.exec(&mut hive.connect(hive.redis_addr(host)).expect("connect")).expect("a setting");
     }
-    succeeds(import(&hive, 1, &["cutover"]));
+    assert_succeeds(import_command(&hive, 1, &["cutover"]));
 }

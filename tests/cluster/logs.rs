@@ -2,27 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use hive_test_support::clients::{Auth, connect, fill};
-use hive_test_support::harness::{Agreed, Hive, SOON, password, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{Auth, connect, write_keys};
+use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, password_auth, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::{Map, Value};
 
-use super::asks::cli;
-use super::basics::assert_secret_kept;
+use super::asks::run_cli;
+use super::basics::assert_secret_not_leaked;
 use super::log_table;
 
-const SECRET: &str = "battery-staple-of-these-hives";
+const LOGS_SECRET: &str = "battery-staple-of-these-hives";
 /// The longest story of one hive (docs/logs.md).
-const STORY: usize = 10;
+const MAX_LINES_PER_CHANGE: usize = 10;
 /// Of the settings, before everything else.
-const SETTINGS: [&str; 2] = ["setting_warning", "max_clients_lowered"];
+const SETTINGS_EVENTS: [&str; 2] = ["setting_warning", "max_clients_lowered"];
 /// Ends every story.
-const SERVED: &str = "clients_served";
+const SERVED_EVENT: &str = "clients_served";
 
 /// A line at `info` or above.
-struct Line(Map<String, Value>);
+struct LogLine(Map<String, Value>);
 
-impl Line {
+impl LogLine {
     fn text(&self, field: &str) -> &str {
         self.0.get(field).and_then(Value::as_str).unwrap_or_default()
     }
@@ -33,156 +33,183 @@ impl Line {
 }
 
 /// All lines of a hive so far that count.
-fn lines(hive: &mut Hive, host: u8) -> Vec<Line> {
-    let log = hive.hive_log(host);
+fn log_lines(hive: &mut TestHive, host: u8) -> Vec<LogLine> {
+    let log = hive.sidecar_log(host);
     // The last line may be half written.
-    let whole = &log[..log.rfind('\n').map_or(0, |end| end + 1)];
-    let parsed = whole.lines().map(|line| {
-        let value = serde_json::from_str(line).unwrap_or_else(|why| panic!("{why}: {line}"));
-        Line(value)
+    let complete = &log[..log.rfind('\n').map_or(0, |end| end + 1)];
+    let parsed = complete.lines().map(|line| {
+        let value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        LogLine(value)
     });
     parsed.filter(|line| ["INFO", "WARN", "ERROR"].contains(&line.text("level"))).collect()
 }
 
 /// How much every hive has said.
-fn marks(hive: &mut Hive) -> [usize; 3] {
-    [1, 2, 3].map(|host| lines(hive, host).len())
+fn log_positions(hive: &mut TestHive) -> [usize; 3] {
+    [1, 2, 3].map(|host| log_lines(hive, host).len())
 }
 
 /// What this hive has said since, once its clients are served again and it is settled what was lost.
 #[track_caller]
-fn story(hive: &mut Hive, host: u8, marks: [usize; 3], ends: &[&str]) -> Vec<Line> {
-    let told = wait_until(&format!("{host} has told {ends:?}"), SOON, || {
-        let mut told = lines(hive, host).split_off(marks[usize::from(host) - 1]);
-        told.retain(|line| !SETTINGS.contains(&line.text("event")));
-        ends.iter().all(|end| told.iter().any(|line| line.text("event") == *end)).then_some(told)
+fn wait_for_events(
+    hive: &mut TestHive,
+    host: u8,
+    positions: [usize; 3],
+    final_events: &[&str],
+) -> Vec<LogLine> {
+    let logged = wait_until(&format!("{host} has told {final_events:?}"), TIMEOUT, || {
+        let mut logged = log_lines(hive, host).split_off(positions[usize::from(host) - 1]);
+        logged.retain(|line| !SETTINGS_EVENTS.contains(&line.text("event")));
+        final_events
+            .iter()
+            .all(|end| logged.iter().any(|line| line.text("event") == *end))
+            .then_some(logged)
     });
-    let shown: Vec<String> = told.iter().map(|it| Value::from(it.0.clone()).to_string()).collect();
+    let formatted: Vec<String> =
+        logged.iter().map(|it| Value::from(it.0.clone()).to_string()).collect();
     // Where two claim at once, each claim in vain is told with its end.
-    let in_vain = told.iter().filter(|line| line.text("event") == "vote_request_withdrawn").count();
-    assert!(told.len() <= STORY + 2 * in_vain, "{host} is long-winded:\n{}", shown.join("\n"));
-    told
+    let withdrawn =
+        logged.iter().filter(|line| line.text("event") == "vote_request_withdrawn").count();
+    assert!(
+        logged.len() <= MAX_LINES_PER_CHANGE + 2 * withdrawn,
+        "{host} is long-winded:\n{}",
+        formatted.join("\n")
+    );
+    logged
 }
 
 /// Checks that the lines contain these events in this order, possibly with others between them. Returns the
 /// last one.
 #[track_caller]
-fn assert_tells<'a>(story: &'a [Line], events: &[&str]) -> &'a Line {
-    let mut rest = story.iter();
+fn assert_event_order<'a>(logged: &'a [LogLine], events: &[&str]) -> &'a LogLine {
+    let mut rest = logged.iter();
     let mut last = None;
     for event in events {
         last = rest.find(|line| line.text("event") == *event);
-        let all: Vec<_> = story.iter().map(|line| line.text("event")).collect();
+        let all: Vec<_> = logged.iter().map(|line| line.text("event")).collect();
         assert!(last.is_some(), "no {event:?} in its place of {events:?}: {all:?}");
     }
     last.expect("an event")
 }
 
 /// Three hives with a password and a secret that say everything.
-fn talkative() -> Option<Hive> {
-    let mut hive = Hive::empty(|options| {
-        options.auth = password();
-        options.hive_args = ["--log-format=json", "--log-level=trace"].map(str::to_owned).into();
+fn verbose_hive() -> Option<TestHive> {
+    let mut hive = TestHive::empty(|options| {
+        options.auth = password_auth();
+        options.sidecar_args = ["--log-format=json", "--log-level=trace"].map(str::to_owned).into();
     })?;
     let file = hive.dir().join("secret");
-    std::fs::write(&file, SECRET).expect("a file");
+    std::fs::write(&file, LOGS_SECRET).expect("a file");
     let flags = ["--secret-file", file.to_str().expect("a path")];
     // One after the other: a node that starts during the first election may cause a second one.
     for host in 1..=3 {
         hive.start_with(host, &flags, &[]).expect("start");
-        hive.settle();
+        hive.wait_until_stable();
     }
     Some(hive)
 }
 
 #[test]
-fn a_start_a_switchover_and_a_failover_are_short_stories() {
-    let Some(mut hive) = talkative() else { return };
-    let first = hive.settle();
-    tells_of_its_start(&mut hive, first);
-    let bare = connect(hive.proxy(1), &Auth::None);
-    let refused = bare.and_then(|mut client| redis::cmd("SET").arg("k").arg("v").exec(&mut client));
+fn a_start_a_switchover_and_a_failover_log_few_lines() {
+    let Some(mut hive) = verbose_hive() else { return };
+    let first = hive.wait_until_stable();
+    assert_start_logged(&mut hive, first);
+    let unauthenticated = connect(hive.write_addr(1), &Auth::None);
+    let refused = unauthenticated
+        .and_then(|mut client| redis::cmd("SET").arg("k").arg("v").exec(&mut client));
     assert!(refused.is_err(), "a client without the password wrote");
-    [SECRET, "correct-horse"].into_iter().for_each(|secret| assert_secret_kept(&mut hive, secret));
+    [LOGS_SECRET, "correct-horse"]
+        .into_iter()
+        .for_each(|secret| assert_secret_not_leaked(&mut hive, secret));
 
-    let before = marks(&mut hive);
-    fill(&hive, first.leader, "kept", 200, 2);
-    assert_eq!(marks(&mut hive), before, "nothing is said about requests and clients");
+    let before = log_positions(&mut hive);
+    write_keys(&hive, first.leader, "kept", 200, 2);
+    assert_eq!(log_positions(&mut hive), before, "nothing is said about requests and clients");
 
     let secret = hive.dir().join("secret");
-    let asked = ["switchover", "--secret-file", secret.to_str().expect("a path")];
-    let said = cli(&hive, first.leader, &asked);
-    assert_eq!(said.code, Some(0), "{said:?}");
-    let second = hive.settle();
-    tells_of_a_switchover(&mut hive, first, second, before);
+    let args = ["switchover", "--secret-file", secret.to_str().expect("a path")];
+    let output = run_cli(&hive, first.leader, &args);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    let second = hive.wait_until_stable();
+    assert_switchover_logged(&mut hive, first, second, before);
 
-    let before = marks(&mut hive);
-    hive.kill(second.master, Part::Redis).expect("kill");
-    let third = hive.settle();
-    tells_of_a_failover(&mut hive, second, third, before);
+    let before = log_positions(&mut hive);
+    hive.kill(second.master, NodePart::Redis).expect("kill");
+    let third = hive.wait_until_stable();
+    assert_failover_logged(&mut hive, second, third, before);
 
     for host in 1..=3 {
-        documented(&lines(&mut hive, host));
-        let log = hive.hive_log(host);
+        assert_lines_documented(&log_lines(&mut hive, host));
+        let log = hive.sidecar_log(host);
         assert!(log.contains(r#""level":"DEBUG""#), "it says everything");
-        for secret in [SECRET, "correct-horse"] {
+        for secret in [LOGS_SECRET, "correct-horse"] {
             assert!(!log.contains(secret), "the log of {host} has {secret}");
         }
     }
 }
 
 #[track_caller]
-fn tells_of_its_start(hive: &mut Hive, now: Agreed) {
+fn assert_start_logged(hive: &mut TestHive, now: Agreement) {
     for host in 1..=3 {
-        let told = story(hive, host, [0; 3], &[SERVED, "reads_moved"]);
-        let calm = told.iter().all(|line| line.text("level") == "INFO");
-        assert!(calm, "a start is no reason to worry");
+        let logged = wait_for_events(hive, host, [0; 3], &[SERVED_EVENT, "reads_moved"]);
+        let only_info = logged.iter().all(|line| line.text("level") == "INFO");
+        assert!(only_info, "a start is no reason to worry");
         if host == now.leader {
-            let events = ["started", "vote_requested", "redis_promoted", "leads", SERVED];
-            assert_tells(&told, &events);
+            let events = ["started", "vote_requested", "redis_promoted", "leads", SERVED_EVENT];
+            assert_event_order(&logged, &events);
         } else {
-            assert_tells(&told, &["started", "follows", SERVED]);
+            assert_event_order(&logged, &["started", "follows", SERVED_EVENT]);
         }
     }
 }
 
 #[track_caller]
-fn tells_of_a_switchover(hive: &mut Hive, before: Agreed, now: Agreed, marks: [usize; 3]) {
+fn assert_switchover_logged(
+    hive: &mut TestHive,
+    before: Agreement,
+    now: Agreement,
+    positions: [usize; 3],
+) {
     for host in 1..=3 {
-        let told = story(hive, host, marks, &[SERVED, "bytes_lost"]);
-        let settled = if host == now.leader {
-            assert_tells(&told, &["redis_promoted", "leads"])
+        let logged = wait_for_events(hive, host, positions, &[SERVED_EVENT, "bytes_lost"]);
+        let role_line = if host == now.leader {
+            assert_event_order(&logged, &["redis_promoted", "leads"])
         } else if host == before.leader {
-            assert_tells(&told, &["switchover_step", "stepped_down", "follows"])
+            assert_event_order(&logged, &["switchover_step", "stepped_down", "follows"])
         } else {
-            assert_tells(&told, &["leader_lost", "follows"])
+            assert_event_order(&logged, &["leader_lost", "follows"])
         };
-        assert_eq!(settled.text("kind"), "switchover", "{host}");
-        assert_eq!(settled.number("epoch"), Some(now.epoch), "{host}");
-        assert_tells(&told, &["clients_held", SERVED]);
-        assert_eq!(assert_tells(&told, &["bytes_lost"]).number("bytes"), Some(0), "{host}");
+        assert_eq!(role_line.text("kind"), "switchover", "{host}");
+        assert_eq!(role_line.number("epoch"), Some(now.epoch), "{host}");
+        assert_event_order(&logged, &["clients_held", SERVED_EVENT]);
+        assert_eq!(assert_event_order(&logged, &["bytes_lost"]).number("bytes"), Some(0), "{host}");
     }
 }
 
 #[track_caller]
-fn tells_of_a_failover(hive: &mut Hive, before: Agreed, now: Agreed, marks: [usize; 3]) {
-    let master = hive.redis(now.master).to_string();
+fn assert_failover_logged(
+    hive: &mut TestHive,
+    before: Agreement,
+    now: Agreement,
+    positions: [usize; 3],
+) {
+    let master = hive.redis_addr(now.master).to_string();
     for host in 1..=3 {
-        let told = story(hive, host, marks, &[SERVED, "bytes_lost"]);
-        let settled = if host == now.leader {
-            let lost = assert_tells(&told, &["leader_lost"]);
+        let logged = wait_for_events(hive, host, positions, &[SERVED_EVENT, "bytes_lost"]);
+        let role_line = if host == now.leader {
+            let lost = assert_event_order(&logged, &["leader_lost"]);
             assert!(!lost.text("cause").is_empty() && !lost.text("reason").is_empty());
-            assert_tells(&told, &["vote_requested", "redis_promoted", "leads"])
+            assert_event_order(&logged, &["vote_requested", "redis_promoted", "leads"])
         } else if host == before.leader {
-            assert_tells(&told, &["redis_problem"]);
-            assert_tells(&told, &["stepped_down", "follows"])
+            assert_event_order(&logged, &["redis_problem"]);
+            assert_event_order(&logged, &["stepped_down", "follows"])
         } else {
-            assert_tells(&told, &["leader_lost", "vote_granted", "follows"])
+            assert_event_order(&logged, &["leader_lost", "vote_granted", "follows"])
         };
-        assert_eq!(settled.text("kind"), "failover", "{host}");
-        assert_eq!(settled.text("master"), master, "{host}");
-        assert!(settled.number("took_ms").is_some(), "{host}");
-        let served = assert_tells(&told, &["clients_held", SERVED]);
+        assert_eq!(role_line.text("kind"), "failover", "{host}");
+        assert_eq!(role_line.text("master"), master, "{host}");
+        assert!(role_line.number("took_ms").is_some(), "{host}");
+        let served = assert_event_order(&logged, &["clients_held", SERVED_EVENT]);
         assert_eq!(served.text("master"), master, "{host}");
         assert!(served.number("held_ms").is_some(), "{host}");
     }
@@ -190,17 +217,17 @@ fn tells_of_a_failover(hive: &mut Hive, before: Agreed, now: Agreed, marks: [usi
 
 /// Every line is one of docs/logs.md, with just the fields it should have.
 #[track_caller]
-fn documented(lines: &[Line]) {
-    let documented = log_table::documented();
-    for Line(line) in lines {
+fn assert_lines_documented(lines: &[LogLine]) {
+    let documented = log_table::documented_events();
+    for LogLine(line) in lines {
         let event = line["event"].as_str().expect("an event");
         let kind = documented.get(event);
         let kind = kind.unwrap_or_else(|| panic!("docs/logs.md does not have {line:?}"));
         assert_eq!(line["message"], kind.message);
         let level = line["level"].as_str().expect("a level").to_lowercase();
         assert!(kind.levels.contains(&level), "another level: {line:?}");
-        let always = ["timestamp", "level", "message", "target", "event"];
-        let fields = line.keys().filter(|key| !always.contains(&key.as_str())).cloned();
+        let common_fields = ["timestamp", "level", "message", "target", "event"];
+        let fields = line.keys().filter(|key| !common_fields.contains(&key.as_str())).cloned();
         assert_eq!(fields.collect::<BTreeSet<_>>(), kind.fields, "{line:?}");
     }
 }

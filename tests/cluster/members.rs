@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use hive_test_support::clients::{Crew, assert_kept, put_soon};
-use hive_test_support::harness::{Hive, exe, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{WriterGroup, assert_has_keys, put_with_retry};
+use hive_test_support::harness::{TestHive, exe, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::asks::cli;
-use super::health::await_healthy;
-use super::versions::released;
+use super::asks::run_cli;
+use super::health::wait_until_healthy;
+use super::versions::released_exe;
 
-const LIST: &str = "--members=n1,n2,n3";
+const MEMBERS_FLAG: &str = "--members=n1,n2,n3";
 /// Without a hurry: an election under quorum waits for leases and silence.
-const LONG: Duration = Duration::from_secs(40);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Whether the list is in force at this node, and how many nodes count.
-fn members(hive: &Hive, host: u8) -> (Option<bool>, Option<u64>) {
+fn members_status(hive: &TestHive, host: u8) -> (Option<bool>, Option<u64>) {
     let status = hive.status(host).unwrap_or_default();
     (status["members"]["in_force"].as_bool(), status["members"]["counted"].as_u64())
 }
@@ -23,49 +23,49 @@ fn members(hive: &Hive, host: u8) -> (Option<bool>, Option<u64>) {
 /// The first nodes are of the released version where that was built, else of this one without a list.
 #[test]
 fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
-    let Some(mut hive) = Hive::with(3, |options| {
-        options.exe = released().unwrap_or_else(exe);
-        options.hive_args = ["--quorum", "2", "--drain-timeout", "1s"].map(String::from).into();
+    let Some(mut hive) = TestHive::with_options(3, |options| {
+        options.exe = released_exe().unwrap_or_else(exe);
+        options.sidecar_args = ["--quorum", "2", "--drain-timeout", "1s"].map(String::from).into();
     }) else {
         return;
     };
-    hive.run_from(exe());
-    let crew = Crew::start(&hive, "meanwhile", &[1, 2, 3, 11, 12, 13], 4);
+    hive.set_sidecar_exe(exe());
+    let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3, 11, 12, 13], 4);
     for old in 1..=3 {
         // As in a StatefulSet: the old pod is gone before the new one starts.
-        assert!(hive.stop(old, Part::Both, LONG).expect("stop"), "{old} stays");
+        assert!(hive.stop(old, NodePart::Both, QUORUM_TIMEOUT).expect("stop"), "{old} stays");
         hive.remove(old).expect("remove");
         let name = format!("--member-name=n{old}");
-        hive.start_with(old + 10, &[LIST, &name], &[]).expect("start");
-        hive.settle_within(LONG);
+        hive.start_with(old + 10, &[MEMBERS_FLAG, &name], &[]).expect("start");
+        hive.wait_until_stable_for(QUORUM_TIMEOUT);
         let expected = (Some(old == 3), Some(3));
-        wait_until(&format!("{old} sees {expected:?}"), LONG, || {
-            (members(&hive, old + 10) == expected).then_some(())
+        wait_until(&format!("{old} sees {expected:?}"), QUORUM_TIMEOUT, || {
+            (members_status(&hive, old + 10) == expected).then_some(())
         });
-        crew.wait_for(10);
+        writers.wait_for(10);
     }
-    let (acked, errors, pauses) = crew.stop();
+    let (acked, errors, pauses) = writers.stop();
     println!("{} writes, {errors} errors, worst pause {:?}", acked.len(), pauses.last());
-    let before = hive.settle_within(LONG);
-    assert_kept(&hive, before.leader, &[11, 12, 13], &acked);
+    let before = hive.wait_until_stable_for(QUORUM_TIMEOUT);
+    assert_has_keys(&hive, before.leader, &[11, 12, 13], &acked);
 
     // The leader's machine is silent, its address stays in DNS, and its pod was started elsewhere.
-    hive.freeze(before.leader, Part::Both).expect("freeze");
+    hive.freeze(before.leader, NodePart::Both).expect("freeze");
     let name = format!("--member-name=n{}", before.leader - 10);
-    hive.start_with(14, &[LIST, &name], &[]).expect("start");
+    hive.start_with(14, &[MEMBERS_FLAG, &name], &[]).expect("start");
     let other = if before.leader == 11 { 12 } else { 11 };
-    put_soon(&hive, other, "beside a dead address", "yes");
-    let after = hive.settle_within(LONG);
+    put_with_retry(&hive, other, "beside a dead address", "yes");
+    let after = hive.wait_until_stable_for(QUORUM_TIMEOUT);
     assert_ne!(after.leader, before.leader);
-    assert_eq!(members(&hive, after.leader), (Some(true), Some(3)));
-    let status = cli(&hive, after.leader, &["status", "--all"]);
+    assert_eq!(members_status(&hive, after.leader), (Some(true), Some(3)));
+    let status = run_cli(&hive, after.leader, &["status", "--all"]);
     assert!(status.text.contains("members 3 of 3 count: n1, n2, n3"), "{status:?}");
-    await_healthy(&hive, &[other]);
+    wait_until_healthy(&hive, &[other]);
 
     // It wakes, and two nodes have one name.
-    hive.thaw(before.leader, Part::Both).expect("thaw");
-    wait_until("both are named", LONG, || {
-        let told = hive.status(after.leader)?["problems"].to_string();
-        (told.matches("and so has another node").count() == 2).then_some(())
+    hive.thaw(before.leader, NodePart::Both).expect("thaw");
+    wait_until("both are named", QUORUM_TIMEOUT, || {
+        let problems = hive.status(after.leader)?["problems"].to_string();
+        (problems.matches("and so has another node").count() == 2).then_some(())
     });
 }

@@ -2,30 +2,30 @@
 
 use std::process::{Command, Stdio};
 
-use hive_test_support::harness::{Hive, SOON, exe, wait_until};
+use hive_test_support::harness::{TIMEOUT, TestHive, exe, wait_until};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
-use super::asks::cli;
+use super::asks::run_cli;
 
 #[test]
 fn nodes_are_seen_and_addressed_by_their_names() {
-    let Some(mut hive) = Hive::empty(|_| {}) else { return };
+    let Some(mut hive) = TestHive::empty(|_| {}) else { return };
     for host in 1..=3 {
         let pod = format!("--pod-name=redis-{host}");
         let machine = format!("--machine-name=worker-{host}");
         hive.start_with(host, &[&pod, &machine], &[]).expect("start");
     }
-    let before = hive.settle();
+    let before = hive.wait_until_stable();
     let names = |host: u8| (format!("redis-{host}"), format!("worker-{host}"));
-    wait_until("every node knows all names", SOON, || {
-        let knows = |host: u8| {
-            let all = cli(&hive, host, &["status", "--json"]).text;
+    wait_until("every node knows all names", TIMEOUT, || {
+        let knows_names = |host: u8| {
+            let all = run_cli(&hive, host, &["status", "--json"]).text;
             (1..=3).all(|it| all.contains(&names(it).0) && all.contains(&names(it).1))
         };
-        (1..=3).all(knows).then_some(())
+        (1..=3).all(knows_names).then_some(())
     });
-    let status = cli(&hive, 1, &["status", "--all"]).text;
-    let master = hive.redis(before.master);
+    let status = run_cli(&hive, 1, &["status", "--all"]).text;
+    let master = hive.redis_addr(before.master);
     assert!(status.contains(&format!("\nmaster redis-{} ({master})", before.master)), "{status}");
 
     // `--http` takes a name too: the usual node knows the address.
@@ -35,10 +35,13 @@ fn nodes_are_seen_and_addressed_by_their_names() {
     command.args(["switchover", "--http", &format!("redis-{to}"), "--to", &format!("REDIS-{to}")]);
     let moved = command.stdin(Stdio::null()).output().expect("it runs");
     assert!(moved.status.success(), "{moved:?}");
-    assert_eq!(hive.settle().master, to);
-    let nobody = cli(&hive, 1, &["switchover", "--to", "redis-7"]);
-    assert!(nobody.code == Some(1) && nobody.text.contains("no node has"), "{nobody:?}");
+    assert_eq!(hive.wait_until_stable().master, to);
+    let unknown_target = run_cli(&hive, 1, &["switchover", "--to", "redis-7"]);
+    assert!(
+        unknown_target.code == Some(1) && unknown_target.text.contains("no node has"),
+        "{unknown_target:?}"
+    );
     // Only the old leader logs each step of the change.
-    let log = hive.hive_log(before.leader);
+    let log = hive.sidecar_log(before.leader);
     assert!(log.contains(&format!("redis-{to} (")), "{log}");
 }

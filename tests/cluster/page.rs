@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use hive_test_support::clients::Login;
-use hive_test_support::harness::{Agreed, Hive, SOON, wait_until};
-use redis_hive::cli::dev::nodes::{HTTP_PORT, Part};
+use hive_test_support::clients::ClientConfig;
+use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, wait_until};
+use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use super::browser::Browser;
 
 /// Writes until it is dropped, as well as it can.
-struct Writer(Arc<AtomicBool>, Option<JoinHandle<()>>);
+struct BestEffortWriter(Arc<AtomicBool>, Option<JoinHandle<()>>);
 
-impl Writer {
-    fn to(login: Login, addr: SocketAddr) -> Writer {
+impl BestEffortWriter {
+    fn start_writing(login: ClientConfig, addr: SocketAddr) -> BestEffortWriter {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let writing = std::thread::spawn(move || {
@@ -34,41 +34,41 @@ impl Writer {
                 std::thread::sleep(Duration::from_millis(10));
             }
         });
-        Writer(stop, Some(writing))
+        BestEffortWriter(stop, Some(writing))
     }
 }
 
-impl Drop for Writer {
+impl Drop for BestEffortWriter {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
         let _ = self.1.take().map(JoinHandle::join);
     }
 }
 
-fn url(hive: &Hive, host: u8) -> String {
+fn page_url(hive: &TestHive, host: u8) -> String {
     format!("http://{}:{HTTP_PORT}/", hive.ip(host))
 }
 
 /// What the table says, a line for each node: address, hive, Redis, safe to drain.
-const TABLE: &str = "[...document.querySelectorAll('#nodes tr')].map((row) => \
+const TABLE_SCRIPT: &str = "[...document.querySelectorAll('#nodes tr')].map((row) => \
     [0, 1, 2, 5].map((at) => row.children[at].innerText).join('; '))";
 
 /// Waits until the page shows what the hives agree on.
 #[track_caller]
-fn shows(browser: &mut Browser, hive: &Hive, own: u8, agreed: Agreed) {
+fn wait_until_page_shows(browser: &mut Browser, hive: &TestHive, own: u8, agreed: Agreement) {
     let mut expected = Vec::new();
     for host in 1..=3 {
         let role = if host == agreed.leader { "leader" } else { "follower" };
-        let here = if host == own { " (this node)" } else { "" };
+        let own_suffix = if host == own { " (this node)" } else { "" };
         let (redis, drain) = match host == agreed.master {
             true => ("● master", "yes: the master moves first"),
             false => ("● replica, in sync", "yes: it is not the master"),
         };
-        expected.push(format!("{}; {role}{here}; {redis}; {drain}", hive.ip(host)));
+        expected.push(format!("{}; {role}{own_suffix}; {redis}; {drain}", hive.ip(host)));
     }
     let expected = serde_json::to_string(&expected).expect("JSON");
-    browser.until(&format!("JSON.stringify({TABLE}) === {expected:?}"), SOON);
-    let master = hive.redis(agreed.master);
+    browser.wait_until(&format!("JSON.stringify({TABLE_SCRIPT}) === {expected:?}"), TIMEOUT);
+    let master = hive.redis_addr(agreed.master);
     assert_eq!(browser.text("#master"), master.to_string());
     assert_eq!(browser.text("#live"), "live");
     assert_eq!(browser.text("#drain"), "yes, any one node at a time");
@@ -82,72 +82,72 @@ fn shows(browser: &mut Browser, hive: &Hive, own: u8, agreed: Agreed) {
 
 /// Who looks at a survivor's page sees the master go and the next one come, without doing anything.
 #[test]
-fn the_page_shows_a_failover_and_its_own_hives_death() {
+fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     let Some(mut browser) = Browser::start() else { return };
-    let Some(mut hive) = Hive::of(3) else { return };
-    let before = hive.settle();
+    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    let before = hive.wait_until_stable();
     let own = hive.follower(before);
-    let writer = Writer::to(hive.login(), hive.proxy(own));
-    browser.screen(1200, 900, "light");
-    browser.open(&url(&hive, own));
-    browser.until("document.querySelectorAll('#nodes tr').length === 3", SOON);
-    shows(&mut browser, &hive, own, before);
+    let writer = BestEffortWriter::start_writing(hive.login(), hive.write_addr(own));
+    browser.set_screen(1200, 900, "light");
+    browser.open(&page_url(&hive, own));
+    browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", TIMEOUT);
+    wait_until_page_shows(&mut browser, &hive, own, before);
     let rate =
         "/^[1-9].* k?B.s$/.test(document.querySelector('[data-key=writes] .legend').innerText)";
-    browser.until(rate, SOON);
+    browser.wait_until(rate, TIMEOUT);
     browser.eval("globalThis.marker = 'the same page'");
     // By keyboard: the first stop leads past the head.
-    browser.press("Tab");
-    browser.until(
+    browser.press_key("Tab");
+    browser.wait_until(
         "document.activeElement.getBoundingClientRect().left >= 0 \
          && document.activeElement.className === 'skip'",
-        SOON,
+        TIMEOUT,
     );
-    browser.picture("settled");
-    browser.screen(320, 640, "dark");
-    browser.until("document.documentElement.scrollWidth <= 320", SOON);
-    browser.picture("settled-phone-dark");
-    browser.screen(1200, 900, "light");
+    browser.screenshot("settled");
+    browser.set_screen(320, 640, "dark");
+    browser.wait_until("document.documentElement.scrollWidth <= 320", TIMEOUT);
+    browser.screenshot("settled-phone-dark");
+    browser.set_screen(1200, 900, "light");
 
-    hive.kill(before.master, Part::Both).expect("kill");
-    let after = hive.settle();
-    let (from, to) = (hive.redis(before.master), hive.redis(after.master));
-    let told = format!(
+    hive.kill(before.master, NodePart::Both).expect("kill");
+    let after = hive.wait_until_stable();
+    let (from, to) = (hive.redis_addr(before.master), hive.redis_addr(after.master));
+    let reported = format!(
         "document.querySelector('#timeline .failover .what')?.innerText === '{from} → {to}'"
     );
-    browser.until(&told, SOON);
-    browser.until(&format!("document.querySelector('#master').innerText === '{to}'"), SOON);
-    let gone = hive.ip(before.master);
-    let silent = format!("document.querySelector('#problems').innerText.includes('{gone}')");
-    browser.until(&silent, SOON);
-    let why = browser.text("#why");
-    assert!(why.starts_with(&format!("failover from {from}, within ")), "{why}");
-    browser.until("!document.querySelector('#loss').innerText.includes('unknown')", SOON);
+    browser.wait_until(&reported, TIMEOUT);
+    browser.wait_until(&format!("document.querySelector('#master').innerText === '{to}'"), TIMEOUT);
+    let old_master = hive.ip(before.master);
+    let silent = format!("document.querySelector('#problems').innerText.includes('{old_master}')");
+    browser.wait_until(&silent, TIMEOUT);
+    let reason = browser.text("#why");
+    assert!(reason.starts_with(&format!("failover from {from}, within ")), "{reason}");
+    browser.wait_until("!document.querySelector('#loss').innerText.includes('unknown')", TIMEOUT);
     let lost = browser.text("#loss");
     assert!(lost.contains("that the old master had reported"), "{lost}");
-    let table = browser.eval(TABLE).to_string();
-    assert!(table.contains(&format!("{gone}; was leader; ✕ no answer; no: ")), "{table}");
-    browser.picture("failover");
+    let table = browser.eval(TABLE_SCRIPT).to_string();
+    assert!(table.contains(&format!("{old_master}; was leader; ✕ no answer; no: ")), "{table}");
+    browser.screenshot("failover");
 
-    hive.revive(before.master, Part::Both).expect("revive");
-    let again = hive.settle();
-    shows(&mut browser, &hive, own, again);
+    hive.restart(before.master, NodePart::Both).expect("revive");
+    let recovered = hive.wait_until_stable();
+    wait_until_page_shows(&mut browser, &hive, own, recovered);
     assert_eq!(browser.eval("globalThis.marker"), "the same page", "it was loaded again");
     drop(writer);
 
-    hive.kill(own, Part::Hive).expect("kill");
-    browser.until("!document.querySelector('#lost').hidden", SOON);
+    hive.kill(own, NodePart::Sidecar).expect("kill");
+    browser.wait_until("!document.querySelector('#lost').hidden", TIMEOUT);
     assert_eq!(browser.text("#live"), "no answer");
     let links = "[...document.querySelectorAll('#lost-links a')].map((it) => it.href).join()";
-    let others = (1..=3).filter(|host| *host != own).map(|host| url(&hive, host));
+    let others = (1..=3).filter(|host| *host != own).map(|host| page_url(&hive, host));
     assert_eq!(browser.eval(links), others.collect::<Vec<_>>().join(","));
     // What was safe before may not be any more.
     assert_eq!(browser.text("#drain"), "unknown now");
-    assert!(!browser.eval(TABLE).to_string().contains("yes: "));
-    browser.picture("lost");
-    hive.revive(own, Part::Hive).expect("revive");
-    hive.settle();
-    browser.until("document.querySelector('#lost').hidden", SOON);
-    wait_until("it is live again", SOON, || (browser.text("#live") == "live").then_some(()));
-    assert_eq!(browser.complaints(), [] as [&str; 0]);
+    assert!(!browser.eval(TABLE_SCRIPT).to_string().contains("yes: "));
+    browser.screenshot("lost");
+    hive.restart(own, NodePart::Sidecar).expect("revive");
+    hive.wait_until_stable();
+    browser.wait_until("document.querySelector('#lost').hidden", TIMEOUT);
+    wait_until("it is live again", TIMEOUT, || (browser.text("#live") == "live").then_some(()));
+    assert_eq!(browser.errors(), [] as [&str; 0]);
 }

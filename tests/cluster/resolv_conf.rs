@@ -4,19 +4,19 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Command;
 
 use hive_test_support::harness::exe;
-use hive_test_support::harness::service::{DnsServer, SERVICE};
+use hive_test_support::harness::service::{SERVICE, ServiceDns};
 use serde_json::Value;
 
-use super::mount::Mount;
-use super::namespace::inside;
+use super::mount::SecretMount;
+use super::namespace::enter_namespaces;
 
 /// The variable with the file that is mounted at `/etc/resolv.conf`.
-const FILE: &str = "HIVE_TEST_RESOLV_CONF";
-const SERVER: &str = "nameserver 127.0.0.53";
-const SEARCH: &str = "search dev.svc.cluster.local";
+const RESOLV_CONF_VAR: &str = "HIVE_TEST_RESOLV_CONF";
+const NAMESERVER_LINE: &str = "nameserver 127.0.0.53";
+const SEARCH_LINE: &str = "search dev.svc.cluster.local";
 
 /// What `check` reports about DNS.
-fn findings() -> Vec<Value> {
+fn dns_findings() -> Vec<Value> {
     let mut command = Command::new(exe());
     command.args(["check", "--json", "--witness", "--quorum=2", "--service=redis-peers"]);
     let output =
@@ -27,36 +27,47 @@ fn findings() -> Vec<Value> {
 
 #[test]
 fn an_odd_line_costs_only_itself() {
-    let mount = Mount::new(&[("resolv.conf", "")]);
+    let mount = SecretMount::new(&[("resolv.conf", "")]);
     let file = mount.path("resolv.conf").display().to_string();
-    let prepare = format!("mount --bind \"${FILE}\" /etc/resolv.conf");
-    if !inside("resolv_conf::an_odd_line_costs_only_itself", &prepare, &[(FILE, &file)]) {
+    let prepare = format!("mount --bind \"${RESOLV_CONF_VAR}\" /etc/resolv.conf");
+    if !enter_namespaces(
+        "resolv_conf::an_odd_line_costs_only_itself",
+        &prepare,
+        &[(RESOLV_CONF_VAR, &file)],
+    ) {
         return;
     }
-    let file = std::env::var(FILE).expect("the mounted file");
+    let file = std::env::var(RESOLV_CONF_VAR).expect("the mounted file");
     let at = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
-    let dns = DnsServer::start_at(at, SERVICE).expect("a DNS server");
+    let dns = ServiceDns::start_at(at, SERVICE).expect("a DNS server");
     (1..=2).for_each(|host| dns.list(Ipv4Addr::new(127, 0, 0, host)));
     let mut failed = Vec::new();
     // Each text, and the line that `check` names.
-    for (text, odd) in [
-        (format!("{SERVER}\n{SEARCH}\n"), None),
-        (format!("{SERVER}\nsearch a..b dev.svc.cluster.local\n"), Some(2)),
-        (format!("nameserver ns.example\n{SERVER}\n{SEARCH}\n"), Some(1)),
-        (format!("{SERVER}\n{SEARCH}\noptions ndots:many\n"), Some(3)),
-        (format!("nameserver 127.0.0.54\n{SERVER}\n{SEARCH}"), None),
-        (format!("{SERVER}\nsearch other.example\ndomain dev.svc.cluster.local.\n"), None),
-        (format!("{SERVER}\n{SEARCH}\noptions use-vc no-aaaa trust-ad\nlookup file bind\n"), None),
-        (format!("\u{feff}{SERVER} # here\r\n; a comment\r\n\t{SEARCH} \r\n"), None),
+    for (text, bad_line) in [
+        (format!("{NAMESERVER_LINE}\n{SEARCH_LINE}\n"), None),
+        (format!("{NAMESERVER_LINE}\nsearch a..b dev.svc.cluster.local\n"), Some(2)),
+        (format!("nameserver ns.example\n{NAMESERVER_LINE}\n{SEARCH_LINE}\n"), Some(1)),
+        (format!("{NAMESERVER_LINE}\n{SEARCH_LINE}\noptions ndots:many\n"), Some(3)),
+        (format!("nameserver 127.0.0.54\n{NAMESERVER_LINE}\n{SEARCH_LINE}"), None),
+        (format!("{NAMESERVER_LINE}\nsearch other.example\ndomain dev.svc.cluster.local.\n"), None),
+        (
+            format!(
+                "{NAMESERVER_LINE}\n{SEARCH_LINE}\noptions use-vc no-aaaa trust-ad\nlookup file bind\n"
+            ),
+            None,
+        ),
+        (format!("\u{feff}{NAMESERVER_LINE} # here\r\n; a comment\r\n\t{SEARCH_LINE} \r\n"), None),
     ] {
         std::fs::write(&file, &text).expect("the file");
-        let found = findings();
-        let says = |id: &str, words: &str| {
-            let seen = |it: &Value| it["seen"].as_str().is_some_and(|seen| seen.contains(words));
-            found.iter().any(|it| it["id"] == id && seen(it))
+        let found = dns_findings();
+        let has_finding = |id: &str, expected: &str| {
+            let matches =
+                |it: &Value| it["seen"].as_str().is_some_and(|matches| matches.contains(expected));
+            found.iter().any(|it| it["id"] == id && matches(it))
         };
-        let named = odd.is_none_or(|line| says("dns.skipped", &format!("line {line}:")));
-        if !says("dns", "127.0.0.1, 127.0.0.2") || !named {
+        let named =
+            bad_line.is_none_or(|line| has_finding("dns.skipped", &format!("line {line}:")));
+        if !has_finding("dns", "127.0.0.1, 127.0.0.2") || !named {
             failed.push(format!("{text:?}: {found:?}"));
         }
     }

@@ -4,44 +4,44 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hive_test_support::clients::{Crew, assert_kept_everywhere, fill};
-use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
+use hive_test_support::clients::{WriterGroup, assert_all_have_keys, write_keys};
+use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
 
-use super::basics::{assert_secret_kept, failover_works};
-use super::health::await_cause;
+use super::basics::{assert_failover_works, assert_secret_not_leaked};
+use super::health::wait_for_cause;
 
-const OLD: &str = "old-correct-horse-battery-staple";
-const NEW: &str = "new-correct-horse-battery-staple";
+const OLD_SECRET: &str = "old-correct-horse-battery-staple";
+const NEW_SECRET: &str = "new-correct-horse-battery-staple";
 
 /// Three hives, each with a file of its own.
-fn locked() -> Option<Hive> {
-    let mut hive = Hive::empty(|_| {})?;
+fn hive_with_secret() -> Option<TestHive> {
+    let mut hive = TestHive::empty(|_| {})?;
     for host in 1..=3 {
-        let file = file(&hive, host);
-        std::fs::write(&file, OLD).expect("a file");
+        let file = secret_path(&hive, host);
+        std::fs::write(&file, OLD_SECRET).expect("a file");
         let flags = ["--secret-file", file.to_str().expect("a path")];
         hive.start_with(host, &flags, &[]).expect("start");
     }
-    hive.settle();
+    hive.wait_until_stable();
     Some(hive)
 }
 
-fn file(hive: &Hive, host: u8) -> PathBuf {
+fn secret_path(hive: &TestHive, host: u8) -> PathBuf {
     hive.dir().join(format!("secret-{host}"))
 }
 
 /// Every file holds this from now on, and every hive has read it: `changes` so far.
 #[track_caller]
-fn change(hive: &mut Hive, secrets: &str, changes: usize) {
+fn rotate_secrets(hive: &mut TestHive, secrets: &str, changes: usize) {
     for host in [2, 1, 3] {
-        let file = file(hive, host);
+        let file = secret_path(hive, host);
         let next = file.with_extension("next");
         std::fs::write(&next, secrets).expect("a file");
         std::fs::rename(&next, &file).expect("a swap");
     }
     for host in 1..=3 {
-        wait_until(&format!("{host} reads its new secrets"), SOON, || {
-            let log = hive.hive_log(host);
+        wait_until(&format!("{host} reads its new secrets"), TIMEOUT, || {
+            let log = hive.sidecar_log(host);
             (log.matches("secrets_changed").count() == changes).then_some(())
         });
     }
@@ -49,47 +49,50 @@ fn change(hive: &mut Hive, secrets: &str, changes: usize) {
 
 #[test]
 fn failovers_and_a_change_of_the_secret() {
-    let Some(mut hive) = locked() else { return };
-    failover_works(&mut hive);
-    let before = hive.settle();
-    let keys = fill(&hive, before.leader, "kept", 100, 2);
-    let crew = Crew::start(&hive, "meanwhile", &[1, 2, 3], 3);
-    for (changes, secrets) in (1..).zip([[OLD, NEW].join("\n"), [NEW, OLD].join("\n"), NEW.into()])
-    {
-        change_and_work(&mut hive, &crew, &secrets, changes);
+    let Some(mut hive) = hive_with_secret() else { return };
+    assert_failover_works(&mut hive);
+    let before = hive.wait_until_stable();
+    let keys = write_keys(&hive, before.leader, "kept", 100, 2);
+    let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3], 3);
+    for (changes, secrets) in (1..).zip([
+        [OLD_SECRET, NEW_SECRET].join("\n"),
+        [NEW_SECRET, OLD_SECRET].join("\n"),
+        NEW_SECRET.into(),
+    ]) {
+        rotate_and_check(&mut hive, &writers, &secrets, changes);
     }
-    hive.settle_as(before);
-    let (acked, errors, _) = crew.stop();
+    hive.assert_stable_as(before);
+    let (acked, errors, _) = writers.stop();
     assert_eq!(errors, 0, "a change of the secret is nobody's affair");
-    assert_kept_everywhere(&mut hive, before.leader, &keys);
-    assert_kept_everywhere(&mut hive, before.leader, &acked);
-    failover_works(&mut hive);
-    assert_secret_kept(&mut hive, "correct-horse");
+    assert_all_have_keys(&mut hive, before.leader, &keys);
+    assert_all_have_keys(&mut hive, before.leader, &acked);
+    assert_failover_works(&mut hive);
+    assert_secret_not_leaked(&mut hive, "correct-horse");
 }
 
 /// Everybody has read these secrets, still hears everybody, and has nothing to complain about.
 #[track_caller]
-fn change_and_work(hive: &mut Hive, crew: &Crew, secrets: &str, changes: usize) {
-    change(hive, secrets, changes);
-    crew.wait_for(20);
+fn rotate_and_check(hive: &mut TestHive, writers: &WriterGroup, secrets: &str, changes: usize) {
+    rotate_secrets(hive, secrets, changes);
+    writers.wait_for(20);
     for host in 1..=3 {
-        wait_until(&format!("{host} hears all and is content"), SOON, || {
+        wait_until(&format!("{host} hears all and is content"), TIMEOUT, || {
             let status = hive.status(host)?;
-            let heard = status["peers"].as_array()?.iter().filter(|it| it["reachable"] == true);
+            let reachable = status["peers"].as_array()?.iter().filter(|it| it["reachable"] == true);
             let content = status["problems"].as_array()?.is_empty();
-            (heard.count() == 2 && content).then_some(())
+            (reachable.count() == 2 && content).then_some(())
         });
     }
 }
 
 /// One without a secret and one with another: both wait, say why, and change nothing.
 #[test]
-fn strangers_stay_outside() {
-    let Some(mut hive) = locked() else { return };
-    let before = hive.settle();
-    let keys = fill(&hive, before.leader, "kept", 100, 2);
-    let wrong = file(&hive, 5);
-    std::fs::write(&wrong, NEW).expect("a file");
+fn nodes_without_the_secret_are_refused() {
+    let Some(mut hive) = hive_with_secret() else { return };
+    let before = hive.wait_until_stable();
+    let keys = write_keys(&hive, before.leader, "kept", 100, 2);
+    let wrong = secret_path(&hive, 5);
+    std::fs::write(&wrong, NEW_SECRET).expect("a file");
     let flags = ["--secret-file", wrong.to_str().expect("a path")];
     hive.start_with(4, &[], &[]).expect("start");
     hive.start_with(5, &flags, &[]).expect("start");
@@ -97,32 +100,32 @@ fn strangers_stay_outside() {
         (4, "has a secret and this hive has none"),
         (5, "has another secret (--secret-file) or another --name"),
     ] {
-        wait_until(&format!("{host} says why it waits"), SOON, || {
-            hive.hive_log(host).contains(reason).then_some(())
+        wait_until(&format!("{host} says why it waits"), TIMEOUT, || {
+            hive.sidecar_log(host).contains(reason).then_some(())
         });
     }
-    wait_until("they are told off", SOON, || {
-        let log = hive.hive_log(before.leader);
+    wait_until("they are told off", TIMEOUT, || {
+        let log = hive.sidecar_log(before.leader);
         ["has no secret, as this hive has", "has another secret"]
             .iter()
             .all(|line| log.contains(line))
             .then_some(())
     });
     for host in [before.leader, 5] {
-        await_cause(&hive, host, "answers, but is not a node of this hive");
+        wait_for_cause(&hive, host, "answers, but is not a node of this hive");
     }
     holds_for("nobody leads or follows but the three", Duration::from_secs(3), || {
         let waits = |host: u8| {
             let role = hive.status_text(host, "/role");
             role != "leader" && role != "follower"
         };
-        waits(4) && waits(5) && hive.agreed(&[1, 2, 3]) == Some(before)
+        waits(4) && waits(5) && hive.agreement(&[1, 2, 3]) == Some(before)
     });
-    let lines = hive.hive_log(before.leader).lines().filter(|l| l.contains("WARN")).count();
+    let lines = hive.sidecar_log(before.leader).lines().filter(|l| l.contains("WARN")).count();
     assert!(lines <= 20, "{lines} warnings about two strangers");
     let status = hive.status_text(4, "/master");
     assert_eq!(status, "", "a stranger learns nothing");
     hive.remove(4).expect("remove");
     hive.remove(5).expect("remove");
-    assert_kept_everywhere(&mut hive, before.leader, &keys);
+    assert_all_have_keys(&mut hive, before.leader, &keys);
 }

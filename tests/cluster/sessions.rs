@@ -5,63 +5,69 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{Hive, IDLE, SOON, wait_until};
+use hive_test_support::harness::{IDLE_SESSION_AGE, TIMEOUT, TestHive, wait_until};
 use redis::Connection;
-use redis_hive::cli::dev::nodes::Part;
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::asks::{cli, switch_over};
+use super::asks::{run_cli, switch_over};
 
 const HOSTS: [u8; 3] = [1, 2, 3];
 /// Changes that nobody has to notice, and how many there may be until there were so many: on a
 /// machine without time to spare a hive gives a change up, or cuts whom it is not sure of.
-const CLEAN: usize = 4;
-const CHANGES: usize = 20;
+const UNNOTICED_CHANGES: usize = 4;
+const MAX_CHANGES: usize = 20;
 
-fn run<T: redis::FromRedisValue>(to: &mut Connection, words: &[&str]) -> redis::RedisResult<T> {
-    redis::cmd(words[0]).arg(&words[1..]).query(to)
+fn query<T: redis::FromRedisValue>(to: &mut Connection, args: &[&str]) -> redis::RedisResult<T> {
+    redis::cmd(args[0]).arg(&args[1..]).query(to)
 }
 
 /// Raises the flag when it goes, also in a failure: the threads of the test end then.
-struct Raise<'a>(&'a AtomicBool);
+struct SetOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Raise<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
 /// The log tells then why a session was cut.
-fn debugging() -> Option<Hive> {
-    Hive::with(3, |o| o.hive_args = ["--log-level", "debug"].map(String::from).into())
+fn hive_with_debug_log() -> Option<TestHive> {
+    TestHive::with_options(3, |o| {
+        o.sidecar_args = ["--log-level", "debug"].map(String::from).into()
+    })
 }
 
 /// Between two requests of a client: many clients without a pause would leave no time for the hive.
-const PAUSE: Duration = Duration::from_millis(1);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What the clients of a test have come to.
 #[derive(Default)]
-struct Sum {
-    over: AtomicBool,
-    counted: AtomicU64,
+struct SessionCounters {
+    done: AtomicBool,
+    increments: AtomicU64,
     jobs: AtomicU64,
     errors: AtomicU64,
 }
 
-impl Sum {
-    fn counted(&self) -> u64 {
-        self.counted.load(Ordering::SeqCst)
+impl SessionCounters {
+    fn increments(&self) -> u64 {
+        self.increments.load(Ordering::SeqCst)
     }
 
     /// Works with one connection after the other; each is worth an error, but for the first.
-    fn work(&self, connect: impl Fn() -> Connection, work: impl Fn(&mut Connection) -> Option<()>) {
-        while !self.over.load(Ordering::SeqCst) {
+    fn run_client(
+        &self,
+        connect: impl Fn() -> Connection,
+        work: impl Fn(&mut Connection) -> Option<()>,
+    ) {
+        while !self.done.load(Ordering::SeqCst) {
             let mut client = connect();
             while work(&mut client).is_some() {
-                if self.over.load(Ordering::SeqCst) {
+                if self.done.load(Ordering::SeqCst) {
                     return;
                 }
             }
-            self.errors.fetch_add(u64::from(!self.over.load(Ordering::SeqCst)), Ordering::SeqCst);
+            self.errors.fetch_add(u64::from(!self.done.load(Ordering::SeqCst)), Ordering::SeqCst);
         }
     }
 }
@@ -70,117 +76,118 @@ impl Sum {
 /// that block on a queue get every job once.
 #[test]
 fn nobody_notices_planned_changes() {
-    debugging().into_iter().for_each(|hive| change_unnoticed(hive, false));
+    hive_with_debug_log().into_iter().for_each(|hive| assert_changes_unnoticed(hive, false));
 }
 
 /// The same where those that count share connections.
 #[test]
 fn nobody_notices_planned_changes_on_shared_connections() {
     let args = ["--log-level", "debug", "--pool-mode", "shared"].map(String::from);
-    let hive = Hive::with(3, |options| options.hive_args = args.into());
-    hive.into_iter().for_each(|hive| change_unnoticed(hive, true));
+    let hive = TestHive::with_options(3, |options| options.sidecar_args = args.into());
+    hive.into_iter().for_each(|hive| assert_changes_unnoticed(hive, true));
 }
 
-fn change_unnoticed(mut hive: Hive, shared: bool) {
-    let sum = Sum::default();
-    let proxies = HOSTS.map(|host| hive.proxy(host));
-    let mut clean = 0;
+fn assert_changes_unnoticed(mut hive: TestHive, shared: bool) {
+    let counters = SessionCounters::default();
+    let proxies = HOSTS.map(|host| hive.write_addr(host));
+    let mut unnoticed = 0;
     std::thread::scope(|scope| {
-        let _end = Raise(&sum.over);
+        let _end = SetOnDrop(&counters.done);
         for (n, proxy) in proxies.iter().cycle().take(6).enumerate() {
-            let (sum, last) = (&sum, std::cell::Cell::new(None));
+            let (counters, last) = (&counters, std::cell::Cell::new(None));
             scope.spawn(move || {
                 let open = || {
                     last.set(None);
-                    let mut client = open(*proxy);
+                    let mut client = open_session(*proxy);
                     if !shared {
-                        run::<()>(&mut client, &["SELECT", &n.to_string()]).expect("SELECT");
+                        query::<()>(&mut client, &["SELECT", &n.to_string()]).expect("SELECT");
                     }
                     client
                 };
                 let count = format!("count{n}");
-                sum.work(open, |client| {
-                    let got: u64 = run(client, &["INCR", &count]).ok()?;
+                counters.run_client(open, |client| {
+                    let got: u64 = query(client, &["INCR", &count]).ok()?;
                     assert!(last.replace(Some(got)).is_none_or(|last| got == last + 1), "{got}");
-                    sum.counted.fetch_add(1, Ordering::SeqCst);
-                    std::thread::sleep(PAUSE);
+                    counters.increments.fetch_add(1, Ordering::SeqCst);
+                    std::thread::sleep(REQUEST_INTERVAL);
                     Some(())
                 });
             });
         }
         for proxy in proxies {
-            let sum = &sum;
+            let counters = &counters;
             scope.spawn(move || {
-                sum.work(
-                    || open(proxy),
+                counters.run_client(
+                    || open_session(proxy),
                     |client| {
                         let job: Option<(String, u64)> =
-                            run(client, &["BLPOP", "queue", "9"]).ok()?;
-                        sum.jobs.fetch_add(u64::from(job.is_some()), Ordering::SeqCst);
+                            query(client, &["BLPOP", "queue", "9"]).ok()?;
+                        counters.jobs.fetch_add(u64::from(job.is_some()), Ordering::SeqCst);
                         Some(())
                     },
                 );
             });
         }
         for change in 0.. {
-            let before = hive.settle();
-            let (errors, goal) = (sum.errors.load(Ordering::SeqCst), sum.counted() + 200);
-            let said = cli(&hive, before.leader, &["switchover"]);
-            wait_until("they go on", SOON, || (sum.counted() > goal).then_some(()));
+            let before = hive.wait_until_stable();
+            let (errors, target) =
+                (counters.errors.load(Ordering::SeqCst), counters.increments() + 200);
+            let output = run_cli(&hive, before.leader, &["switchover"]);
+            wait_until("they go on", TIMEOUT, || (counters.increments() > target).then_some(()));
             let job = change.to_string();
-            let mut pushed = open(hive.proxy(before.leader));
-            run::<()>(&mut pushed, &["RPUSH", "queue", &job]).expect("RPUSH");
-            wait_until("every job is done once", SOON, || {
-                (sum.jobs.load(Ordering::SeqCst) == change + 1).then_some(())
+            let mut pushed = open_session(hive.write_addr(before.leader));
+            query::<()>(&mut pushed, &["RPUSH", "queue", &job]).expect("RPUSH");
+            wait_until("every job is done once", TIMEOUT, || {
+                (counters.jobs.load(Ordering::SeqCst) == change + 1).then_some(())
             });
-            let errors = sum.errors.load(Ordering::SeqCst) - errors;
-            println!("{errors} errors: {}", said.text.trim_end());
-            clean += usize::from(errors == 0 && said.code == Some(0));
-            if clean == CLEAN {
+            let errors = counters.errors.load(Ordering::SeqCst) - errors;
+            println!("{errors} errors: {}", output.text.trim_end());
+            unnoticed += usize::from(errors == 0 && output.code == Some(0));
+            if unnoticed == UNNOTICED_CHANGES {
                 break;
             }
-            assert!(change < CHANGES as u64, "{clean} clean changes");
+            assert!(change < MAX_CHANGES as u64, "{unnoticed} clean changes");
         }
     });
-    println!("{} INCR", sum.counted());
-    wait_until("every one of them was moved every time", SOON, || {
+    println!("{} INCR", counters.increments());
+    wait_until("every one of them was moved every time", TIMEOUT, || {
         let moved = |host| hive.status(host)?["proxy"]["migrated"].as_u64();
         let all: u64 = HOSTS.into_iter().filter_map(moved).sum();
-        (all >= CLEAN as u64 * 6).then_some(())
+        (all >= UNNOTICED_CHANGES as u64 * 6).then_some(())
     });
 }
 
 /// A connection that does not wait for ever, but longer than a blocking command. While there is no master, clients wait for
 /// it longer than one try to connect takes.
-fn open(proxy: SocketAddr) -> Connection {
-    let connection = wait_until("a connection", SOON, || connect(proxy, &Auth::None).ok());
-    connection.set_read_timeout(Some(SOON)).expect("a deadline");
+fn open_session(proxy: SocketAddr) -> Connection {
+    let connection = wait_until("a connection", TIMEOUT, || connect(proxy, &Auth::None).ok());
+    connection.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
     connection
 }
 
 /// Clients of the other hives that have asked nothing for a while.
 #[test]
 fn idle_sessions_outlive_the_death_of_the_master() {
-    for part in [Part::Both, Part::Redis] {
-        let Some(mut hive) = debugging() else { return };
-        let before = hive.settle();
+    for part in [NodePart::Both, NodePart::Redis] {
+        let Some(mut hive) = hive_with_debug_log() else { return };
+        let before = hive.wait_until_stable();
         let others = HOSTS.into_iter().filter(|host| *host != before.leader);
         let mut idle: Vec<_> = others
             .map(|host| {
-                let mut client = hive.connect(hive.proxy(host)).expect("connect");
-                run::<()>(&mut client, &["SELECT", "3"]).expect("SELECT");
-                run::<()>(&mut client, &["SET", &format!("of{host}"), "mine"]).expect("SET");
+                let mut client = hive.connect(hive.write_addr(host)).expect("connect");
+                query::<()>(&mut client, &["SELECT", "3"]).expect("SELECT");
+                query::<()>(&mut client, &["SET", &format!("of{host}"), "mine"]).expect("SET");
                 (host, client)
             })
             .collect();
-        std::thread::sleep(IDLE);
+        std::thread::sleep(IDLE_SESSION_AGE);
         hive.kill(before.leader, part).expect("kill");
-        let after = hive.settle();
+        let after = hive.wait_until_stable();
         assert_ne!(after.master, before.master);
         for (host, client) in &mut idle {
-            let value: String = run(client, &["GET", &format!("of{host}")]).expect("GET");
+            let value: String = query(client, &["GET", &format!("of{host}")]).expect("GET");
             assert_eq!(value, "mine");
-            wait_until("it is shown", SOON, || {
+            wait_until("it is shown", TIMEOUT, || {
                 (hive.status(*host)?["proxy"]["migrated"] == 1).then_some(())
             });
         }
@@ -191,25 +198,25 @@ fn idle_sessions_outlive_the_death_of_the_master() {
 /// never seen the text goes on, too.
 #[test]
 fn scripts_are_everywhere_before_the_master_changes() {
-    let Some(mut hive) = debugging() else { return };
-    let before = hive.settle();
+    let Some(mut hive) = hive_with_debug_log() else { return };
+    let before = hive.wait_until_stable();
     let [first, second] = [hive.follower(before), before.leader];
-    let mut loads = open(hive.proxy(first));
+    let mut loader = open_session(hive.write_addr(first));
     let text = "return redis.call('INCR', KEYS[1])";
-    let sha: String = run(&mut loads, &["SCRIPT", "LOAD", text]).expect("SCRIPT LOAD");
-    let count = |client: &mut Connection| run::<u64>(client, &["EVALSHA", &sha, "1", "scripted"]);
-    assert_eq!(count(&mut loads).expect("EVALSHA"), 1);
-    let mut runs = open(hive.proxy(second));
-    assert_eq!(count(&mut runs).expect("EVALSHA"), 2);
+    let sha: String = query(&mut loader, &["SCRIPT", "LOAD", text]).expect("SCRIPT LOAD");
+    let count = |client: &mut Connection| query::<u64>(client, &["EVALSHA", &sha, "1", "scripted"]);
+    assert_eq!(count(&mut loader).expect("EVALSHA"), 1);
+    let mut runner = open_session(hive.write_addr(second));
+    assert_eq!(count(&mut runner).expect("EVALSHA"), 2);
     for host in HOSTS {
-        let mut direct = open(hive.redis(host));
-        wait_until("it is there", SOON, || {
-            let known: Vec<bool> = run(&mut direct, &["SCRIPT", "EXISTS", &sha]).ok()?;
+        let mut direct = open_session(hive.redis_addr(host));
+        wait_until("it is there", TIMEOUT, || {
+            let known: Vec<bool> = query(&mut direct, &["SCRIPT", "EXISTS", &sha]).ok()?;
             (known == [true]).then_some(())
         });
     }
-    std::thread::sleep(IDLE);
+    std::thread::sleep(IDLE_SESSION_AGE);
     switch_over(&mut hive, before);
-    assert_eq!(count(&mut loads).expect("it was moved"), 3);
-    assert_eq!(count(&mut runs).expect("it was moved"), 4);
+    assert_eq!(count(&mut loader).expect("it was moved"), 3);
+    assert_eq!(count(&mut runner).expect("it was moved"), 4);
 }

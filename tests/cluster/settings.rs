@@ -1,63 +1,77 @@
 //! What clients set at run time on the master is at the next one before that takes clients.
 
-use hive_test_support::clients::put_soon;
-use hive_test_support::harness::{Hive, SOON, wait_until};
+use hive_test_support::clients::put_with_retry;
+use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
 use redis::RedisResult;
-use redis_hive::cli::dev::nodes::Part;
+use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::switch_over;
 
-const EVENTS: &str = "notify-keyspace-events";
+const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 
-fn events(hive: &Hive, addr: std::net::SocketAddr) -> RedisResult<String> {
+fn get_keyspace_events(hive: &TestHive, addr: std::net::SocketAddr) -> RedisResult<String> {
     let mut client = hive.connect(addr)?;
     let (_, value): (String, String) =
-        redis::cmd("CONFIG").arg("GET").arg(EVENTS).query(&mut client)?;
+        redis::cmd("CONFIG").arg("GET").arg(KEYSPACE_EVENTS).query(&mut client)?;
     Ok(value)
 }
 
 /// Through the write endpoint, as an application does when it starts.
-fn set_events(hive: &Hive, host: u8, value: &str) {
-    let mut client = hive.connect(hive.proxy(host)).expect("the write endpoint takes it");
-    let set = redis::cmd("CONFIG").arg("SET").arg(EVENTS).arg(value).query::<()>(&mut client);
+fn set_keyspace_events(hive: &TestHive, host: u8, value: &str) {
+    let mut client = hive.connect(hive.write_addr(host)).expect("the write endpoint takes it");
+    let set =
+        redis::cmd("CONFIG").arg("SET").arg(KEYSPACE_EVENTS).arg(value).query::<()>(&mut client);
     set.expect("the master takes it");
 }
 
 #[test]
 fn keyspace_events_survive_a_switchover_a_kill_and_a_restart() {
-    let Some(mut hive) = Hive::of(3) else { return };
-    let before = hive.settle();
-    wait_until("all copies are current", SOON, || {
-        (1..=3).all(|host| host == before.master || hive.current(host)).then_some(())
+    let Some(mut hive) = TestHive::with_nodes(3) else { return };
+    let before = hive.wait_until_stable();
+    wait_until("all copies are current", TIMEOUT, || {
+        (1..=3).all(|host| host == before.master || hive.is_in_sync(host)).then_some(())
     });
 
     // A switchover takes it along however soon it comes.
-    set_events(&hive, before.leader, "KEA");
-    let written = events(&hive, hive.redis(before.master)).expect("the master tells it");
+    set_keyspace_events(&hive, before.leader, "KEA");
+    let written =
+        get_keyspace_events(&hive, hive.redis_addr(before.master)).expect("the master tells it");
     let second = switch_over(&mut hive, before);
-    assert_eq!(events(&hive, hive.proxy(second.leader)).expect("it answers"), written);
+    assert_eq!(
+        get_keyspace_events(&hive, hive.write_addr(second.leader)).expect("it answers"),
+        written
+    );
 
     // A master that is killed has given it away, here the value that it had at first.
-    set_events(&hive, second.leader, "");
-    wait_until("every copy has it", SOON, || {
+    set_keyspace_events(&hive, second.leader, "");
+    wait_until("every copy has it", TIMEOUT, || {
         (1..=3)
-            .all(|host| events(&hive, hive.redis(host)).is_ok_and(|it| it.is_empty()))
+            .all(|host| {
+                get_keyspace_events(&hive, hive.redis_addr(host)).is_ok_and(|it| it.is_empty())
+            })
             .then_some(())
     });
-    set_events(&hive, second.leader, "KEA");
-    wait_until("every copy has it", SOON, || {
+    set_keyspace_events(&hive, second.leader, "KEA");
+    wait_until("every copy has it", TIMEOUT, || {
         (1..=3)
-            .all(|host| events(&hive, hive.redis(host)).is_ok_and(|it| it == written))
+            .all(|host| {
+                get_keyspace_events(&hive, hive.redis_addr(host)).is_ok_and(|it| it == written)
+            })
             .then_some(())
     });
-    hive.kill(second.master, Part::Redis).expect("kill");
-    let third = hive.settle();
-    put_soon(&hive, third.leader, "key", "value");
-    assert_eq!(events(&hive, hive.proxy(third.leader)).expect("it answers"), written);
+    hive.kill(second.master, NodePart::Redis).expect("kill");
+    let third = hive.wait_until_stable();
+    put_with_retry(&hive, third.leader, "key", "value");
+    assert_eq!(
+        get_keyspace_events(&hive, hive.write_addr(third.leader)).expect("it answers"),
+        written
+    );
 
     // The one that died comes back with what its configuration says, and gets it again.
-    hive.revive(second.master, Part::Redis).expect("revive");
-    wait_until("the restarted one has it", SOON, || {
-        events(&hive, hive.redis(second.master)).is_ok_and(|it| it == written).then_some(())
+    hive.restart(second.master, NodePart::Redis).expect("revive");
+    wait_until("the restarted one has it", TIMEOUT, || {
+        get_keyspace_events(&hive, hive.redis_addr(second.master))
+            .is_ok_and(|it| it == written)
+            .then_some(())
     });
 }

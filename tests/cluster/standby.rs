@@ -4,34 +4,36 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_kept, fill};
-use hive_test_support::harness::{Hive, SOON, holds_for, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
+use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::health::{await_cause, await_healthy};
-use super::old_server::{OLD, import, importer, refused};
-use super::restore::{command, said, saving, start_saving, succeeds};
-use super::versions::released;
+use super::health::{wait_for_cause, wait_until_healthy};
+use super::old_server::{SOURCE_HOST, assert_refused, import_command, importing_node};
+use super::restore::{
+    assert_succeeds, cli_command, hive_with_rescue_dir, output_text, start_with_rescue_dir,
+};
+use super::versions::released_exe;
 
 /// A hive that copies the write endpoint of this node of the first one.
-fn site_of(first: &Hive, endpoint: u8, nodes: u8) -> Hive {
-    let mut site = first.another();
-    let of = format!("redis://{}", first.proxy(endpoint));
-    start_saving(&mut site, nodes, &["--standby-of", &of]);
+fn start_standby_site(first: &TestHive, endpoint: u8, nodes: u8) -> TestHive {
+    let mut site = first.second_hive();
+    let source_url = format!("redis://{}", first.write_addr(endpoint));
+    start_with_rescue_dir(&mut site, nodes, &["--standby-of", &source_url]);
     site
 }
 
 #[track_caller]
-fn follows(site: &Hive, through: u8) {
-    wait_until("it follows the first site", 2 * SOON, || {
-        let shown = import(site, through, &["status"]).output().expect("the command");
-        said(&shown).contains("follows its writes").then_some(())
+fn wait_until_following(site: &TestHive, through: u8) {
+    wait_until("it follows the first site", 2 * TIMEOUT, || {
+        let output = import_command(site, through, &["status"]).output().expect("the command");
+        output_text(&output).contains("follows its writes").then_some(())
     });
 }
 
 /// The first line that a client of this node gets for a write; `None`: it has to wait.
-fn answer(hive: &Hive, host: u8) -> Option<String> {
-    let mut client = TcpStream::connect(hive.proxy(host)).ok()?;
+fn write_reply(hive: &TestHive, host: u8) -> Option<String> {
+    let mut client = TcpStream::connect(hive.write_addr(host)).ok()?;
     client.set_read_timeout(Some(Duration::from_secs(1))).ok()?;
     client.write_all(b"SET late late\r\n").ok()?;
     let mut line = String::new();
@@ -42,136 +44,140 @@ fn answer(hive: &Hive, host: u8) -> Option<String> {
 /// Another node continues the copy if one is lost. At the promotion no write is lost, the clients of the first site are refused,
 /// and `--standby-of` has no effect any more.
 #[test]
-fn a_standby_site_takes_over_from_a_living_hive() {
-    let Some((mut first, _)) = saving(3) else { return };
-    let before = first.settle();
-    let mut site = site_of(&first, 1, 3);
-    follows(&site, 1);
-    await_healthy(&site, &[1, 2, 3]);
-    let answered = answer(&site, 1).expect("it serves no clients");
+fn a_standby_site_takes_over_from_a_running_hive() {
+    let Some((mut first, _)) = hive_with_rescue_dir(3) else { return };
+    let before = first.wait_until_stable();
+    let mut site = start_standby_site(&first, 1, 3);
+    wait_until_following(&site, 1);
+    wait_until_healthy(&site, &[1, 2, 3]);
+    let answered = write_reply(&site, 1).expect("it serves no clients");
     assert!(answered.contains("standby site"), "{answered}");
     assert_eq!(site.status(1).expect("a status")["route"], "refuse");
-    let busy = importer(&site);
-    site.kill(busy, Part::Both).expect("kill");
-    let left = (1..=3).find(|host| *host != busy).expect("a node");
-    follows(&site, left);
-    assert_ne!(importer(&site), busy);
+    let importing_host = importing_node(&site);
+    site.kill(importing_host, NodePart::Both).expect("kill");
+    let survivor = (1..=3).find(|host| *host != importing_host).expect("a node");
+    wait_until_following(&site, survivor);
+    assert_ne!(importing_node(&site), importing_host);
 
-    let addrs = [first.proxy(1), first.proxy(2), site.proxy(left)];
+    let addrs = [first.write_addr(1), first.write_addr(2), site.write_addr(survivor)];
     let writer = Writer::start(&first, "moving", &addrs);
     writer.wait_for(200);
-    let text = succeeds(import(&site, left, &["cutover", "--by", "ada"]));
+    let text = assert_succeeds(import_command(&site, survivor, &["cutover", "--by", "ada"]));
     eprintln!("{text}");
     writer.wait_for(200);
     let written = writer.stop();
-    eprintln!("the longest pause of the writer: {:?}", written.outage);
-    wait_until("the first site says why it refuses clients", SOON, || {
-        answer(&first, 2).filter(|error| error.contains("another hive has taken over"))
+    eprintln!("the longest pause of the writer: {:?}", written.longest_outage);
+    wait_until("the first site says why it refuses clients", TIMEOUT, || {
+        write_reply(&first, 2).filter(|error| error.contains("another hive has taken over"))
     });
-    wait_until("its status says so too", SOON, || {
+    wait_until("its status says so too", TIMEOUT, || {
         let status = first.status(2)?;
-        let told = status["problems"].to_string();
-        (status["route"] == "refuse" && told.contains("refuses its clients")).then_some(())
+        let problems = status["problems"].to_string();
+        (status["route"] == "refuse" && problems.contains("refuses its clients")).then_some(())
     });
     // It stays so without the master.
-    first.kill(before.master, Part::Both).expect("kill");
+    first.kill(before.master, NodePart::Both).expect("kill");
 
-    site.revive(busy, Part::Both).expect("start");
-    site.settle_within(2 * SOON);
-    assert_kept(&site, busy, &[1, 2, 3], &written.acked);
+    site.restart(importing_host, NodePart::Both).expect("start");
+    site.wait_until_stable_for(2 * TIMEOUT);
+    assert_has_keys(&site, importing_host, &[1, 2, 3], &written.acked);
     // This node did not exist then.
-    let explained = succeeds(command(&site, busy, &["explain"]));
+    let explained = assert_succeeds(cli_command(&site, importing_host, &["explain"]));
     assert!(explained.contains("Imported at ") && explained.contains(": ada"), "{explained}");
-    let mut client = site.connect(site.proxy(busy)).expect("connect");
+    let mut client = site.connect(site.write_addr(importing_host)).expect("connect");
     redis::cmd("FLUSHALL").exec(&mut client).expect("flushed");
-    let again = site.settle();
-    site.kill(again.master, Part::Both).expect("kill");
-    site.revive(again.master, Part::Both).expect("start");
-    site.settle_within(2 * SOON);
-    fill(&site, again.master, "new", 10, 2);
+    let recovered = site.wait_until_stable();
+    site.kill(recovered.master, NodePart::Both).expect("kill");
+    site.restart(recovered.master, NodePart::Both).expect("start");
+    site.wait_until_stable_for(2 * TIMEOUT);
+    write_keys(&site, recovered.master, "new", 10, 2);
 
     let other = (1..=3).find(|host| *host != before.master).expect("a node");
-    assert!(answer(&first, other).is_none_or(|line| line.starts_with('-')), "it has no new master");
-    refused(command(&first, other, &["resume"]), "another hive has taken over the data");
-    succeeds(command(&first, other, &["resume", "--take-back"]));
-    wait_until("the first site works again", SOON, || {
-        answer(&first, other).filter(|line| line.starts_with("+OK"))
+    assert!(
+        write_reply(&first, other).is_none_or(|line| line.starts_with('-')),
+        "it has no new master"
+    );
+    assert_refused(cli_command(&first, other, &["resume"]), "another hive has taken over the data");
+    assert_succeeds(cli_command(&first, other, &["resume", "--take-back"]));
+    wait_until("the first site works again", TIMEOUT, || {
+        write_reply(&first, other).filter(|line| line.starts_with("+OK"))
     });
 }
 
 /// The first site is lost: the standby site takes over what it has, on demand.
 #[test]
 fn a_standby_site_takes_over_from_a_lost_one() {
-    let Some((mut first, _)) = saving(2) else { return };
-    let kept = fill(&first, 1, "kept", 300, 1);
-    let mut site = site_of(&first, 1, 2);
-    follows(&site, 1);
-    await_healthy(&site, &[1, 2]);
-    (1..=2).for_each(|host| first.kill(host, Part::Both).expect("kill"));
-    (1..=2).for_each(|host| await_cause(&site, host, "is not current"));
-    refused(import(&site, 1, &["cutover"]), "has been away since");
-    succeeds(import(&site, 1, &["cutover", "--force"]));
-    site.settle_within(2 * SOON);
-    assert_kept(&site, 1, &[1, 2], &kept);
+    let Some((mut first, _)) = hive_with_rescue_dir(2) else { return };
+    let existing_keys = write_keys(&first, 1, "kept", 300, 1);
+    let mut site = start_standby_site(&first, 1, 2);
+    wait_until_following(&site, 1);
+    wait_until_healthy(&site, &[1, 2]);
+    (1..=2).for_each(|host| first.kill(host, NodePart::Both).expect("kill"));
+    (1..=2).for_each(|host| wait_for_cause(&site, host, "is not current"));
+    assert_refused(import_command(&site, 1, &["cutover"]), "has been away since");
+    assert_succeeds(import_command(&site, 1, &["cutover", "--force"]));
+    site.wait_until_stable_for(2 * TIMEOUT);
+    assert_has_keys(&site, 1, &[1, 2], &existing_keys);
 }
 
 /// `import status` and `status` name what is missing.
 #[test]
-fn a_standby_site_says_what_it_waits_for() {
-    let Some(mut site) = Hive::empty(|_| {}) else { return };
-    let of = format!("redis://{}", site.redis(OLD));
-    let waits_for = |site: &Hive, what: &str| {
-        wait_until(what, SOON, || {
-            let shown = said(&import(site, 1, &["status"]).output().expect("the command"));
-            (shown.contains(&of) && shown.contains(what)).then_some(())
+fn a_standby_site_reports_what_it_waits_for() {
+    let Some(mut site) = TestHive::empty(|_| {}) else { return };
+    let source_url = format!("redis://{}", site.redis_addr(SOURCE_HOST));
+    let waits_for = |site: &TestHive, description: &str| {
+        wait_until(description, TIMEOUT, || {
+            let output =
+                output_text(&import_command(site, 1, &["status"]).output().expect("the command"));
+            (output.contains(&source_url) && output.contains(description)).then_some(())
         });
-        await_cause(site, 1, "is not current");
+        wait_for_cause(site, 1, "is not current");
     };
-    site.start_with(1, &["--standby-of", &of], &[]).expect("start");
+    site.start_with(1, &["--standby-of", &source_url], &[]).expect("start");
     waits_for(&site, "needs at least two nodes");
-    site.start_with(2, &["--standby-of", &of], &[]).expect("start");
+    site.start_with(2, &["--standby-of", &source_url], &[]).expect("start");
     waits_for(&site, "nothing listens there");
 }
 
 /// The nodes of an older first site elect another master at the promotion. Then nothing moves, and nothing is lost.
 #[test]
 fn a_first_site_of_an_older_version_keeps_its_clients() {
-    let Some(released) = released() else { return };
-    let Some(mut first) = Hive::empty(|options| options.exe = released) else { return };
-    start_saving(&mut first, 2, &[]);
-    first.settle();
-    let kept = fill(&first, 1, "kept", 100, 1);
-    let site = site_of(&first, 1, 2);
-    follows(&site, 1);
-    refused(import(&site, 1, &["cutover"]), "update its nodes");
-    first.settle();
-    assert_kept(&first, 1, &[1, 2], &kept);
-    follows(&site, 1);
-    assert!(answer(&site, 1).is_some_and(|line| line.contains("standby site")));
+    let Some(released) = released_exe() else { return };
+    let Some(mut first) = TestHive::empty(|options| options.exe = released) else { return };
+    start_with_rescue_dir(&mut first, 2, &[]);
+    first.wait_until_stable();
+    let existing_keys = write_keys(&first, 1, "kept", 100, 1);
+    let site = start_standby_site(&first, 1, 2);
+    wait_until_following(&site, 1);
+    assert_refused(import_command(&site, 1, &["cutover"]), "update its nodes");
+    first.wait_until_stable();
+    assert_has_keys(&first, 1, &[1, 2], &existing_keys);
+    wait_until_following(&site, 1);
+    assert!(write_reply(&site, 1).is_some_and(|line| line.contains("standby site")));
 }
 
 /// A site that cannot begin asks the first site for no copy. Its own empty data is not saved.
 #[test]
 fn a_standby_site_that_cannot_begin_spares_the_first_one() {
-    let Some(mut site) = Hive::empty(|_| {}) else { return };
+    let Some(mut site) = TestHive::empty(|_| {}) else { return };
     // It starts when the standby site is paused.
-    let mut first = site.another();
-    let of = format!("redis://{}", first.proxy(1));
-    let saved = start_saving(&mut site, 2, &["--standby-of", &of]);
-    site.settle();
-    succeeds(command(&site, 1, &["pause"]));
-    wait_until("it says why it does not begin", SOON, || {
-        let said = [1, 2].map(|host| site.status(host).unwrap_or_default().to_string());
-        said.concat().contains("nothing is imported: failovers are paused").then_some(())
+    let mut first = site.second_hive();
+    let source_url = format!("redis://{}", first.write_addr(1));
+    let saved = start_with_rescue_dir(&mut site, 2, &["--standby-of", &source_url]);
+    site.wait_until_stable();
+    assert_succeeds(cli_command(&site, 1, &["pause"]));
+    wait_until("it says why it does not begin", TIMEOUT, || {
+        let output = [1, 2].map(|host| site.status(host).unwrap_or_default().to_string());
+        output.concat().contains("nothing is imported: failovers are paused").then_some(())
     });
     (1..=2).for_each(|host| first.start(host).expect("start"));
-    first.settle();
-    let given = first.fulls(&[1, 2]);
+    first.wait_until_stable();
+    let full_syncs = first.full_sync_counts(&[1, 2]);
     // It tries every two seconds.
     holds_for("the first site sends no copy", Duration::from_secs(5), || {
-        first.fulls(&[1, 2]) == given
+        first.full_sync_counts(&[1, 2]) == full_syncs
     });
-    succeeds(command(&site, 1, &["resume"]));
-    follows(&site, 1);
+    assert_succeeds(cli_command(&site, 1, &["resume"]));
+    wait_until_following(&site, 1);
     assert_eq!(std::fs::read_dir(&saved).expect("the folder").count(), 0, "saved without keys");
 }

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::clients::{Crew, assert_kept, fill};
-use hive_test_support::harness::{Hive, SOON, wait_until};
-use redis_hive::cli::dev::nodes::Part;
+use hive_test_support::clients::{WriterGroup, assert_has_keys, write_keys};
+use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use redis_hive::cli::dev::nodes::NodePart;
 
 use super::tools::write_script;
 
 /// Sends its arguments to the test and prints what the test answers.
-const KUBECTL: &str = r#"#!/bin/sh
+const FAKE_KUBECTL: &str = r#"#!/bin/sh
 case $1 in apply) cat >"$CLUSTER/applied" ;; esac
 echo "$*" >"$CLUSTER/asked.new"
 mv "$CLUSTER/asked.new" "$CLUSTER/asked"
@@ -25,29 +25,29 @@ exit "$code"
 "#;
 const MANIFESTS: &str = "kind: StatefulSet\nspec:\n  replicas: 3\n";
 /// The pause of one write: two elections under quorum, on a busy machine.
-const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+const MAX_WRITE_OUTAGE: Duration = Duration::from_secs(8);
 
 /// What the API server and the controllers do, with real nodes for pods.
-struct Cluster {
-    hive: Hive,
+struct FakeCluster {
+    hive: TestHive,
     dir: PathBuf,
     deployment: Vec<u8>,
-    set: Option<Vec<u8>>,
+    stateful_set: Option<Vec<u8>>,
     /// Nodes that were told to stop.
     stopping: Vec<u8>,
     /// The most nodes that were there and not told to stop.
-    most: usize,
+    max_pods: usize,
 }
 
-impl Cluster {
-    fn new(hive: Hive) -> Cluster {
+impl FakeCluster {
+    fn new(hive: TestHive) -> FakeCluster {
         let dir = std::env::temp_dir().join(format!("redis-hive-to-set-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a folder");
-        write_script(&dir.join("kubectl"), KUBECTL);
+        write_script(&dir.join("kubectl"), FAKE_KUBECTL);
         // What would set the replicas back has no time to.
         std::os::unix::fs::symlink("/bin/true", dir.join("sleep")).expect("a link");
         let deployment = vec![1, 2, 3];
-        Cluster { hive, dir, deployment, set: None, stopping: Vec::new(), most: 3 }
+        FakeCluster { hive, dir, deployment, stateful_set: None, stopping: Vec::new(), max_pods: 3 }
     }
 
     fn start_script(&self) -> Child {
@@ -62,52 +62,52 @@ impl Cluster {
     }
 
     /// Answers one question, if there is one.
-    fn serve(&mut self) {
-        let asked = self.dir.join("asked");
-        let Ok(question) = std::fs::read_to_string(&asked) else { return };
-        std::fs::remove_file(&asked).expect("it is there");
-        let answer = self.answer(question.trim());
-        println!("kubectl {} => {answer}", question.trim());
+    fn serve_request(&mut self) {
+        let request_file = self.dir.join("asked");
+        let Ok(request) = std::fs::read_to_string(&request_file) else { return };
+        std::fs::remove_file(&request_file).expect("it is there");
+        let response = self.handle_kubectl(request.trim());
+        println!("kubectl {} => {response}", request.trim());
         // Whole or not at all.
         let new = self.dir.join("answer.new");
         let mut file = OpenOptions::new().create(true).truncate(true).write(true).open(&new);
-        writeln!(file.as_mut().expect("a file"), "{answer}").expect("it is written");
+        writeln!(file.as_mut().expect("a file"), "{response}").expect("it is written");
         std::fs::rename(new, self.dir.join("answer")).expect("it is renamed");
     }
 
-    fn answer(&mut self, question: &str) -> String {
-        let words: Vec<&str> = question.split(' ').collect();
-        match (words[0], words.get(1).copied().unwrap_or_default()) {
-            ("get", "deployment/redis-hive") if question.contains("replicas") => {
+    fn handle_kubectl(&mut self, request: &str) -> String {
+        let args: Vec<&str> = request.split(' ').collect();
+        match (args[0], args.get(1).copied().unwrap_or_default()) {
+            ("get", "deployment/redis-hive") if request.contains("replicas") => {
                 format!("0 {}", self.deployment.len())
             }
             ("get", "deployment/redis-hive") => "0".to_owned(),
-            ("get", "statefulset/redis-hive") => match &self.set {
-                Some(set) => format!("0 {}", set.len()),
+            ("get", "statefulset/redis-hive") => match &self.stateful_set {
+                Some(stateful_set) => format!("0 {}", stateful_set.len()),
                 None => "1".to_owned(),
             },
-            ("apply", _) if question.contains("!app.kubernetes.io/component") => "0".to_owned(),
+            ("apply", _) if request.contains("!app.kubernetes.io/component") => "0".to_owned(),
             ("apply", _) => {
                 let applied = std::fs::read_to_string(self.dir.join("applied")).expect("manifests");
                 assert!(applied.contains("  replicas: 0\n"), "{applied}");
-                assert!(question.contains("app.kubernetes.io/component=data"), "{question}");
-                self.set = Some(Vec::new());
+                assert!(request.contains("app.kubernetes.io/component=data"), "{request}");
+                self.stateful_set = Some(Vec::new());
                 "0".to_owned()
             }
             ("scale", object) => {
-                let replicas = words.last().and_then(|word| word.parse().ok()).expect("a number");
+                let replicas = args.last().and_then(|arg| arg.parse().ok()).expect("a number");
                 self.scale(object.starts_with("deployment"), replicas);
                 "0".to_owned()
             }
             ("rollout", _) => {
-                self.await_set();
+                self.wait_for_stateful_set();
                 "0".to_owned()
             }
             ("delete", "deployment/redis-hive") => {
                 assert!(self.deployment.is_empty(), "its pods have moved");
                 "0".to_owned()
             }
-            _ => panic!("kubectl {question}"),
+            _ => panic!("kubectl {request}"),
         }
     }
 
@@ -115,35 +115,39 @@ impl Cluster {
         if is_deployment {
             while self.deployment.len() > replicas {
                 let host = self.deployment.remove(0);
-                self.hive.stop(host, Part::Hive, Duration::ZERO).expect("it is told to stop");
+                self.hive
+                    .stop(host, NodePart::Sidecar, Duration::ZERO)
+                    .expect("it is told to stop");
                 self.stopping.push(host);
             }
         }
-        let set = self.set.as_mut().expect("it was applied");
-        while !is_deployment && set.len() < replicas {
-            let host = 14 + u8::try_from(set.len()).expect("few");
+        let stateful_set = self.stateful_set.as_mut().expect("it was applied");
+        while !is_deployment && stateful_set.len() < replicas {
+            let host = 14 + u8::try_from(stateful_set.len()).expect("few");
             self.hive.start(host).expect("start");
-            set.push(host);
+            stateful_set.push(host);
         }
-        self.most = self.most.max(self.deployment.len() + set.len());
+        self.max_pods = self.max_pods.max(self.deployment.len() + stateful_set.len());
     }
 
     /// Until all pods of the StatefulSet are ready, and those that stop have ended and left DNS.
-    fn await_set(&mut self) {
-        for host in self.set.clone().expect("it was applied") {
+    fn wait_for_stateful_set(&mut self) {
+        for host in self.stateful_set.clone().expect("it was applied") {
             let hive = &self.hive;
-            wait_until("a copy is in sync", SOON, || hive.current(host).then_some(()));
+            wait_until("a copy is in sync", TIMEOUT, || hive.is_in_sync(host).then_some(()));
         }
         for host in std::mem::take(&mut self.stopping) {
             let hive = &mut self.hive;
-            wait_until("it ends", SOON, || (!hive.up().contains(&host)).then_some(()));
-            assert!(hive.stop(host, Part::Redis, SOON).expect("stop"), "its Redis stays");
+            wait_until("it ends", TIMEOUT, || {
+                (!hive.running_hosts().contains(&host)).then_some(())
+            });
+            assert!(hive.stop(host, NodePart::Redis, TIMEOUT).expect("stop"), "its Redis stays");
             hive.remove(host).expect("remove");
         }
     }
 }
 
-impl Drop for Cluster {
+impl Drop for FakeCluster {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.dir);
     }
@@ -151,29 +155,29 @@ impl Drop for Cluster {
 
 #[test]
 fn pods_move_to_a_statefulset_under_load() {
-    let Some(hive) = Hive::with(3, |options| {
-        options.hive_args = ["--quorum", "2", "--drain-timeout", "1s"].map(String::from).into();
+    let Some(hive) = TestHive::with_options(3, |options| {
+        options.sidecar_args = ["--quorum", "2", "--drain-timeout", "1s"].map(String::from).into();
     }) else {
         return;
     };
-    let keys = fill(&hive, 1, "kept", 500, 2);
-    let crew = Crew::start(&hive, "meanwhile", &[1, 2, 3, 14, 15, 16], 6);
-    let mut cluster = Cluster::new(hive);
+    let keys = write_keys(&hive, 1, "kept", 500, 2);
+    let writers = WriterGroup::start(&hive, "meanwhile", &[1, 2, 3, 14, 15, 16], 6);
+    let mut cluster = FakeCluster::new(hive);
     let mut script = cluster.start_script();
     let status = loop {
-        cluster.serve();
+        cluster.serve_request();
         if let Some(status) = script.try_wait().expect("it can be asked") {
             break status;
         }
         std::thread::sleep(Duration::from_millis(10));
     };
     assert!(status.success(), "{status}");
-    assert_eq!((cluster.most, cluster.set.as_ref().map(Vec::len)), (3, Some(3)));
-    crew.wait_for(20);
-    let after = cluster.hive.settle();
-    let (acked, errors, pauses) = crew.stop();
+    assert_eq!((cluster.max_pods, cluster.stateful_set.as_ref().map(Vec::len)), (3, Some(3)));
+    writers.wait_for(20);
+    let after = cluster.hive.wait_until_stable();
+    let (acked, errors, pauses) = writers.stop();
     println!("{} writes, {errors} errors, worst pause {:?}", acked.len(), pauses.last());
-    assert!(pauses.last().is_none_or(|pause| *pause < LONGEST_PAUSE), "{pauses:?}");
-    assert_kept(&cluster.hive, after.leader, &[14, 15, 16], &keys);
-    assert_kept(&cluster.hive, after.leader, &[14, 15, 16], &acked);
+    assert!(pauses.last().is_none_or(|pause| *pause < MAX_WRITE_OUTAGE), "{pauses:?}");
+    assert_has_keys(&cluster.hive, after.leader, &[14, 15, 16], &keys);
+    assert_has_keys(&cluster.hive, after.leader, &[14, 15, 16], &acked);
 }

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
 use clap::Args as _;
-use hive_test_support::tools::{root, stdout, tool};
+use hive_test_support::tools::{find_tool, repo_root, run_for_stdout};
 use serde_json::{Value, json};
 
-use super::schemas::{VERSIONS, validate};
+use super::schemas::{KUBE_VERSIONS, validate};
 
 /// What one kustomization makes.
 #[derive(Clone)]
@@ -23,39 +23,41 @@ pub struct Rendered {
 }
 
 /// Leaves out the workloads that only end pods of an older version: Helm deletes these by itself.
-fn living(objects: Vec<Value>) -> Vec<Value> {
+fn without_zero_replicas(objects: Vec<Value>) -> Vec<Value> {
     objects.into_iter().filter(|object| object["spec"]["replicas"] != 0).collect()
 }
 
 /// Parses a stream of YAML documents as Kubernetes does: YAML 1.1, where `on` is no text. The loader in C
 /// reads the same and takes a third of the time. Several tests read the same text, for which Python starts once.
 pub fn parse_yaml(text: &str) -> Option<Vec<Value>> {
-    static PARSED: Mutex<BTreeMap<String, Vec<Value>>> = Mutex::new(BTreeMap::new());
-    if let Some(parsed) = PARSED.lock().expect("the other tests only read and insert").get(text) {
+    static YAML_CACHE: Mutex<BTreeMap<String, Vec<Value>>> = Mutex::new(BTreeMap::new());
+    if let Some(parsed) = YAML_CACHE.lock().expect("the other tests only read and insert").get(text)
+    {
         return Some(parsed.clone());
     }
-    const PARSE: &str = "import json, sys, yaml\n\
+    const YAML_TO_JSON_SCRIPT: &str = "import json, sys, yaml\n\
         loader = getattr(yaml, 'CSafeLoader', yaml.SafeLoader)\n\
         found = yaml.load_all(sys.stdin, loader)\n\
         json.dump([d for d in found if d is not None], sys.stdout)";
-    let python = tool("venv/bin/python")?;
-    let json = stdout(Command::new(python).args(["-c", PARSE]), text.as_bytes());
+    let python = find_tool("venv/bin/python")?;
+    let json =
+        run_for_stdout(Command::new(python).args(["-c", YAML_TO_JSON_SCRIPT]), text.as_bytes());
     let parsed: Vec<Value> = serde_json::from_str(&json).expect("JSON");
-    let mut all = PARSED.lock().expect("the other tests only read and insert");
+    let mut all = YAML_CACHE.lock().expect("the other tests only read and insert");
     all.insert(text.to_owned(), parsed.clone());
     Some(parsed)
 }
 
 /// The base and every overlay, or `None` where there is no kubectl.
-pub fn all() -> Option<&'static [Rendered]> {
+pub fn all_overlays() -> Option<&'static [Rendered]> {
     static ALL: OnceLock<Option<Vec<Rendered>>> = OnceLock::new();
-    let render_all = || folders().iter().map(|folder| render(folder)).collect();
+    let render_all = || overlay_dirs().iter().map(|folder| render_overlay(folder)).collect();
     ALL.get_or_init(render_all).as_deref()
 }
 
 /// What the kustomization in this folder makes.
-pub fn get(name: &str) -> Option<&'static Rendered> {
-    let all = all()?;
+pub fn overlay(name: &str) -> Option<&'static Rendered> {
+    let all = all_overlays()?;
     Some(all.iter().find(|rendered| rendered.name == name).unwrap_or_else(|| panic!("no {name}")))
 }
 
@@ -92,66 +94,67 @@ pub fn without_hash(name: &str) -> &str {
 
 /// What the ConfigMap of this name holds; the name may lack its hash.
 pub fn config_map<'a>(objects: &'a [Value], name: &str) -> &'a Value {
-    let is_it = |map: &&Value| {
+    let is_match = |map: &&Value| {
         let full = map["metadata"]["name"].as_str().unwrap_or_default();
         full == name || without_hash(full) == name
     };
-    let found = of_kind(objects, "ConfigMap").find(is_it);
+    let found = of_kind(objects, "ConfigMap").find(is_match);
     &found.unwrap_or_else(|| panic!("no ConfigMap {name}"))["data"]
 }
 
 fn kustomize(program: &str, folder: &Path) -> Option<String> {
-    Some(stdout(Command::new(tool(program)?).arg("kustomize").arg(folder), b""))
+    Some(run_for_stdout(Command::new(find_tool(program)?).arg("kustomize").arg(folder), b""))
 }
 
 /// What a kustomization makes that finds `deploy/kubernetes` in `kubernetes`, and these files beside it.
-pub fn custom(name: &str, kustomization: &str, files: &[(&str, &str)]) -> Option<String> {
+pub fn render_custom(name: &str, kustomization: &str, files: &[(&str, &str)]) -> Option<String> {
     let dir = std::env::temp_dir().join(format!("redis-hive-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a folder");
     // kustomize takes relative paths only.
-    std::os::unix::fs::symlink(base(), dir.join("kubernetes")).expect("a link");
+    std::os::unix::fs::symlink(kubernetes_dir(), dir.join("kubernetes")).expect("a link");
     for (file, text) in [("kustomization.yaml", kustomization)].iter().chain(files) {
         std::fs::write(dir.join(file), text).expect("a file");
     }
-    let made = kustomize("kubectl-1.34", &dir);
+    let manifests = kustomize("kubectl-1.34", &dir);
     std::fs::remove_dir_all(&dir).expect("it is there");
-    made
+    manifests
 }
 
 /// What an overlay makes with further components, each a name.
-pub fn with_components(overlay: &str, components: &[&str]) -> Option<Vec<Value>> {
-    let at = |name: &&str| format!("kubernetes/components/{name}");
+pub fn render_with_components(overlay: &str, components: &[&str]) -> Option<Vec<Value>> {
+    let component_path = |name: &&str| format!("kubernetes/components/{name}");
     let text = json!({
         "resources": [format!("kubernetes/{overlay}")],
-        "components": components.iter().map(at).collect::<Vec<_>>(),
+        "components": components.iter().map(component_path).collect::<Vec<_>>(),
     });
-    parse_yaml(&custom(&components.join("-"), &text.to_string(), &[])?).map(living)
+    parse_yaml(&render_custom(&components.join("-"), &text.to_string(), &[])?)
+        .map(without_zero_replicas)
 }
 
 /// An application with the component that adds a proxy.
-fn with_proxy(application: &Value) -> Option<String> {
+fn render_with_proxy(application: &Value) -> Option<String> {
     let text = json!({"resources": ["shop.yaml"], "components": ["kubernetes/components/proxy"]});
-    custom("proxy", &text.to_string(), &[("shop.yaml", &application.to_string())])
+    render_custom("proxy", &text.to_string(), &[("shop.yaml", &application.to_string())])
 }
 
-fn render(folder: &Path) -> Option<Rendered> {
+fn render_overlay(folder: &Path) -> Option<Rendered> {
     let text = kustomize("kubectl-1.34", folder)?;
-    let objects = living(parse_yaml(&text)?);
-    let name = folder.strip_prefix(base()).expect("below the base").display().to_string();
+    let objects = without_zero_replicas(parse_yaml(&text)?);
+    let name = folder.strip_prefix(kubernetes_dir()).expect("below the base").display().to_string();
     Some(Rendered { name, text, objects })
 }
 
-fn base() -> PathBuf {
-    root().join("deploy/kubernetes")
+fn kubernetes_dir() -> PathBuf {
+    repo_root().join("deploy/kubernetes")
 }
 
 /// Every folder that is applied: the base and what is below `overlays`.
-fn folders() -> Vec<PathBuf> {
-    let mut found = vec![base().join("base")];
-    let mut open = vec![base().join("overlays")];
-    while let Some(folder) = open.pop() {
+fn overlay_dirs() -> Vec<PathBuf> {
+    let mut found = vec![kubernetes_dir().join("base")];
+    let mut pending = vec![kubernetes_dir().join("overlays")];
+    while let Some(folder) = pending.pop() {
         let entries = std::fs::read_dir(&folder).expect("a folder");
-        open.extend(
+        pending.extend(
             entries.map(|entry| entry.expect("an entry").path()).filter(|path| path.is_dir()),
         );
         if folder.join("kustomization.yaml").exists() {
@@ -164,7 +167,7 @@ fn folders() -> Vec<PathBuf> {
 
 #[test]
 fn every_overlay_is_there() {
-    let Some(all) = all() else { return };
+    let Some(all) = all_overlays() else { return };
     let names: Vec<&str> = all.iter().map(|rendered| rendered.name.as_str()).collect();
     for name in [
         "base",
@@ -192,9 +195,11 @@ fn every_overlay_is_there() {
 
 #[test]
 fn an_older_kustomize_renders_the_same() {
-    let Some(all) = all() else { return };
+    let Some(all) = all_overlays() else { return };
     for rendered in all {
-        let Some(older) = kustomize("kubectl-1.33", &base().join(&rendered.name)) else { return };
+        let Some(older) = kustomize("kubectl-1.33", &kubernetes_dir().join(&rendered.name)) else {
+            return;
+        };
         assert_eq!(older, rendered.text, "{}", rendered.name);
     }
 }
@@ -202,7 +207,7 @@ fn an_older_kustomize_renders_the_same() {
 /// The witness of version 0.1.0 was a Deployment; beside the StatefulSet it would be a fourth node.
 #[test]
 fn no_second_witness_is_left() {
-    let Some(rendered) = get("overlays/two-and-witness") else { return };
+    let Some(rendered) = overlay("overlays/two-and-witness") else { return };
     let all = parse_yaml(&rendered.text).expect("it was parsed before");
     let old: Vec<&Value> = of_kind(&all, "Deployment").collect();
     let [old] = old.as_slice() else { panic!("{old:?}") };
@@ -234,12 +239,12 @@ fn an_application_gets_its_proxy_first() {
             },
         },
     });
-    let Some(text) = with_proxy(&application) else { return };
-    if let Some(output) = validate(VERSIONS[0], &text) {
+    let Some(text) = render_with_proxy(&application) else { return };
+    if let Some(output) = validate(KUBE_VERSIONS[0], &text) {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
-    let made = parse_yaml(&text).expect("YAML");
-    let [shop] = made.as_slice() else { panic!("{made:?}") };
+    let manifests = parse_yaml(&text).expect("YAML");
+    let [shop] = manifests.as_slice() else { panic!("{manifests:?}") };
     let names: Vec<&Value> = containers(shop).map(|container| &container["name"]).collect();
     assert_eq!(names, ["redis-hive-proxy", "migrate", "shop"]);
     let proxy = containers(shop).next().expect("the first one");
@@ -250,21 +255,21 @@ fn an_application_gets_its_proxy_first() {
         let name = variable["name"].as_str().expect("a name");
         assert!(known.iter().any(|known| *known == name), "{name} is no setting of the proxy");
     }
-    let Some(nodes) = get("overlays/application-proxies") else { return };
+    let Some(nodes) = overlay("overlays/application-proxies") else { return };
     let secret = |pod: &Value| {
         let volumes = pod["spec"]["template"]["spec"]["volumes"].as_array().expect("volumes");
-        let of_clients = |volume: &&Value| volume["secret"]["secretName"] == "redis-hive-client";
-        volumes.iter().find(of_clients).map(|volume| volume["secret"]["items"].clone())
+        let client_flags = |volume: &&Value| volume["secret"]["secretName"] == "redis-hive-client";
+        volumes.iter().find(client_flags).map(|volume| volume["secret"]["items"].clone())
     };
-    let of_nodes = secret(workloads(&nodes.objects).next().expect("nodes"));
-    assert!(of_nodes.is_some(), "the nodes know the secret");
-    assert_eq!(secret(shop), of_nodes);
+    let node_flags = secret(workloads(&nodes.objects).next().expect("nodes"));
+    assert!(node_flags.is_some(), "the nodes know the secret");
+    assert_eq!(secret(shop), node_flags);
 }
 
 /// The pods wait for a Secret that somebody made on purpose.
 #[test]
 fn no_secret_is_rendered() {
-    let Some(all) = all() else { return };
+    let Some(all) = all_overlays() else { return };
     for rendered in all {
         assert_eq!(of_kind(&rendered.objects, "Secret").count(), 0, "{}", rendered.name);
     }
@@ -273,10 +278,10 @@ fn no_secret_is_rendered() {
 /// The example names the keys that pods mount.
 #[test]
 fn the_example_secret_has_the_keys_that_are_mounted() {
-    let path = base().join("base/secret.example.yaml");
+    let path = kubernetes_dir().join("base/secret.example.yaml");
     let text = std::fs::read_to_string(path).expect("the example");
     let Some(example) = parse_yaml(&text) else { return };
-    let Some(rendered) = get("overlays/two-and-witness") else { return };
+    let Some(rendered) = overlay("overlays/two-and-witness") else { return };
     for workload in workloads(&rendered.objects) {
         let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().expect("volumes");
         for secret in volumes.iter().map(|volume| &volume["secret"]).filter(|s| s.is_object()) {

@@ -3,17 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hive_test_support::tools::{stdout, write_script};
+use hive_test_support::tools::{run_for_stdout, write_script};
 
-use super::markdown::{blocks, documents};
-use super::support::certs::{Authority, Files, contents};
-use super::support::servers::{Server, binary};
+use super::markdown::{code_blocks, documents};
+use super::support::certs::{CertFiles, CertificateAuthority, cert_file_contents};
+use super::support::servers::{RedisServer, binary};
 
-const OLD: &str = r#"the "old" \n one"#;
-const NEW: &str = r#"a \\ "new" $one 'too'"#;
+const OLD_SECRET: &str = r#"the "old" \n one"#;
+const NEW_SECRET: &str = r#"a \\ "new" $one 'too'"#;
 
 /// One pod, whose files are below this folder, and a Secret that arrives in it at once.
-const KUBECTL: &str = r#"#!/bin/sh
+const FAKE_KUBECTL: &str = r#"#!/bin/sh
 case $1 in
 get) echo pod/one ;;
 exec)
@@ -34,32 +34,32 @@ patch) sh "$5" ;;
 apply) rm pod-secrets/* ;;
 esac
 "#;
-const REDIS_CLI: &str = "#!/bin/sh\nexec /usr/bin/redis-cli -h \"$SERVER\" \"$@\"\n";
-const OPENSSL: &str = "#!/bin/sh\ncat next\n";
+const REDIS_CLI_WRAPPER: &str = "#!/bin/sh\nexec /usr/bin/redis-cli -h \"$SERVER\" \"$@\"\n";
+const FAKE_OPENSSL: &str = "#!/bin/sh\ncat next\n";
 
 /// Somebody's folder, with the programs that the document calls.
-struct Desk {
+struct OperatorShell {
     dir: PathBuf,
 }
 
-impl Desk {
-    fn new(name: &str) -> Desk {
+impl OperatorShell {
+    fn new(name: &str) -> OperatorShell {
         let process = std::process::id();
         let dir = std::env::temp_dir().join(format!("redis-hive-rotation-{process}-{name}"));
         std::fs::create_dir_all(dir.join("bin")).expect("a folder");
-        let desk = Desk { dir };
+        let shell = OperatorShell { dir };
         for (program, text) in
-            [("kubectl", KUBECTL), ("redis-cli", REDIS_CLI), ("openssl", OPENSSL)]
+            [("kubectl", FAKE_KUBECTL), ("redis-cli", REDIS_CLI_WRAPPER), ("openssl", FAKE_OPENSSL)]
         {
-            write_script(&desk.dir.join("bin").join(program), text);
+            write_script(&shell.dir.join("bin").join(program), text);
         }
         for file in ["redis-password", "hive-secret"] {
-            desk.write(file, &format!("{OLD}\n"));
-            desk.write(&format!("pod-secrets/{file}"), &format!("{OLD}\n"));
+            shell.write(file, &format!("{OLD_SECRET}\n"));
+            shell.write(&format!("pod-secrets/{file}"), &format!("{OLD_SECRET}\n"));
         }
-        desk.write("pod-secrets/view-secret", OLD);
-        desk.write("next", &format!("{NEW}\n"));
-        desk
+        shell.write("pod-secrets/view-secret", OLD_SECRET);
+        shell.write("next", &format!("{NEW_SECRET}\n"));
+        shell
     }
 
     fn write(&self, file: &str, text: &str) {
@@ -73,52 +73,52 @@ impl Desk {
         let path = format!("{}:/usr/bin:/bin", self.dir.join("bin").display());
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-s"]).current_dir(&self.dir);
-        stdout(bash.env("PATH", path).env("SERVER", server), script.as_bytes())
+        run_for_stdout(bash.env("PATH", path).env("SERVER", server), script.as_bytes())
     }
 
     /// A key of the Secret, as the pod has it.
-    fn mounted(&self, key: &str) -> String {
+    fn mounted_secret(&self, key: &str) -> String {
         let path = self.dir.join("pod-secrets").join(key);
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{key}: {error}"))
     }
 
     /// A server in the pod, which asks for the old password.
-    fn server(&self, tls: bool) -> Option<Server> {
+    fn start_server(&self, tls: bool) -> Option<RedisServer> {
         let redis = binary("redis-system")?;
         let server = if tls {
-            let authority = Authority::new("the CA of this pod");
+            let authority = CertificateAuthority::new("the CA of this pod");
             let identity = authority.identity(&[]);
-            for (file, text) in contents(&authority.pem, &identity) {
+            for (file, text) in cert_file_contents(&authority.pem, &identity) {
                 let mounted =
                     [("ca.pem", "ca.crt"), ("cert.pem", "tls.crt"), ("key.pem", "tls.key")];
                 let name = mounted.iter().find(|(from, _)| *from == file).expect("one of them").1;
                 self.write(&format!("pod-tls/{file}"), text);
                 self.write(&format!("pod-tls/{name}"), text);
             }
-            let files = Files::inside(&self.dir.join("pod-tls"));
-            Server::with_tls(&redis, &files.redis_flags(6379))
+            let files = CertFiles::in_dir(&self.dir.join("pod-tls"));
+            RedisServer::with_tls(&redis, &files.redis_flags(6379))
         } else {
-            Server::master(&redis)
+            RedisServer::master(&redis)
         };
-        server.ask(&["ACL", "SETUSER", "hive", "on", &format!(">{OLD}")]);
-        server.ask(&["CONFIG", "SET", "requirepass", OLD]);
+        server.query(&["ACL", "SETUSER", "hive", "on", &format!(">{OLD_SECRET}")]);
+        server.query(&["CONFIG", "SET", "requirepass", OLD_SECRET]);
         Some(server)
     }
 }
 
-impl Drop for Desk {
+impl Drop for OperatorShell {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
 /// The commands below this heading, each block by itself.
-fn section(heading: &str) -> Vec<String> {
+fn section_commands(heading: &str) -> Vec<String> {
     let document = documents().into_iter().find(|it| it.path == Path::new("docs/security.md"));
     let text = document.expect("the document").text;
     let rest = text.split_once(heading).expect("the heading is there").1;
-    let own = rest.split("\n### ").next().expect("a first part");
-    blocks(own).into_iter().map(|block| block.text).collect()
+    let section_text = rest.split("\n### ").next().expect("a first part");
+    code_blocks(section_text).into_iter().map(|block| block.text).collect()
 }
 
 /// The commands of somebody whose redis-hive logs in as the user `hive`: each `change` is for that user too.
@@ -134,33 +134,33 @@ fn with_own_user(script: &str) -> String {
 }
 
 #[test]
-fn the_password_is_changed_as_the_document_tells() {
-    let mut commands = section("### A new password\n");
+fn the_password_is_rotated_as_documented() {
+    let mut commands = section_commands("### A new password\n");
     let at = commands.iter().position(|block| block.contains("tls=")).expect("a block about TLS");
     let about_tls = commands.remove(at);
     for tls in [false, true] {
-        let desk = Desk::new(if tls { "tls" } else { "plain" });
-        let Some(server) = desk.server(tls) else { return };
+        let shell = OperatorShell::new(if tls { "tls" } else { "plain" });
+        let Some(server) = shell.start_server(tls) else { return };
         let first = if tls { about_tls.as_str() } else { "" };
         let script = with_own_user(&[first, &commands.concat()].concat());
-        let told = desk.run(&script, &server.addr.ip.to_string());
-        assert_eq!(told.trim(), "OK\nOK\nOK\nOK", "TLS {tls}");
+        let printed = shell.run(&script, &server.addr.ip.to_string());
+        assert_eq!(printed.trim(), "OK\nOK\nOK\nOK", "TLS {tls}");
         for user in ["default", "hive"] {
-            let login = |password| server.try_ask(&["AUTH", user, password]);
-            assert!(login(NEW).is_ok(), "TLS {tls}, {user}: the new one is taken");
-            assert!(login(OLD).is_err(), "TLS {tls}, {user}: the old one is not");
+            let login = |password| server.try_query(&["AUTH", user, password]);
+            assert!(login(NEW_SECRET).is_ok(), "TLS {tls}, {user}: the new one is taken");
+            assert!(login(OLD_SECRET).is_err(), "TLS {tls}, {user}: the old one is not");
         }
         // Applications take every byte of it.
-        assert_eq!(desk.mounted("redis-password"), NEW, "TLS {tls}");
-        assert!(desk.mounted("exporter-passwords.json").contains(NEW), "TLS {tls}");
-        assert_eq!(desk.mounted("view-secret"), OLD, "other keys stay");
+        assert_eq!(shell.mounted_secret("redis-password"), NEW_SECRET, "TLS {tls}");
+        assert!(shell.mounted_secret("exporter-passwords.json").contains(NEW_SECRET), "TLS {tls}");
+        assert_eq!(shell.mounted_secret("view-secret"), OLD_SECRET, "other keys stay");
     }
 }
 
 #[test]
-fn the_secret_of_the_nodes_is_changed_as_the_document_tells() {
-    let desk = Desk::new("nodes");
-    desk.run(&section("### A new secret of the nodes\n").concat(), "");
-    assert_eq!(desk.mounted("hive-secret"), NEW);
-    assert_eq!(desk.mounted("view-secret"), OLD, "other keys stay");
+fn the_secret_of_the_nodes_is_rotated_as_documented() {
+    let shell = OperatorShell::new("nodes");
+    shell.run(&section_commands("### A new secret of the nodes\n").concat(), "");
+    assert_eq!(shell.mounted_secret("hive-secret"), NEW_SECRET);
+    assert_eq!(shell.mounted_secret("view-secret"), OLD_SECRET, "other keys stay");
 }

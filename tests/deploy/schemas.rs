@@ -3,32 +3,33 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{root, run, tool};
+use hive_test_support::tools::{find_tool, repo_root, run_command};
 
-use super::markdown::blocks;
+use super::markdown::code_blocks;
 use super::render;
 
 /// The first with native sidecars, one of the middle, the newest there is a schema of.
-pub const VERSIONS: [&str; 3] = ["1.29", "1.33", "1.37"];
+pub const KUBE_VERSIONS: [&str; 3] = ["1.29", "1.33", "1.37"];
 /// For clusters before native sidecars.
-pub const OLD_VERSIONS: [&str; 2] = ["1.25", "1.28"];
+pub const OLD_KUBE_VERSIONS: [&str; 2] = ["1.25", "1.28"];
 
 /// Holds manifests against the schemas of one version.
 pub fn validate(version: &str, manifests: &str) -> Option<Output> {
-    let program = tool("kubernetes-validate")?;
+    let program = find_tool("kubernetes-validate")?;
     let file = std::env::temp_dir().join(format!(
         "redis-hive-{}-{:?}.yaml",
         std::process::id(),
         std::thread::current().id()
     ));
     std::fs::write(&file, manifests).expect("a file");
-    let output = run(Command::new(program).args(["--strict", "-k", version]).arg(&file), b"");
+    let output =
+        run_command(Command::new(program).args(["--strict", "-k", version]).arg(&file), b"");
     std::fs::remove_file(file).expect("it is there");
     Some(output)
 }
 
 /// The objects of all these texts, each once: most are the same in many, and looking at one takes long.
-pub fn distinct<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
+pub fn distinct_documents<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     let documents: BTreeSet<&str> =
         texts.into_iter().flat_map(|text| text.trim_end().split("\n---\n")).collect();
     documents.into_iter().collect::<Vec<_>>().join("\n---\n")
@@ -36,9 +37,9 @@ pub fn distinct<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
 
 #[test]
 fn everything_fits_three_versions_of_kubernetes() {
-    let Some(all) = render::all() else { return };
-    let manifests = distinct(all.iter().map(|rendered| rendered.text.as_str()));
-    for version in VERSIONS {
+    let Some(all) = render::all_overlays() else { return };
+    let manifests = distinct_documents(all.iter().map(|rendered| rendered.text.as_str()));
+    for version in KUBE_VERSIONS {
         let Some(output) = validate(version, &manifests) else { return };
         assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&output.stderr));
     }
@@ -46,24 +47,26 @@ fn everything_fits_three_versions_of_kubernetes() {
 
 #[test]
 fn the_overlay_for_old_clusters_fits_old_versions() {
-    let Some(rendered) = render::get("overlays/old-clusters") else { return };
-    for version in OLD_VERSIONS {
+    let Some(rendered) = render::overlay("overlays/old-clusters") else { return };
+    for version in OLD_KUBE_VERSIONS {
         let Some(output) = validate(version, &rendered.text) else { return };
         assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&output.stderr));
     }
-    let Some(native) = render::get("base") else { return };
+    let Some(native) = render::overlay("base") else { return };
     let Some(output) = validate("1.25", &native.text) else { return };
     assert!(!output.status.success(), "a native sidecar fits 1.25");
 }
 
 #[test]
 fn an_unknown_field_and_a_wrong_type_are_refused() {
-    let Some(base) = render::get("base") else { return };
+    let Some(base) = render::overlay("base") else { return };
     let faults =
         [("enableServiceLinks:", "enableServiceLink:"), ("replicas: 3", "replicas: three")];
     for (right, wrong) in faults {
         assert!(base.text.contains(right), "{right}");
-        let Some(output) = validate(VERSIONS[2], &base.text.replace(right, wrong)) else { return };
+        let Some(output) = validate(KUBE_VERSIONS[2], &base.text.replace(right, wrong)) else {
+            return;
+        };
         assert!(!output.status.success(), "{wrong} passes");
     }
 }
@@ -71,13 +74,13 @@ fn an_unknown_field_and_a_wrong_type_are_refused() {
 /// The policy for service meshes, which the README adds to that of the hive.
 #[test]
 fn the_documented_policy_fits_and_selects_the_hive() {
-    let readme = std::fs::read_to_string(root().join("deploy/kubernetes/README.md"));
+    let readme = std::fs::read_to_string(repo_root().join("deploy/kubernetes/README.md"));
     let readme = readme.expect("the README");
-    let block = blocks(&readme).into_iter().find(|it| it.text.contains("kind: NetworkPolicy"));
+    let block = code_blocks(&readme).into_iter().find(|it| it.text.contains("kind: NetworkPolicy"));
     let text = block.expect("a policy").text;
-    let Some(output) = validate(VERSIONS[0], &text) else { return };
+    let Some(output) = validate(KUBE_VERSIONS[0], &text) else { return };
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-    let Some(base) = render::get("base") else { return };
+    let Some(base) = render::overlay("base") else { return };
     let policy = render::parse_yaml(&text).expect("a parser").remove(0);
     let own = render::of_kind(&base.objects, "NetworkPolicy").next().expect("a policy");
     assert_eq!(policy["spec"]["podSelector"], own["spec"]["podSelector"]);

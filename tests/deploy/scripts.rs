@@ -3,50 +3,50 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{root, run, tool};
+use hive_test_support::tools::{find_tool, repo_root, run_command};
 
 use super::render;
 
 /// Functions that are called by a name put together are no dead code.
-const EXCLUDED: &str = "--exclude=SC2317,SC2329";
+const SHELLCHECK_EXCLUDES: &str = "--exclude=SC2317,SC2329";
 
 /// Every file of the project.
-pub fn files() -> Vec<PathBuf> {
-    let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output();
+pub fn tracked_files() -> Vec<PathBuf> {
+    let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(repo_root()).output();
     let listed = listed.expect("git lists the files").stdout;
     let names = String::from_utf8(listed).expect("names are text");
-    names.split_terminator('\0').map(|name| root().join(name)).collect()
+    names.split_terminator('\0').map(|name| repo_root().join(name)).collect()
 }
 
 /// Those that start with `#!` and name a shell.
-fn scripts() -> Vec<PathBuf> {
+fn shell_scripts() -> Vec<PathBuf> {
     let is_shell = |path: &PathBuf| {
         let text = std::fs::read(path).unwrap_or_default();
         let first = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
         first.starts_with(b"#!") && first.ends_with(b"sh")
     };
-    files().into_iter().filter(is_shell).collect()
+    tracked_files().into_iter().filter(is_shell).collect()
 }
 
 fn shellcheck(program: &PathBuf, script: &[u8]) -> Output {
-    run(Command::new(program).args([EXCLUDED, "-"]), script)
+    run_command(Command::new(program).args([SHELLCHECK_EXCLUDES, "-"]), script)
 }
 
 #[test]
 fn all_scripts_pass_shellcheck() {
-    let Some(program) = tool("shellcheck") else { return };
-    let scripts = scripts();
+    let Some(program) = find_tool("shellcheck") else { return };
+    let scripts = shell_scripts();
     assert!(
-        scripts.contains(&root().join("deploy/local/install")),
+        scripts.contains(&repo_root().join("deploy/local/install")),
         "scripts are found: {scripts:?}"
     );
-    let output = run(Command::new(program).arg(EXCLUDED).args(scripts), b"");
+    let output = run_command(Command::new(program).arg(SHELLCHECK_EXCLUDES).args(scripts), b"");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
 #[test]
 fn shellcheck_sees_a_fault() {
-    let Some(program) = tool("shellcheck") else { return };
+    let Some(program) = find_tool("shellcheck") else { return };
     let output = shellcheck(&program, b"#!/bin/sh\nrm -rf $1/*\n");
     assert!(!output.status.success(), "an unquoted variable passes");
 }
@@ -54,11 +54,11 @@ fn shellcheck_sees_a_fault() {
 /// What stands in the ConfigMaps is what was checked as files.
 #[test]
 fn rendered_scripts_are_files_of_the_project() {
-    let Some(program) = tool("shellcheck") else { return };
-    let Some(all) = render::all() else { return };
+    let Some(program) = find_tool("shellcheck") else { return };
+    let Some(all) = render::all_overlays() else { return };
     let files: Vec<String> =
-        scripts().into_iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
-    let mut seen = 0;
+        shell_scripts().into_iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
+    let mut checked_count = 0;
     for rendered in all {
         let maps = render::of_kind(&rendered.objects, "ConfigMap");
         let entries = maps.filter_map(|map| map["data"].as_object()).flatten();
@@ -67,33 +67,33 @@ fn rendered_scripts_are_files_of_the_project() {
             assert!(files.iter().any(|file| file == script), "{}: {name}", rendered.name);
             let output = shellcheck(&program, script.as_bytes());
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
-            seen += 1;
+            checked_count += 1;
         }
     }
-    assert!(seen > all.len(), "every overlay has a script, one has two: {seen}");
+    assert!(checked_count > all.len(), "every overlay has a script, one has two: {checked_count}");
 }
 
 #[test]
 fn all_dockerfiles_pass_the_checks_of_trivy() {
-    let Some(program) = tool("trivy") else { return };
+    let Some(program) = find_tool("trivy") else { return };
     let is_dockerfile = |path: &PathBuf| {
         path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("Dockerfile"))
     };
-    let found: Vec<PathBuf> = files().into_iter().filter(is_dockerfile).collect();
+    let found: Vec<PathBuf> = tracked_files().into_iter().filter(is_dockerfile).collect();
     assert!(!found.is_empty(), "Dockerfiles are found");
     for path in found {
-        let output = check(&program, &path);
+        let output = run_trivy(&program, &path);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
-    let faulty = root().join("target/tmp/Dockerfile.faulty");
+    let faulty = repo_root().join("target/tmp/Dockerfile.faulty");
     std::fs::write(&faulty, "FROM debian\nUSER 1\n").expect("a file");
-    assert!(!check(&program, &faulty).status.success(), "a missing tag passes");
+    assert!(!run_trivy(&program, &faulty).status.success(), "a missing tag passes");
 }
 
 /// Uses the checks that the program contains, and asks nobody for newer ones.
-fn check(trivy: &Path, dockerfile: &Path) -> Output {
+fn run_trivy(trivy: &Path, dockerfile: &Path) -> Output {
     let mut command = Command::new(trivy);
     command.args(["config", "--quiet", "--exit-code=1", "--severity=MEDIUM,HIGH,CRITICAL"]);
     command.args(["--skip-check-update", "--skip-version-check", "--disable-telemetry"]);
-    run(command.arg(dockerfile), b"")
+    run_command(command.arg(dockerfile), b"")
 }

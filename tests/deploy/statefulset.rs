@@ -2,10 +2,10 @@
 
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{root, run, write_script};
+use hive_test_support::tools::{repo_root, run_command, write_script};
 
 /// Keeps replicas in files and writes down its arguments. `sleep` is the time in which others act.
-const KUBECTL: &str = r#"#!/bin/sh
+const FAKE_KUBECTL: &str = r#"#!/bin/sh
 echo "$*" >>asked
 case "$*" in
     "get deployment/hive"*release-name*) echo shop ;;
@@ -17,37 +17,43 @@ esac
 "#;
 
 /// Runs the script for a Deployment of three pods; what it asked for, and how it ended.
-fn moved(name: &str, meanwhile: &str) -> (String, Output) {
+fn run_migration(name: &str, concurrent_action: &str) -> (String, Output) {
     let dir = std::env::temp_dir().join(format!("redis-hive-set-{}-{name}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a folder");
-    for (program, text) in [("kubectl", KUBECTL), ("sleep", &format!("#!/bin/sh\n{meanwhile}\n"))] {
+    for (program, text) in
+        [("kubectl", FAKE_KUBECTL), ("sleep", &format!("#!/bin/sh\n{concurrent_action}\n"))]
+    {
         write_script(&dir.join(program), text);
     }
     std::fs::write(dir.join("deployment"), "3\n").expect("a file");
     let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default());
-    let mut script = Command::new(root().join("deploy/kubernetes/to-statefulset"));
+    let mut script = Command::new(repo_root().join("deploy/kubernetes/to-statefulset"));
     script.arg("hive").current_dir(&dir).env("PATH", path);
-    let output = run(&mut script, b"kind: StatefulSet\nspec:\n  replicas: 3\n");
-    let asked = std::fs::read_to_string(dir.join("asked")).expect("it asked");
+    let output = run_command(&mut script, b"kind: StatefulSet\nspec:\n  replicas: 3\n");
+    let kubectl_calls = std::fs::read_to_string(dir.join("asked")).expect("it asked");
     std::fs::remove_dir_all(dir).expect("it is there");
-    (asked, output)
+    (kubectl_calls, output)
 }
 
 /// Before it deletes an object, Helm reads this annotation.
 #[test]
 fn helm_rollback_keeps_the_statefulset() {
-    let (asked, output) = moved("helm", ":");
+    let (kubectl_calls, output) = run_migration("helm", ":");
     assert!(output.status.success(), "{output:?}");
-    let kept = |line: &str| line.starts_with("annotate") && line.contains("resource-policy=keep");
-    assert!(asked.lines().any(kept), "{asked}");
-    assert!(asked.contains("scale statefulset/hive --replicas 3"), "{asked}");
+    let is_keep_annotation =
+        |line: &str| line.starts_with("annotate") && line.contains("resource-policy=keep");
+    assert!(kubectl_calls.lines().any(is_keep_annotation), "{kubectl_calls}");
+    assert!(kubectl_calls.contains("scale statefulset/hive --replicas 3"), "{kubectl_calls}");
 }
 
 /// Four nodes, of which two are no majority.
 #[test]
 fn no_pod_is_added_while_argo_cd_restores_the_deployment() {
-    let (asked, output) = moved("argo", "echo 3 >deployment");
-    assert!(!output.status.success() && !asked.contains("scale statefulset"), "{asked}");
+    let (kubectl_calls, output) = run_migration("argo", "echo 3 >deployment");
+    assert!(
+        !output.status.success() && !kubectl_calls.contains("scale statefulset"),
+        "{kubectl_calls}"
+    );
     let reason = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(reason.contains("automatic sync"), "{reason}");
 }

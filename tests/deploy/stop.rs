@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use hive_test_support::tools::{root, write_script};
+use hive_test_support::tools::{repo_root, write_script};
 
-use super::markdown::{blocks, documents};
+use super::markdown::{code_blocks, documents};
 use super::ports::free_ports;
 use super::support::servers::eventually;
 
 /// Ended when dropped.
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // It may have ended by itself.
         let _ = self.0.kill();
@@ -22,9 +22,9 @@ impl Drop for Running {
     }
 }
 
-impl Running {
-    fn start(command: &mut Command) -> Running {
-        Running(
+impl ChildGuard {
+    fn start(command: &mut Command) -> ChildGuard {
+        ChildGuard(
             command
                 .stdin(Stdio::null())
                 .spawn()
@@ -32,7 +32,7 @@ impl Running {
         )
     }
 
-    fn ended(&mut self) -> bool {
+    fn has_exited(&mut self) -> bool {
         self.0.try_wait().expect("it can be asked").is_some()
     }
 
@@ -42,8 +42,8 @@ impl Running {
     }
 }
 
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    eventually(what, || done().then_some(()));
+fn until(description: &str, mut done: impl FnMut() -> bool) {
+    eventually(description, || done().then_some(()));
 }
 
 fn port_of(listener: &TcpListener) -> u16 {
@@ -53,71 +53,72 @@ fn port_of(listener: &TcpListener) -> u16 {
 /// Both tables are read: one port listens on IPv4, one on IPv6 where there is one.
 #[test]
 fn the_pre_stop_waits_until_no_port_of_the_hive_listens() {
-    let script = root().join("deploy/kubernetes/components/old-clusters/wait-for-hive.sh");
+    let script = repo_root().join("deploy/kubernetes/components/old-clusters/wait-for-hive.sh");
     let peer = TcpListener::bind("127.0.0.1:0").expect("a port");
     let http =
         TcpListener::bind("[::1]:0").or_else(|_| TcpListener::bind("127.0.0.1:0")).expect("a port");
     let ports = format!("{} {}", port_of(&peer), port_of(&http));
-    let mut waiting = Running::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", ports));
+    let mut waiting =
+        ChildGuard::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", ports));
     let round = Duration::from_millis(500);
     for listener in [peer, http] {
-        let looked_until = Instant::now() + round;
-        while Instant::now() < looked_until {
-            assert!(!waiting.ended(), "port {} listens", port_of(&listener));
+        let check_deadline = Instant::now() + round;
+        while Instant::now() < check_deadline {
+            assert!(!waiting.has_exited(), "port {} listens", port_of(&listener));
             std::thread::sleep(Duration::from_millis(20));
         }
         drop(listener);
     }
-    until("it returns", || waiting.ended());
+    until("it returns", || waiting.has_exited());
 }
 
 #[test]
 fn the_pre_stop_returns_at_once_where_no_hive_is() {
-    let script = root().join("deploy/kubernetes/components/old-clusters/wait-for-hive.sh");
+    let script = repo_root().join("deploy/kubernetes/components/old-clusters/wait-for-hive.sh");
     let [free] = free_ports::<1>();
     let mut waiting =
-        Running::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", free.to_string()));
-    until("it returns", || waiting.ended());
+        ChildGuard::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", free.to_string()));
+    until("it returns", || waiting.has_exited());
 }
 
 /// With `-x` a shell does this before each command.
-const SLOW: &str = "$(sleep 0.1)";
+const SLOW_PS4: &str = "$(sleep 0.1)";
 
 /// A node of one container with two programs that write down what happens to them, and end with their folder.
-struct Node {
+struct FakeNode {
     dir: PathBuf,
-    running: Running,
+    process: ChildGuard,
 }
 
-impl Node {
-    fn start(name: &str) -> Node {
-        Node::start_with(name, ":", &[])
+impl FakeNode {
+    fn start(name: &str) -> FakeNode {
+        FakeNode::start_with(name, ":", &[])
     }
 
     /// `begins`: what the hive does first. `options`: those of the shell.
-    fn start_with(name: &str, begins: &str, options: &[&str]) -> Node {
+    fn start_with(name: &str, on_start: &str, options: &[&str]) -> FakeNode {
         let dir = std::env::temp_dir().join(format!("redis-hive-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a folder");
-        let program = |name: &str, begins: &str, end: &str| {
+        let program = |name: &str, on_start: &str, end: &str| {
             let script = format!(
                 "#!/bin/sh\ntrap 'echo {name} told >>events; {end}; echo {name} ends >>events; exit 7' TERM\n\
-                 echo {name} $$ >>events\n{begins}\nwhile [ -e events ]; do sleep 0.05; done\n"
+                 echo {name} $$ >>events\n{on_start}\nwhile [ -e events ]; do sleep 0.05; done\n"
             );
             write_script(&dir.join(name), &script);
         };
         program("redis", ":", ":");
         // It lives on for longer than the script looks away.
-        program("hive", begins, "sleep 1.5");
-        let running = Running::start(
+        program("hive", on_start, "sleep 1.5");
+        let process = ChildGuard::start(
             Command::new("sh")
                 .args(options)
-                .arg(root().join("deploy/compose/start-node.sh"))
+                .arg(repo_root().join("deploy/compose/start-node.sh"))
                 .current_dir(&dir)
-                .env("PS4", SLOW)
+                .env("PS4", SLOW_PS4)
                 .env("START_REDIS", dir.join("redis"))
                 .env("HIVE", dir.join("hive")),
         );
-        let node = Node { dir, running };
+        let node = FakeNode { dir, process };
         until("both run", || node.pid("redis").is_some() && node.pid("hive").is_some());
         node
     }
@@ -130,25 +131,26 @@ impl Node {
     /// Its first line is its name and number.
     fn pid(&self, name: &str) -> Option<String> {
         let events = self.events();
-        let mut own = events.iter().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        own.find(|word| word.parse::<u32>().is_ok()).map(str::to_owned)
+        let mut own_events =
+            events.iter().filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        own_events.find(|token| token.parse::<u32>().is_ok()).map(str::to_owned)
     }
 
-    fn told_and_ended(&self) -> Vec<String> {
-        let numbers = |line: &String| line.chars().any(|c| c.is_ascii_digit());
-        self.events().into_iter().filter(|line| !numbers(line)).collect()
+    fn shutdown_events(&self) -> Vec<String> {
+        let has_digits = |line: &String| line.chars().any(|c| c.is_ascii_digit());
+        self.events().into_iter().filter(|line| !has_digits(line)).collect()
     }
 
     /// The hive stops first, and the node ends with the exit code of the hive.
-    fn ends_in_order(&mut self) {
-        until("it ends", || self.running.ended());
-        assert_eq!(self.told_and_ended(), ["hive told", "hive ends", "redis told", "redis ends"]);
-        let code = self.running.0.wait().expect("it ended").code();
+    fn assert_stops_in_order(&mut self) {
+        until("it ends", || self.process.has_exited());
+        assert_eq!(self.shutdown_events(), ["hive told", "hive ends", "redis told", "redis ends"]);
+        let code = self.process.0.wait().expect("it ended").code();
         assert_eq!(code, Some(7), "the exit code of the hive");
     }
 }
 
-impl Drop for Node {
+impl Drop for FakeNode {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.dir).expect("it is there");
     }
@@ -160,7 +162,8 @@ impl Drop for Node {
 fn systemd_gives_a_node_as_much_time_as_kubernetes() {
     let page = documents().into_iter().find(|it| it.path.ends_with("without-kubernetes.md"));
     let page = page.expect("the page").text;
-    let unit = blocks(&page).into_iter().find(|block| block.info == "ini").expect("a unit").text;
+    let unit =
+        code_blocks(&page).into_iter().find(|block| block.info == "ini").expect("a unit").text;
     for line in ["TimeoutStopSec=600", "Restart=always", "PartOf=redis-server.service"] {
         assert!(unit.lines().any(|it| it.trim() == line), "no {line} in {unit}");
     }
@@ -170,23 +173,23 @@ fn systemd_gives_a_node_as_much_time_as_kubernetes() {
 
 #[test]
 fn a_node_in_one_container_stops_its_hive_first() {
-    let mut node = Node::start("told");
-    node.running.terminate();
-    node.ends_in_order();
+    let mut node = FakeNode::start("told");
+    node.process.terminate();
+    node.assert_stops_in_order();
 }
 
 #[test]
 fn a_node_in_one_container_can_be_stopped_while_it_starts() {
-    Node::start_with("starts", "kill -TERM $PPID", &["-x"]).ends_in_order();
+    FakeNode::start_with("starts", "kill -TERM $PPID", &["-x"]).assert_stops_in_order();
 }
 
 #[test]
 fn a_node_in_one_container_ends_with_either_program() {
     for (dies, other) in [("redis", "hive"), ("hive", "redis")] {
-        let mut node = Node::start(&format!("{dies}-dies"));
+        let mut node = FakeNode::start(&format!("{dies}-dies"));
         let pid = node.pid(dies).expect("it runs");
         assert!(Command::new("kill").args(["-KILL", &pid]).status().expect("kill runs").success());
-        until("it ends", || node.running.ended());
-        assert_eq!(node.told_and_ended(), [format!("{other} told"), format!("{other} ends")]);
+        until("it ends", || node.process.has_exited());
+        assert_eq!(node.shutdown_events(), [format!("{other} told"), format!("{other} ends")]);
     }
 }

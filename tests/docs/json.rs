@@ -3,19 +3,21 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use hive_http::clients::{Client, Clients, User};
-use hive_status::problem::{Code, Problem, by_cause};
-use hive_status::{CopyWait, Diagnosis, FirstBackup, MembersStatus, StandbyStatus, SyncStatus};
+use hive_http::clients::{ClientList, ClientListEntry, UserClientCount};
+use hive_status::problem::{Code, Problem, sort_by_cause};
+use hive_status::{
+    Diagnosis, MembersStatus, RestoreFromStatus, StandbyStatus, SyncReplicasStatus, SyncWait,
+};
 use serde_json::Value;
 
-use crate::markdown::root;
+use crate::markdown::project_root;
 
-fn document() -> String {
-    std::fs::read_to_string(root().join("docs/json.md")).expect("the document")
+fn json_document() -> String {
+    std::fs::read_to_string(project_root().join("docs/json.md")).expect("the document")
 }
 
 /// The names in the first column of the table under this heading.
-fn listed(document: &str, heading: &str) -> BTreeSet<String> {
+fn listed_names(document: &str, heading: &str) -> BTreeSet<String> {
     let (_, rest) = document.split_once(heading).unwrap_or_else(|| panic!("no {heading}"));
     let section = rest.split("\n##").next().unwrap_or_default();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
@@ -24,24 +26,24 @@ fn listed(document: &str, heading: &str) -> BTreeSet<String> {
 }
 
 /// Every field, as `peers[].redis.up`.
-fn paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
+fn collect_field_paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
             for (name, inner) in fields {
                 let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
                 found.insert(path.clone());
-                paths(inner, &path, found);
+                collect_field_paths(inner, &path, found);
             }
         }
         Value::Array(items) => {
-            items.iter().for_each(|item| paths(item, &format!("{path}[]"), found));
+            items.iter().for_each(|item| collect_field_paths(item, &format!("{path}[]"), found));
         }
         _ => {}
     }
 }
 
 /// Those of the journal have a document of their own, and the Redis of a peer is like the local one.
-fn told_elsewhere(path: &str) -> bool {
+fn is_documented_elsewhere(path: &str) -> bool {
     path.starts_with("transitions[].") || path.starts_with("peers[].redis.")
 }
 
@@ -50,56 +52,58 @@ fn every_field_of_a_status_is_listed_and_no_other() {
     let example = include_str!("../support/status.json");
     let mut status: hive_status::Status = serde_json::from_str(example).expect("a status");
     let problem = Problem::new(Code::NoLeader, &[]);
-    status.diagnosis = by_cause(vec![problem]).iter().map(Diagnosis::from).collect();
+    status.diagnosis = sort_by_cause(vec![problem]).iter().map(Diagnosis::from).collect();
     let name = "redis-0".to_owned();
     status.members = Some(MembersStatus { name, listed: vec![], counted: 1, in_force: true });
-    let last_wait = Some(CopyWait::default());
-    status.sync = Some(SyncStatus { last_wait, ..SyncStatus::default() });
-    status.restore_from = Some(FirstBackup::default());
+    let last_wait = Some(SyncWait::default());
+    status.sync = Some(SyncReplicasStatus { last_wait, ..SyncReplicasStatus::default() });
+    status.restore_from = Some(RestoreFromStatus::default());
     status.standby = Some(StandbyStatus::default());
     let mut found = BTreeSet::new();
-    paths(&serde_json::to_value(status).expect("JSON"), "", &mut found);
-    found.retain(|path| !told_elsewhere(path));
-    assert_eq!(listed(&document(), "## `redis-hive status --json`"), found);
+    collect_field_paths(&serde_json::to_value(status).expect("JSON"), "", &mut found);
+    found.retain(|path| !is_documented_elsewhere(path));
+    assert_eq!(listed_names(&json_document(), "## `redis-hive status --json`"), found);
 }
 
 #[test]
-fn every_word_of_a_trouble_is_listed_and_no_other() {
-    let words = hive_election::Trouble::ALL.into_iter().map(|it| it.word().to_owned());
-    assert_eq!(listed(&document(), "### Troubles"), words.collect());
+fn every_node_problem_is_listed_and_no_other() {
+    let names = hive_election::NodeProblem::ALL.into_iter().map(|it| it.as_str().to_owned());
+    assert_eq!(listed_names(&json_document(), "### Troubles"), names.collect());
 }
 
 /// The ids of findings in a source: lower-case words with a point between them.
-fn ids(source: &str) -> impl Iterator<Item = String> {
-    let word =
+fn finding_ids(source: &str) -> impl Iterator<Item = String> {
+    let is_word =
         |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_lowercase() || c == '-');
     let code = source.split("#[cfg(test)]").next().unwrap_or_default().to_owned();
     let strings: Vec<String> = code.split('"').skip(1).step_by(2).map(str::to_owned).collect();
     strings.into_iter().filter(move |text| {
-        text.split_once('.').is_some_and(|(subject, trouble)| word(subject) && word(trouble))
+        text.split_once('.').is_some_and(|(subject, problem)| is_word(subject) && is_word(problem))
     })
 }
 
 #[test]
 fn every_id_of_a_finding_is_listed_and_no_other() {
-    let folder: &Path = &root().join("src/cli/check");
+    let folder: &Path = &project_root().join("src/cli/check");
     let sources = std::fs::read_dir(folder).expect("the folder");
     let sources = sources.map(|entry| entry.expect("an entry").path());
     let found: BTreeSet<String> = sources
-        .flat_map(|path| ids(&std::fs::read_to_string(path).expect("a source")).collect::<Vec<_>>())
+        .flat_map(|path| {
+            finding_ids(&std::fs::read_to_string(path).expect("a source")).collect::<Vec<_>>()
+        })
         .collect();
     assert!(found.len() > 20, "{found:?}");
-    let listed = listed(&document(), "## `redis-hive check --json`");
-    let troubles: BTreeSet<String> = listed.into_iter().filter(|id| id.contains('.')).collect();
+    let listed = listed_names(&json_document(), "## `redis-hive check --json`");
+    let problems: BTreeSet<String> = listed.into_iter().filter(|id| id.contains('.')).collect();
     // The program makes these ids from the names of settings.
-    let made = ["setting.NAME", "setting.redis-timeout"].map(str::to_owned).into();
-    assert_eq!(found, &troubles - &made);
-    assert!(troubles.is_superset(&made));
+    let generated = ["setting.NAME", "setting.redis-timeout"].map(str::to_owned).into();
+    assert_eq!(found, &problems - &generated);
+    assert!(problems.is_superset(&generated));
 }
 
 #[test]
 fn every_field_of_the_list_of_clients_is_listed_and_no_other() {
-    let client = Client {
+    let client = ClientListEntry {
         addr: ([10, 0, 0, 9], 40_001).into(),
         endpoint: "write".to_owned(),
         user: "default".to_owned(),
@@ -114,10 +118,10 @@ fn every_field_of_the_list_of_clients_is_listed_and_no_other() {
         bytes_down: 0,
         connection: "shared".to_owned(),
     };
-    let users = vec![User { user: "default".to_owned(), clients: 1 }];
+    let users = vec![UserClientCount { user: "default".to_owned(), clients: 1 }];
     let node = [10, 0, 0, 1].into();
-    let clients = Clients { node, total: 1, left_out: 0, users, clients: vec![client] };
+    let clients = ClientList { node, total: 1, left_out: 0, users, clients: vec![client] };
     let mut found = BTreeSet::new();
-    paths(&serde_json::to_value(clients).expect("JSON"), "", &mut found);
-    assert_eq!(listed(&document(), "## `redis-hive clients --json`"), found);
+    collect_field_paths(&serde_json::to_value(clients).expect("JSON"), "", &mut found);
+    assert_eq!(listed_names(&json_document(), "## `redis-hive clients --json`"), found);
 }

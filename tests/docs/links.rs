@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::markdown::{Document, documents, prose, root};
+use crate::markdown::{Document, documents, project_root, prose_lines};
 
 /// The targets of the links in a line, those to other sites left out.
-fn targets(line: &str) -> Vec<&str> {
+fn link_targets(line: &str) -> Vec<&str> {
     let rest = line.split("](").skip(1);
     let targets = rest.filter_map(|rest| rest.split([')', ' ']).next());
-    let elsewhere = |target: &&str| target.contains("://") || target.starts_with("mailto:");
-    targets.filter(|target| !elsewhere(target)).collect()
+    let is_external = |target: &&str| target.contains("://") || target.starts_with("mailto:");
+    targets.filter(|target| !is_external(target)).collect()
 }
 
 /// A line without what stands between backticks.
@@ -20,15 +20,15 @@ fn without_code(line: &str) -> String {
 
 /// The anchors of a document's headings.
 fn anchors(text: &str) -> BTreeSet<String> {
-    let mut seen: BTreeMap<String, u32> = BTreeMap::new();
-    let headings = prose(text).into_iter().filter_map(|(_, line)| {
+    let mut counts: BTreeMap<String, u32> = BTreeMap::new();
+    let headings = prose_lines(text).into_iter().filter_map(|(_, line)| {
         let title = line.trim_start_matches('#');
         (title.len() < line.len() && title.starts_with(' ')).then(|| title.trim())
     });
     headings
         .map(|title| {
-            let anchor = anchor(title);
-            let before = seen.entry(anchor.clone()).or_default();
+            let anchor = heading_anchor(title);
+            let before = counts.entry(anchor.clone()).or_default();
             *before += 1;
             if *before == 1 { anchor } else { format!("{anchor}-{}", *before - 1) }
         })
@@ -36,17 +36,17 @@ fn anchors(text: &str) -> BTreeSet<String> {
 }
 
 /// The anchor of a heading: letters and digits, `-` for a blank.
-fn anchor(title: &str) -> String {
-    let kept = title.to_lowercase().replace(' ', "-");
-    kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+fn heading_anchor(title: &str) -> String {
+    let slug = title.to_lowercase().replace(' ', "-");
+    slug.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
 }
 
 /// Why a link in this document leads nowhere.
-fn fault(document: &Document, target: &str) -> Option<String> {
+fn link_error(document: &Document, target: &str) -> Option<String> {
     let (path, anchor) = target.split_once('#').map_or((target, None), |(p, a)| (p, Some(a)));
     let folder = document.path.parent().unwrap_or(Path::new(""));
     let file = if path.is_empty() { document.path.clone() } else { folder.join(path) };
-    let file = root().join(file);
+    let file = project_root().join(file);
     if !file.exists() {
         return Some(format!("there is no {path}"));
     }
@@ -57,20 +57,20 @@ fn fault(document: &Document, target: &str) -> Option<String> {
 
 #[test]
 fn all_links_lead_somewhere() {
-    let mut faults = Vec::new();
-    let mut seen = 0;
+    let mut errors = Vec::new();
+    let mut link_count = 0;
     for document in documents() {
-        for (number, line) in prose(&document.text) {
-            for target in targets(&without_code(line)) {
-                seen += 1;
-                let fault = fault(&document, target);
-                let place = format!("{}:{number}", document.path.display());
-                faults.extend(fault.map(|fault| format!("{place}: {target}: {fault}")));
+        for (number, line) in prose_lines(&document.text) {
+            for target in link_targets(&without_code(line)) {
+                link_count += 1;
+                let error = link_error(&document, target);
+                let location = format!("{}:{number}", document.path.display());
+                errors.extend(error.map(|error| format!("{location}: {target}: {error}")));
             }
         }
     }
-    assert!(seen > 50, "links are found: {seen}");
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(link_count > 50, "links are found: {link_count}");
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 /// Who reads the README finds every other document.
@@ -88,14 +88,14 @@ fn the_readme_names_every_document() {
 }
 
 #[test]
-fn broken_links_are_seen() {
+fn broken_links_are_detected() {
     let document = |text: &str| Document { path: "docs/a.md".into(), text: text.to_owned() };
     let good = document("# A `--flag` of Redis\n\n## Two\n\n## Two\n");
     let line = "see [a](../README.md), [b](https://example.com/x) and [c](no-such.md#x) `[d](e)`";
-    assert_eq!(targets(&without_code(line)), ["../README.md", "no-such.md#x"]);
-    assert_eq!(fault(&good, "../README.md"), None);
-    assert!(fault(&good, "no-such.md#x").is_some());
-    assert!(fault(&good, "../README.md#no-such-heading").is_some());
+    assert_eq!(link_targets(&without_code(line)), ["../README.md", "no-such.md#x"]);
+    assert_eq!(link_error(&good, "../README.md"), None);
+    assert!(link_error(&good, "no-such.md#x").is_some());
+    assert!(link_error(&good, "../README.md#no-such-heading").is_some());
     let expected = ["a---flag-of-redis", "two", "two-1"].map(str::to_owned);
     assert_eq!(anchors(&good.text), BTreeSet::from(expected));
 }

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::log_table::{Kind, Kinds, documented};
-use crate::markdown::root;
+use crate::log_table::{LogEvent, LogEvents, documented_events};
+use crate::markdown::project_root;
 
 /// Collects the lines that the sources log, from the arguments of their macros.
-fn logged(folder: &Path, kinds: &mut Kinds) {
+fn collect_log_calls(folder: &Path, kinds: &mut LogEvents) {
     for path in std::fs::read_dir(folder).expect("a folder").map(|it| it.expect("an entry").path())
     {
         if path.is_dir() {
-            logged(&path, kinds);
+            collect_log_calls(&path, kinds);
             continue;
         }
         let source = std::fs::read_to_string(&path).expect("a source");
@@ -19,10 +19,10 @@ fn logged(folder: &Path, kinds: &mut Kinds) {
         let code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
         for level in ["info", "warn", "error"] {
             for call in code.split(&format!("tracing::{level}!(")).skip(1) {
-                let (event, message, fields) = read(call, &path);
+                let (event, message, fields) = parse_log_call(call, &path);
                 let fields: BTreeSet<String> = fields.into_iter().collect();
                 let levels = BTreeSet::new();
-                let first = Kind { message: message.clone(), levels, fields: fields.clone() };
+                let first = LogEvent { message: message.clone(), levels, fields: fields.clone() };
                 let kind = kinds.entry(event).or_insert(first);
                 let same = (&kind.message, &kind.fields) == (&message, &fields);
                 assert!(same, "{}: differs from another line with its event", path.display());
@@ -33,8 +33,8 @@ fn logged(folder: &Path, kinds: &mut Kinds) {
 }
 
 /// The event, the message and the names of the other fields of a call. `call` starts after the parenthesis.
-fn read(call: &str, path: &Path) -> (String, String, Vec<String>) {
-    let mut arguments = arguments(call);
+fn parse_log_call(call: &str, path: &Path) -> (String, String, Vec<String>) {
+    let mut arguments = split_arguments(call);
     let last = arguments.pop().unwrap_or_default();
     let message = last.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
     let message = message.unwrap_or_else(|| panic!("{}: no plain message: {last}", path.display()));
@@ -50,7 +50,7 @@ fn read(call: &str, path: &Path) -> (String, String, Vec<String>) {
 }
 
 /// The arguments of a call, up to its closing parenthesis.
-fn arguments(call: &str) -> Vec<String> {
+fn split_arguments(call: &str) -> Vec<String> {
     let (mut depth, mut quoted, mut escaped) = (0, false, false);
     let (mut found, mut argument) = (Vec::new(), String::new());
     for c in call.chars() {
@@ -77,8 +77,8 @@ fn arguments(call: &str) -> Vec<String> {
 
 #[test]
 fn every_line_is_documented_and_every_documented_line_is_written() {
-    let (documented, mut written) = (documented(), Kinds::new());
-    logged(&root().join("src"), &mut written);
+    let (documented, mut written) = (documented_events(), LogEvents::new());
+    collect_log_calls(&project_root().join("src"), &mut written);
     assert!(written.len() > 40, "lines are found: {written:?}");
     for (event, kind) in &written {
         assert_eq!(documented.get(event), Some(kind), "docs/logs.md lacks: {event}");
@@ -90,7 +90,7 @@ fn every_line_is_documented_and_every_documented_line_is_written() {
 #[test]
 fn calls_are_read_as_they_are_written() {
     let call = "event = \"one\", %run_id, count = f(a, \"b)\"), reason = ?x, \"it, (so) \\\n        is\"); rest";
-    let (event, message, fields) = read(call, Path::new("here"));
+    let (event, message, fields) = parse_log_call(call, Path::new("here"));
     assert_eq!((&*event, &*message), ("one", "it, (so) is"));
     assert_eq!(fields, ["run_id", "count", "reason"]);
 }

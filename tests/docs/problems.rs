@@ -2,55 +2,62 @@
 
 use std::fmt::Write as _;
 
-use hive_status::problem::{Code, Entry, Level};
+use hive_status::problem::{Code, ProblemInfo, Severity};
 
-use crate::markdown::root;
+use crate::markdown::project_root;
 
 /// With this variable set the test writes the tables instead of comparing them.
-const WRITE: &str = "HIVE_WRITE_TABLE";
+const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
 
 /// Between these lines are the tables.
-const MARKS: [&str; 2] = ["<!-- problems: begin -->\n", "<!-- problems: end -->\n"];
+const PROBLEM_MARKERS: [&str; 2] = ["<!-- problems: begin -->\n", "<!-- problems: end -->\n"];
 
-fn row(entry: &Entry) -> String {
-    let Entry { word, says, means, advice, see, causes, .. } = entry;
-    let says = says.replace("{}", "…");
-    let see = match *see {
+fn problem_row(entry: &ProblemInfo) -> String {
+    let ProblemInfo {
+        id: code, template: message, meaning, advice, docs_link: link, causes, ..
+    } = entry;
+    let message = message.replace("{}", "…");
+    let link = match *link {
         "" => String::new(),
-        see => format!("; [more]({})", see.strip_prefix("operations.md").unwrap_or(see)),
+        link => format!("; [more]({})", link.strip_prefix("operations.md").unwrap_or(link)),
     };
-    let words: Vec<String> = causes.iter().map(|it| format!("`{}`", it.entry().word)).collect();
-    let because = if words.is_empty() { String::new() } else { words.join(", ") };
-    format!("| `{word}` | {says} | {means} | {advice}{see} | {because} |\n")
+    let cause_codes: Vec<String> = causes.iter().map(|it| format!("`{}`", it.entry().id)).collect();
+    let cause_list = if cause_codes.is_empty() { String::new() } else { cause_codes.join(", ") };
+    format!("| `{code}` | {message} | {meaning} | {advice}{link} | {cause_list} |\n")
 }
 
-fn tables() -> String {
+fn problem_tables() -> String {
     let mut tables = String::new();
     for (level, heading) in [
-        (Level::Outage, "Outages: clients cannot write"),
-        (Level::Risk, "Risks: one more failure may cost data or service"),
-        (Level::Care, "Care: no risk yet"),
+        (Severity::Outage, "Outages: clients cannot write"),
+        (Severity::Risk, "Risks: one more failure may cost data or service"),
+        (Severity::Notice, "Care: no risk yet"),
     ] {
         write!(tables, "\n### {heading}\n\n").expect("a string takes it");
         tables.push_str(
             "| code | message | meaning | what to do | possible causes |\n|---|---|---|---|---|\n",
         );
-        tables.extend(Code::entries().iter().filter(|entry| entry.level == level).map(row));
+        tables.extend(
+            Code::entries().iter().filter(|entry| entry.severity == level).map(problem_row),
+        );
     }
     tables
 }
 
 #[test]
 fn the_document_explains_every_problem() {
-    let file = root().join("docs/operations.md");
+    let file = project_root().join("docs/operations.md");
     let old = std::fs::read_to_string(&file).expect("the document");
-    let (before, rest) = old.split_once(MARKS[0]).expect("the tables begin");
-    let (there, after) = rest.split_once(MARKS[1]).expect("the tables end");
-    let tables = tables();
-    if std::env::var_os(WRITE).is_some() {
-        let new = [before, MARKS[0], &tables, MARKS[1], after].concat();
+    let (before, rest) = old.split_once(PROBLEM_MARKERS[0]).expect("the tables begin");
+    let (documented, after) = rest.split_once(PROBLEM_MARKERS[1]).expect("the tables end");
+    let tables = problem_tables();
+    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
+        let new = [before, PROBLEM_MARKERS[0], &tables, PROBLEM_MARKERS[1], after].concat();
         std::fs::write(file, new).expect("the document is written");
     } else {
-        assert_eq!(there, tables, "{WRITE}=1 cargo test --test docs writes the tables anew");
+        assert_eq!(
+            documented, tables,
+            "{WRITE_TABLE_ENV}=1 cargo test --test docs writes the tables anew"
+        );
     }
 }

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use hive_test_support::{fuzz as targets, rng};
 use rng::Rng;
 
-type Target = fn(&[u8]);
+type FuzzTarget = fn(&[u8]);
 
 /// All targets, and how many damaged inputs each gets: fewer where each one is a connection.
-const TARGETS: [(&str, Target, usize); 7] = [
+const TARGETS: [(&str, FuzzTarget, usize); 7] = [
     ("config", targets::config, 1_000),
     ("frames", targets::frames, 20_000),
     ("handshake", targets::handshake, 2_000),
@@ -20,7 +20,7 @@ const TARGETS: [(&str, Target, usize); 7] = [
     ("requests", targets::requests, 20_000),
 ];
 /// Values that numbers of formats turn over at.
-const EDGES: [u8; 8] = [0, 1, 0x10, 0x7f, 0x80, 0xff, b'\r', b'\n'];
+const BOUNDARY_BYTES: [u8; 8] = [0, 1, 0x10, 0x7f, 0x80, 0xff, b'\r', b'\n'];
 
 macro_rules! replayed {
     ($($name:ident),*) => {
@@ -36,7 +36,7 @@ macro_rules! replayed {
         fn every_target_has_inputs_and_every_input_a_target() {
             let known: BTreeSet<String> = TARGETS.iter().map(|it| it.0.to_owned()).collect();
             assert_eq!(known, [$(stringify!($name).to_owned()),*].into());
-            assert_eq!(known, names("tests/corpus"));
+            assert_eq!(known, file_stems("tests/corpus"));
             assert_eq!(known, targets::TARGETS.map(|(name, _)| name.to_owned()).into());
         }
     };
@@ -44,69 +44,69 @@ macro_rules! replayed {
 
 replayed!(config, frames, handshake, http, info, replies, requests);
 
-fn root(path: &str) -> PathBuf {
+fn repo_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
 /// The names in a directory, without endings; hidden ones do not count.
-fn names(directory: &str) -> BTreeSet<String> {
+fn file_stems(directory: &str) -> BTreeSet<String> {
     let name = |entry: std::io::Result<std::fs::DirEntry>| {
         let path = entry.unwrap().path();
         path.file_stem().unwrap().to_str().unwrap().to_owned()
     };
-    let all = std::fs::read_dir(root(directory)).unwrap().map(name);
+    let all = std::fs::read_dir(repo_path(directory)).unwrap().map(name);
     all.filter(|name| !name.starts_with('.')).collect()
 }
 
 /// Every input whole, then damaged ones.
-fn replay(name: &str, target: Target, damaged: usize) {
+fn replay(name: &str, target: FuzzTarget, mutation_count: usize) {
     let directory = format!("tests/corpus/{name}");
-    let inputs: Vec<(String, Vec<u8>)> = names(&directory)
+    let inputs: Vec<(String, Vec<u8>)> = file_stems(&directory)
         .into_iter()
         .map(|file| {
-            let bytes = std::fs::read(root(&directory).join(&file)).unwrap();
+            let bytes = std::fs::read(repo_path(&directory).join(&file)).unwrap();
             (file, bytes)
         })
         .collect();
     for (file, input) in &inputs {
-        run(target, file, input);
+        run_target(target, file, input);
     }
     let mut rng = Rng::new(1);
-    for _ in 0..damaged {
+    for _ in 0..mutation_count {
         let (file, input) = &inputs[rng.below(inputs.len())];
         let (_, other) = &inputs[rng.below(inputs.len())];
-        run(target, &format!("{file}, damaged"), &damage(input.clone(), other, &mut rng));
+        run_target(target, &format!("{file}, damaged"), &mutate(input.clone(), other, &mut rng));
     }
 }
 
 /// Tells the input if the target panics.
-fn run(target: Target, what: &str, input: &[u8]) {
-    struct Input<'a>(&'a str, &'a [u8]);
-    impl Drop for Input<'_> {
+fn run_target(target: FuzzTarget, description: &str, input: &[u8]) {
+    struct PrintInputOnPanic<'a>(&'a str, &'a [u8]);
+    impl Drop for PrintInputOnPanic<'_> {
         fn drop(&mut self) {
             if std::thread::panicking() {
                 eprintln!("the input, {}: {:?}", self.0, self.1.escape_ascii().to_string());
             }
         }
     }
-    let _input = Input(what, input);
+    let _input = PrintInputOnPanic(description, input);
     target(input);
 }
 
 /// One to four changes: bytes that are other ones, that are gone, that are there twice, or that
 /// come from another input.
-fn damage(mut bytes: Vec<u8>, other: &[u8], rng: &mut Rng) -> Vec<u8> {
+fn mutate(mut bytes: Vec<u8>, other: &[u8], rng: &mut Rng) -> Vec<u8> {
     for _ in 0..rng.between(1, 5) {
         let at = rng.below(bytes.len() + 1);
         let len = rng.below(16.min(bytes.len() - at) + 1);
         match rng.below(7) {
             0 if at < bytes.len() => bytes[at] ^= 1 << rng.below(8),
-            1 if at < bytes.len() => bytes[at] = EDGES[rng.below(EDGES.len())],
-            2 => bytes.insert(at, rng.next() as u8),
+            1 if at < bytes.len() => bytes[at] = BOUNDARY_BYTES[rng.below(BOUNDARY_BYTES.len())],
+            2 => bytes.insert(at, rng.next_u64() as u8),
             3 => _ = bytes.drain(at..at + len),
             4 => {
-                let again = bytes[at..at + len].to_vec();
-                bytes.splice(at..at, again);
+                let repeated = bytes[at..at + len].to_vec();
+                bytes.splice(at..at, repeated);
             }
             5 => bytes.truncate(at),
             _ => {

@@ -2,50 +2,50 @@
 
 use hive_test_support::chaos::linear;
 use hive_test_support::rng;
-use linear::{EMPTY, OPEN, Request, conflicts};
+use linear::{EMPTY, RegisterOp, UNFINISHED, conflicts};
 use rng::Rng;
 
-fn write(value: u64, start: u64, end: u64) -> Request {
-    Request { value, writes: true, start, end }
+fn write(value: u64, start: u64, end: u64) -> RegisterOp {
+    RegisterOp { value, is_write: true, start, end }
 }
 
-fn read(value: u64, start: u64, end: u64) -> Request {
-    Request { value, writes: false, start, end }
+fn read(value: u64, start: u64, end: u64) -> RegisterOp {
+    RegisterOp { value, is_write: false, start, end }
 }
 
-fn is_linear(requests: &[Request]) -> bool {
+fn is_linearizable(requests: &[RegisterOp]) -> bool {
     conflicts(requests).is_empty()
 }
 
 #[test]
 fn requests_at_the_same_time_may_take_any_order() {
-    assert!(is_linear(&[]));
-    assert!(is_linear(&[read(EMPTY, 1, 2), write(7, 3, 4), read(7, 5, 6)]));
-    assert!(is_linear(&[write(7, 1, 10), read(7, 2, 3), read(7, 4, 5)]));
-    assert!(is_linear(&[write(7, 1, 10), write(8, 1, 10), read(8, 2, 3), read(7, 4, 5)]));
-    assert!(is_linear(&[write(7, 1, 4), read(EMPTY, 2, 3), read(7, 2, 5)]));
+    assert!(is_linearizable(&[]));
+    assert!(is_linearizable(&[read(EMPTY, 1, 2), write(7, 3, 4), read(7, 5, 6)]));
+    assert!(is_linearizable(&[write(7, 1, 10), read(7, 2, 3), read(7, 4, 5)]));
+    assert!(is_linearizable(&[write(7, 1, 10), write(8, 1, 10), read(8, 2, 3), read(7, 4, 5)]));
+    assert!(is_linearizable(&[write(7, 1, 4), read(EMPTY, 2, 3), read(7, 2, 5)]));
 }
 
 #[test]
 fn a_write_without_a_result_may_be_executed_late_or_never() {
-    let written = [write(7, 1, 2), write(8, 3, OPEN), read(7, 5, 6)];
-    assert!(is_linear(&written));
+    let written = [write(7, 1, 2), write(8, 3, UNFINISHED), read(7, 5, 6)];
+    assert!(is_linearizable(&written));
     let late = [&written[..], &[read(8, 7, 8)]].concat();
-    assert!(is_linear(&late));
+    assert!(is_linearizable(&late));
     // It happened, so it cannot be undone.
-    assert!(!is_linear(&[&late[..], &[read(7, 9, 10)]].concat()));
+    assert!(!is_linearizable(&[&late[..], &[read(7, 9, 10)]].concat()));
 }
 
 #[test]
 fn a_lost_write_is_noticed() {
-    assert!(!is_linear(&[write(7, 1, 2), read(EMPTY, 3, 4)]));
-    assert!(!is_linear(&[write(7, 1, 2), write(8, 3, 4), read(7, 5, 6)]));
+    assert!(!is_linearizable(&[write(7, 1, 2), read(EMPTY, 3, 4)]));
+    assert!(!is_linearizable(&[write(7, 1, 2), write(8, 3, 4), read(7, 5, 6)]));
 }
 
 #[test]
 fn a_stale_read_is_noticed() {
     let requests = [write(7, 1, 2), write(8, 3, 4), read(8, 5, 6), read(7, 5, 6)];
-    assert!(!is_linear(&requests));
+    assert!(!is_linearizable(&requests));
 }
 
 #[test]
@@ -53,45 +53,50 @@ fn a_read_that_goes_back_is_noticed() {
     // Both writes run all the time: only the reads show that the register went back.
     let writes = [write(7, 1, 20), write(8, 1, 20)];
     let reads = [read(7, 2, 3), read(8, 4, 5), read(7, 6, 7)];
-    assert!(is_linear(&[&writes[..], &reads[..2]].concat()));
-    assert!(!is_linear(&[&writes[..], &reads[..]].concat()));
+    assert!(is_linearizable(&[&writes[..], &reads[..2]].concat()));
+    assert!(!is_linearizable(&[&writes[..], &reads[..]].concat()));
 }
 
 #[test]
 fn a_value_from_nowhere_is_noticed() {
-    assert!(!is_linear(&[read(7, 1, 2)]));
-    assert!(!is_linear(&[read(7, 1, 2), write(7, 3, 4)]));
+    assert!(!is_linearizable(&[read(7, 1, 2)]));
+    assert!(!is_linearizable(&[read(7, 1, 2), write(7, 3, 4)]));
 }
 
 /// Tries all orders: the next request is one that began before any other one of the rest had ended.
-fn some_order_fits(rest: &[Request], value: u64) -> bool {
-    let first_end = rest.iter().map(|request| request.end).min().unwrap_or(OPEN);
-    rest.iter().all(|request| request.end == OPEN)
+fn has_valid_order(rest: &[RegisterOp], value: u64) -> bool {
+    let first_end = rest.iter().map(|request| request.end).min().unwrap_or(UNFINISHED);
+    rest.iter().all(|request| request.end == UNFINISHED)
         || rest.iter().enumerate().any(|(index, next)| {
-            let fits = next.start <= first_end && (next.writes || next.value == value);
-            fits && some_order_fits(&[&rest[..index], &rest[index + 1..]].concat(), next.value)
+            let is_valid = next.start <= first_end && (next.is_write || next.value == value);
+            is_valid && has_valid_order(&[&rest[..index], &rest[index + 1..]].concat(), next.value)
         })
 }
 
 #[test]
-fn short_histories_are_judged_like_a_search_through_all_orders() {
+fn the_checker_agrees_with_exhaustive_search_on_short_histories() {
     let mut rng = Rng::new(1);
-    let mut linear = 0;
+    let mut linearizable = 0;
     for _ in 0..20_000 {
-        let requests: Vec<Request> = (1..=rng.between(2, 8))
+        let requests: Vec<RegisterOp> = (1..=rng.between(2, 8))
             .map(|number| {
                 let start = rng.between(1, 20);
                 let end = start + rng.between(0, 12);
                 if number <= 3 {
-                    write(number, start, if rng.chance(1, 5) { OPEN } else { end })
+                    write(number, start, if rng.chance(1, 5) { UNFINISHED } else { end })
                 } else {
                     read(rng.between(0, 4), start, end)
                 }
             })
             .collect();
-        let expected = some_order_fits(&requests, EMPTY);
-        assert_eq!(is_linear(&requests), expected, "{requests:?}: {:?}", conflicts(&requests));
-        linear += u32::from(expected);
+        let expected = has_valid_order(&requests, EMPTY);
+        assert_eq!(
+            is_linearizable(&requests),
+            expected,
+            "{requests:?}: {:?}",
+            conflicts(&requests)
+        );
+        linearizable += u32::from(expected);
     }
-    assert!((4_000..16_000).contains(&linear), "{linear} of 20000 are linearizable");
+    assert!((4_000..16_000).contains(&linearizable), "{linearizable} of 20000 are linearizable");
 }

@@ -8,45 +8,53 @@ use hive_election::Route;
 use crate::fake::*;
 use crate::support::*;
 
-fn expect_close(client: &mut Client, what: &str) {
-    assert_eq!(client.frame().expect_err(what).kind(), ErrorKind::UnexpectedEof, "{what}");
+fn expect_close(client: &mut RespClient, description: &str) {
+    assert_eq!(
+        client.read_frame().expect_err(description).kind(),
+        ErrorKind::UnexpectedEof,
+        "{description}"
+    );
 }
 
-fn slow() -> Fake {
-    Fake::with(Data::default(), |words| match words[0].as_str() {
-        "SLOW" => Some(Act::Late(Duration::from_millis(200))),
-        "BLPOP" => Some(Act::Nothing),
-        "SUBSCRIBE" => Some(Act::Say("*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n".into())),
+fn slow_master() -> FakeMaster {
+    FakeMaster::start_with(Keyspace::default(), |args| match args[0].as_str() {
+        "SLOW" => Some(FakeAction::Delay(Duration::from_millis(200))),
+        "BLPOP" => Some(FakeAction::NoReply),
+        "SUBSCRIBE" => Some(FakeAction::Reply("*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n".into())),
         _ => None,
     })
 }
 
 #[test]
 fn idle_clients_are_closed_at_once_and_the_others_after_their_reply() {
-    let master = slow();
-    let hive = Hive::start();
-    hive.route(forward(1, master.server.addr));
-    let mut idle: Vec<_> = (0..50).map(|_| Client::new(hive.client())).collect();
+    let master = slow_master();
+    let hive = TestProxy::start();
+    hive.set_route(forward_route(1, master.server.addr));
+    let mut idle: Vec<_> = (0..50).map(|_| RespClient::new(hive.client())).collect();
     idle.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), "PONG"));
-    let mut silent = Client::new(hive.client());
-    let mut asked = Client::new(hive.client());
-    asked.send(&["SLOW", "1"]);
-    master.await_asked("SLOW 1");
+    let mut silent = RespClient::new(hive.client());
+    let mut requesting = RespClient::new(hive.client());
+    requesting.send(&["SLOW", "1"]);
+    master.await_request("SLOW 1");
     // Three requests in one piece, of which the master has begun the first.
-    let mut pipelined = Client::new(hive.client());
-    let three = [request(&["SLOW", "2"]), request(&["INCR", "a"]), request(&["INCR", "a"])];
+    let mut pipelined = RespClient::new(hive.client());
+    let three = [
+        encode_request(&["SLOW", "2"]),
+        encode_request(&["INCR", "a"]),
+        encode_request(&["INCR", "a"]),
+    ];
     pipelined.stream.write_all(&three.concat()).unwrap();
-    master.await_asked("SLOW 2");
+    master.await_request("SLOW 2");
     hive.proxy.drain();
     idle.iter_mut().for_each(|client| expect_close(client, "it is idle"));
     expect_close(&mut silent, "it never asked");
-    assert_eq!(asked.frame().unwrap(), "OK");
-    expect_close(&mut asked, "it was answered");
+    assert_eq!(requesting.read_frame().unwrap(), "OK");
+    expect_close(&mut requesting, "it was answered");
     for reply in ["OK", "1", "2"] {
-        assert_eq!(pipelined.frame().unwrap(), reply);
+        assert_eq!(pipelined.read_frame().unwrap(), reply);
     }
     expect_close(&mut pipelined, "it was answered");
-    drop((idle, silent, asked, pipelined));
+    drop((idle, silent, requesting, pipelined));
     hive.wait_for("all have left", |c| c.clients == 0);
     assert_eq!(hive.proxy.counters().cut_total, 0);
 }
@@ -54,49 +62,52 @@ fn idle_clients_are_closed_at_once_and_the_others_after_their_reply() {
 /// They stay until the end of the drain, unless what they wait for comes.
 #[test]
 fn subscribers_and_blocked_clients_stay() {
-    let master = slow();
-    let hive = Hive::start();
-    hive.route(forward(1, master.server.addr));
-    let mut subscriber = Client::new(hive.client());
+    let master = slow_master();
+    let hive = TestProxy::start();
+    hive.set_route(forward_route(1, master.server.addr));
+    let mut subscriber = RespClient::new(hive.client());
     assert_eq!(subscriber.call(&["SUBSCRIBE", "c"]), "[subscribe c 1]");
-    let mut blocked = Client::new(hive.client());
+    let mut blocked = RespClient::new(hive.client());
     blocked.send(&["BLPOP", "queue", "0"]);
-    master.await_asked("BLPOP queue 0");
-    let mut transaction = Client::new(hive.client());
-    transaction.ok(&["MULTI"]);
+    master.await_request("BLPOP queue 0");
+    let mut transaction = RespClient::new(hive.client());
+    transaction.call_ok(&["MULTI"]);
     hive.proxy.drain();
     for client in [&mut subscriber, &mut blocked, &mut transaction] {
         client.expect_silence("it stays");
     }
-    transaction.ok(&["EXEC"]);
+    transaction.call_ok(&["EXEC"]);
     expect_close(&mut transaction, "its transaction is over");
     master.push("*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n");
-    assert_eq!(blocked.frame().unwrap(), "[queue job]");
+    assert_eq!(blocked.read_frame().unwrap(), "[queue job]");
     expect_close(&mut blocked, "it was answered");
-    assert_eq!(subscriber.frame().unwrap(), "[queue job]");
+    assert_eq!(subscriber.read_frame().unwrap(), "[queue job]");
     hive.proxy.shutdown();
-    assert!(subscriber.frame().is_err());
+    assert!(subscriber.read_frame().is_err());
 }
 
 /// Clients without a master are closed too: nothing of theirs was sent.
 #[test]
-fn who_waits_for_a_master_is_closed() {
-    let hive = Hive::start();
-    let mut held = Client::new(hive.client());
+fn a_client_that_waits_for_a_master_is_closed() {
+    let hive = TestProxy::start();
+    let mut held = RespClient::new(hive.client());
     held.send(&["PING"]);
     hive.wait_for("it is held", |c| c.held == 1);
     hive.proxy.drain();
     expect_close(&mut held, "it is held");
     // The same applies to new clients.
-    expect_close(&mut Client::new(hive.client()), "it would be held");
+    expect_close(&mut RespClient::new(hive.client()), "it would be held");
 
-    let master = slow();
-    let hive = Hive::start();
-    hive.route(forward(1, master.server.addr));
-    let mut detached: Vec<_> = (0..2).map(|_| Client::new(hive.client())).collect();
+    let master = slow_master();
+    let hive = TestProxy::start();
+    hive.set_route(forward_route(1, master.server.addr));
+    let mut detached: Vec<_> = (0..2).map(|_| RespClient::new(hive.client())).collect();
     detached.iter_mut().for_each(|client| assert_eq!(client.call(&["PING"]), "PONG"));
     let before = hive.now();
-    hive.route_keeping(Route::Hold, hive_election::Keep::Crash { before });
+    hive.set_route_with_policy(
+        Route::Hold,
+        hive_election::MovePolicy::Failover { replied_before: before },
+    );
     detached[0].send(&["PING"]);
     hive.wait_for("it is held", |c| c.held == 1);
     hive.proxy.drain();

@@ -7,52 +7,52 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hive_election::Keep;
+use hive_election::MovePolicy;
 use hive_proxy::ProxySettings;
 
 use crate::support::*;
 
 /// These words as a request.
-pub fn request(words: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        bytes.extend(format!("${}\r\n{word}\r\n", word.len()).bytes());
+pub fn encode_request(args: &[&str]) -> Vec<u8> {
+    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        bytes.extend(format!("${}\r\n{arg}\r\n", arg.len()).bytes());
     }
     bytes
 }
 
 /// A connection that speaks RESP.
-pub struct Client {
+pub struct RespClient {
     pub stream: TcpStream,
     reader: BufReader<TcpStream>,
 }
 
-impl Client {
-    pub fn new(stream: TcpStream) -> Client {
+impl RespClient {
+    pub fn new(stream: TcpStream) -> RespClient {
         let reader = BufReader::new(stream.try_clone().unwrap());
-        Client { stream, reader }
+        RespClient { stream, reader }
     }
 
-    pub fn send(&mut self, words: &[&str]) {
-        self.stream.write_all(&request(words)).expect("write");
+    pub fn send(&mut self, args: &[&str]) {
+        self.stream.write_all(&encode_request(args)).expect("write");
     }
 
     /// The next frame, written as a person would: `OK`, `-ERR no`, `[1 two nil]`.
-    pub fn frame(&mut self) -> io::Result<String> {
+    pub fn read_frame(&mut self) -> io::Result<String> {
         let mut line = String::new();
         if self.reader.read_line(&mut line)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let (kind, rest) = line.trim_end().split_at(1);
-        let mut many = |count: usize| -> io::Result<String> {
-            let items: io::Result<Vec<_>> = (0..count).map(|_| self.frame()).collect();
+        let mut read_array = |count: usize| -> io::Result<String> {
+            let items: io::Result<Vec<_>> = (0..count).map(|_| self.read_frame()).collect();
             Ok(format!("[{}]", items?.join(" ")))
         };
         match kind {
             "$" | "*" if rest == "-1" => Ok("nil".into()),
             "_" => Ok("nil".into()),
-            "*" | "~" | ">" => many(rest.parse().unwrap()),
-            "%" => many(2 * rest.parse::<usize>().unwrap()),
+            "*" | "~" | ">" => read_array(rest.parse().unwrap()),
+            "%" => read_array(2 * rest.parse::<usize>().unwrap()),
             "$" | "=" => {
                 let mut bytes = vec![0; rest.parse::<usize>().unwrap() + 2];
                 self.reader.read_exact(&mut bytes)?;
@@ -67,100 +67,101 @@ impl Client {
     }
 
     /// Asks and is answered.
-    pub fn call(&mut self, words: &[&str]) -> String {
-        self.send(words);
-        self.frame().unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub fn call(&mut self, args: &[&str]) -> String {
+        self.send(args);
+        self.read_frame().unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
     /// Asks, and is answered `OK`.
-    pub fn ok(&mut self, words: &[&str]) {
-        assert_eq!(self.call(words), "OK", "{words:?}");
+    pub fn call_ok(&mut self, args: &[&str]) {
+        assert_eq!(self.call(args), "OK", "{args:?}");
     }
 
     /// The connection is reset, without its having asked for anything.
-    pub fn expect_cut(&mut self, what: &str) {
-        let mut frame = self.frame();
+    pub fn expect_cut(&mut self, description: &str) {
+        let mut frame = self.read_frame();
         // MONITOR also reports commands of other clients.
         while frame.as_ref().is_ok_and(|frame| frame.contains("[0 ")) {
-            frame = self.frame();
+            frame = self.read_frame();
         }
-        let error = frame.expect_err(what);
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "{what}");
+        let error = frame.expect_err(description);
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset, "{description}");
     }
 
     /// Nothing comes for a while, nor an end.
-    pub fn expect_silence(&mut self, what: &str) {
-        expect_silence(&self.stream, what);
+    pub fn expect_silence(&mut self, description: &str) {
+        expect_silence(&self.stream, description);
     }
 }
 
 /// What masters hold; several can hold the same.
-pub type Data = Arc<Mutex<HashMap<String, String>>>;
+pub type Keyspace = Arc<Mutex<HashMap<String, String>>>;
 
 /// What a master does instead of answering as usual.
-pub enum Act {
+pub enum FakeAction {
     /// Says this, in RESP.
-    Say(String),
+    Reply(String),
     /// Says nothing.
-    Nothing,
+    NoReply,
     /// Answers as usual after this time.
-    Late(Duration),
+    Delay(Duration),
     /// Closes the connection.
     Close,
 }
 
 /// A master of our own, which ends with this value.
-pub struct Fake {
-    pub server: Server,
-    pub data: Data,
-    asked: Arc<Mutex<Vec<String>>>,
-    open: Arc<AtomicUsize>,
+pub struct FakeMaster {
+    pub server: TestServer,
+    pub data: Keyspace,
+    requests: Arc<Mutex<Vec<String>>>,
+    open_connections: Arc<AtomicUsize>,
     streams: Arc<Mutex<Vec<TcpStream>>>,
 }
 
-impl Fake {
+impl FakeMaster {
     /// Answers as usual.
-    pub fn start() -> Fake {
-        Fake::with(Data::default(), |_| None)
+    pub fn start() -> FakeMaster {
+        FakeMaster::start_with(Keyspace::default(), |_| None)
     }
 
     /// Answers as usual where the rule does not say otherwise.
-    pub fn with(
-        data: Data,
-        rule: impl Fn(&[String]) -> Option<Act> + Clone + Send + 'static,
-    ) -> Fake {
-        let asked = Arc::<Mutex<Vec<String>>>::default();
+    pub fn start_with(
+        data: Keyspace,
+        rule: impl Fn(&[String]) -> Option<FakeAction> + Clone + Send + 'static,
+    ) -> FakeMaster {
+        let requests = Arc::<Mutex<Vec<String>>>::default();
         let (open, streams) = (Arc::<AtomicUsize>::default(), Arc::<Mutex<Vec<_>>>::default());
-        let (list, count, all, held) = (asked.clone(), open.clone(), streams.clone(), data.clone());
-        let server = Server::start(move |stream: TcpStream| {
+        let (request_log, count, connections, keyspace) =
+            (requests.clone(), open.clone(), streams.clone(), data.clone());
+        let server = TestServer::start(move |stream: TcpStream| {
             stream.set_read_timeout(None).unwrap();
-            all.lock().unwrap().push(stream.try_clone().unwrap());
+            connections.lock().unwrap().push(stream.try_clone().unwrap());
             count.fetch_add(1, Ordering::SeqCst);
-            let _ = serve(&stream, &held, &list, &rule);
+            let _ = serve_connection(&stream, &keyspace, &request_log, &rule);
             let _ = stream.shutdown(Shutdown::Both);
             count.fetch_sub(1, Ordering::SeqCst);
         });
-        Fake { server, data, asked, open, streams }
+        FakeMaster { server, data, requests, open_connections: open, streams }
     }
 
     /// All requests so far, on all connections.
-    pub fn asked(&self) -> Vec<String> {
-        self.asked.lock().unwrap().clone()
+    pub fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 
     /// Waits until this was asked.
-    pub fn await_asked(&self, what: &str) {
-        wait_until(what, || self.asked().iter().any(|asked| asked == what));
+    pub fn await_request(&self, command: &str) {
+        wait_until(command, || self.requests().iter().any(|request| request == command));
     }
 
     /// Connections that are open now.
-    pub fn open(&self) -> usize {
-        self.open.load(Ordering::SeqCst)
+    pub fn open_connections(&self) -> usize {
+        self.open_connections.load(Ordering::SeqCst)
     }
 
-    /// The gauge of [`Fake::open`].
-    pub fn gauge(&self) -> Arc<AtomicUsize> {
-        self.open.clone()
+    /// The gauge of [`FakeMaster::open_connections`].
+    pub fn connection_gauge(&self) -> Arc<AtomicUsize> {
+        self.open_connections.clone()
     }
 
     /// Sends this on every connection.
@@ -178,8 +179,8 @@ impl Fake {
     }
 
     /// Ends as a killed process does: takes no connections and closes all.
-    pub fn die(self) {
-        let Fake { server, streams, .. } = self;
+    pub fn kill(self) {
+        let FakeMaster { server, streams, .. } = self;
         drop(server);
         for stream in streams.lock().unwrap().drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
@@ -187,46 +188,46 @@ impl Fake {
     }
 }
 
-fn serve(
+fn serve_connection(
     mut stream: &TcpStream,
-    data: &Data,
-    list: &Mutex<Vec<String>>,
-    rule: &impl Fn(&[String]) -> Option<Act>,
+    data: &Keyspace,
+    request_log: &Mutex<Vec<String>>,
+    rule: &impl Fn(&[String]) -> Option<FakeAction>,
 ) -> io::Result<()> {
-    let mut reader = Client::new(stream.try_clone()?);
+    let mut reader = RespClient::new(stream.try_clone()?);
     loop {
-        let words = reader.frame()?;
-        let words: Vec<String> =
-            words.trim_matches(['[', ']']).split(' ').map(str::to_owned).collect();
-        list.lock().unwrap().push(words.join(" "));
-        let answer = match rule(&words) {
-            None => usual(&words, data),
-            Some(Act::Say(text)) => text,
-            Some(Act::Nothing) => continue,
-            Some(Act::Close) => return Ok(()),
-            Some(Act::Late(by)) => {
-                std::thread::sleep(by);
-                usual(&words, data)
+        let args = reader.read_frame()?;
+        let args: Vec<String> =
+            args.trim_matches(['[', ']']).split(' ').map(str::to_owned).collect();
+        request_log.lock().unwrap().push(args.join(" "));
+        let reply = match rule(&args) {
+            None => default_reply(&args, data),
+            Some(FakeAction::Reply(text)) => text,
+            Some(FakeAction::NoReply) => continue,
+            Some(FakeAction::Close) => return Ok(()),
+            Some(FakeAction::Delay(delay)) => {
+                std::thread::sleep(delay);
+                default_reply(&args, data)
             }
         };
-        stream.write_all(answer.as_bytes())?;
+        stream.write_all(reply.as_bytes())?;
     }
 }
 
-fn usual(words: &[String], data: &Data) -> String {
+fn default_reply(args: &[String], data: &Keyspace) -> String {
     let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
-    let word = |n: usize| words.get(n).cloned().unwrap_or_default();
+    let arg = |n: usize| args.get(n).cloned().unwrap_or_default();
     let mut data = data.lock().unwrap();
-    match word(0).to_ascii_uppercase().as_str() {
+    match arg(0).to_ascii_uppercase().as_str() {
         "PING" => "+PONG\r\n".into(),
         "HELLO" => "%1\r\n+proto\r\n:3\r\n".into(),
-        "GET" => data.get(&word(1)).map_or("$-1\r\n".into(), |value| bulk(value)),
+        "GET" => data.get(&arg(1)).map_or("$-1\r\n".into(), |value| bulk(value)),
         "SET" => {
-            data.insert(word(1), word(2));
+            data.insert(arg(1), arg(2));
             "+OK\r\n".into()
         }
         "INCR" => {
-            let value = data.entry(word(1)).or_insert_with(|| "0".into());
+            let value = data.entry(arg(1)).or_insert_with(|| "0".into());
             *value = (value.parse::<u64>().unwrap() + 1).to_string();
             format!(":{value}\r\n")
         }
@@ -236,35 +237,38 @@ fn usual(words: &[String], data: &Data) -> String {
 
 /// How long this takes.
 pub fn timed<T>(run: impl FnOnce() -> T) -> (T, Duration) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let result = run();
-    (result, begun.elapsed())
+    (result, started.elapsed())
 }
 
 /// Everybody whose last reply has come already.
-pub fn planned(hive: &Hive) -> Keep {
-    Keep::Planned { before: hive.now() }
+pub fn switchover_policy(hive: &TestProxy) -> MovePolicy {
+    MovePolicy::Switchover { replied_before: hive.now() }
 }
 
-pub fn crash(hive: &Hive) -> Keep {
-    Keep::Crash { before: hive.now() }
+pub fn failover_policy(hive: &TestProxy) -> MovePolicy {
+    MovePolicy::Failover { replied_before: hive.now() }
 }
 
 /// A proxy with a master, and a client that was answered by it.
-pub fn served(master: &Fake) -> (Hive, Client) {
-    served_with(master, |_| {})
+pub fn proxy_with_client(master: &FakeMaster) -> (TestProxy, RespClient) {
+    proxy_with_client_using(master, |_| {})
 }
 
-pub fn served_with(master: &Fake, change: impl FnOnce(&mut ProxySettings)) -> (Hive, Client) {
-    let hive = Hive::with(change);
-    hive.route(forward(1, master.server.addr));
-    hive.proxy.touch(boot_time() + PATIENCE);
-    let client = answered(&hive);
+pub fn proxy_with_client_using(
+    master: &FakeMaster,
+    configure: impl FnOnce(&mut ProxySettings),
+) -> (TestProxy, RespClient) {
+    let hive = TestProxy::start_with(configure);
+    hive.set_route(forward_route(1, master.server.addr));
+    hive.proxy.refresh_gate(boot_time() + TIMEOUT);
+    let client = pinged_client(&hive);
     (hive, client)
 }
 
-pub fn answered(hive: &Hive) -> Client {
-    let mut client = Client::new(hive.client());
+pub fn pinged_client(hive: &TestProxy) -> RespClient {
+    let mut client = RespClient::new(hive.client());
     assert_eq!(client.call(&["PING"]), "PONG");
     client
 }

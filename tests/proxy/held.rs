@@ -12,25 +12,25 @@ use crate::support::*;
 
 #[test]
 fn requests_wait_and_replies_pass() {
-    let pusher = Pusher::start();
+    let pusher = PushServer::start();
     let addr = pusher.server.addr;
-    let hive = Hive::with(|settings| settings.threads = 4);
-    hive.route(forward(1, addr));
+    let hive = TestProxy::start_with(|settings| settings.threads = 4);
+    hive.set_route(forward_route(1, addr));
     let mut clients: Vec<_> = (0..64).map(|_| hive.client()).collect();
     // A line that is a reply too.
     clients.iter_mut().for_each(|client| client.write_all(b"+first\r\n").unwrap());
-    clients.iter().for_each(|client| expect(client, b"+first\r\n"));
+    clients.iter().for_each(|client| expect_bytes(client, b"+first\r\n"));
     for round in 0..10 {
-        hive.route(held(1, addr));
+        hive.set_route(held_route(1, addr));
         let before = hive.proxy.counters().bytes_up;
         clients.iter_mut().for_each(|client| client.write_all(b"+asked\r\n").unwrap());
         let pushed = b">1\r\n+pushed\r\n";
         pusher.push(pushed);
-        clients.iter().for_each(|client| expect(client, pushed));
+        clients.iter().for_each(|client| expect_bytes(client, pushed));
         clients.iter().step_by(20).for_each(|client| expect_silence(client, "it is held"));
         assert_eq!(hive.proxy.counters().bytes_up, before, "round {round}");
-        hive.route(forward(1, addr));
-        clients.iter().for_each(|client| expect(client, b"+asked\r\n"));
+        hive.set_route(forward_route(1, addr));
+        clients.iter().for_each(|client| expect_bytes(client, b"+asked\r\n"));
     }
     let counters = hive.proxy.counters();
     assert_eq!((counters.cut_total, counters.clients, counters.held), (0, 64, 0));
@@ -40,22 +40,22 @@ fn requests_wait_and_replies_pass() {
 /// the protocol cannot be parsed, they wait for the end of the hold, like requests.
 #[test]
 fn what_cannot_be_read_waits_in_both_directions() {
-    let pusher = Pusher::start();
+    let pusher = PushServer::start();
     let addr = pusher.server.addr;
-    let hive = Hive::start();
-    hive.route(forward(1, addr));
+    let hive = TestProxy::start();
+    hive.set_route(forward_route(1, addr));
     let client = hive.client();
     ping(&client);
     for _ in 0..10 {
-        hive.route(held(1, addr));
+        hive.set_route(held_route(1, addr));
         pusher.push(b"pushed");
         expect_silence(&client, "it may say that the master has changed");
-        hive.route(forward(1, addr));
-        expect(&client, b"pushed");
+        hive.set_route(forward_route(1, addr));
+        expect_bytes(&client, b"pushed");
     }
-    hive.route(held(1, addr));
+    hive.set_route(held_route(1, addr));
     pusher.push(b"pushed");
-    hive.route(forward(2, Server::echo().addr));
+    hive.set_route(forward_route(2, TestServer::echo().addr));
     expect_reset(&client);
 }
 
@@ -66,10 +66,10 @@ fn nothing_is_forwarded_after_the_confirmation_and_all_go_on() {
     const CLIENTS: usize = 12;
     let received: Arc<Mutex<Vec<Arc<AtomicU64>>>> = Arc::default();
     let list = received.clone();
-    let server = Server::start(move |mut stream: TcpStream| {
+    let server = TestServer::start(move |mut stream: TcpStream| {
         let count = Arc::<AtomicU64>::default();
         list.lock().unwrap().push(count.clone());
-        let (mut pattern, mut buffer, mut right) = (Pattern::new(1), [0; 10_000], [0; 10_000]);
+        let (mut pattern, mut buffer, mut right) = (BytePattern::new(1), [0; 10_000], [0; 10_000]);
         while let Ok(size @ 1..) = stream.read(&mut buffer) {
             pattern.fill(&mut right[..size]);
             assert!(buffer[..size] == right[..size], "wrong bytes");
@@ -79,30 +79,30 @@ fn nothing_is_forwarded_after_the_confirmation_and_all_go_on() {
     let each = || -> Vec<u64> {
         received.lock().unwrap().iter().map(|count| count.load(Ordering::SeqCst)).collect()
     };
-    let hive = Hive::with(|settings| settings.threads = 4);
-    hive.route(forward(1, server.addr));
-    let over = AtomicBool::new(false);
+    let hive = TestProxy::start_with(|settings| settings.threads = 4);
+    hive.set_route(forward_route(1, server.addr));
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let _end = Raise(&over);
+        let _stop_guard = StopOnDrop(&stop);
         for _ in 0..CLIENTS {
-            let (client, over) = (hive.client(), &over);
+            let (client, stop) = (hive.client(), &stop);
             scope.spawn(move || {
-                let mut pattern = Pattern::new(1);
-                while !over.load(Ordering::SeqCst) && pattern.write(&client, 700).is_ok() {}
+                let mut pattern = BytePattern::new(1);
+                while !stop.load(Ordering::SeqCst) && pattern.write(&client, 700).is_ok() {}
             });
         }
         wait_until("all write", || each().len() == CLIENTS && each().iter().all(|&n| n > 0));
         for round in 0..40 {
-            hive.route(held(1 + round, server.addr));
+            hive.set_route(held_route(1 + round, server.addr));
             let passed = hive.proxy.counters().bytes_up;
             wait_until("what was passed on arrives", || each().iter().sum::<u64>() == passed);
             let at_hold = each();
             std::thread::sleep(Duration::from_millis(round % 4));
             assert_eq!(hive.proxy.counters().bytes_up, passed, "round {round}");
             assert_eq!(each(), at_hold, "round {round}");
-            hive.route(forward(1 + round, server.addr));
+            hive.set_route(forward_route(1 + round, server.addr));
             wait_until("every one of them goes on", || {
-                each().iter().zip(&at_hold).all(|(now, then)| now > then)
+                each().iter().zip(&at_hold).all(|(now, earlier)| now > earlier)
             });
         }
     });
@@ -113,23 +113,23 @@ fn nothing_is_forwarded_after_the_confirmation_and_all_go_on() {
 #[test]
 fn a_tail_waits_too() {
     const SIZE: usize = 30_000_000;
-    let (go, told) = std::sync::mpsc::channel::<()>();
-    let told = Arc::new(Mutex::new(told));
+    let (go_tx, go_rx) = std::sync::mpsc::channel::<()>();
+    let go_rx = Arc::new(Mutex::new(go_rx));
     let received = Arc::<AtomicU64>::default();
     let count = received.clone();
-    let server = Server::start(move |stream| {
-        told.lock().unwrap().recv().unwrap();
-        let mut pattern = Pattern::new(1);
+    let server = TestServer::start(move |stream| {
+        go_rx.lock().unwrap().recv().unwrap();
+        let mut pattern = BytePattern::new(1);
         for _ in 0..SIZE / 10_000 {
-            pattern.check(&stream, 10_000);
+            pattern.read_and_verify(&stream, 10_000);
             count.fetch_add(10_000, Ordering::SeqCst);
         }
     });
-    let hive = Hive::start();
-    hive.route(forward(1, server.addr));
+    let hive = TestProxy::start();
+    hive.set_route(forward_route(1, server.addr));
     let client = hive.client();
     std::thread::scope(|scope| {
-        scope.spawn(|| Pattern::new(1).write(&client, SIZE).unwrap());
+        scope.spawn(|| BytePattern::new(1).write(&client, SIZE).unwrap());
         let (mut last, mut since) = (0, Instant::now());
         wait_until("nothing more fits", || {
             let now = hive.proxy.counters().bytes_up;
@@ -138,38 +138,38 @@ fn a_tail_waits_too() {
             }
             last > 0 && since.elapsed() > Duration::from_millis(300)
         });
-        hive.route(held(1, server.addr));
+        hive.set_route(held_route(1, server.addr));
         let passed = hive.proxy.counters().bytes_up;
-        go.send(()).unwrap();
+        go_tx.send(()).unwrap();
         wait_until("the master takes what it was sent", || {
             received.load(Ordering::SeqCst) >= passed / 10_000 * 10_000
         });
         std::thread::sleep(Duration::from_millis(50));
         assert_eq!(hive.proxy.counters().bytes_up, passed);
-        hive.route(forward(1, server.addr));
+        hive.set_route(forward_route(1, server.addr));
         wait_until("the rest follows", || received.load(Ordering::SeqCst) == SIZE as u64);
     });
 }
 
 #[test]
 fn another_run_master_or_no_route_cuts() {
-    let (server, other) = (Server::echo(), Server::echo());
+    let (server, other) = (TestServer::echo(), TestServer::echo());
     let ends: [(Route, bool); 5] = [
-        (forward_run(1, server.addr, 2), true),
-        (held_run(1, server.addr, 2), true),
-        (forward(2, other.addr), true),
+        (forward_route_with_run(1, server.addr, 2), true),
+        (held_route_with_run(1, server.addr, 2), true),
+        (forward_route(2, other.addr), true),
         (Route::Hold, true),
-        (held(2, server.addr), false),
+        (held_route(2, server.addr), false),
     ];
     for (step, (end, cuts)) in ends.into_iter().enumerate() {
-        let hive = Hive::start();
-        hive.route(forward(1, server.addr));
+        let hive = TestProxy::start();
+        hive.set_route(forward_route(1, server.addr));
         let mut client = hive.client();
         ping(&client);
-        hive.route(held(1, server.addr));
+        hive.set_route(held_route(1, server.addr));
         client.write_all(b"never forwarded").unwrap();
         let before = hive.proxy.counters().bytes_up;
-        hive.route(end);
+        hive.set_route(end);
         if cuts {
             expect_reset(&client);
         } else {
@@ -182,27 +182,27 @@ fn another_run_master_or_no_route_cuts() {
 
 #[test]
 fn new_clients_wait_and_are_served_by_whoever_comes_next() {
-    let (old, new) = (Server::echo(), Server::echo());
+    let (old, new) = (TestServer::echo(), TestServer::echo());
     for (epoch, next) in [(1, &old), (2, &new)] {
-        let hive = Hive::start();
-        hive.route(forward(1, old.addr));
+        let hive = TestProxy::start();
+        hive.set_route(forward_route(1, old.addr));
         ping(&hive.client());
         let before = (old.accepted(), new.accepted());
-        hive.route(held(1, old.addr));
+        hive.set_route(held_route(1, old.addr));
         let mut clients: Vec<_> = (0..20).map(|_| hive.client()).collect();
         clients.iter_mut().for_each(|client| client.write_all(b"early\r\n").unwrap());
         hive.wait_for("all are held", |c| c.held == 20);
         assert_eq!((old.accepted(), new.accepted()), before);
-        hive.route(forward(epoch, next.addr));
-        clients.iter().for_each(|client| expect(client, b"early\r\n"));
+        hive.set_route(forward_route(epoch, next.addr));
+        clients.iter().for_each(|client| expect_bytes(client, b"early\r\n"));
     }
 }
 
 #[test]
 fn a_new_client_held_for_too_long_gets_an_error() {
-    let server = Server::echo();
-    let hive = Hive::with(|settings| settings.hold_timeout = Duration::from_millis(300));
-    hive.route(held(1, server.addr));
+    let server = TestServer::echo();
+    let hive = TestProxy::start_with(|settings| settings.hold_timeout = Duration::from_millis(300));
+    hive.set_route(held_route(1, server.addr));
     let text = read_all(&hive.client());
     let expected =
         format!("-MASTERDOWN the planned change of the master {} has taken 0.", server.addr);
@@ -214,32 +214,32 @@ fn a_new_client_held_for_too_long_gets_an_error() {
 /// and closes its half while held is answered afterwards.
 #[test]
 fn half_closed_clients_get_their_replies() {
-    let (go, told) = std::sync::mpsc::channel::<()>();
-    let told = Arc::new(Mutex::new(told));
-    let server = Server::start(move |mut stream| {
+    let (go_tx, go_rx) = std::sync::mpsc::channel::<()>();
+    let go_rx = Arc::new(Mutex::new(go_rx));
+    let server = TestServer::start(move |mut stream| {
         let mut request = String::new();
         stream.read_to_string(&mut request).unwrap();
         if request == "slow\r\n" {
-            told.lock().unwrap().recv().unwrap();
+            go_rx.lock().unwrap().recv().unwrap();
         }
         stream.write_all(b"+reply\r\n").unwrap();
     });
-    let hive = Hive::with(own_connections);
-    hive.route(forward(1, server.addr));
-    let (mut asked, mut asks) = (hive.client(), hive.client());
-    asked.write_all(b"slow\r\n").unwrap();
-    asked.shutdown(Shutdown::Write).unwrap();
+    let hive = TestProxy::start_with(disable_sharing);
+    hive.set_route(forward_route(1, server.addr));
+    let (mut answered_client, mut waiting_client) = (hive.client(), hive.client());
+    answered_client.write_all(b"slow\r\n").unwrap();
+    answered_client.shutdown(Shutdown::Write).unwrap();
     hive.wait_for("it is passed on", |c| c.bytes_up == 6);
     wait_until("both are connected", || server.accepted() == 2);
-    hive.route(held(1, server.addr));
-    asks.write_all(b"late\r\n").unwrap();
-    asks.shutdown(Shutdown::Write).unwrap();
-    go.send(()).unwrap();
-    assert_eq!(read_all(&asked), "+reply\r\n");
+    hive.set_route(held_route(1, server.addr));
+    waiting_client.write_all(b"late\r\n").unwrap();
+    waiting_client.shutdown(Shutdown::Write).unwrap();
+    go_tx.send(()).unwrap();
+    assert_eq!(read_all(&answered_client), "+reply\r\n");
     hive.wait_for("its session is over", |c| c.clients == 1);
-    expect_silence(&asks, "it is held");
-    hive.route(forward(1, server.addr));
-    assert_eq!(read_all(&asks), "+reply\r\n");
+    expect_silence(&waiting_client, "it is held");
+    hive.set_route(forward_route(1, server.addr));
+    assert_eq!(read_all(&waiting_client), "+reply\r\n");
     hive.wait_for("both are over", |c| c.clients == 0);
     assert_eq!(hive.proxy.counters().cut_total, 0);
 }
@@ -247,18 +247,18 @@ fn half_closed_clients_get_their_replies() {
 /// Clients connect and disconnect while the route changes as fast as possible. All are served.
 #[test]
 fn no_wake_up_is_lost() {
-    let server = Server::echo();
-    let hive = Hive::with(|settings| settings.threads = 3);
-    hive.route(forward(1, server.addr));
-    let over = AtomicBool::new(false);
+    let server = TestServer::echo();
+    let hive = TestProxy::start_with(|settings| settings.threads = 3);
+    hive.set_route(forward_route(1, server.addr));
+    let stop = AtomicBool::new(false);
     let served: [AtomicU64; 6] = Default::default();
     let each = || served.each_ref().map(|count| count.load(Ordering::SeqCst));
     std::thread::scope(|scope| {
-        let _end = Raise(&over);
+        let _stop_guard = StopOnDrop(&stop);
         for (requests, count) in served.iter().enumerate() {
-            let (addr, over) = (hive.proxy.addresses()[0], &over);
+            let (addr, stop) = (hive.proxy.addresses()[0], &stop);
             scope.spawn(move || {
-                while !over.load(Ordering::SeqCst) {
+                while !stop.load(Ordering::SeqCst) {
                     let client = dial(addr);
                     (0..=requests).for_each(|_| ping(&client));
                     count.fetch_add(1, Ordering::SeqCst);
@@ -268,10 +268,12 @@ fn no_wake_up_is_lost() {
         for round in 0..150 {
             let before = each();
             let steps = (0..10 + round % 2).map(|step| step % 2 == 0);
-            let route = |hold| if hold { held(1, server.addr) } else { forward(1, server.addr) };
-            hive.burst(steps.map(route).chain([forward(1, server.addr)]));
+            let route = |hold| {
+                if hold { held_route(1, server.addr) } else { forward_route(1, server.addr) }
+            };
+            hive.set_routes_at_once(steps.map(route).chain([forward_route(1, server.addr)]));
             wait_until("every one of them goes on", || {
-                each().iter().zip(&before).all(|(now, then)| *now > then + 1)
+                each().iter().zip(&before).all(|(now, earlier)| *now > earlier + 1)
             });
         }
     });

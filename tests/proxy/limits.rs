@@ -13,10 +13,10 @@ use hive_proxy::ProxySettings;
 use crate::support::*;
 
 #[test]
-fn one_client_too_many_is_told_so() {
-    let server = Server::echo();
-    let hive = Hive::with(|settings| settings.max_clients = 3);
-    hive.route(forward(1, server.addr));
+fn one_client_too_many_gets_an_error() {
+    let server = TestServer::echo();
+    let hive = TestProxy::start_with(|settings| settings.max_clients = 3);
+    hive.set_route(forward_route(1, server.addr));
     let clients: Vec<_> = (0..3).map(|_| hive.client()).collect();
     clients.iter().for_each(ping);
     let mut fourth = hive.client();
@@ -33,20 +33,20 @@ fn one_client_too_many_is_told_so() {
 /// When the limit changes, connected clients stay, and the lower limit applies.
 #[test]
 fn another_limit_can_be_set_at_any_time() {
-    let server = Server::echo();
-    let hive = Hive::with(|settings| settings.max_clients = 3);
-    hive.route(forward(1, server.addr));
+    let server = TestServer::echo();
+    let hive = TestProxy::start_with(|settings| settings.max_clients = 3);
+    hive.set_route(forward_route(1, server.addr));
     let clients = [hive.client(), hive.client()];
     clients.iter().for_each(ping);
     let too_many =
         || assert_eq!(read_all(&hive.client()), "-ERR max number of clients reached\r\n");
-    hive.proxy.limit(Some(1));
+    hive.proxy.set_client_limit(Some(1));
     too_many();
     clients.iter().for_each(ping);
-    hive.proxy.limit(Some(10));
+    hive.proxy.set_client_limit(Some(10));
     ping(&hive.client());
     hive.wait_for("it has gone", |c| c.clients == 2);
-    hive.proxy.limit(None);
+    hive.proxy.set_client_limit(None);
     let third = hive.client();
     ping(&third);
     too_many();
@@ -58,7 +58,7 @@ fn another_limit_can_be_set_at_any_time() {
 /// Held ones count: they cost a connection too.
 #[test]
 fn held_clients_are_limited() {
-    let hive = Hive::with(|settings| settings.max_clients = 2);
+    let hive = TestProxy::start_with(|settings| settings.max_clients = 2);
     let _held = (hive.client(), hive.client());
     hive.wait_for("both are held", |c| c.held == 2);
     assert_eq!(read_all(&hive.client()), "-ERR max number of clients reached\r\n");
@@ -66,16 +66,16 @@ fn held_clients_are_limited() {
 
 #[test]
 fn silent_clients_and_random_bytes_disturb_nobody() {
-    let server = Server::echo();
-    let hive = Hive::start();
-    hive.route(forward(1, server.addr));
+    let server = TestServer::echo();
+    let hive = TestProxy::start();
+    hive.set_route(forward_route(1, server.addr));
     let served = hive.client();
     ping(&served);
     let silent: Vec<_> = (0..100).map(|_| hive.client()).collect();
     let noise = hive.client();
     std::thread::scope(|scope| {
-        scope.spawn(|| Pattern::new(7).write(&noise, 10_000_000).expect("write"));
-        scope.spawn(|| Pattern::new(7).check(&noise, 10_000_000));
+        scope.spawn(|| BytePattern::new(7).write(&noise, 10_000_000).expect("write"));
+        scope.spawn(|| BytePattern::new(7).read_and_verify(&noise, 10_000_000));
         (0..500).for_each(|_| ping(&served));
     });
     silent.iter().for_each(ping);
@@ -84,32 +84,32 @@ fn silent_clients_and_random_bytes_disturb_nobody() {
 /// Random data to a proxy that holds or refuses all clients.
 #[test]
 fn random_bytes_without_a_master_are_not_read_for_ever() {
-    let hive = Hive::start();
+    let hive = TestProxy::start();
     let noise = hive.client();
     hive.wait_for("held", |c| c.held == 1);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             // Ends when the proxy closes, after an error that may be lost in the noise.
-            assert!(Pattern::new(8).write(&noise, usize::MAX).is_err());
+            assert!(BytePattern::new(8).write(&noise, usize::MAX).is_err());
         });
-        hive.route(Route::Refuse { reason: "no".into() });
+        hive.set_route(Route::Refuse { reason: "no".into() });
         hive.wait_for("it is closed", |c| c.clients == 0);
     });
 }
 
-fn settings(listen: Vec<SocketAddr>) -> ProxySettings {
+fn proxy_settings(listen: Vec<SocketAddr>) -> ProxySettings {
     ProxySettings {
         listen,
         threads: 1,
-        hold_timeout: PATIENCE,
+        hold_timeout: TIMEOUT,
         max_clients: 10,
         max_clients_per_user: 0,
         splice: true,
-        share: false,
+        shared_pool: false,
         move_sessions: true,
         origin: Instant::now(),
-        freshness: false,
-        sync: false,
+        needs_refresh: false,
+        sync_replicas: false,
         sync_reads: false,
     }
 }
@@ -118,7 +118,8 @@ fn settings(listen: Vec<SocketAddr>) -> ProxySettings {
 fn a_taken_port_is_named() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let addr = taken.local_addr().unwrap();
-    let error = hive_proxy::start(settings(vec![addr]), Arc::new(|_| {})).err().expect("an error");
+    let error =
+        hive_proxy::start(proxy_settings(vec![addr]), Arc::new(|_| {})).err().expect("an error");
     let text = error.to_string();
     assert!(text.contains(&addr.to_string()) && text.contains("--proxy-port"), "{text}");
 }
@@ -126,9 +127,10 @@ fn a_taken_port_is_named() {
 /// The usual address takes both families.
 #[test]
 fn a_dual_stack_address_takes_both_families() {
-    let hive = Hive::with(|settings| settings.listen = vec![(Ipv6Addr::UNSPECIFIED, 0).into()]);
-    let server = Server::echo();
-    hive.route(forward(1, server.addr));
+    let hive =
+        TestProxy::start_with(|settings| settings.listen = vec![(Ipv6Addr::UNSPECIFIED, 0).into()]);
+    let server = TestServer::echo();
+    hive.set_route(forward_route(1, server.addr));
     let port = hive.proxy.addresses()[0].port();
     ping(&dial((Ipv4Addr::LOCALHOST, port).into()));
     ping(&dial((Ipv6Addr::LOCALHOST, port).into()));
@@ -136,8 +138,8 @@ fn a_dual_stack_address_takes_both_families() {
 
 #[test]
 fn no_new_clients_while_the_old_ones_go_on() {
-    let (hive, server) = (Hive::start(), Server::echo());
-    hive.route(forward(1, server.addr));
+    let (hive, server) = (TestProxy::start(), TestServer::echo());
+    hive.set_route(forward_route(1, server.addr));
     let client = hive.client();
     ping(&client);
     hive.proxy.stop_accepting();
@@ -148,8 +150,8 @@ fn no_new_clients_while_the_old_ones_go_on() {
 /// A node that was about to end is needed again.
 #[test]
 fn the_same_port_accepts_clients_again_after_a_drain() {
-    let (hive, server) = (Hive::start(), Server::echo());
-    hive.route(forward(1, server.addr));
+    let (hive, server) = (TestProxy::start(), TestServer::echo());
+    hive.set_route(forward_route(1, server.addr));
     for _ in 0..2 {
         hive.proxy.stop_accepting();
         hive.proxy.drain();
@@ -169,10 +171,10 @@ fn the_same_port_accepts_clients_again_after_a_drain() {
 
 #[test]
 fn the_end_cuts_everybody_and_leaves_the_port() {
-    let (hive, server) = (Hive::start(), Server::echo());
+    let (hive, server) = (TestProxy::start(), TestServer::echo());
     let held = hive.client();
     hive.wait_for("held", |c| c.held == 1);
-    hive.route(forward(1, server.addr));
+    hive.set_route(forward_route(1, server.addr));
     ping(&held);
     let client = hive.client();
     ping(&client);
@@ -185,36 +187,36 @@ fn the_end_cuts_everybody_and_leaves_the_port() {
 }
 
 /// A proxy in a process of its own with few descriptors; killed with this value.
-struct Few {
-    child: Child,
+struct LowFdProxy {
+    child: ChildTest,
     addr: SocketAddr,
 }
 
-impl Few {
-    fn start() -> Few {
+impl LowFdProxy {
+    fn start() -> LowFdProxy {
         let mut sh = Command::new("sh");
         sh.args(["-c", "ulimit -n 64; exec \"$0\" \"$@\""]).arg(std::env::current_exe().unwrap());
-        let nobody = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
-        let mut child = Child::start(&mut sh, "limits::child_with_few", nobody);
-        let port = child.told("port=") as u16;
-        Few { child, addr: SocketAddr::from((Ipv4Addr::LOCALHOST, port)) }
+        let unused_addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
+        let mut child = ChildTest::start(&mut sh, "limits::child_with_few", unused_addr);
+        let port = child.read_number("port=") as u16;
+        LowFdProxy { child, addr: SocketAddr::from((Ipv4Addr::LOCALHOST, port)) }
     }
 
     /// CPU time used, in clock ticks (usually 100 a second).
-    fn ticks(&self) -> u64 {
+    fn cpu_ticks(&self) -> u64 {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum()
     }
 
     /// Nothing arrives for half a second, and almost no CPU is used.
-    fn expect_rest(&self, client: &TcpStream) {
-        let (begun, before) = (Instant::now(), self.ticks());
+    fn expect_idle(&self, client: &TcpStream) {
+        let (started, before) = (Instant::now(), self.cpu_ticks());
         client.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
         assert!((&*client).read(&mut [0]).is_err(), "nobody is answered yet");
-        let (wall, ticks) = (begun.elapsed(), self.ticks() - before);
+        let (wall, ticks) = (started.elapsed(), self.cpu_ticks() - before);
         assert!(ticks < 15, "{ticks} ticks of CPU in {wall:?}: it spins");
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
     }
 }
 
@@ -222,12 +224,12 @@ impl Few {
 #[cfg(target_os = "linux")]
 #[test]
 fn out_of_descriptors_it_waits() {
-    let mut few = Few::start();
-    let mut clients: Vec<_> = (0..100).map(|_| dial(few.addr)).collect();
+    let mut low_fd = LowFdProxy::start();
+    let mut clients: Vec<_> = (0..100).map(|_| dial(low_fd.addr)).collect();
     // The last one is beyond the limit: the error it is to get in the end is all that it gets.
-    few.expect_rest(clients.last().unwrap());
+    low_fd.expect_idle(clients.last().unwrap());
     drop(clients.drain(..70));
-    few.child.order("refuse");
+    low_fd.child.send_line("refuse");
     for client in &clients {
         assert_eq!(read_all(client), "-MASTERDOWN told to\r\n");
     }
@@ -239,26 +241,26 @@ fn out_of_descriptors_it_waits() {
 #[test]
 fn out_of_descriptors_it_serves_whom_it_has() {
     const ROUNDS: usize = 5;
-    let server = Server::echo();
-    let mut few = Few::start();
-    few.child.order(&format!("forward {}", server.addr));
-    let served: Vec<_> = (0..10).map(|_| dial(few.addr)).collect();
+    let server = TestServer::echo();
+    let mut low_fd = LowFdProxy::start();
+    low_fd.child.send_line(&format!("forward {}", server.addr));
+    let served: Vec<_> = (0..10).map(|_| dial(low_fd.addr)).collect();
     served.iter().for_each(ping);
     for round in 0..ROUNDS {
-        let mut crowd: Vec<_> = (0..60).map(|_| dial(few.addr)).collect();
-        let over = AtomicBool::new(false);
+        let mut many_clients: Vec<_> = (0..60).map(|_| dial(low_fd.addr)).collect();
+        let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            let _end = Raise(&over);
+            let _stop_guard = StopOnDrop(&stop);
             scope.spawn(|| {
-                while !over.load(Ordering::SeqCst) {
+                while !stop.load(Ordering::SeqCst) {
                     served.iter().for_each(ping);
                     std::thread::sleep(Duration::from_millis(20));
                 }
             });
-            few.expect_rest(crowd.last().unwrap());
+            low_fd.expect_idle(many_clients.last().unwrap());
         });
-        drop(crowd.drain(..55));
-        for client in &crowd {
+        drop(many_clients.drain(..55));
+        for client in &many_clients {
             ping(client);
         }
         assert!(server.accepted() >= 10 + 5 * (round + 1), "{} served", server.accepted());
@@ -273,13 +275,13 @@ fn child_with_few() {
     if std::env::var_os("HIVE_TEST_MASTER").is_none() {
         return;
     }
-    let hive = Hive::start();
+    let hive = TestProxy::start();
     println!("\nport={}", hive.proxy.addresses()[0].port());
     // Ends with its input, or when it is killed.
     for line in std::io::stdin().lines().map_while(Result::ok) {
         match line.strip_prefix("forward ") {
-            Some(addr) => drop(hive.route(forward(1, addr.parse().unwrap()))),
-            None => drop(hive.route(Route::Refuse { reason: "told to".into() })),
+            Some(addr) => drop(hive.set_route(forward_route(1, addr.parse().unwrap()))),
+            None => drop(hive.set_route(Route::Refuse { reason: "told to".into() })),
         }
     }
 }

@@ -3,26 +3,26 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use hive_election::{Keep, Route, Time};
-use hive_proxy::{Counters, ProxySettings, Why};
+use hive_election::{MovePolicy, Route, Time};
+use hive_proxy::{CloseReason, ProxyCounters, ProxySettings};
 
-use crate::fake::Client;
-use crate::servers::{Server, eventually};
+use crate::fake::RespClient;
+use crate::servers::{RedisServer, eventually};
 use crate::support::*;
 
 /// How the master changes: the columns of the table in docs/endpoints.md, sessions, and a split brain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Column {
-    Planned,
+pub enum MasterChange {
+    Switchover,
     /// For sessions that asked nothing lately.
-    Crash,
+    Failover,
     /// After a split brain, for clients of the losing leader.
-    Healed,
+    SplitBrain,
 }
 
 /// How a master dies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Death {
+pub enum CrashKind {
     /// Its connections close before the other nodes notice.
     Killed,
     /// It no longer answers.
@@ -30,138 +30,151 @@ pub enum Death {
 }
 
 /// A master and its replica behind a proxy.
-pub struct Pair {
-    pub hive: Hive,
-    pub master: Server,
-    pub replica: Server,
+pub struct ReplicatedPair {
+    pub hive: TestProxy,
+    pub master: RedisServer,
+    pub replica: RedisServer,
     /// In a switchover the demoted master refuses the requests that waited there, as with a real
     /// node.
-    pub refuses: bool,
+    pub refuses_waiting_requests: bool,
     epoch: u64,
 }
 
-impl Pair {
-    pub fn start(binary: &Path) -> Pair {
-        Pair::with(binary, |_| {})
+impl ReplicatedPair {
+    pub fn start(binary: &Path) -> ReplicatedPair {
+        ReplicatedPair::start_with(binary, |_| {})
     }
 
-    pub fn with(binary: &Path, change: impl FnOnce(&mut ProxySettings)) -> Pair {
-        let (master, replica) = (Server::master(binary), Server::fenced(binary));
+    pub fn start_with(binary: &Path, configure: impl FnOnce(&mut ProxySettings)) -> ReplicatedPair {
+        let (master, replica) = (RedisServer::master(binary), RedisServer::fenced(binary));
         replica.follow(&master);
-        let pair = Pair { hive: Hive::with(change), master, replica, refuses: true, epoch: 1 };
-        pair.hive.route(forward(1, pair.addr()));
+        let pair = ReplicatedPair {
+            hive: TestProxy::start_with(configure),
+            master,
+            replica,
+            refuses_waiting_requests: true,
+            epoch: 1,
+        };
+        pair.hive.set_route(forward_route(1, pair.master_addr()));
         pair
     }
 
     /// A client of the proxy.
-    pub fn client(&self) -> Client {
-        Client::new(self.hive.client())
+    pub fn client(&self) -> RespClient {
+        RespClient::new(self.hive.client())
     }
 
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> ProxyCounters {
         self.hive.proxy.counters()
     }
 
     /// The same on both servers.
-    pub fn on_both(&self, words: &[&str]) {
-        self.master.ask(words);
-        self.replica.ask(words);
+    pub fn query_both(&self, args: &[&str]) {
+        self.master.query(args);
+        self.replica.query(args);
     }
 
     /// The master changes in this way.
-    pub fn change(&mut self, column: Column) {
-        match column {
-            Column::Planned => self.plan(),
-            Column::Crash => self.crash(self.hive.now(), Death::Frozen),
-            Column::Healed => self.heal(),
+    pub fn change_master(&mut self, kind: MasterChange) {
+        match kind {
+            MasterChange::Switchover => self.switch_over(),
+            MasterChange::Failover => self.crash(self.hive.now(), CrashKind::Frozen),
+            MasterChange::SplitBrain => self.resolve_split_brain(),
         }
     }
 
     /// Those live on whose last reply came before this, which the replica has to know.
-    pub fn crash(&mut self, before: Time, death: Death) {
-        let stated = self.master.passport().offset;
+    pub fn crash(&mut self, before: Time, crash_kind: CrashKind) {
+        let master_offset = self.master.replication_info().offset;
         eventually("the replica has what was stated", || {
-            (self.replica.passport().offset >= stated).then_some(())
+            (self.replica.replication_info().offset >= master_offset).then_some(())
         });
-        match death {
-            Death::Killed => self.master.kill(),
-            Death::Frozen => self.master.freeze(),
+        match crash_kind {
+            CrashKind::Killed => self.master.kill(),
+            CrashKind::Frozen => self.master.freeze(),
         }
-        self.hive.route_keeping(Route::Hold, Keep::Crash { before });
-        self.replica.ask(&["REPLICAOF", "NO", "ONE"]);
-        self.swap();
-        self.hive.route_keeping(forward(self.epoch, self.addr()), Keep::Crash { before });
-        if death == Death::Frozen {
+        self.hive
+            .set_route_with_policy(Route::Hold, MovePolicy::Failover { replied_before: before });
+        self.replica.query(&["REPLICAOF", "NO", "ONE"]);
+        self.swap_roles();
+        self.hive.set_route_with_policy(
+            forward_route(self.epoch, self.master_addr()),
+            MovePolicy::Failover { replied_before: before },
+        );
+        if crash_kind == CrashKind::Frozen {
             self.replica.kill();
         }
-        self.replica.revive();
+        self.replica.restart();
         self.replica.follow(&self.master);
     }
 
     /// Clients are held for a planned change.
     pub fn hold(&self) {
-        self.hive.route(held(self.epoch, self.addr()));
+        self.hive.set_route(held_route(self.epoch, self.master_addr()));
     }
 
     /// The rest of a planned change, in which these live on.
-    pub fn move_master(&mut self, keep: Keep) {
-        self.replica.await_copy_of(&self.master);
+    pub fn move_master(&mut self, policy: MovePolicy) {
+        self.replica.wait_for_sync_with(&self.master);
         self.demote();
-        self.hive.route_keeping(forward(self.epoch, self.addr()), keep);
-        self.follow();
+        self.hive.set_route_with_policy(forward_route(self.epoch, self.master_addr()), policy);
+        self.attach_replica();
     }
 
     /// As ELECTION 6 says: hold, pause, wait for the successor, demote, promote, forward.
-    fn plan(&mut self) {
+    fn switch_over(&mut self) {
         self.hold();
-        self.master.ask(&["CLIENT", "PAUSE", "2000", "WRITE"]);
-        self.replica.await_copy_of(&self.master);
+        self.master.query(&["CLIENT", "PAUSE", "2000", "WRITE"]);
+        self.replica.wait_for_sync_with(&self.master);
         // What a master states as one is older than all that it says as none.
         let before = self.hive.now();
         self.demote();
-        if self.refuses {
-            self.replica.ask(&["CLIENT", "UNPAUSE"]);
+        if self.refuses_waiting_requests {
+            self.replica.query(&["CLIENT", "UNPAUSE"]);
             self.hive.wait_for("what waits is refused", |_| {
-                self.replica.info_of("clients", "blocked_clients") == "0"
+                self.replica.section_field("clients", "blocked_clients") == "0"
             });
         }
-        self.hive.route_keeping(forward(self.epoch, self.addr()), Keep::Planned { before });
-        self.follow();
+        self.hive.set_route_with_policy(
+            forward_route(self.epoch, self.master_addr()),
+            MovePolicy::Switchover { replied_before: before },
+        );
+        self.attach_replica();
     }
 
     /// The loser's clients are cut before anything is done to its Redis.
-    fn heal(&mut self) {
-        self.hive.route(Route::Hold);
-        self.replica.await_copy_of(&self.master);
+    fn resolve_split_brain(&mut self) {
+        self.hive.set_route(Route::Hold);
+        self.replica.wait_for_sync_with(&self.master);
         self.demote();
-        self.hive.route(forward(self.epoch, self.addr()));
-        self.follow();
+        self.hive.set_route(forward_route(self.epoch, self.master_addr()));
+        self.attach_replica();
     }
 
     /// The old master first, so that there are never two.
     fn demote(&mut self) {
         let successor = self.replica.addr;
-        self.master.ask(&["REPLICAOF", &successor.ip.to_string(), &successor.port.to_string()]);
-        self.replica.ask(&["REPLICAOF", "NO", "ONE"]);
-        self.swap();
+        self.master.query(&["REPLICAOF", &successor.ip.to_string(), &successor.port.to_string()]);
+        self.replica.query(&["REPLICAOF", "NO", "ONE"]);
+        self.swap_roles();
     }
 
-    fn follow(&self) {
-        self.replica.ask(&["CLIENT", "UNPAUSE"]);
+    fn attach_replica(&self) {
+        self.replica.query(&["CLIENT", "UNPAUSE"]);
         self.replica.follow(&self.master);
     }
 
-    fn swap(&mut self) {
+    fn swap_roles(&mut self) {
         std::mem::swap(&mut self.master, &mut self.replica);
         self.epoch += 1;
     }
 
-    fn addr(&self) -> SocketAddr {
+    fn master_addr(&self) -> SocketAddr {
         SocketAddr::new(self.master.addr.ip, self.master.addr.port)
     }
 }
 
 /// Sessions cut for this reason.
-pub fn cut(counters: &Counters, why: Why) -> u64 {
-    counters.cut[why as usize]
+pub fn cut_count(counters: &ProxyCounters, reason: CloseReason) -> u64 {
+    counters.cut_by_reason[reason as usize]
 }

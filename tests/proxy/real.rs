@@ -8,15 +8,15 @@ use std::process::{Child, Command, Stdio};
 use crate::support::*;
 
 /// A Redis on a free port, without persistence; ends with this value and leaves nothing.
-struct Redis {
+struct RedisProcess {
     addr: SocketAddr,
     process: Child,
     dir: PathBuf,
 }
 
-impl Redis {
+impl RedisProcess {
     /// `None`, with a message, if there is no Redis. This is a failure in CI.
-    fn start(name: &str) -> Option<Redis> {
+    fn start(name: &str) -> Option<RedisProcess> {
         let addr = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
         let dir = std::env::temp_dir().join(format!("hive-proxy-{}-{name}", std::process::id()));
         let found = ["redis-server", "valkey-server"].into_iter().find(|program| {
@@ -35,14 +35,14 @@ impl Redis {
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        let redis = Redis { addr, process, dir };
-        let client = client(addr);
+        let redis = RedisProcess { addr, process, dir };
+        let client = redis_client(addr);
         wait_until("Redis answers", || client.get_connection().is_ok());
         Some(redis)
     }
 }
 
-impl Drop for Redis {
+impl Drop for RedisProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -50,22 +50,25 @@ impl Drop for Redis {
     }
 }
 
-fn client(addr: SocketAddr) -> redis::Client {
+fn redis_client(addr: SocketAddr) -> redis::Client {
     redis::Client::open(format!("redis://{addr}/")).unwrap()
 }
 
-fn run(to: &mut redis::Connection, words: &[&str]) -> redis::RedisResult<String> {
-    redis::cmd(words[0]).arg(&words[1..]).query(to)
+fn query(connection: &mut redis::Connection, args: &[&str]) -> redis::RedisResult<String> {
+    redis::cmd(args[0]).arg(&args[1..]).query(connection)
 }
 
 #[test]
 fn an_ordinary_client_works_through_a_change_of_master() {
-    let Some((first, second)) = Redis::start("first").zip(Redis::start("second")) else { return };
-    let hive = Hive::start();
-    let ready = client(hive.proxy.addresses()[0]);
-    hive.route(forward(1, first.addr));
+    let Some((first, second)) = RedisProcess::start("first").zip(RedisProcess::start("second"))
+    else {
+        return;
+    };
+    let hive = TestProxy::start();
+    let ready = redis_client(hive.proxy.addresses()[0]);
+    hive.set_route(forward_route(1, first.addr));
     let mut connection = ready.get_connection().unwrap();
-    assert_eq!(run(&mut connection, &["SET", "key", "first"]).unwrap(), "OK");
+    assert_eq!(query(&mut connection, &["SET", "key", "first"]).unwrap(), "OK");
 
     let value = "x".repeat(1_000_000);
     let mut pipeline = redis::pipe();
@@ -75,19 +78,19 @@ fn an_ordinary_client_works_through_a_change_of_master() {
     let values: Vec<String> = pipeline.query(&mut connection).unwrap();
     assert!(values.len() == 50 && values.iter().all(|got| *got == value));
 
-    hive.route(forward(2, second.addr));
-    assert!(run(&mut connection, &["GET", "key"]).is_err(), "the old session is cut");
+    hive.set_route(forward_route(2, second.addr));
+    assert!(query(&mut connection, &["GET", "key"]).is_err(), "the old session is cut");
     let mut connection = ready.get_connection().unwrap();
-    assert_eq!(run(&mut connection, &["SET", "key", "second"]).unwrap(), "OK");
-    let mut direct = client(first.addr).get_connection().unwrap();
-    assert_eq!(run(&mut direct, &["GET", "key"]).unwrap(), "first");
-    let mut direct = client(second.addr).get_connection().unwrap();
-    assert_eq!(run(&mut direct, &["GET", "key"]).unwrap(), "second");
+    assert_eq!(query(&mut connection, &["SET", "key", "second"]).unwrap(), "OK");
+    let mut direct = redis_client(first.addr).get_connection().unwrap();
+    assert_eq!(query(&mut direct, &["GET", "key"]).unwrap(), "first");
+    let mut direct = redis_client(second.addr).get_connection().unwrap();
+    assert_eq!(query(&mut direct, &["GET", "key"]).unwrap(), "second");
 
     // Its master dies: the session ends, and the next client waits and finally receives an error.
     drop(second);
-    assert!(run(&mut connection, &["GET", "key"]).is_err());
-    let mut waits = hive.client();
-    waits.write_all(b"PING\r\n").unwrap();
+    assert!(query(&mut connection, &["GET", "key"]).is_err());
+    let mut waiting_client = hive.client();
+    waiting_client.write_all(b"PING\r\n").unwrap();
     hive.wait_for("held", |c| c.held == 1);
 }

@@ -4,10 +4,10 @@
 use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
-use hive_proxy::Why;
+use hive_proxy::CloseReason;
 
-use crate::fake::Client;
-use crate::pair::{Column, Death, Pair, cut};
+use crate::fake::RespClient;
+use crate::pair::{CrashKind, MasterChange, ReplicatedPair, cut_count};
 use crate::servers::on_every_server;
 use crate::support::*;
 
@@ -26,84 +26,89 @@ on_every_server!(
     a_moved_session_that_names_a_thing_of_the_old_server,
 );
 
-use Column::{Crash, Healed, Planned};
+use MasterChange::{Failover, SplitBrain, Switchover};
 
 /// What becomes of a session.
 #[derive(Clone, Copy, Debug)]
-pub enum Then {
+pub enum SessionOutcome {
     /// The session continues and passes the check.
     Moves,
     /// It is reset without having asked for anything, and counted so.
-    Cut(Why),
+    Cut(CloseReason),
     /// The same, or closed as stale: the old master may send data until the end.
-    CutOrStale(Why),
+    CutOrStale(CloseReason),
 }
 
-use Then::{Cut, CutOrStale, Moves};
+use SessionOutcome::{Cut, CutOrStale, Moves};
 
 /// Takes a fresh session through each column (planned, healed, crash): `set` first, and `check` if it
 /// moves.
-pub fn row(
-    pair: &mut Pair,
+pub fn assert_outcomes(
+    pair: &mut ReplicatedPair,
     name: &str,
-    set: &dyn Fn(&Pair, &mut Client),
-    check: &dyn Fn(&Pair, &mut Client),
-    columns: [Then; 3],
+    setup: &dyn Fn(&ReplicatedPair, &mut RespClient),
+    check: &dyn Fn(&ReplicatedPair, &mut RespClient),
+    outcomes: [SessionOutcome; 3],
 ) {
-    for (column, then) in [Planned, Healed, Crash].into_iter().zip(columns) {
-        let what = format!("{name}, {column:?}");
+    for (change, outcome) in [Switchover, SplitBrain, Failover].into_iter().zip(outcomes) {
+        let description = format!("{name}, {change:?}");
         let mut session = pair.client();
-        set(pair, &mut session);
+        setup(pair, &mut session);
         let before = pair.counters();
-        pair.change(column);
-        match then {
+        pair.change_master(change);
+        match outcome {
             Moves => {
                 check(pair, &mut session);
                 let after = pair.counters();
-                assert_eq!(after.moved_total, before.moved_total + 1, "{what}");
-                assert_eq!(after.cut, before.cut, "{what}");
+                assert_eq!(after.moved_total, before.moved_total + 1, "{description}");
+                assert_eq!(after.cut_by_reason, before.cut_by_reason, "{description}");
             }
-            Cut(why) | CutOrStale(why) => {
-                session.expect_cut(&what);
+            Cut(reason) | CutOrStale(reason) => {
+                session.expect_cut(&description);
                 let after = pair.counters();
-                let counted = |why| cut(&after, why) == cut(&before, why) + 1;
-                let stale = matches!(then, CutOrStale(_)) && counted(Why::Stale);
-                assert!(counted(why) || stale, "{what}: {:?}, {:?}", before.cut, after.cut);
-                assert_eq!(after.cut_total, before.cut_total + 1, "{what}");
+                let counted = |reason| cut_count(&after, reason) == cut_count(&before, reason) + 1;
+                let stale = matches!(outcome, CutOrStale(_)) && counted(CloseReason::Stale);
+                assert!(
+                    counted(reason) || stale,
+                    "{description}: {:?}, {:?}",
+                    before.cut_by_reason,
+                    after.cut_by_reason
+                );
+                assert_eq!(after.cut_total, before.cut_total + 1, "{description}");
             }
         }
         drop(session);
-        pair.hive.wait_for(&what, |c| c.clients == 0);
+        pair.hive.wait_for(&description, |c| c.clients == 0);
     }
 }
 
-fn nothing(_: &Pair, _: &mut Client) {}
+fn no_op(_: &ReplicatedPair, _: &mut RespClient) {}
 
-pub fn ping(_: &Pair, session: &mut Client) {
+pub fn assert_ping(_: &ReplicatedPair, session: &mut RespClient) {
     assert_eq!(session.call(&["PING"]), "PONG");
 }
 
-const ALWAYS: [Then; 3] = [Moves, Cut(Why::Stale), Moves];
+const ALWAYS_MOVES: [SessionOutcome; 3] = [Moves, Cut(CloseReason::Stale), Moves];
 
 /// It continues in a switchover only.
-pub fn planned_only(why: Why) -> [Then; 3] {
-    [Moves, Cut(Why::Stale), Cut(why)]
+pub fn moves_in_switchover_only(reason: CloseReason) -> [SessionOutcome; 3] {
+    [Moves, Cut(CloseReason::Stale), Cut(reason)]
 }
 
-fn never(why: Why) -> [Then; 3] {
-    [Cut(why), Cut(Why::Stale), Cut(why)]
+fn never_moves(reason: CloseReason) -> [SessionOutcome; 3] {
+    [Cut(reason), Cut(CloseReason::Stale), Cut(reason)]
 }
 
 fn at_a_boundary_with_state_that_can_be_set_again(binary: &Path) {
-    let mut pair = Pair::start(binary);
-    pair.on_both(&["ACL", "SETUSER", "user", "on", ">secret", "~*", "&*", "+@all"]);
-    let set = |pair: &Pair, session: &mut Client| {
+    let mut pair = ReplicatedPair::start(binary);
+    pair.query_both(&["ACL", "SETUSER", "user", "on", ">secret", "~*", "&*", "+@all"]);
+    let set = |pair: &ReplicatedPair, session: &mut RespClient| {
         // It came back empty after the last crash.
-        pair.on_both(&["ACL", "SETUSER", "user", "on", ">secret", "~*", "&*", "+@all"]);
-        session.ok(&["AUTH", "user", "secret"]);
+        pair.query_both(&["ACL", "SETUSER", "user", "on", ">secret", "~*", "&*", "+@all"]);
+        session.call_ok(&["AUTH", "user", "secret"]);
         assert!(session.call(&["HELLO", "3"]).contains("proto 3"));
-        session.ok(&["SELECT", "3"]);
-        session.ok(&["CLIENT", "SETNAME", "me"]);
+        session.call_ok(&["SELECT", "3"]);
+        session.call_ok(&["CLIENT", "SETNAME", "me"]);
         session.call(&["CLIENT", "SETINFO", "LIB-NAME", "library"]);
         session.call(&["CLIENT", "SETINFO", "LIB-VER", "1.2.3"]);
         session.call(&["CLIENT", "NO-EVICT", "on"]);
@@ -113,72 +118,82 @@ fn at_a_boundary_with_state_that_can_be_set_again(binary: &Path) {
         session.call(&["INFO"]);
         session.call(&["DEL", "count"]);
         assert_eq!(session.call(&["INCR", "count"]), "1");
-        let seen = state(session);
-        session.ok(&["SET", "state", &seen]);
+        let fields_before = client_info_fields(session);
+        session.call_ok(&["SET", "state", &fields_before]);
     };
-    let check = |_: &Pair, session: &mut Client| {
+    let check = |_: &ReplicatedPair, session: &mut RespClient| {
         assert_eq!(session.call(&["INCR", "count"]), "2", "done once");
-        let seen = session.call(&["GET", "state"]);
-        assert!(seen.contains("name=me") && seen.contains("db=3"), "{seen}");
-        assert_eq!(state(session), seen);
+        let fields_before = session.call(&["GET", "state"]);
+        assert!(
+            fields_before.contains("name=me") && fields_before.contains("db=3"),
+            "{fields_before}"
+        );
+        assert_eq!(client_info_fields(session), fields_before);
         assert_eq!(session.call(&["ACL", "WHOAMI"]), "user");
     };
-    row(&mut pair, "settings", &set, &check, ALWAYS);
-    row(&mut pair, "nothing set", &ping, &ping, ALWAYS);
-    let capable = |_: &Pair, session: &mut Client| {
+    assert_outcomes(&mut pair, "settings", &set, &check, ALWAYS_MOVES);
+    assert_outcomes(&mut pair, "nothing set", &assert_ping, &assert_ping, ALWAYS_MOVES);
+    let capable = |_: &ReplicatedPair, session: &mut RespClient| {
         session.call(&["CLIENT", "CAPA", "redirect"]);
     };
-    row(&mut pair, "CLIENT CAPA", &capable, &ping, ALWAYS);
+    assert_outcomes(&mut pair, "CLIENT CAPA", &capable, &assert_ping, ALWAYS_MOVES);
 }
 
 /// What a server says of a session that the session itself has set.
-fn state(session: &mut Client) -> String {
+fn client_info_fields(session: &mut RespClient) -> String {
     let info = session.call(&["CLIENT", "INFO"]);
-    let mine = ["name=", "db=", "user=", "flags=", "resp=", "lib-name=", "lib-ver="];
-    let fields = info.split(' ').filter(|field| mine.iter().any(|name| field.starts_with(name)));
+    let prefixes = ["name=", "db=", "user=", "flags=", "resp=", "lib-name=", "lib-ver="];
+    let fields =
+        info.split(' ').filter(|field| prefixes.iter().any(|name| field.starts_with(name)));
     fields.map(str::trim_end).collect::<Vec<_>>().join(" ")
 }
 
 /// Its last reply may be news to the next master.
 fn not_idle_in_a_crash(binary: &Path) {
-    let mut pair = Pair::start(binary);
+    let mut pair = ReplicatedPair::start(binary);
     let mut idle = pair.client();
-    idle.ok(&["SET", "key", "value"]);
+    idle.call_ok(&["SET", "key", "value"]);
     let before = pair.hive.now();
     let mut busy = pair.client();
-    busy.ok(&["SET", "key", "value"]);
-    pair.crash(before, Death::Killed);
+    busy.call_ok(&["SET", "key", "value"]);
+    pair.crash(before, CrashKind::Killed);
     busy.expect_cut("it was not idle");
     assert_eq!(idle.call(&["GET", "key"]), "value");
-    assert_eq!(cut(&pair.counters(), Why::Stale), 1);
+    assert_eq!(cut_count(&pair.counters(), CloseReason::Stale), 1);
 }
 
 fn has_used_wait(binary: &Path) {
-    let set = |_: &Pair, session: &mut Client| {
-        session.ok(&["SET", "key", "value"]);
+    let set = |_: &ReplicatedPair, session: &mut RespClient| {
+        session.call_ok(&["SET", "key", "value"]);
         assert_eq!(session.call(&["WAIT", "1", "5000"]), "1");
     };
-    row(&mut Pair::start(binary), "WAIT", &set, &ping, planned_only(Why::Waited));
+    assert_outcomes(
+        &mut ReplicatedPair::start(binary),
+        "WAIT",
+        &set,
+        &assert_ping,
+        moves_in_switchover_only(CloseReason::Waited),
+    );
 }
 
 pub const SCRIPT: &str = "return redis.call('INCR', KEYS[1])";
 
 fn has_used_a_script_by_its_sha(binary: &Path) {
-    let mut pair = Pair::start(binary);
-    let loads = |_: &Pair, session: &mut Client| {
+    let mut pair = ReplicatedPair::start(binary);
+    let loads = |_: &ReplicatedPair, session: &mut RespClient| {
         session.call(&["DEL", "count", "sha"]);
         let sha = session.call(&["SCRIPT", "LOAD", SCRIPT]);
-        session.ok(&["SET", "sha", &sha]);
+        session.call_ok(&["SET", "sha", &sha]);
         assert_eq!(session.call(&["EVALSHA", &sha, "1", "count"]), "1");
     };
-    let check = |_: &Pair, session: &mut Client| {
+    let check = |_: &ReplicatedPair, session: &mut RespClient| {
         let sha = session.call(&["GET", "sha"]);
         assert_eq!(session.call(&["EVALSHA", &sha, "1", "count"]), "2");
     };
-    row(&mut pair, "SCRIPT LOAD", &loads, &check, ALWAYS);
+    assert_outcomes(&mut pair, "SCRIPT LOAD", &loads, &check, ALWAYS_MOVES);
     // Another client has loaded it, with EVAL.
-    let uses = |pair: &Pair, session: &mut Client| {
-        pair.on_both(&["SCRIPT", "FLUSH"]);
+    let uses = |pair: &ReplicatedPair, session: &mut RespClient| {
+        pair.query_both(&["SCRIPT", "FLUSH"]);
         session.call(&["DEL", "count"]);
         let mut other = pair.client();
         other.call(&["EVAL", SCRIPT, "1", "other"]);
@@ -187,179 +202,193 @@ fn has_used_a_script_by_its_sha(binary: &Path) {
         drop(other);
         pair.hive.wait_for("the other has left", |c| c.clients == 1);
     };
-    row(&mut pair, "EVAL", &uses, &check, ALWAYS);
+    assert_outcomes(&mut pair, "EVAL", &uses, &check, ALWAYS_MOVES);
 }
 
 fn a_sha_that_nobody_has(binary: &Path) {
-    let set = |pair: &Pair, session: &mut Client| {
-        let redis::Value::BulkString(sha) = pair.master.ask(&["SCRIPT", "LOAD", "return 'x'"])
+    let set = |pair: &ReplicatedPair, session: &mut RespClient| {
+        let redis::Value::BulkString(sha) = pair.master.query(&["SCRIPT", "LOAD", "return 'x'"])
         else {
             panic!("a SHA")
         };
         let sha = String::from_utf8(sha).unwrap();
         assert_eq!(session.call(&["EVALSHA", &sha, "0"]), "x");
         // 6.2 loads it on replicas too.
-        pair.replica.await_copy_of(&pair.master);
-        pair.replica.ask(&["SCRIPT", "FLUSH"]);
+        pair.replica.wait_for_sync_with(&pair.master);
+        pair.replica.query(&["SCRIPT", "FLUSH"]);
     };
-    let mut pair = Pair::start(binary);
-    row(&mut pair, "no text", &set, &nothing, never(Why::Script));
+    let mut pair = ReplicatedPair::start(binary);
+    assert_outcomes(&mut pair, "no text", &set, &no_op, never_moves(CloseReason::Script));
 }
 
 fn blocked(binary: &Path) {
-    let columns = planned_only(Why::Blocked);
-    let mut pair = Pair::start(binary);
-    let pops = |pair: &Pair, session: &mut Client| {
+    let outcomes = moves_in_switchover_only(CloseReason::Blocked);
+    let mut pair = ReplicatedPair::start(binary);
+    let pops = |pair: &ReplicatedPair, session: &mut RespClient| {
         session.send(&["BLPOP", "queue", "30"]);
         await_blocked(pair);
     };
-    let popped = |pair: &Pair, session: &mut Client| {
+    let popped = |pair: &ReplicatedPair, session: &mut RespClient| {
         await_blocked(pair);
-        pair.master.ask(&["RPUSH", "queue", "job"]);
-        assert_eq!(session.frame().unwrap(), "[queue job]");
-        ping(pair, session);
+        pair.master.query(&["RPUSH", "queue", "job"]);
+        assert_eq!(session.read_frame().unwrap(), "[queue job]");
+        assert_ping(pair, session);
     };
-    row(&mut pair, "BLPOP", &pops, &popped, columns);
-    let reads = |pair: &Pair, session: &mut Client| {
+    assert_outcomes(&mut pair, "BLPOP", &pops, &popped, outcomes);
+    let reads = |pair: &ReplicatedPair, session: &mut RespClient| {
         session.call(&["XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM"]);
-        let words =
+        let args =
             ["XREADGROUP", "GROUP", "group", "me", "BLOCK", "30000", "STREAMS", "stream", ">"];
-        session.send(&words);
+        session.send(&args);
         await_blocked(pair);
     };
-    let read = |pair: &Pair, session: &mut Client| {
+    let read = |pair: &ReplicatedPair, session: &mut RespClient| {
         await_blocked(pair);
-        pair.master.ask(&["XADD", "stream", "1-1", "field", "value"]);
-        assert_eq!(session.frame().unwrap(), "[[stream [[1-1 [field value]]]]]");
-        ping(pair, session);
+        pair.master.query(&["XADD", "stream", "1-1", "field", "value"]);
+        assert_eq!(session.read_frame().unwrap(), "[[stream [[1-1 [field value]]]]]");
+        assert_ping(pair, session);
     };
-    row(&mut pair, "XREADGROUP", &reads, &read, columns);
+    assert_outcomes(&mut pair, "XREADGROUP", &reads, &read, outcomes);
 }
 
-fn await_blocked(pair: &Pair) {
+fn await_blocked(pair: &ReplicatedPair) {
     wait_until(&format!("it is blocked: {:?}", pair.counters()), || {
-        pair.master.info_of("clients", "blocked_clients") == "1"
+        pair.master.section_field("clients", "blocked_clients") == "1"
     });
 }
 
 /// The master pauses writes longer than a hold waits.
 fn a_reply_outstanding(binary: &Path) {
-    let set = |pair: &Pair, session: &mut Client| {
-        pair.master.ask(&["CLIENT", "PAUSE", "5000", "WRITE"]);
+    let set = |pair: &ReplicatedPair, session: &mut RespClient| {
+        pair.master.query(&["CLIENT", "PAUSE", "5000", "WRITE"]);
         session.send(&["SET", "key", "value"]);
         pair.hive.wait_for("it is passed on", |c| c.bytes_up > 0);
-        wait_until("it waits there", || pair.master.info_of("clients", "blocked_clients") == "1");
+        wait_until("it waits there", || {
+            pair.master.section_field("clients", "blocked_clients") == "1"
+        });
     };
-    let mut pair = Pair::with(binary, own_connections);
-    pair.refuses = false;
-    row(&mut pair, "outstanding", &set, &nothing, never(Why::Outstanding));
+    let mut pair = ReplicatedPair::start_with(binary, disable_sharing);
+    pair.refuses_waiting_requests = false;
+    assert_outcomes(&mut pair, "outstanding", &set, &no_op, never_moves(CloseReason::Outstanding));
 }
 
 fn transaction_subscription_monitor_tracking_or_no_replies(binary: &Path) {
-    let mut pair = Pair::start(binary);
-    let rows: [(&[&str], &str, Why); 6] = [
-        (&["MULTI"], "OK", Why::Transaction),
-        (&["WATCH", "key"], "OK", Why::Transaction),
-        (&["SUBSCRIBE", "channel"], "[subscribe channel 1]", Why::Subscribed),
-        (&["PSUBSCRIBE", "c*"], "[psubscribe c* 1]", Why::Subscribed),
-        (&["MONITOR"], "OK", Why::Subscribed),
-        (&["CLIENT", "TRACKING", "ON"], "OK", Why::Tracking),
+    let mut pair = ReplicatedPair::start(binary);
+    let rows: [(&[&str], &str, CloseReason); 6] = [
+        (&["MULTI"], "OK", CloseReason::Transaction),
+        (&["WATCH", "key"], "OK", CloseReason::Transaction),
+        (&["SUBSCRIBE", "channel"], "[subscribe channel 1]", CloseReason::Subscribed),
+        (&["PSUBSCRIBE", "c*"], "[psubscribe c* 1]", CloseReason::Subscribed),
+        (&["MONITOR"], "OK", CloseReason::Subscribed),
+        (&["CLIENT", "TRACKING", "ON"], "OK", CloseReason::Tracking),
     ];
-    for (words, answer, why) in rows {
-        let set = move |_: &Pair, session: &mut Client| {
-            if why == Why::Tracking {
+    for (args, reply, reason) in rows {
+        let set = move |_: &ReplicatedPair, session: &mut RespClient| {
+            if reason == CloseReason::Tracking {
                 session.call(&["HELLO", "3"]);
             }
-            assert_eq!(session.call(words), answer);
+            assert_eq!(session.call(args), reply);
         };
-        let columns = match words[0] {
+        let outcomes = match args[0] {
             // It receives every request, including the ones that change the master.
-            "MONITOR" => [CutOrStale(why), Cut(Why::Stale), CutOrStale(why)],
-            _ => never(why),
+            "MONITOR" => [CutOrStale(reason), Cut(CloseReason::Stale), CutOrStale(reason)],
+            _ => never_moves(reason),
         };
-        row(&mut pair, words[0], &set, &nothing, columns);
+        assert_outcomes(&mut pair, args[0], &set, &no_op, outcomes);
     }
-    let mute = |pair: &Pair, session: &mut Client| {
+    let mute_replies = |pair: &ReplicatedPair, session: &mut RespClient| {
         session.send(&["CLIENT", "REPLY", "OFF"]);
         pair.hive.wait_for("it is passed on", |c| c.bytes_up > 0);
         let key = pair.counters().bytes_up.to_string();
         session.send(&["SET", "muted", &key]);
         wait_until("it is done", || {
-            pair.master.ask(&["GET", "muted"]) == redis::Value::BulkString(key.clone().into())
+            pair.master.query(&["GET", "muted"]) == redis::Value::BulkString(key.clone().into())
         });
     };
-    row(&mut pair, "CLIENT REPLY OFF", &mute, &nothing, never(Why::Bound));
+    assert_outcomes(
+        &mut pair,
+        "CLIENT REPLY OFF",
+        &mute_replies,
+        &no_op,
+        never_moves(CloseReason::Bound),
+    );
 }
 
 fn half_a_request_or_bound_or_no_resp(binary: &Path) {
-    let mut pair = Pair::start(binary);
-    let half = |pair: &Pair, session: &mut Client| {
+    let mut pair = ReplicatedPair::start(binary);
+    let half = |pair: &ReplicatedPair, session: &mut RespClient| {
         let before = pair.counters().bytes_up;
         session.stream.write_all(b"*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$9000000\r\n").unwrap();
         session.stream.write_all(&vec![b'x'; 1_000_000]).unwrap();
         pair.hive.wait_for("a part of it is passed on", |c| c.bytes_up > before + 900_000);
     };
-    row(&mut pair, "half a request", &half, &nothing, never(Why::HalfRequest));
-    let replconf = |_: &Pair, session: &mut Client| {
-        session.ok(&["REPLCONF", "listening-port", "6379"]);
+    assert_outcomes(
+        &mut pair,
+        "half a request",
+        &half,
+        &no_op,
+        never_moves(CloseReason::HalfRequest),
+    );
+    let replconf = |_: &ReplicatedPair, session: &mut RespClient| {
+        session.call_ok(&["REPLCONF", "listening-port", "6379"]);
     };
-    row(&mut pair, "REPLCONF", &replconf, &nothing, never(Why::Bound));
-    for words in [["DEBUG", "JMAP"].as_slice(), &["DEBUG", "SLEEP", "0"]] {
-        bound_if_answered(&mut pair, words);
+    assert_outcomes(&mut pair, "REPLCONF", &replconf, &no_op, never_moves(CloseReason::Bound));
+    for args in [["DEBUG", "JMAP"].as_slice(), &["DEBUG", "SLEEP", "0"]] {
+        assert_bound_if_accepted(&mut pair, args);
     }
-    for (words, column) in [(&["SYNC"][..], Planned), (&["PSYNC", "?", "-1"], Healed)] {
-        copies_the_master(&mut pair, words, column);
+    for (args, change) in [(&["SYNC"][..], Switchover), (&["PSYNC", "?", "-1"], SplitBrain)] {
+        assert_replica_stream_ends(&mut pair, args, change);
     }
     // The first byte of TLS; a Redis without TLS takes it for a command that it does not know.
-    let tls = |_: &Pair, session: &mut Client| {
+    let tls = |_: &ReplicatedPair, session: &mut RespClient| {
         session.stream.write_all(b"\x16\x03\x01\r\n").unwrap();
-        assert!(session.frame().unwrap().starts_with("-ERR"));
+        assert!(session.read_frame().unwrap().starts_with("-ERR"));
     };
-    row(&mut pair, "TLS", &tls, &nothing, never(Why::Tunnel));
+    assert_outcomes(&mut pair, "TLS", &tls, &no_op, never_moves(CloseReason::Tunnel));
 }
 
 /// A stream of a replica ends with the change: by the proxy, or by the master, which lets go of its
 /// replicas when it becomes one.
-fn copies_the_master(pair: &mut Pair, words: &[&str], column: Column) {
+fn assert_replica_stream_ends(pair: &mut ReplicatedPair, args: &[&str], change: MasterChange) {
     let mut session = pair.client();
-    session.send(words);
+    session.send(args);
     session.stream.read_exact(&mut [0; 5]).unwrap();
     let before = pair.counters();
-    pair.change(column);
+    pair.change_master(change);
     let end = session.stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
-    assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "{words:?}: {end:?}");
+    assert!(matches!(end, Ok(_) | Err(ErrorKind::ConnectionReset)), "{args:?}: {end:?}");
     let after = pair.counters();
-    assert_eq!(after.moved_total, before.moved_total, "{words:?}: {:?}", after.cut);
+    assert_eq!(after.moved_total, before.moved_total, "{args:?}: {:?}", after.cut_by_reason);
     drop(session);
     pair.hive.wait_for("it is over", |c| c.clients == 0);
 }
 
 /// An answer without an error binds the session, whatever it did; an error has set nothing.
-fn bound_if_answered(pair: &mut Pair, words: &[&str]) {
-    let refused = pair.client().call(words).starts_with('-');
-    let set = |_: &Pair, session: &mut Client| {
-        session.call(words);
+fn assert_bound_if_accepted(pair: &mut ReplicatedPair, args: &[&str]) {
+    let refused = pair.client().call(args).starts_with('-');
+    let set = |_: &ReplicatedPair, session: &mut RespClient| {
+        session.call(args);
     };
-    let columns = if refused { ALWAYS } else { never(Why::Bound) };
-    row(pair, &words.join(" "), &set, &ping, columns);
+    let outcomes = if refused { ALWAYS_MOVES } else { never_moves(CloseReason::Bound) };
+    assert_outcomes(pair, &args.join(" "), &set, &assert_ping, outcomes);
 }
 
 /// It is found out when there is something to do, and nothing of that is passed on.
 fn replay_refused(binary: &Path) {
-    let mut pair = Pair::start(binary);
+    let mut pair = ReplicatedPair::start(binary);
     let mut session = pair.client();
-    pair.master.ask(&["ACL", "SETUSER", "only-here", "on", ">secret", "~*", "+@all"]);
-    session.ok(&["AUTH", "only-here", "secret"]);
-    session.ok(&["SET", "key", "value"]);
-    pair.change(Planned);
+    pair.master.query(&["ACL", "SETUSER", "only-here", "on", ">secret", "~*", "+@all"]);
+    session.call_ok(&["AUTH", "only-here", "secret"]);
+    session.call_ok(&["SET", "key", "value"]);
+    pair.change_master(Switchover);
     session.send(&["SET", "key", "other"]);
     session.expect_cut("it may not log in");
-    assert_eq!(cut(&pair.counters(), Why::Refused), 1);
+    assert_eq!(cut_count(&pair.counters(), CloseReason::Refused), 1);
     assert_eq!(pair.client().call(&["GET", "key"]), "value");
 }
 
 fn what_makes_a_session_movable_again(binary: &Path) {
-    let mut pair = Pair::start(binary);
+    let mut pair = ReplicatedPair::start(binary);
     let rows: [&[&[&str]]; 7] = [
         &[&["MULTI"], &["PING"], &["EXEC"]],
         &[&["MULTI"], &["DISCARD"]],
@@ -372,31 +401,31 @@ fn what_makes_a_session_movable_again(binary: &Path) {
         ],
         &[&["SELECT", "5"], &["WATCH", "key"], &["RESET"]],
     ];
-    for words in rows {
-        let set = move |_: &Pair, session: &mut Client| {
-            for words in words {
-                session.call(words);
+    for args in rows {
+        let set = move |_: &ReplicatedPair, session: &mut RespClient| {
+            for args in args {
+                session.call(args);
             }
             // A session that was reset is where it began.
             assert!(session.call(&["CLIENT", "INFO"]).contains(" db=0 "));
         };
-        row(&mut pair, &format!("{words:?}"), &set, &ping, ALWAYS);
+        assert_outcomes(&mut pair, &format!("{args:?}"), &set, &assert_ping, ALWAYS_MOVES);
     }
 }
 
 fn a_moved_session_that_names_a_thing_of_the_old_server(binary: &Path) {
-    let mut pair = Pair::start(binary);
+    let mut pair = ReplicatedPair::start(binary);
     for key in 0..100 {
-        pair.master.ask(&["SET", &format!("key{key}"), "value"]);
+        pair.master.query(&["SET", &format!("key{key}"), "value"]);
     }
-    let cursor = |session: &mut Client| {
+    let cursor = |session: &mut RespClient| {
         let scanned = session.call(&["SCAN", "0"]);
         scanned[1..].split(' ').next().unwrap().to_owned()
     };
     let mut sessions: Vec<_> = (0..5).map(|_| pair.client()).collect();
     let old: Vec<_> = sessions.iter_mut().map(cursor).collect();
     let id = sessions[2].call(&["CLIENT", "ID"]);
-    pair.change(Planned);
+    pair.change_master(Switchover);
     sessions[0].send(&["SCAN", &old[0]]);
     sessions[0].expect_cut("a cursor of the old server");
     let new = cursor(&mut sessions[1]);
@@ -407,5 +436,5 @@ fn a_moved_session_that_names_a_thing_of_the_old_server(binary: &Path) {
     sessions[3].expect_cut("a client of the old server");
     assert_eq!(sessions[4].call(&["PING"]), "PONG");
     let counters = pair.counters();
-    assert_eq!((cut(&counters, Why::Foreign), counters.cut_total), (3, 3));
+    assert_eq!((cut_count(&counters, CloseReason::Foreign), counters.cut_total), (3, 3));
 }

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use hive_election::{Epoch, Id, Keep, RedisAddr, Route, Time};
-use hive_proxy::{Counters, Proxy, ProxySettings};
+use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, Time};
+use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
 use rustix::time::{ClockId, clock_gettime};
 use socket2::SockRef;
 
 /// Longest wait for anything in these tests.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether all tests run with `--pool-mode shared`.
-pub fn is_shared() -> bool {
+pub fn is_shared_mode() -> bool {
     std::env::var("HIVE_TEST_POOL_MODE").as_deref() == Ok("shared")
 }
 
@@ -26,8 +26,8 @@ pub fn seed() -> u64 {
 }
 
 /// For tests of a connection to the master that belongs to one client.
-pub fn own_connections(settings: &mut ProxySettings) {
-    settings.share = false;
+pub fn disable_sharing(settings: &mut ProxySettings) {
+    settings.shared_pool = false;
 }
 
 /// The clock of leases and signs of life.
@@ -37,24 +37,24 @@ pub fn boot_time() -> Time {
 }
 
 /// Polls until `done`; fails with `what` when patience ends.
-pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+pub fn wait_until(description: &str, mut done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     while !done() {
-        assert!(Instant::now() < deadline, "waited in vain: {what}");
+        assert!(Instant::now() < deadline, "waited in vain: {description}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
 /// This test binary, running one of its ignored tests as another process. Ends with this value.
-pub struct Child {
+pub struct ChildTest {
     process: std::process::Child,
-    orders: Option<ChildStdin>,
+    stdin: Option<ChildStdin>,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Child {
+impl ChildTest {
     /// Starts `command`, which ends with this binary's name, at the test of this name with that master.
-    pub fn start(command: &mut Command, test: &str, master: SocketAddr) -> Child {
+    pub fn start(command: &mut Command, test: &str, master: SocketAddr) -> ChildTest {
         let mut process = command
             .args(["--ignored", "--exact", test, "--nocapture"])
             .env("HIVE_TEST_MASTER", master.to_string())
@@ -63,20 +63,20 @@ impl Child {
             .spawn()
             .unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let orders = process.stdin.take();
-        Child { process, orders, lines }
+        let stdin = process.stdin.take();
+        ChildTest { process, stdin, lines }
     }
 
     /// Reads a line with this word from the child, and returns the number after it.
-    pub fn told(&mut self, what: &str) -> u64 {
+    pub fn read_number(&mut self, label: &str) -> u64 {
         let mut lines = self.lines.by_ref().map_while(Result::ok);
-        let number = lines.find_map(|line| line.split(what).nth(1)?.parse().ok());
-        number.unwrap_or_else(|| panic!("the child does not tell its {what}"))
+        let number = lines.find_map(|line| line.split(label).nth(1)?.parse().ok());
+        number.unwrap_or_else(|| panic!("the child does not tell its {label}"))
     }
 
     /// Connects a client to the port that the child reports.
     pub fn client(&mut self) -> TcpStream {
-        dial(SocketAddr::from((Ipv4Addr::LOCALHOST, self.told("port=") as u16)))
+        dial(SocketAddr::from((Ipv4Addr::LOCALHOST, self.read_number("port=") as u16)))
     }
 
     /// Its process id.
@@ -85,23 +85,23 @@ impl Child {
     }
 
     /// Gives it a line.
-    pub fn order(&mut self, line: &str) {
-        writeln!(self.orders.as_mut().unwrap(), "{line}").unwrap();
+    pub fn send_line(&mut self, line: &str) {
+        writeln!(self.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
 
     /// Ends its input: its last order.
-    pub fn end_orders(&mut self) {
-        self.orders = None;
+    pub fn close_stdin(&mut self) {
+        self.stdin = None;
     }
 
     /// Waits for it; it must have succeeded.
-    pub fn succeeds(mut self) {
-        self.end_orders();
+    pub fn assert_success(mut self) {
+        self.close_stdin();
         assert!(self.process.wait().unwrap().success());
     }
 }
 
-impl Drop for Child {
+impl Drop for ChildTest {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -119,39 +119,39 @@ pub fn has_strace() -> bool {
 }
 
 /// A proxy on loopback, which ends with this value.
-pub struct Hive {
+pub struct TestProxy {
     pub proxy: Proxy,
     origin: Instant,
     confirmed: mpsc::Receiver<u64>,
-    ids: AtomicUsize,
+    next_route_id: AtomicUsize,
 }
 
-impl Hive {
-    pub fn start() -> Hive {
-        Hive::with(|_| {})
+impl TestProxy {
+    pub fn start() -> TestProxy {
+        TestProxy::start_with(|_| {})
     }
 
-    pub fn with(change: impl FnOnce(&mut ProxySettings)) -> Hive {
+    pub fn start_with(configure: impl FnOnce(&mut ProxySettings)) -> TestProxy {
         let mut settings = ProxySettings {
             listen: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))],
             threads: 2,
-            hold_timeout: PATIENCE,
+            hold_timeout: TIMEOUT,
             max_clients: 10_000,
             max_clients_per_user: 0,
             splice: true,
-            share: is_shared(),
+            shared_pool: is_shared_mode(),
             move_sessions: true,
             origin: Instant::now(),
-            freshness: false,
-            sync: false,
+            needs_refresh: false,
+            sync_replicas: false,
             sync_reads: false,
         };
-        change(&mut settings);
+        configure(&mut settings);
         let origin = settings.origin;
-        let (tell, confirmed) = mpsc::channel();
-        let routed = Arc::new(move |id| tell.send(id).unwrap_or(()));
+        let (confirm_tx, confirmed) = mpsc::channel();
+        let routed = Arc::new(move |id| confirm_tx.send(id).unwrap_or(()));
         let proxy = hive_proxy::start(settings, routed).expect("the proxy starts");
-        Hive { proxy, origin, confirmed, ids: AtomicUsize::new(1) }
+        TestProxy { proxy, origin, confirmed, next_route_id: AtomicUsize::new(1) }
     }
 
     /// The time that `Keep` is stated in.
@@ -161,30 +161,30 @@ impl Hive {
 
     /// Sets a route and waits for its confirmation, which has to be the next one and the only.
     /// Returns how long that took.
-    pub fn route(&self, route: Route) -> Duration {
-        self.route_keeping(route, Keep::None)
+    pub fn set_route(&self, route: Route) -> Duration {
+        self.set_route_with_policy(route, MovePolicy::None)
     }
 
     /// The same, with sessions that live on.
-    pub fn route_keeping(&self, route: Route, keep: Keep) -> Duration {
-        let id = self.ids.fetch_add(1, Ordering::Relaxed) as u64;
-        let begun = Instant::now();
-        self.proxy.route(id, route, keep);
-        assert_eq!(self.confirmed.recv_timeout(PATIENCE), Ok(id));
-        let took = begun.elapsed();
+    pub fn set_route_with_policy(&self, route: Route, policy: MovePolicy) -> Duration {
+        let id = self.next_route_id.fetch_add(1, Ordering::Relaxed) as u64;
+        let started = Instant::now();
+        self.proxy.set_route(id, route, policy);
+        assert_eq!(self.confirmed.recv_timeout(TIMEOUT), Ok(id));
+        let elapsed = started.elapsed();
         assert!(self.confirmed.try_recv().is_err(), "confirmed twice");
-        took
+        elapsed
     }
 
     /// Sets routes faster than the threads can follow, and waits until all are confirmed.
-    pub fn burst(&self, routes: impl IntoIterator<Item = Route>) {
-        let begin = |route| {
-            let id = self.ids.fetch_add(1, Ordering::Relaxed) as u64;
-            self.proxy.route(id, route, Keep::None);
+    pub fn set_routes_at_once(&self, routes: impl IntoIterator<Item = Route>) {
+        let submit = |route| {
+            let id = self.next_route_id.fetch_add(1, Ordering::Relaxed) as u64;
+            self.proxy.set_route(id, route, MovePolicy::None);
             id
         };
-        let ids: Vec<_> = routes.into_iter().map(begin).collect();
-        ids.iter().for_each(|id| assert_eq!(self.confirmed.recv_timeout(PATIENCE), Ok(*id)));
+        let ids: Vec<_> = routes.into_iter().map(submit).collect();
+        ids.iter().for_each(|id| assert_eq!(self.confirmed.recv_timeout(TIMEOUT), Ok(*id)));
     }
 
     pub fn client(&self) -> TcpStream {
@@ -192,10 +192,10 @@ impl Hive {
     }
 
     /// Waits for the counters to become so.
-    pub fn wait_for(&self, what: &str, done: impl Fn(&Counters) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
+    pub fn wait_for(&self, description: &str, done: impl Fn(&ProxyCounters) -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
         while !done(&self.proxy.counters()) {
-            assert!(Instant::now() < deadline, "{what}: {:?}", self.proxy.counters());
+            assert!(Instant::now() < deadline, "{description}: {:?}", self.proxy.counters());
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -204,50 +204,50 @@ impl Hive {
 /// A connection whose reads and writes fail rather than hang.
 pub fn dial(addr: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(addr).expect("connect");
-    limit(&stream);
+    set_timeouts(&stream);
     stream
 }
 
-fn limit(stream: &TcpStream) {
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+fn set_timeouts(stream: &TcpStream) {
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_write_timeout(Some(TIMEOUT)).unwrap();
     stream.set_nodelay(true).unwrap();
 }
 
-pub fn forward(epoch: u64, to: SocketAddr) -> Route {
-    forward_run(epoch, to, 1)
+pub fn forward_route(epoch: u64, to: SocketAddr) -> Route {
+    forward_route_with_run(epoch, to, 1)
 }
 
-pub fn forward_run(epoch: u64, to: SocketAddr, run: u8) -> Route {
+pub fn forward_route_with_run(epoch: u64, to: SocketAddr, run: u8) -> Route {
     let master = RedisAddr::new(to.ip(), to.port());
-    Route::Forward { epoch: Epoch(epoch), master, run_id: Id([run; 20]) }
+    Route::Forward { epoch: Epoch(epoch), master, run_id: HexId([run; 20]) }
 }
 
-/// The route of [`forward`] while a planned change is under way.
-pub fn held(epoch: u64, to: SocketAddr) -> Route {
-    held_run(epoch, to, 1)
+/// The route of [`forward_route`] while a planned change is under way.
+pub fn held_route(epoch: u64, to: SocketAddr) -> Route {
+    held_route_with_run(epoch, to, 1)
 }
 
-pub fn held_run(epoch: u64, to: SocketAddr, run: u8) -> Route {
+pub fn held_route_with_run(epoch: u64, to: SocketAddr, run: u8) -> Route {
     let master = RedisAddr::new(to.ip(), to.port());
-    Route::Held { epoch: Epoch(epoch), master, run_id: Id([run; 20]) }
+    Route::Held { epoch: Epoch(epoch), master, run_id: HexId([run; 20]) }
 }
 
 /// A server that returns all data, and sends additional data on command.
-pub struct Pusher {
-    pub server: Server,
+pub struct PushServer {
+    pub server: TestServer,
     streams: Arc<Mutex<Vec<TcpStream>>>,
 }
 
-impl Pusher {
-    pub fn start() -> Pusher {
+impl PushServer {
+    pub fn start() -> PushServer {
         let streams = Arc::<Mutex<Vec<TcpStream>>>::default();
         let list = streams.clone();
-        let server = Server::start(move |stream| {
+        let server = TestServer::start(move |stream| {
             list.lock().unwrap().push(stream.try_clone().unwrap());
             echo(stream);
         });
-        Pusher { server, streams }
+        PushServer { server, streams }
     }
 
     /// Sends these bytes on every connection.
@@ -259,7 +259,7 @@ impl Pusher {
 }
 
 /// How many clients fit if each needs this many descriptors, besides those of other tests.
-pub fn crowd(descriptors: usize) -> usize {
+pub fn max_clients_for_fds(descriptors: usize) -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let line = limits.lines().find(|line| line.starts_with("Max open files"));
     let soft = line.and_then(|line| line.split_whitespace().nth(3)?.parse().ok());
@@ -267,56 +267,59 @@ pub fn crowd(descriptors: usize) -> usize {
 }
 
 /// Raises the flag when it goes, also in a failure: the threads of the test end then.
-pub struct Raise<'a>(pub &'a AtomicBool);
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
-impl Drop for Raise<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
 /// Nothing is there to be read for a while.
-pub fn expect_silence(stream: &TcpStream, what: &str) {
+pub fn expect_silence(stream: &TcpStream, description: &str) {
     stream.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     let early = (&*stream).read(&mut [0; 16]).map_err(|error| error.kind());
-    assert_eq!(early, Err(io::ErrorKind::WouldBlock), "{what}");
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(early, Err(io::ErrorKind::WouldBlock), "{description}");
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
 }
 
 /// A server with a thread for each connection, which ends with this value.
-pub struct Server {
+pub struct TestServer {
     pub addr: SocketAddr,
     pub accepted: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-impl Server {
-    pub fn start(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> Server {
-        Server::on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind"), serve)
+impl TestServer {
+    pub fn start(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> TestServer {
+        TestServer::start_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind"), serve)
     }
 
-    pub fn on(listener: TcpListener, serve: impl Fn(TcpStream) + Clone + Send + 'static) -> Server {
+    pub fn start_on(
+        listener: TcpListener,
+        serve: impl Fn(TcpStream) + Clone + Send + 'static,
+    ) -> TestServer {
         let addr = listener.local_addr().unwrap();
         let (stop, accepted) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (ending, counted) = (stop.clone(), accepted.clone());
+        let (stop_flag, accept_counter) = (stop.clone(), accepted.clone());
         let thread = std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                if ending.load(Ordering::SeqCst) {
+                if stop_flag.load(Ordering::SeqCst) {
                     return;
                 }
-                limit(&stream);
-                counted.fetch_add(1, Ordering::SeqCst);
+                set_timeouts(&stream);
+                accept_counter.fetch_add(1, Ordering::SeqCst);
                 let serve = serve.clone();
                 std::thread::spawn(move || serve(stream));
             }
         });
-        Server { addr, accepted, stop, thread: Some(thread) }
+        TestServer { addr, accepted, stop, thread: Some(thread) }
     }
 
     /// Sends everything back, and the end of file after it.
-    pub fn echo() -> Server {
-        Server::start(echo)
+    pub fn echo() -> TestServer {
+        TestServer::start(echo)
     }
 
     pub fn accepted(&self) -> usize {
@@ -324,7 +327,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for TestServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::SeqCst);
         // Without a free local port the thread cannot be woken, and a failed test would wait for ever.
@@ -358,11 +361,11 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 
 /// The sequence of bytes that belongs to `seed`: [`NOISE`] from some place on, again and again. Any piece of it can be checked.
 #[derive(Clone)]
-pub struct Pattern(usize);
+pub struct BytePattern(usize);
 
-impl Pattern {
-    pub fn new(seed: u64) -> Pattern {
-        Pattern(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as usize % NOISE.len())
+impl BytePattern {
+    pub fn new(seed: u64) -> BytePattern {
+        BytePattern(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) as usize % NOISE.len())
     }
 
     pub fn fill(&mut self, bytes: &mut [u8]) {
@@ -389,11 +392,11 @@ impl Pattern {
     }
 
     /// Reads this many bytes, and checks each one.
-    pub fn check(&mut self, mut from: &TcpStream, mut bytes: usize) {
+    pub fn read_and_verify(&mut self, mut from: &TcpStream, mut bytes: usize) {
         let (mut chunk, mut expected) = (vec![0; 100_000], vec![0; 100_000]);
         while bytes > 0 {
-            let room = bytes.min(chunk.len());
-            let size = from.read(&mut chunk[..room]).expect("read");
+            let max_len = bytes.min(chunk.len());
+            let size = from.read(&mut chunk[..max_len]).expect("read");
             assert!(size > 0, "the stream ends {bytes} bytes early");
             self.fill(&mut expected[..size]);
             assert!(chunk[..size] == expected[..size], "wrong bytes");
@@ -405,16 +408,16 @@ impl Pattern {
 /// Sends a line and reads it back.
 pub fn ping(mut stream: &TcpStream) {
     stream.write_all(b"ping\r\n").expect("write");
-    expect(stream, b"ping\r\n");
+    expect_bytes(stream, b"ping\r\n");
 }
 
-pub fn expect(mut stream: &TcpStream, bytes: &[u8]) {
-    let mut got = vec![0; bytes.len()];
-    stream.read_exact(&mut got).expect("read");
-    assert_eq!(String::from_utf8_lossy(&got), String::from_utf8_lossy(bytes));
+pub fn expect_bytes(mut stream: &TcpStream, bytes: &[u8]) {
+    let mut received = vec![0; bytes.len()];
+    stream.read_exact(&mut received).expect("read");
+    assert_eq!(String::from_utf8_lossy(&received), String::from_utf8_lossy(bytes));
 }
 
-pub fn expect_end(mut stream: &TcpStream) {
+pub fn expect_eof(mut stream: &TcpStream) {
     assert_eq!(stream.read(&mut [0; 16]).expect("an end, not an error"), 0);
 }
 
@@ -432,6 +435,6 @@ pub fn read_all(mut stream: &TcpStream) -> String {
 }
 
 /// Closes with a reset.
-pub fn reset(stream: TcpStream) {
+pub fn close_with_reset(stream: TcpStream) {
     SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
 }

@@ -8,7 +8,7 @@ use crate::support::*;
 
 const ROUND_TRIPS: u32 = 1_000;
 /// System calls besides the requests: the start and end of the session, and a timer.
-const OTHERS: u32 = 40;
+const OVERHEAD_SYSCALLS: u32 = 40;
 
 /// Two waits, two receives, two sends: no call that finds nothing, none to wake another thread.
 #[test]
@@ -16,7 +16,7 @@ fn a_small_round_trip_takes_six() {
     if !has_strace() {
         return;
     }
-    let server = Server::start(|mut stream| {
+    let server = TestServer::start(|mut stream| {
         let mut buffer = [0; 64];
         while matches!(stream.read(&mut buffer), Ok(1..)) {
             if stream.write_all(b"+PONG\r\n").is_err() {
@@ -28,28 +28,29 @@ fn a_small_round_trip_takes_six() {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq", "-e", "signal=none", "-o"]).arg(&trace);
     strace.arg(std::env::current_exe().unwrap());
-    let mut child = Child::start(&mut strace, "syscalls::child_under_strace", server.addr);
+    let mut child = ChildTest::start(&mut strace, "syscalls::child_under_strace", server.addr);
     let mut client = child.client();
-    let worker = child.told("worker=") as u32;
+    let worker = child.read_number("worker=") as u32;
     for _ in 0..ROUND_TRIPS {
         client.write_all(b"PING\r\n").unwrap();
-        expect(&client, b"+PONG\r\n");
+        expect_bytes(&client, b"+PONG\r\n");
     }
-    child.succeeds();
+    child.assert_success();
     let text = std::fs::read_to_string(&trace).unwrap();
     let _ = std::fs::remove_file(&trace);
 
-    let calls = calls(&text, worker);
+    let calls = count_syscalls(&text, worker);
     let count = |name: &str| calls.get(name).copied().unwrap_or_default();
     for name in ["epoll_wait", "recvfrom", "sendto"] {
-        let right = 2 * ROUND_TRIPS..=2 * ROUND_TRIPS + OTHERS;
+        let right = 2 * ROUND_TRIPS..=2 * ROUND_TRIPS + OVERHEAD_SYSCALLS;
         assert!(right.contains(&count(name)), "{name}: {calls:?}");
     }
     let all: u32 = calls.values().sum();
-    assert!(all <= 6 * ROUND_TRIPS + 4 * OTHERS, "{calls:?}");
-    assert!(count("futex") <= OTHERS, "{calls:?}");
-    let in_vain = text.lines().filter(|line| of(line, worker) && line.contains("EAGAIN")).count();
-    assert!(in_vain <= 4, "{in_vain} calls in vain");
+    assert!(all <= 6 * ROUND_TRIPS + 4 * OVERHEAD_SYSCALLS, "{calls:?}");
+    assert!(count("futex") <= OVERHEAD_SYSCALLS, "{calls:?}");
+    let would_block =
+        text.lines().filter(|line| is_from_thread(line, worker) && line.contains("EAGAIN")).count();
+    assert!(would_block <= 4, "{would_block} calls in vain");
 }
 
 /// The other side of [`a_small_round_trip_takes_six`]; does nothing by itself.
@@ -57,11 +58,11 @@ fn a_small_round_trip_takes_six() {
 #[ignore = "a part of another test"]
 fn child_under_strace() {
     let Ok(master) = std::env::var("HIVE_TEST_MASTER") else { return };
-    let hive = Hive::with(|settings| {
-        (settings.threads, settings.freshness, settings.share) = (1, true, false);
+    let hive = TestProxy::start_with(|settings| {
+        (settings.threads, settings.needs_refresh, settings.shared_pool) = (1, true, false);
     });
-    hive.proxy.touch(boot_time() + PATIENCE);
-    hive.route(forward(1, master.parse().unwrap()));
+    hive.proxy.refresh_gate(boot_time() + TIMEOUT);
+    hive.set_route(forward_route(1, master.parse().unwrap()));
     println!("\nport={}", hive.proxy.addresses()[0].port());
     let named = |task: &std::fs::DirEntry| {
         let name = std::fs::read_to_string(task.path().join("comm"));
@@ -75,15 +76,17 @@ fn child_under_strace() {
 }
 
 /// How often this thread made each call.
-fn calls(trace: &str, thread: u32) -> BTreeMap<&str, u32> {
+fn count_syscalls(trace: &str, thread: u32) -> BTreeMap<&str, u32> {
     let mut calls = BTreeMap::new();
-    for line in trace.lines().filter(|line| of(line, thread) && !line.contains(" resumed>")) {
+    for line in
+        trace.lines().filter(|line| is_from_thread(line, thread) && !line.contains(" resumed>"))
+    {
         let call = line.split_whitespace().nth(1).and_then(|rest| rest.split('(').next());
         *calls.entry(call.unwrap_or_default()).or_default() += 1;
     }
     calls
 }
 
-fn of(line: &str, thread: u32) -> bool {
+fn is_from_thread(line: &str, thread: u32) -> bool {
     line.split_whitespace().next().is_some_and(|first| first.parse() == Ok(thread))
 }

@@ -5,68 +5,73 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hive_election::{Keep, Route};
-use hive_proxy::{Counters, Proxy, ProxySettings};
+use hive_election::{MovePolicy, Route};
+use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
 
 use crate::support::*;
 
 /// Both endpoints, a master and a local copy. Each server identifies itself.
-struct Pair {
-    write: Hive,
+struct BothEndpoints {
+    write: TestProxy,
     read: Proxy,
-    master: Server,
-    copy: Server,
+    master: TestServer,
+    copy: TestServer,
 }
 
-impl Pair {
-    fn start() -> Pair {
-        Pair::with(|_| {})
+impl BothEndpoints {
+    fn start() -> BothEndpoints {
+        BothEndpoints::start_with(|_| {})
     }
 
-    fn with(change: impl FnOnce(&mut ProxySettings)) -> Pair {
-        Pair::beside(Hive::with(change), 1000)
+    fn start_with(configure: impl FnOnce(&mut ProxySettings)) -> BothEndpoints {
+        BothEndpoints::add_read_endpoint(TestProxy::start_with(configure), 1000)
     }
 
-    fn beside(write: Hive, max_clients: usize) -> Pair {
+    fn add_read_endpoint(write: TestProxy, max_clients: usize) -> BothEndpoints {
         let settings = ProxySettings {
             listen: vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))],
             threads: 1,
-            hold_timeout: PATIENCE,
+            hold_timeout: TIMEOUT,
             max_clients,
             max_clients_per_user: 0,
             splice: true,
-            share: false,
+            shared_pool: false,
             move_sessions: true,
             origin: Instant::now(),
-            freshness: false,
-            sync: false,
+            needs_refresh: false,
+            sync_replicas: false,
             sync_reads: false,
         };
-        let read =
-            hive_proxy::start_reads(settings, Arc::new(|_| {}), &write.proxy).expect("it starts");
-        Pair { write, read, master: named(b"+master\r\n"), copy: named(b"+copy\r\n") }
+        let read = hive_proxy::start_read_proxy(settings, Arc::new(|_| {}), &write.proxy)
+            .expect("it starts");
+        BothEndpoints {
+            write,
+            read,
+            master: named_server(b"+master\r\n"),
+            copy: named_server(b"+copy\r\n"),
+        }
     }
 
     fn client(&self) -> TcpStream {
         dial(self.read.addresses()[0])
     }
 
-    fn to_copy(&self) {
-        self.read.route(0, forward(0, self.copy.addr), Keep::None);
+    fn route_reads_to_copy(&self) {
+        self.read.set_route(0, forward_route(0, self.copy.addr), MovePolicy::None);
     }
 
-    fn to_nobody(&self) {
-        self.read.route(0, Route::Hold, Keep::None);
+    fn hold_reads(&self) {
+        self.read.set_route(0, Route::Hold, MovePolicy::None);
     }
 
-    fn wait_for(&self, what: &str, done: impl Fn(Counters, Counters) -> bool) {
-        wait_until(what, || done(self.write.proxy.counters(), self.read.counters()));
+    fn wait_for(&self, description: &str, done: impl Fn(ProxyCounters, ProxyCounters) -> bool) {
+        wait_until(description, || done(self.write.proxy.counters(), self.read.counters()));
     }
 }
 
 /// Answers every request with its name.
-fn named(name: &'static [u8]) -> Server {
-    Server::start(move |mut stream| {
+fn named_server(name: &'static [u8]) -> TestServer {
+    TestServer::start(move |mut stream| {
         let mut buffer = [0; 1024];
         while let Ok(1..) = std::io::Read::read(&mut stream, &mut buffer) {
             if stream.write_all(name).is_err() {
@@ -76,110 +81,112 @@ fn named(name: &'static [u8]) -> Server {
     })
 }
 
-fn ask(mut client: &TcpStream, who: &[u8]) {
+fn expect_served_by(mut client: &TcpStream, server_name: &[u8]) {
     client.write_all(b"who\r\n").expect("write");
-    expect(client, who);
+    expect_bytes(client, server_name);
 }
 
 #[test]
 fn it_leads_to_the_copy_while_there_is_a_route_and_else_to_the_master() {
-    let pair = Pair::start();
-    pair.write.route(forward(1, pair.master.addr));
-    let early = pair.client();
-    ask(&early, b"+master\r\n");
-    pair.to_copy();
-    let local = pair.client();
-    ask(&local, b"+copy\r\n");
-    ask(&early, b"+master\r\n");
-    pair.wait_for("one each", |write, read| {
-        (write.clients, write.visitors, read.clients) == (1, 1, 1)
+    let endpoints = BothEndpoints::start();
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    let early = endpoints.client();
+    expect_served_by(&early, b"+master\r\n");
+    endpoints.route_reads_to_copy();
+    let local = endpoints.client();
+    expect_served_by(&local, b"+copy\r\n");
+    expect_served_by(&early, b"+master\r\n");
+    endpoints.wait_for("one each", |write, read| {
+        (write.clients, write.redirected_readers, read.clients) == (1, 1, 1)
     });
-    pair.to_nobody();
+    endpoints.hold_reads();
     expect_reset(&local);
-    let again = pair.client();
-    ask(&again, b"+master\r\n");
-    ask(&early, b"+master\r\n");
-    drop((early, again));
-    pair.wait_for("all are gone", |write, read| {
-        (write.clients, write.visitors, read.clients) == (0, 0, 0)
+    let later_client = endpoints.client();
+    expect_served_by(&later_client, b"+master\r\n");
+    expect_served_by(&early, b"+master\r\n");
+    drop((early, later_client));
+    endpoints.wait_for("all are gone", |write, read| {
+        (write.clients, write.redirected_readers, read.clients) == (0, 0, 0)
     });
-    assert_eq!(pair.write.proxy.counters().accepted_total, 0, "visitors came by another door");
-    assert_eq!(pair.read.counters().accepted_total, 3);
+    assert_eq!(endpoints.write.proxy.counters().accepted_total, 0, "visitors came by another door");
+    assert_eq!(endpoints.read.counters().accepted_total, 3);
 }
 
 /// Nobody waits for a copy that takes no connection: not the first client, and not those after it.
 #[test]
 fn a_copy_that_refuses_costs_no_time() {
-    let pair = Pair::start();
-    pair.write.route(forward(1, pair.master.addr));
-    let nobody = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
-    pair.read.route(0, forward(0, nobody), Keep::None);
-    let begun = Instant::now();
-    let clients: Vec<_> = (0..20).map(|_| pair.client()).collect();
-    clients.iter().for_each(|client| ask(client, b"+master\r\n"));
-    assert!(begun.elapsed() < PATIENCE / 4, "{:?}", begun.elapsed());
-    let counters = pair.read.counters();
+    let endpoints = BothEndpoints::start();
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    let unused_addr = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
+    endpoints.read.set_route(0, forward_route(0, unused_addr), MovePolicy::None);
+    let started = Instant::now();
+    let clients: Vec<_> = (0..20).map(|_| endpoints.client()).collect();
+    clients.iter().for_each(|client| expect_served_by(client, b"+master\r\n"));
+    assert!(started.elapsed() < TIMEOUT / 4, "{:?}", started.elapsed());
+    let counters = endpoints.read.counters();
     assert_eq!((counters.held, counters.refused_total), (0, 0));
 }
 
 /// Data that a client sent before there was a route is not lost.
 #[test]
 fn without_any_route_it_is_held_and_then_served() {
-    let pair = Pair::start();
-    let client = pair.client();
+    let endpoints = BothEndpoints::start();
+    let client = endpoints.client();
     (&client).write_all(b"early\r\n").unwrap();
-    pair.wait_for("it is held there", |write, _| (write.held, write.visitors) == (1, 1));
-    assert_eq!(pair.read.counters().held, 0);
-    pair.write.route(forward(1, pair.master.addr));
-    expect(&client, b"+master\r\n");
-    let pair = Pair::with(|settings| settings.hold_timeout = Duration::from_millis(100));
-    let text = read_all(&pair.client());
+    endpoints
+        .wait_for("it is held there", |write, _| (write.held, write.redirected_readers) == (1, 1));
+    assert_eq!(endpoints.read.counters().held, 0);
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    expect_bytes(&client, b"+master\r\n");
+    let endpoints =
+        BothEndpoints::start_with(|settings| settings.hold_timeout = Duration::from_millis(100));
+    let text = read_all(&endpoints.client());
     assert!(text.starts_with("-MASTERDOWN no master has been known"), "{text}");
 }
 
 /// If the route of the read endpoint refuses clients, they are still served by the write endpoint.
 #[test]
 fn only_the_write_endpoint_turns_clients_away() {
-    let pair = Pair::start();
-    pair.read.route(0, Route::Refuse { reason: "here".into() }, Keep::None);
-    pair.write.route(Route::Refuse { reason: "there".into() });
-    assert_eq!(read_all(&pair.client()), "-MASTERDOWN there\r\n");
+    let endpoints = BothEndpoints::start();
+    endpoints.read.set_route(0, Route::Refuse { reason: "here".into() }, MovePolicy::None);
+    endpoints.write.set_route(Route::Refuse { reason: "there".into() });
+    assert_eq!(read_all(&endpoints.client()), "-MASTERDOWN there\r\n");
 }
 
 #[test]
-fn visitors_count_as_clients_of_the_write_endpoint() {
-    let pair = Pair::with(|settings| settings.max_clients = 2);
-    pair.write.route(forward(1, pair.master.addr));
-    let (own, visitor) = (pair.write.client(), pair.client());
-    ask(&own, b"+master\r\n");
-    ask(&visitor, b"+master\r\n");
-    assert_eq!(read_all(&pair.client()), "-ERR max number of clients reached\r\n");
-    drop(own);
-    pair.wait_for("there is room", |write, _| write.clients == 1);
-    ask(&pair.client(), b"+master\r\n");
+fn redirected_readers_count_as_clients_of_the_write_endpoint() {
+    let endpoints = BothEndpoints::start_with(|settings| settings.max_clients = 2);
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    let (writer, reader) = (endpoints.write.client(), endpoints.client());
+    expect_served_by(&writer, b"+master\r\n");
+    expect_served_by(&reader, b"+master\r\n");
+    assert_eq!(read_all(&endpoints.client()), "-ERR max number of clients reached\r\n");
+    drop(writer);
+    endpoints.wait_for("there is room", |write, _| write.clients == 1);
+    expect_served_by(&endpoints.client(), b"+master\r\n");
 }
 
 /// A client with a seat at either endpoint takes it from both.
 #[test]
 fn both_endpoints_together_have_so_many_clients() {
-    let write = Hive::with(|settings| settings.max_clients = 3);
-    let pair = Pair::beside(write, 3);
-    pair.write.route(forward(1, pair.master.addr));
-    pair.to_copy();
-    let local = [pair.client(), pair.client()];
-    local.iter().for_each(|client| ask(client, b"+copy\r\n"));
-    let own = pair.write.client();
-    ask(&own, b"+master\r\n");
-    for full in [pair.client(), pair.write.client()] {
+    let write = TestProxy::start_with(|settings| settings.max_clients = 3);
+    let endpoints = BothEndpoints::add_read_endpoint(write, 3);
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    endpoints.route_reads_to_copy();
+    let local = [endpoints.client(), endpoints.client()];
+    local.iter().for_each(|client| expect_served_by(client, b"+copy\r\n"));
+    let writer = endpoints.write.client();
+    expect_served_by(&writer, b"+master\r\n");
+    for full in [endpoints.client(), endpoints.write.client()] {
         assert_eq!(read_all(&full), "-ERR max number of clients reached\r\n");
     }
     drop(local);
-    pair.wait_for("there is room", |_, read| read.clients == 0);
-    pair.to_nobody();
+    endpoints.wait_for("there is room", |_, read| read.clients == 0);
+    endpoints.hold_reads();
     // Readers that are handed over must not count twice.
-    let visitors = [pair.client(), pair.client()];
-    visitors.iter().for_each(|client| ask(client, b"+master\r\n"));
-    assert_eq!(read_all(&pair.client()), "-ERR max number of clients reached\r\n");
+    let readers = [endpoints.client(), endpoints.client()];
+    readers.iter().for_each(|client| expect_served_by(client, b"+master\r\n"));
+    assert_eq!(read_all(&endpoints.client()), "-ERR max number of clients reached\r\n");
 }
 
 /// Nothing more comes; looks without waiting.
@@ -192,44 +199,44 @@ fn has_ended(client: &TcpStream) -> bool {
 
 /// Readers are disconnected a few at a time, at request boundaries, and other clients stay.
 #[test]
-fn visitors_are_sent_home_a_few_at_a_time() {
-    const VISITORS: u64 = 60;
-    let pair = Pair::start();
-    pair.write.route(forward(1, pair.master.addr));
-    let own: Vec<_> = (0..20).map(|_| pair.write.client()).collect();
-    let visitors: Vec<_> = (0..VISITORS).map(|_| pair.client()).collect();
-    own.iter().chain(&visitors).for_each(|client| ask(client, b"+master\r\n"));
-    pair.to_copy();
-    pair.write.proxy.send_home(u32::MAX);
-    visitors.iter().for_each(|client| ask(client, b"+master\r\n"));
-    pair.write.proxy.send_home(2);
-    pair.wait_for("some have gone", |write, _| write.visitors < VISITORS);
-    visitors
+fn redirected_readers_are_sent_back_a_few_at_a_time() {
+    const REDIRECTED_READERS: u64 = 60;
+    let endpoints = BothEndpoints::start();
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    let writer: Vec<_> = (0..20).map(|_| endpoints.write.client()).collect();
+    let readers: Vec<_> = (0..REDIRECTED_READERS).map(|_| endpoints.client()).collect();
+    writer.iter().chain(&readers).for_each(|client| expect_served_by(client, b"+master\r\n"));
+    endpoints.route_reads_to_copy();
+    endpoints.write.proxy.evict_redirected_readers(u32::MAX);
+    readers.iter().for_each(|client| expect_served_by(client, b"+master\r\n"));
+    endpoints.write.proxy.evict_redirected_readers(2);
+    endpoints.wait_for("some have gone", |write, _| write.redirected_readers < REDIRECTED_READERS);
+    readers
         .iter()
         .filter(|client| has_ended(client))
-        .for_each(|_| ask(&pair.client(), b"+copy\r\n"));
-    assert!(pair.write.proxy.counters().visitors > 0, "2 to the power of -60");
-    pair.write.proxy.send_home(1);
-    pair.wait_for("all have gone", |write, _| write.visitors == 0);
-    visitors.iter().for_each(expect_end);
-    own.iter().for_each(|client| ask(client, b"+master\r\n"));
-    let counters = pair.write.proxy.counters();
+        .for_each(|_| expect_served_by(&endpoints.client(), b"+copy\r\n"));
+    assert!(endpoints.write.proxy.counters().redirected_readers > 0, "2 to the power of -60");
+    endpoints.write.proxy.evict_redirected_readers(1);
+    endpoints.wait_for("all have gone", |write, _| write.redirected_readers == 0);
+    readers.iter().for_each(expect_eof);
+    writer.iter().for_each(|client| expect_served_by(client, b"+master\r\n"));
+    let counters = endpoints.write.proxy.counters();
     assert_eq!((counters.cut_total, counters.clients, counters.attached), (0, 20, 20));
 }
 
 /// When a proxy stops, it hands over no more clients, and nothing hangs.
 #[test]
 fn it_may_end_before_and_after_the_write_endpoint() {
-    let pair = Pair::start();
-    pair.write.route(forward(1, pair.master.addr));
-    let visitor = pair.client();
-    ask(&visitor, b"+master\r\n");
-    pair.read.shutdown();
-    ask(&visitor, b"+master\r\n");
-    assert!(TcpStream::connect(pair.read.addresses()[0]).is_err());
-    let pair = Pair::start();
-    pair.write.proxy.shutdown();
-    let late = pair.client();
+    let endpoints = BothEndpoints::start();
+    endpoints.write.set_route(forward_route(1, endpoints.master.addr));
+    let reader = endpoints.client();
+    expect_served_by(&reader, b"+master\r\n");
+    endpoints.read.shutdown();
+    expect_served_by(&reader, b"+master\r\n");
+    assert!(TcpStream::connect(endpoints.read.addresses()[0]).is_err());
+    let endpoints = BothEndpoints::start();
+    endpoints.write.proxy.shutdown();
+    let late = endpoints.client();
     let end = std::io::Read::read(&mut (&late), &mut [0]);
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
 }

@@ -5,340 +5,411 @@
 use hive_election::{Ablation, NodeRole};
 
 use crate::executions_sync as sync;
-use crate::executions_time::{eight_to_ten, nine_before_ten};
-use crate::mix::Mix;
-use crate::network::Path;
-use crate::plans::Plan;
-use crate::random::{Sums, run_guarded, sweep};
-use crate::scenario::{attempt, plain};
-use crate::world::{Config, MS, SEC, World};
+use crate::executions_time::{addresses_8_to_10, nine_before_ten};
+use crate::mix::FaultMix;
+use crate::network::PathState;
+use crate::plans::FaultPlan;
+use crate::random::{SweepStats, run_catching_panics, sweep};
+use crate::scenario::{default_config, try_scenario};
+use crate::world::{MS, SEC, SimConfig, World};
 
-const NONE: Mix = Mix::NONE;
+const NO_FAULTS: FaultMix = FaultMix::NONE;
 
 /// Demands that the ablated core breaks an invariant, does not converge, or loses clearly more
 /// acknowledged writes than the whole one does in the same seeds.
-fn caught(mix: Mix, tune: fn(&mut Plan), ablation: Ablation) {
-    let most = 600;
-    let mut ablated = Plan::of(mix, ablation);
-    tune(&mut ablated);
-    let mut whole = Plan::of(mix, Ablation::default());
-    tune(&mut whole);
-    let mut with = Sums::default();
+fn assert_caught_by_seeds(mix: FaultMix, configure: fn(&mut FaultPlan), ablation: Ablation) {
+    let max_seeds = 600;
+    let mut ablated = FaultPlan::with_mix(mix, ablation);
+    configure(&mut ablated);
+    let mut baseline = FaultPlan::with_mix(mix, Ablation::default());
+    configure(&mut baseline);
+    let mut ablated_stats = SweepStats::default();
     let mut first = 0;
-    while first < most {
-        let part = sweep(&ablated, first, 100, true);
-        if let Some((seed, what)) = part.broken.first() {
-            let same = run_guarded(&whole, *seed, true);
+    while first < max_seeds {
+        let batch = sweep(&ablated, first, 100, true);
+        if let Some((seed, violation)) = batch.failures.first() {
+            let baseline_run = run_catching_panics(&baseline, *seed, true);
             assert!(
-                same.violations.is_empty(),
+                baseline_run.violations.is_empty(),
                 "{}\nthe whole core breaks it too: {:?}",
-                same.story,
-                same.violations
+                baseline_run.log,
+                baseline_run.violations
             );
-            println!("caught by seed {seed}: {what}");
+            println!("caught by seed {seed}: {violation}");
             return;
         }
-        with.lost += part.lost;
-        with.acknowledged += part.acknowledged;
+        ablated_stats.lost += batch.lost;
+        ablated_stats.acknowledged += batch.acknowledged;
         first += 100;
     }
-    let without = sweep(&whole, 0, most, true);
-    println!("lost {} of {}, whole core {}", with.lost, with.acknowledged, without.lost);
-    assert!(without.broken.is_empty(), "the whole core fails: {:?}", without.broken);
-    assert!(with.lost > 2 * without.lost + 20, "nothing was found in {most} seeds");
+    let baseline_stats = sweep(&baseline, 0, max_seeds, true);
+    println!(
+        "lost {} of {}, whole core {}",
+        ablated_stats.lost, ablated_stats.acknowledged, baseline_stats.lost
+    );
+    assert!(
+        baseline_stats.failures.is_empty(),
+        "the whole core fails: {:?}",
+        baseline_stats.failures
+    );
+    assert!(
+        ablated_stats.lost > 2 * baseline_stats.lost + 20,
+        "nothing was found in {max_seeds} seeds"
+    );
 }
 
 /// Demands that an execution that passes with the whole core fails with the ablated one.
-fn caught_in(hosts: usize, tune: fn(&mut Config), ablate: fn(&mut Config), body: fn(&mut World)) {
+fn assert_caught_by_scenario(
+    hosts: usize,
+    configure: fn(&mut SimConfig),
+    ablate: fn(&mut SimConfig),
+    body: fn(&mut World),
+) {
     let mut failed = None;
     for seed in 0..24 {
-        attempt(seed, false, hosts, tune, body).expect("the whole core passes");
-        let broken = attempt_with(seed, hosts, tune, ablate, body);
-        failed = failed.or(broken.err());
+        try_scenario(seed, false, hosts, configure, body).expect("the whole core passes");
+        let result = run_ablated(seed, hosts, configure, ablate, body);
+        failed = failed.or(result.err());
     }
     println!("caught: {:?}", failed.as_deref().map(str::trim));
     assert!(failed.is_some(), "nothing was found");
 }
 
-fn attempt_with(
+fn run_ablated(
     seed: u64,
     hosts: usize,
-    tune: fn(&mut Config),
-    ablate: fn(&mut Config),
+    configure: fn(&mut SimConfig),
+    ablate: fn(&mut SimConfig),
     body: fn(&mut World),
 ) -> Result<(), String> {
-    let mut config = Config::new(seed);
-    tune(&mut config);
+    let mut config = SimConfig::new(seed);
+    configure(&mut config);
     ablate(&mut config);
-    crate::scenario::attempt_in(World::new(config, hosts), body)
+    crate::scenario::try_scenario_in(World::new(config, hosts), body)
 }
 
-fn as_is(_: &mut Plan) {}
+fn default_plan(_: &mut FaultPlan) {}
 
-fn slow_syncs(plan: &mut Plan) {
+fn slow_syncs(plan: &mut FaultPlan) {
     plan.slow_syncs = true;
 }
 
-fn late_streams(plan: &mut Plan) {
+fn late_streams(plan: &mut FaultPlan) {
     plan.late_streams = true;
 }
 
 /// With `--sync-replicas`.
-fn synced(plan: &mut Plan) {
+fn with_sync_replicas(plan: &mut FaultPlan) {
     (plan.quorum, plan.members, plan.sync) = (true, true, true);
-    plan.pace = 1_500 * MS;
+    plan.max_fault_interval = 1_500 * MS;
 }
 
 #[test]
 fn ablation_sync_any_epoch() {
-    let mix = Mix { partition: 4, redis_crash: 2, redis_reboot: 2, hive_crash: 2, ..NONE };
-    caught(mix, synced, Ablation { sync_any_epoch: true, ..Default::default() });
+    let mix =
+        FaultMix { partition: 4, redis_crash: 2, redis_reboot: 2, sidecar_crash: 2, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        with_sync_replicas,
+        Ablation { sync_any_epoch: true, ..Default::default() },
+    );
 }
 
 #[test]
 fn ablation_sync_counts_at_once() {
-    let ablate = |c: &mut Config| c.ablation.sync_counts_at_once = true;
-    caught_in(3, sync::lost_ones_do_not_count, ablate, sync::lost_copy_comes_back);
+    let ablate = |c: &mut SimConfig| c.ablation.sync_counts_at_once = true;
+    assert_caught_by_scenario(3, sync::preferred_sync_mode, ablate, sync::lost_copy_comes_back);
 }
 
 #[test]
 fn ablation_sync_confirms_always() {
-    let ablate = |c: &mut Config| c.ablation.sync_confirms_always = true;
-    caught_in(3, sync::one_copy, ablate, sync::late_marker);
+    let ablate = |c: &mut SimConfig| c.ablation.sync_confirms_always = true;
+    assert_caught_by_scenario(3, sync::one_sync_replica, ablate, sync::late_marker);
 }
 
 #[test]
 fn ablation_sync_raises_at_once() {
-    let ablate = |c: &mut Config| c.ablation.sync_raises_at_once = true;
-    caught_in(3, sync::one_copy, ablate, sync::one_copy_lags);
+    let ablate = |c: &mut SimConfig| c.ablation.sync_raises_at_once = true;
+    assert_caught_by_scenario(3, sync::one_sync_replica, ablate, sync::one_copy_lags);
 }
 
 #[test]
 fn ablation_sync_forgets() {
-    let ablate = |c: &mut Config| c.ablation.sync_forgets = true;
-    caught_in(3, sync::one_copy, ablate, sync::nothing_is_stored);
+    let ablate = |c: &mut SimConfig| c.ablation.sync_forgets = true;
+    assert_caught_by_scenario(3, sync::one_sync_replica, ablate, sync::nothing_is_stored);
 }
 
-fn dense(plan: &mut Plan) {
-    plan.pace = 800 * MS;
-}
-
-#[test]
-fn ablation_no_living_master() {
-    let mix = Mix { hive_crash: 3, both_freeze: 0, ..NONE };
-    caught(mix, slow_syncs, Ablation { no_living_master: true, ..Default::default() });
+fn frequent_faults(plan: &mut FaultPlan) {
+    plan.max_fault_interval = 800 * MS;
 }
 
 #[test]
-fn ablation_no_park_before_grant() {
-    let mix = Mix { partition: 3, port_cut: 3, both_crash: 2, redis_freeze: 2, ..NONE };
-    caught(mix, dense, Ablation { no_park_before_grant: true, ..Default::default() });
+fn ablation_no_surviving_master() {
+    let mix = FaultMix { sidecar_crash: 3, node_freeze: 0, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        slow_syncs,
+        Ablation { no_surviving_master: true, ..Default::default() },
+    );
 }
 
 #[test]
-fn ablation_no_frozen_passports() {
-    let mix = Mix { both_crash: 4, redis_crash: 2, ..NONE };
-    caught(mix, late_streams, Ablation { no_frozen_passports: true, ..Default::default() });
+fn ablation_no_detach_before_vote() {
+    let mix = FaultMix { partition: 3, port_cut: 3, node_crash: 2, redis_freeze: 2, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        frequent_faults,
+        Ablation { no_detach_before_vote: true, ..Default::default() },
+    );
+}
+
+#[test]
+fn ablation_no_frozen_copies() {
+    let mix = FaultMix { node_crash: 4, redis_crash: 2, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        late_streams,
+        Ablation { no_frozen_copies: true, ..Default::default() },
+    );
 }
 
 #[test]
 fn ablation_no_gap_counting() {
-    let ablate = |c: &mut Config| c.ablation.no_gap_counting = true;
-    caught_in(2, plain, ablate, |w| {
-        w.settled();
-        let before = w.announcements();
+    let ablate = |c: &mut SimConfig| c.ablation.no_gap_counting = true;
+    assert_caught_by_scenario(2, default_config, ablate, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
         // What is sent to a paused machine comes after it woke.
-        w.freeze_hive(1, 1_500 * MS);
+        w.freeze_sidecar(1, 1_500 * MS);
         w.isolate(1, true, false);
         w.run_for(1_499 * MS);
-        w.mend();
+        w.heal_network();
         w.run_for(2 * SEC);
-        assert_eq!(w.announcements(), before, "who slept knows nothing of silence");
+        assert_eq!(w.leaderships_started(), before, "who slept knows nothing of silence");
     });
 }
 
 #[test]
 fn ablation_no_one_way_deference() {
-    let ablate = |c: &mut Config| c.ablation.no_one_way_deference = true;
-    caught_in(2, plain, ablate, crate::executions_net::one_way);
+    let ablate = |c: &mut SimConfig| c.ablation.no_one_way_deference = true;
+    assert_caught_by_scenario(2, default_config, ablate, crate::executions_net::one_way_link);
 }
 
 #[test]
 fn ablation_leave_heard_leader() {
-    let ablate = |c: &mut Config| c.ablation.leave_heard_leader = true;
-    caught_in(4, plain, ablate, |w| {
-        w.settled();
+    let ablate = |c: &mut SimConfig| c.ablation.leave_heard_leader = true;
+    assert_caught_by_scenario(4, default_config, ablate, |w| {
+        w.start_hive();
         w.isolate(2, true, true);
         w.expect(6 * SEC, "C leads alone", |w| w.role(2) == Some(NodeRole::Leader));
         // C steps down when it wakes up, and then leads in a later epoch than A.
-        w.freeze_hive(2, 4 * SEC);
+        w.freeze_sidecar(2, 4 * SEC);
         w.run_for(5 * SEC);
         w.expect(6 * SEC, "C leads again", |w| w.role(2) == Some(NodeRole::Leader));
         w.write_some(2, 3);
         w.write_some(0, 60);
-        w.expect(SEC, "B and D have all", |w| w.replicates(1, 0) && w.replicates(3, 0));
-        let kept = w.data(0);
+        w.expect(SEC, "B and D have all", |w| w.is_caught_up(1, 0) && w.is_caught_up(3, 0));
+        let expected = w.data(0);
         // C is back for its followers; A and C never hear each other.
         for (a, b) in [(1, 2), (3, 2)] {
-            w.cut(a, b, true, true, Path::Open);
-            w.cut(b, a, true, true, Path::Open);
+            w.set_path(a, b, true, true, PathState::Open);
+            w.set_path(b, a, true, true, PathState::Open);
         }
-        w.cut(0, 2, false, true, Path::Open);
-        w.cut(2, 0, false, true, Path::Open);
-        w.always(4 * SEC, "its followers stay", |w| !w.routes_to(1, 2) && !w.routes_to(3, 2));
-        w.ends_with(12 * SEC, kept);
+        w.set_path(0, 2, false, true, PathState::Open);
+        w.set_path(2, 0, false, true, PathState::Open);
+        w.assert_always(4 * SEC, "its followers stay", |w| {
+            !w.routes_to(1, 2) && !w.routes_to(3, 2)
+        });
+        w.assert_converges_to(12 * SEC, expected);
     });
 }
 
 #[test]
-fn ablation_no_giving_way() {
-    let ablate = |c: &mut Config| c.ablation.no_giving_way = true;
-    caught_in(4, plain, ablate, crate::executions_net::lonely_higher_epoch);
+fn ablation_no_step_down_for_better_copy() {
+    let ablate = |c: &mut SimConfig| c.ablation.no_step_down_for_better_copy = true;
+    assert_caught_by_scenario(
+        4,
+        default_config,
+        ablate,
+        crate::executions_net::isolated_higher_epoch,
+    );
 }
 
 #[test]
-fn ablation_no_root_guard() {
-    let ablate = |c: &mut Config| c.ablation.no_root_guard = true;
-    caught_in(3, plain, ablate, crate::executions_net::a_lighter_leader_is_heard_of);
+fn ablation_no_lineage_guard() {
+    let ablate = |c: &mut SimConfig| c.ablation.no_lineage_guard = true;
+    assert_caught_by_scenario(
+        3,
+        default_config,
+        ablate,
+        crate::executions_net::empty_leader_is_known_through_a_peer,
+    );
 }
 
 #[test]
 fn ablation_discard_unread() {
-    let ablate = |c: &mut Config| c.ablation.discard_unread = true;
-    caught_in(3, plain, ablate, crate::executions_copies::newest_is_busy);
+    let ablate = |c: &mut SimConfig| c.ablation.discard_unread = true;
+    assert_caught_by_scenario(
+        3,
+        default_config,
+        ablate,
+        crate::executions_copies::newest_copy_is_busy,
+    );
 }
 
 #[test]
 fn ablation_no_terms() {
-    let ablate = |c: &mut Config| c.ablation.no_terms = true;
+    let ablate = |c: &mut SimConfig| c.ablation.no_terms = true;
     let slow = crate::executions_terms::slow_transfers;
-    caught_in(3, slow, ablate, crate::executions_terms::confirmed_writes);
+    assert_caught_by_scenario(3, slow, ablate, crate::executions_terms::confirmed_writes);
 }
 
 #[test]
 fn ablation_forget_terms() {
-    let ablate = |c: &mut Config| c.ablation.forget_terms = true;
+    let ablate = |c: &mut SimConfig| c.ablation.forget_terms = true;
     let slow = crate::executions_terms::slow_transfers;
-    caught_in(3, slow, ablate, crate::executions_terms::restarted_sidecars);
+    assert_caught_by_scenario(3, slow, ablate, crate::executions_terms::restarted_sidecars);
 }
 
 #[test]
 fn ablation_forget_lineages() {
-    let ablate = |c: &mut Config| c.ablation.forget_lineages = true;
+    let ablate = |c: &mut SimConfig| c.ablation.forget_lineages = true;
     let slow = crate::executions_terms::slow_transfers;
-    caught_in(3, slow, ablate, crate::executions_terms::old_copy_with_more_keys);
+    assert_caught_by_scenario(3, slow, ablate, crate::executions_terms::old_copy_with_more_keys);
 }
 
 #[test]
-fn ablation_no_promise_expiry() {
-    let mix = Mix { partition: 3, hive_crash: 3, weather: 2, ..NONE };
-    caught(mix, dense, Ablation { no_promise_expiry: true, ..Default::default() });
+fn ablation_no_vote_expiry() {
+    let mix = FaultMix { partition: 3, sidecar_crash: 3, lossy_network: 2, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        frequent_faults,
+        Ablation { no_vote_expiry: true, ..Default::default() },
+    );
 }
 
 #[test]
-fn ablation_no_order_epoch_check() {
-    let ablate = |c: &mut Config| c.ablation.no_order_epoch_check = true;
-    caught_in(3, plain, ablate, |w| {
-        w.settled();
-        w.crash_hive(0);
-        w.expect(3 * SEC, "a regent leads", |w| w.leaders() == 1);
-        w.start_hive(0);
+fn ablation_no_transfer_epoch_check() {
+    let ablate = |c: &mut SimConfig| c.ablation.no_transfer_epoch_check = true;
+    assert_caught_by_scenario(3, default_config, ablate, |w| {
+        w.start_hive();
+        w.crash_sidecar(0);
+        w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
+        w.start_sidecar(0);
         let follower = Some(hive_election::NodeRole::Follower);
-        w.expect(3 * SEC, "A follows it", |w| w.role(0) == follower && w.leaders() == 1);
-        let regent = if w.role(1) == follower { 2 } else { 1 };
-        w.stale_order(regent, 0);
-        let led = w.running(regent).seen.leadership.map(|led| led.epoch);
+        w.expect(3 * SEC, "A follows it", |w| w.role(0) == follower && w.leader_count() == 1);
+        let acting_leader = if w.role(1) == follower { 2 } else { 1 };
+        w.send_stale_transfer(acting_leader, 0);
+        let leadership =
+            w.running_sidecar(acting_leader).observed.leadership.map(|leadership| leadership.epoch);
         let steals = |w: &World| {
-            let seen = w.running(0).seen;
-            Some(seen.role) != follower && seen.leadership.map(|led| led.epoch) == led
+            let observed = w.running_sidecar(0).observed;
+            Some(observed.role) != follower
+                && observed.leadership.map(|leadership| leadership.epoch) == leadership
         };
-        w.always(2 * SEC, "a stale order is void", |w| !steals(w));
+        w.assert_always(2 * SEC, "a stale order is void", |w| !steals(w));
     });
 }
 
 #[test]
 fn ablation_no_lease() {
-    let tune = |c: &mut Config| {
+    let configure = |c: &mut SimConfig| {
         c.quorum = 2;
-        c.write_every = 8 * MS;
+        c.write_interval = 8 * MS;
     };
-    let ablate = |c: &mut Config| c.ablation.no_lease = true;
-    caught_in(3, tune, ablate, crate::executions_quorum::isolated_leader);
+    let ablate = |c: &mut SimConfig| c.ablation.no_lease = true;
+    assert_caught_by_scenario(3, configure, ablate, crate::executions_quorum::isolated_leader);
 }
 
 #[test]
-fn ablation_no_lease_of_a_sleeper() {
-    let tune = |c: &mut Config| {
+fn ablation_no_lease_of_a_frozen_leader() {
+    let configure = |c: &mut SimConfig| {
         c.quorum = 3;
-        c.write_every = 8 * MS;
+        c.write_interval = 8 * MS;
     };
-    let ablate = |c: &mut Config| c.ablation.no_lease = true;
-    caught_in(5, tune, ablate, crate::executions_quorum::sleeping_leader);
+    let ablate = |c: &mut SimConfig| c.ablation.no_lease = true;
+    assert_caught_by_scenario(5, configure, ablate, crate::executions_quorum::frozen_leader);
 }
 
 #[test]
 fn ablation_addresses_count_instead_of_members() {
     use crate::executions_members as them;
-    let ablate = |c: &mut Config| c.members = 0;
-    caught_in(3, them::three_members, ablate, them::new_pods_beside_a_minority);
-    caught_in(3, them::three_members, ablate, them::dead_address_stays);
+    let ablate = |c: &mut SimConfig| c.members = 0;
+    assert_caught_by_scenario(3, them::three_members, ablate, them::new_pods_beside_a_minority);
+    assert_caught_by_scenario(3, them::three_members, ablate, them::dead_address_stays);
 }
 
 #[test]
 fn ablation_no_members_rule() {
     use crate::executions_members as them;
-    let ablate = |c: &mut Config| c.ablation.no_members_rule = true;
-    caught_in(3, them::three_members, ablate, them::change_at_once);
+    let ablate = |c: &mut SimConfig| c.ablation.no_members_rule = true;
+    assert_caught_by_scenario(3, them::three_members, ablate, them::members_change_at_once);
 }
 
 #[test]
-fn planted_grant_twice() {
-    let mix = Mix { both_crash: 3, weather: 3, hive_crash: 1, ..NONE };
-    caught(mix, dense, Ablation { grant_twice: true, ..Default::default() });
+fn planted_vote_twice() {
+    let mix = FaultMix { node_crash: 3, lossy_network: 3, sidecar_crash: 1, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        frequent_faults,
+        Ablation { vote_twice: true, ..Default::default() },
+    );
 }
 
 #[test]
-fn planted_ignore_passports() {
-    let mix = Mix { port_cut: 4, both_crash: 3, ..NONE };
-    caught(mix, dense, Ablation { ignore_passports: true, ..Default::default() });
+fn planted_ignore_data_in_rank() {
+    let mix = FaultMix { port_cut: 4, node_crash: 3, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        frequent_faults,
+        Ablation { ignore_data_in_rank: true, ..Default::default() },
+    );
 }
 
 #[test]
 fn planted_ips_as_text() {
-    let ablate = |c: &mut Config| c.ablation.ips_as_text = true;
-    caught_in(3, eight_to_ten, ablate, nine_before_ten);
+    let ablate = |c: &mut SimConfig| c.ablation.ips_as_text = true;
+    assert_caught_by_scenario(3, addresses_8_to_10, ablate, nine_before_ten);
 }
 
 #[test]
-fn planted_promote_before_grants() {
-    let mix = Mix { both_crash: 3, port_cut: 2, partition: 1, ..NONE };
-    caught(mix, as_is, Ablation { promote_before_grants: true, ..Default::default() });
+fn planted_promote_before_votes() {
+    let mix = FaultMix { node_crash: 3, port_cut: 2, partition: 1, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        default_plan,
+        Ablation { promote_before_votes: true, ..Default::default() },
+    );
 }
 
 #[test]
 fn planted_keep_leading_after_restart() {
-    let mix = Mix { redis_reboot: 4, ..NONE };
-    caught(mix, as_is, Ablation { keep_leading_after_restart: true, ..Default::default() });
+    let mix = FaultMix { redis_reboot: 4, ..NO_FAULTS };
+    assert_caught_by_seeds(
+        mix,
+        default_plan,
+        Ablation { keep_leading_after_restart: true, ..Default::default() },
+    );
 }
 
 #[test]
-fn planted_blank_bootstraps_at_once() {
-    let ablate = |c: &mut Config| c.ablation.blank_bootstraps_at_once = true;
-    caught_in(3, plain, ablate, |w| {
-        w.settled_with(&[0, 1]);
+fn planted_empty_bootstraps_at_once() {
+    let ablate = |c: &mut SimConfig| c.ablation.empty_bootstraps_at_once = true;
+    assert_caught_by_scenario(3, default_config, ablate, |w| {
+        w.start_hive_on(&[0, 1]);
         w.isolate(2, true, true);
-        w.start_both(2);
-        w.always(6 * SEC, "an empty one alone waits", |w| !w.is_master(2));
+        w.start_node(2);
+        w.assert_always(6 * SEC, "an empty one alone waits", |w| !w.is_master(2));
     });
 }
 
 /// The checks themselves: a hive that settled passes its audit.
 #[test]
-fn a_quiet_world_breaks_nothing() {
-    crate::scenario::execution(3, plain, |w| {
-        w.settled();
+fn a_run_without_faults_violates_nothing() {
+    crate::scenario::run_scenario(3, default_config, |w| {
+        w.start_hive();
         w.start_writers();
         w.run_for(5 * SEC);
-        w.ends_whole(2 * SEC);
+        w.assert_converges_without_loss(2 * SEC);
     });
 }

@@ -6,111 +6,132 @@ use hive_election::{
     Epoch, Frame, Incarnation, Message, NodeId, NodeRole, RedisAddr, RedisOrder, Route, Term,
 };
 
-use crate::history::Data;
-use crate::hive::Seen;
+use crate::history::Dataset;
+use crate::hive::ObservedState;
 use crate::network::MAX_HOSTS;
-use crate::redis::{Sync, dataset_bytes};
-use crate::story::name;
-use crate::world::{Event, MS, Micros, SEC, World};
+use crate::redis::{FullSync, dataset_bytes};
+use crate::story::host_name;
+use crate::world::{MS, Micros, SEC, SimEvent, World};
 
 /// Two hives between which all went well for this long know each other.
-pub const CALM: Micros = 1_500 * MS;
+pub const STABLE_PERIOD: Micros = 1_500 * MS;
 /// How long two masters may take clients in a group whose members all reach each other.
-const TWO_MASTERS: Micros = 3 * SEC;
+const MAX_SPLIT_BRAIN: Micros = 3 * SEC;
 /// How long a leader may take to notice that its master is none.
-const NOTICE: Micros = 1_500 * MS;
+const MAX_DETECTION_TIME: Micros = 1_500 * MS;
 const MIB: u64 = 1 << 20;
 
 #[derive(Debug, Default)]
-pub struct Checks {
+pub struct Invariants {
     /// What was violated: number and circumstances.
     pub violations: Vec<String>,
     /// A Redis without a hive has copied a stranger: nothing can be demanded of this run any more.
-    pub spoiled: bool,
+    pub disabled: bool,
     /// Full syncs begun.
     pub full_syncs: u64,
     /// How often each host has asked each Redis who it is.
     pub probes: BTreeMap<(usize, RedisAddr), u64>,
     /// Questions of people, by token - 1.
-    pub asks: Vec<crate::checks_planned::Asked>,
+    pub admin_requests: Vec<crate::checks_planned::TrackedAdminRequest>,
     /// Claims that were sent.
-    pub claims: u64,
+    pub vote_requests: u64,
     /// Each report of another master: the host, and whether it calls the change planned.
-    pub moves: Vec<(usize, bool)>,
+    pub master_changes: Vec<(usize, bool)>,
     /// Confirmations of markers that were sent.
-    pub confirms: u64,
+    pub confirmations: u64,
     /// Orders to lead that were sent.
-    pub orders: Vec<crate::checks_planned::Ordered>,
-    pub newest: crate::checks_planned::Newest,
+    pub transfers: Vec<crate::checks_planned::SentTransfer>,
+    pub newest_leadership: crate::checks_planned::NewestLeadership,
     /// Every hive there ever was: host, life, node, incarnation.
-    born: Vec<(usize, u32, NodeId, Incarnation)>,
+    identities: Vec<(usize, u32, NodeId, Incarnation)>,
     /// Every leadership announced: epoch, host, life, when, run of the master.
-    pub announced: Vec<(Epoch, usize, u32, Micros, hive_election::Id)>,
+    pub announcements: Vec<(Epoch, usize, u32, Micros, hive_election::HexId)>,
     /// Those of them that are not the same leader and master in a later epoch.
-    pub began: usize,
+    pub leaderships_started: usize,
     /// Every grant sent: host, life, epoch, to whom.
-    grants: Vec<(usize, u32, Epoch, NodeId)>,
+    votes: Vec<(usize, u32, Epoch, NodeId)>,
     /// The Redis whose leader stepped down for another one with less data: more holders (5) and more
     /// reach (4.11) count before more bytes.
-    pub gave_up: [Option<hive_election::Id>; MAX_HOSTS],
+    pub discardable_runs: [Option<hive_election::HexId>; MAX_HOSTS],
     /// What the master of each such leader had then.
-    pub discarded: Vec<Data>,
+    pub discarded: Vec<Dataset>,
     /// When the Redis of each host was started.
-    pub redis_born: [Micros; MAX_HOSTS],
+    pub redis_started_at: [Micros; MAX_HOSTS],
     /// The history of a file that replaces the data of the hive.
-    pub restored: Option<u32>,
+    pub restored_lineage: Option<u32>,
     two_masters_since: Option<Micros>,
     false_leader_since: [Option<Micros>; MAX_HOSTS],
     rounds: u64,
 }
 
-impl Checks {
-    pub fn broken(&self) -> bool {
+impl Invariants {
+    pub fn is_violated(&self) -> bool {
         !self.violations.is_empty()
     }
 
-    pub fn identity(&self, host: usize, life: u32) -> Option<(NodeId, Incarnation)> {
-        let found = self.born.iter().rev().find(|born| (born.0, born.1) == (host, life));
-        found.map(|born| (born.2, born.3))
+    pub fn identity(&self, host: usize, generation: u32) -> Option<(NodeId, Incarnation)> {
+        let found = self
+            .identities
+            .iter()
+            .rev()
+            .find(|identity| (identity.0, identity.1) == (host, generation));
+        found.map(|identity| (identity.2, identity.3))
     }
 
     /// The grants a host has sent.
-    pub fn grants_of(&self, host: usize) -> usize {
-        self.grants.iter().filter(|grant| grant.0 == host).count()
+    pub fn votes_sent_by(&self, host: usize) -> usize {
+        self.votes.iter().filter(|vote| vote.0 == host).count()
     }
 
-    pub fn is_born(&mut self, host: usize, life: u32, node: NodeId, incarnation: Incarnation) {
-        self.born.push((host, life, node, incarnation));
+    pub fn record_identity(
+        &mut self,
+        host: usize,
+        generation: u32,
+        node: NodeId,
+        incarnation: Incarnation,
+    ) {
+        self.identities.push((host, generation, node, incarnation));
     }
 }
 
 impl World {
-    pub fn violated(&mut self, what: &str, host: usize, how: impl FnOnce() -> String) {
-        if self.checks.spoiled {
+    pub fn record_violation(
+        &mut self,
+        invariant: &str,
+        host: usize,
+        details: impl FnOnce() -> String,
+    ) {
+        if self.invariants.disabled {
             return;
         }
-        let text = format!("{what} at {}: {}", name(host), how());
-        self.tell(host, || format!("VIOLATED {text}"));
-        self.checks.violations.push(text);
+        let text = format!("{invariant} at {}: {}", host_name(host), details());
+        self.log(host, || format!("VIOLATED {text}"));
+        self.invariants.violations.push(text);
     }
 
     /// Looks at the core after its turn (INV-21).
-    pub fn observe(&mut self, host: usize) {
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        let (role, epoch, leadership) = hive.core.position();
-        let seen = Seen { role, epoch, leadership };
-        if seen == hive.seen {
+    pub fn observe_election(&mut self, host: usize) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let (role, epoch, leadership) = sidecar.election.role_summary();
+        let observed = ObservedState { role, epoch, leadership };
+        if observed == sidecar.observed {
             return;
         }
-        let (before, life) = (std::mem::replace(&mut hive.seen, seen), hive.life);
-        self.tell(host, || match seen.leadership {
-            None => format!("is {:?} [{}], no leader", seen.role, seen.epoch),
-            Some(led) => format!(
+        let (before, generation) =
+            (std::mem::replace(&mut sidecar.observed, observed), sidecar.generation);
+        self.log(host, || match observed.leadership {
+            None => format!("is {:?} [{}], no leader", observed.role, observed.epoch),
+            Some(leadership) => format!(
                 "is {:?} [{}] under {} [{}], master {}",
-                seen.role, seen.epoch, led.leader, led.epoch, led.master.addr
+                observed.role,
+                observed.epoch,
+                leadership.leader,
+                leadership.epoch,
+                leadership.master.addr
             ),
         });
-        let Some(leadership) = seen.leadership.filter(|_| seen.role == NodeRole::Leader) else {
+        let Some(leadership) = observed.leadership.filter(|_| observed.role == NodeRole::Leader)
+        else {
             return;
         };
         let leads_on = before.role == NodeRole::Leader
@@ -122,262 +143,311 @@ impl World {
         }
         let same_master =
             before.leadership.map(|old| old.master.run_id) == Some(leadership.master.run_id);
-        self.checks.began += usize::from(before.role != NodeRole::Leader || !same_master);
-        self.check_announcement(host, life, leadership.epoch, leadership.master.run_id);
+        self.invariants.leaderships_started +=
+            usize::from(before.role != NodeRole::Leader || !same_master);
+        self.check_announcement(host, generation, leadership.epoch, leadership.master.run_id);
     }
 
-    fn check_announcement(&mut self, host: usize, life: u32, epoch: Epoch, run: hive_election::Id) {
+    fn check_announcement(
+        &mut self,
+        host: usize,
+        generation: u32,
+        epoch: Epoch,
+        run: hive_election::HexId,
+    ) {
         let now = self.now;
-        let other = self.checks.announced.iter().rev().find(|one| {
-            let same = (one.1, one.2) == (host, life);
-            let knew = !same && self.net.calm(now, one.1, host, (now - one.3) + CALM);
-            one.0 == epoch && (knew || (same && one.4 != run))
+        let other = self.invariants.announcements.iter().rev().find(|entry| {
+            let same = (entry.1, entry.2) == (host, generation);
+            let was_known =
+                !same && self.net.is_stable(now, entry.1, host, (now - entry.3) + STABLE_PERIOD);
+            entry.0 == epoch && (was_known || (same && entry.4 != run))
         });
         if let Some(other) = other.copied() {
-            let who = name(other.1);
-            self.violated("INV-21", host, || format!("epoch {epoch} was already led by {who}"));
+            let host_name = host_name(other.1);
+            self.record_violation("INV-21", host, || {
+                format!("epoch {epoch} was already led by {host_name}")
+            });
         }
-        self.checks.announced.push((epoch, host, life, now, run));
+        self.invariants.announcements.push((epoch, host, generation, now, run));
     }
 
     /// INV-23: a route never goes back to an older epoch.
     pub fn check_route(&mut self, host: usize, route: &Route) {
         let Route::Forward { epoch, .. } = route else { return };
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        let before = hive.routed_epoch;
-        hive.routed_epoch = before.max(*epoch);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let before = sidecar.routed_epoch;
+        sidecar.routed_epoch = before.max(*epoch);
         if *epoch < before {
-            self.violated("INV-23", host, || format!("route {before} -> {epoch}"));
+            self.record_violation("INV-23", host, || format!("route {before} -> {epoch}"));
         }
     }
 
     /// INV-22: the highest epoch a hive says it has seen never falls.
-    pub fn check_state(&mut self, host: usize, frame: &Frame) {
-        let Some(said) = frame.state().map(|state| state.epoch) else { return };
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        let before = std::mem::replace(&mut hive.said_epoch, said);
-        hive.said_number = frame.number;
-        if said < before {
-            self.violated("INV-22", host, || format!("epoch {before} -> {said}"));
+    pub fn check_heartbeat(&mut self, host: usize, frame: &Frame) {
+        let Some(epoch) = frame.heartbeat().map(|heartbeat| heartbeat.epoch) else { return };
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let before = std::mem::replace(&mut sidecar.heartbeat_epoch, epoch);
+        sidecar.heartbeat_number = frame.seq;
+        if epoch < before {
+            self.record_violation("INV-22", host, || format!("epoch {before} -> {epoch}"));
         }
     }
 
     /// INV-36: an epoch is granted once.
-    pub fn check_grant(&mut self, host: usize, to: NodeId, frame: &Frame) {
-        let Message::Grant(grant) = &frame.message else { return };
-        let Some(life) = self.hosts[host].hive.as_ref().map(|hive| hive.life) else { return };
-        let epoch = grant.epoch;
-        let mine = self.checks.grants.iter().rev().filter(|one| (one.0, one.1) == (host, life));
-        let twice = mine.clone().any(|one| one.2 == epoch && one.3 != to);
+    pub fn check_vote(&mut self, host: usize, to: NodeId, frame: &Frame) {
+        let Message::Vote(vote) = &frame.message else { return };
+        let Some(generation) = self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.generation)
+        else {
+            return;
+        };
+        let epoch = vote.epoch;
+        let own_votes = self
+            .invariants
+            .votes
+            .iter()
+            .rev()
+            .filter(|entry| (entry.0, entry.1) == (host, generation));
+        let twice = own_votes.clone().any(|entry| entry.2 == epoch && entry.3 != to);
         if twice {
-            self.violated("INV-36", host, || format!("epoch {epoch} granted twice"));
+            self.record_violation("INV-36", host, || format!("epoch {epoch} granted twice"));
         }
-        self.checks.grants.push((host, life, epoch, to));
+        self.invariants.votes.push((host, generation, epoch, to));
     }
 
     /// Before a Redis executes an order (INV-25, INV-27, INV-28, INV-31).
     pub fn check_order(&mut self, host: usize, order: RedisOrder) {
-        if self.hosts[host].stranger.is_some() {
-            self.violated("INV-27", host, || format!("a stranger was told {order:?}"));
+        if self.hosts[host].foreign.is_some() {
+            self.record_violation("INV-27", host, || format!("a stranger was told {order:?}"));
         }
         let redis = &self.hosts[host].redis;
-        let able = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
-        if able && matches!(order, RedisOrder::Promote { .. }) {
+        let promotable = redis.upstream.is_some() && !self.hosts[host].cannot_promote;
+        if promotable && matches!(order, RedisOrder::Promote { .. }) {
             let old = self.predecessor(host);
             (0..self.hosts.len())
                 .for_each(|other| self.check_promotion(host, other, old.is_some()));
             if let Some(old) = old {
-                self.check_handed_over(host, old);
+                self.check_handover(host, old);
             }
         }
     }
 
     fn check_promotion(&mut self, host: usize, other: usize, planned: bool) {
-        let (winner, there) = (&self.hosts[host].redis, &self.hosts[other]);
-        let calm = self.net.calm(self.now, host, other, CALM);
-        if other == host || there.stranger.is_some() || !there.powered || !calm {
+        let (winner, machine) = (&self.hosts[host].redis, &self.hosts[other]);
+        let stable = self.net.is_stable(self.now, host, other, STABLE_PERIOD);
+        if other == host || machine.foreign.is_some() || !machine.powered || !stable {
             return;
         }
-        let awake = there.hive.as_ref().is_some_and(|hive| !hive.frozen) && !there.throttled;
-        let asked = awake && !there.never_grants && !self.hosts[host].throttled;
-        let redis = &there.redis;
-        let holds = redis.alive && !redis.frozen && (redis.complete() || redis.loading());
-        let who = name(other);
-        if !winner.complete() && holds && (awake || there.listed) {
-            return self
-                .violated("INV-25", host, || format!("a blank made master, {who} has a copy"));
+        let awake =
+            machine.sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen) && !machine.throttled;
+        let consulted = awake && !machine.drops_votes && !self.hosts[host].throttled;
+        let redis = &machine.redis;
+        let has_copy = redis.alive && !redis.frozen && (redis.is_complete() || redis.is_loading());
+        let host_name = host_name(other);
+        if !winner.is_complete() && has_copy && (awake || machine.listed) {
+            return self.record_violation("INV-25", host, || {
+                format!("a blank made master, {host_name} has a copy")
+            });
         }
-        let fit = redis.serves(self.now) && redis.complete() && !there.cannot_promote;
-        let same = self.all.root(winner.data) == self.all.root(redis.data);
+        let eligible = redis.is_serving(self.now) && redis.is_complete() && !machine.cannot_promote;
+        let same = self.history.lineage(winner.data) == self.history.lineage(redis.data);
         let ahead = same && self.ranks_first(other, (winner.data, winner.offset));
-        if asked && fit && ahead && self.all.acked_beyond(redis.data, winner.data) > 0 {
-            return self.violated("INV-28", host, || format!("made master, {who} has more"));
+        if consulted
+            && eligible
+            && ahead
+            && self.history.acked_missing_from(redis.data, winner.data) > 0
+        {
+            return self
+                .record_violation("INV-28", host, || format!("made master, {host_name} has more"));
         }
-        let route = there.hive.as_ref().map(|hive| &hive.route);
+        let route = machine.sidecar.as_ref().map(|sidecar| &sidecar.route);
         // What goes to this very Redis is not lost: a switchover of an acting leader was undone.
         let open = matches!(route, Some(Route::Forward { run_id, .. }) if *run_id != winner.run_id);
         // In a planned change the old master takes no writes any more, whoever still forwards to it.
-        if asked && open && !planned {
-            self.violated("INV-31", host, || format!("made master, {who} has its route open"));
+        if consulted && open && !planned {
+            self.record_violation("INV-31", host, || {
+                format!("made master, {host_name} has its route open")
+            });
         }
     }
 
     /// Whether the copy of this host ranks before another one of its lineage: by term, then by offset. Where nodes
     /// know no terms it must also be the longer one.
-    fn ranks_first(&self, host: usize, other: (Data, u64)) -> bool {
-        let there = &self.hosts[host];
-        let (data, offset) = (there.redis.data, there.redis.offset);
-        let copy = there.hive.as_ref().and_then(|hive| hive.core.copy().0);
-        let term = copy.and_then(|copy| copy.term).unwrap_or_else(|| self.term(data));
-        let older = self.hosts.iter().any(|there| there.older);
-        (term, offset) > (self.term(other.0), other.1) && !(older && offset <= other.1)
+    fn ranks_first(&self, host: usize, other: (Dataset, u64)) -> bool {
+        let machine = &self.hosts[host];
+        let (data, offset) = (machine.redis.data, machine.redis.offset);
+        let copy = machine.sidecar.as_ref().and_then(|sidecar| sidecar.election.local_copy().0);
+        let term = copy.and_then(|copy| copy.term).unwrap_or_else(|| self.term_of(data));
+        let older = self.hosts.iter().any(|machine| machine.old_version);
+        (term, offset) > (self.term_of(other.0), other.1) && !(older && offset <= other.1)
     }
 
     /// The newest term of all copies that this one contains; one that is not known may be as new as any.
-    fn term(&self, data: Data) -> Term {
-        let known = self.hosts.iter().filter_map(|there| {
-            let copy = there.hive.as_ref()?.core.copy().0?;
-            let same = copy.passport.replid == there.redis.replid && there.redis.complete();
-            Some((there.redis.data, copy.term.filter(|_| same)?))
+    fn term_of(&self, data: Dataset) -> Term {
+        let known = self.hosts.iter().filter_map(|machine| {
+            let copy = machine.sidecar.as_ref()?.election.local_copy().0?;
+            let same = copy.info.replid == machine.redis.replid && machine.redis.is_complete();
+            Some((machine.redis.data, copy.term.filter(|_| same)?))
         });
-        let contained = known.clone().filter(|(other, _)| self.all.is_prefix(*other, data));
+        let contained = known.clone().filter(|(other, _)| self.history.is_prefix(*other, data));
         let term = contained.map(|(_, term)| term).max();
         term.or_else(|| known.map(|(_, term)| term).max()).unwrap_or_default()
     }
 
     /// INV-29: a partial resync continues the very data the replica has.
-    pub fn check_partial(&mut self, host: usize, at: usize) {
-        let (mine, theirs) = (self.hosts[host].redis.data, self.hosts[at].redis.data);
-        if !self.all.is_prefix(mine, theirs) {
-            let who = name(at);
-            self.violated("INV-29", host, || format!("partial resync from {who} over other data"));
+    pub fn check_partial_resync(&mut self, host: usize, source: usize) {
+        let (own_data, other_data) = (self.hosts[host].redis.data, self.hosts[source].redis.data);
+        if !self.history.is_prefix(own_data, other_data) {
+            let host_name = host_name(source);
+            self.record_violation("INV-29", host, || {
+                format!("partial resync from {host_name} over other data")
+            });
         }
     }
 
     /// Before a replica flushes what it has for a file (INV-26, INV-27, INV-30).
-    pub fn check_flush(&mut self, host: usize, sync: Sync) {
-        let at = sync.from.0;
-        if self.hosts[at].stranger.is_some() {
+    pub fn check_flush(&mut self, host: usize, sync: FullSync) {
+        let source = sync.from.0;
+        if self.hosts[source].foreign.is_some() {
             // A Redis whose hive is dead or frozen, or was a moment ago, goes on by itself to wherever
             // it was pointed.
-            let awake = self.hosts[host].hive.as_ref().is_some_and(|hive| !hive.frozen);
-            if awake && !self.net.troubled(self.now, host, host, CALM) {
-                self.violated("INV-27", host, || "copies a stranger's data".into());
+            let awake = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
+            if awake && !self.net.had_fault(self.now, host, host, STABLE_PERIOD) {
+                self.record_violation("INV-27", host, || "copies a stranger's data".into());
             }
             // From then on the stranger's data are data of this hive, for all anybody can tell.
-            self.checks.spoiled = true;
+            self.invariants.disabled = true;
             return;
         }
         let redis = &self.hosts[host].redis;
-        let lost = self.all.acked_beyond(redis.data, sync.data);
-        if !redis.complete() || lost == 0 {
+        let lost = self.history.acked_missing_from(redis.data, sync.data);
+        if !redis.is_complete() || lost == 0 {
             return;
         }
-        let (mine, theirs) = (redis.data, sync.data);
-        let who = name(at);
-        let restored = |data| self.checks.restored == Some(self.all.root(data));
+        let (own_data, other_data) = (redis.data, sync.data);
+        let host_name = host_name(source);
+        let restored = |data| self.invariants.restored_lineage == Some(self.history.lineage(data));
         // Its leader stepped down when the other copy was worth more.
-        let gave_up = self.checks.gave_up[host] == Some(redis.run_id);
-        match (restored(mine), restored(theirs)) {
+        let discardable = self.invariants.discardable_runs[host] == Some(redis.run_id);
+        match (restored(own_data), restored(other_data)) {
             (false, true) => return,
             (true, false) => {
-                return self.violated("INV-48", host, || format!("restored data wiped by {who}"));
+                return self.record_violation("INV-48", host, || {
+                    format!("restored data wiped by {host_name}")
+                });
             }
             _ => {}
         }
-        if self.all.root(mine) != self.all.root(theirs) {
+        if self.history.lineage(own_data) != self.history.lineage(other_data) {
             let measure = |data| (dataset_bytes(data) / MIB, data.keys());
-            if measure(theirs) < measure(mine) && !gave_up {
-                self.violated("INV-26", host, || format!("{lost} writes wiped by {who}"));
+            if measure(other_data) < measure(own_data) && !discardable {
+                self.record_violation("INV-26", host, || {
+                    format!("{lost} writes wiped by {host_name}")
+                });
             }
             return;
         }
         // Without a hive beside it nobody keeps a Redis from going where it was pointed.
-        let minded = self.hosts[host].hive.as_ref().is_some_and(|hive| !hive.frozen);
+        let supervised = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
         // A Redis whose master restarted goes back to that address by itself, before any hive can tell.
-        let minded = minded && self.now - self.checks.redis_born[at] > CALM;
+        let supervised =
+            supervised && self.now - self.invariants.redis_started_at[source] > STABLE_PERIOD;
         // The master has gone on since the file was begun: its node knows the term of what it has now.
-        let now = self.hosts[at].redis.data;
-        let master = if self.all.is_prefix(theirs, now) { now } else { theirs };
+        let now = self.hosts[source].redis.data;
+        let master = if self.history.is_prefix(other_data, now) { now } else { other_data };
         // The term of a replica of that side may only be known from the copy of its master, which is replaced too.
-        let unknown =
-            self.hosts[host].hive.as_ref().and_then(|hive| hive.core.copy().0?.term).is_none();
-        let discarded = self.checks.discarded.iter().any(|data| self.all.is_prefix(mine, *data));
-        let gave_up = gave_up || (unknown && discarded);
-        if self.ranks_first(host, (master, sync.offset)) && minded && !gave_up {
-            self.violated("INV-30", host, || format!("{lost} writes given up for {who}"));
+        let unknown = self.hosts[host]
+            .sidecar
+            .as_ref()
+            .and_then(|sidecar| sidecar.election.local_copy().0?.term)
+            .is_none();
+        let discarded =
+            self.invariants.discarded.iter().any(|data| self.history.is_prefix(own_data, *data));
+        let discardable = discardable || (unknown && discarded);
+        if self.ranks_first(host, (master, sync.offset)) && supervised && !discardable {
+            self.record_violation("INV-30", host, || {
+                format!("{lost} writes given up for {host_name}")
+            });
         }
     }
 
     /// Five times a second: what may hold for a while only (INV-24, INV-32).
-    pub fn check_regularly(&mut self) {
-        self.after(200 * MS, Event::Check);
-        self.checks.rounds += 1;
-        if self.checks.rounds.is_multiple_of(5) {
-            self.links_of_dead_masters();
-            self.replicas_acknowledge();
+    pub fn run_periodic_checks(&mut self) {
+        self.schedule_in(200 * MS, SimEvent::PeriodicChecks);
+        self.invariants.rounds += 1;
+        if self.invariants.rounds.is_multiple_of(5) {
+            self.drop_links_to_dead_masters();
+            self.send_replica_acks();
         }
         self.check_two_masters();
-        self.check_planned();
+        self.check_planned_changes();
         (0..self.hosts.len()).for_each(|host| self.check_leader(host));
     }
 
     fn check_two_masters(&mut self) {
         let masters = |world: &World| {
-            let mut routes: Vec<(usize, hive_election::Id)> = Vec::new();
-            for (host, there) in world.hosts.iter().enumerate() {
-                let Some(hive) = there.hive.as_ref().filter(|hive| !hive.frozen) else { continue };
-                if let Route::Forward { run_id, .. } = hive.route {
+            let mut routes: Vec<(usize, hive_election::HexId)> = Vec::new();
+            for (host, machine) in world.hosts.iter().enumerate() {
+                let Some(sidecar) = machine.sidecar.as_ref().filter(|sidecar| !sidecar.frozen)
+                else {
+                    continue;
+                };
+                if let Route::Forward { run_id, .. } = sidecar.route {
                     routes.push((host, run_id));
                 }
             }
             routes
         };
         let routes = masters(self);
-        let apart = routes.iter().any(|(a, run)| {
-            routes.iter().any(|(b, other)| a < b && run != other && self.one_group(*a, *b))
+        let split_brain = routes.iter().any(|(a, run)| {
+            routes.iter().any(|(b, other)| a < b && run != other && self.fully_connected(*a, *b))
         });
-        if !apart {
-            self.checks.two_masters_since = None;
+        if !split_brain {
+            self.invariants.two_masters_since = None;
             return;
         }
-        let since = *self.checks.two_masters_since.get_or_insert(self.now);
-        if self.now - since > TWO_MASTERS {
+        let since = *self.invariants.two_masters_since.get_or_insert(self.now);
+        if self.now - since > MAX_SPLIT_BRAIN {
             let text = format!("{routes:?}");
-            self.violated("INV-24", routes[0].0, || format!("two masters take clients: {text}"));
+            self.record_violation("INV-24", routes[0].0, || {
+                format!("two masters take clients: {text}")
+            });
         }
     }
 
     /// Whether two hives and everybody either of them reaches all reach each other, undisturbed.
-    fn one_group(&self, a: usize, b: usize) -> bool {
-        let span = 200 * MS;
-        self.net.calm(self.now, a, b, span)
-            && (0..self.hosts.len()).filter(|c| self.hosts[*c].hive.is_some()).all(|c| {
+    fn fully_connected(&self, a: usize, b: usize) -> bool {
+        let duration = 200 * MS;
+        self.net.is_stable(self.now, a, b, duration)
+            && (0..self.hosts.len()).filter(|c| self.hosts[*c].sidecar.is_some()).all(|c| {
                 c == a
                     || c == b
-                    || (self.net.calm(self.now, a, c, span) && self.net.calm(self.now, b, c, span))
+                    || (self.net.is_stable(self.now, a, c, duration)
+                        && self.net.is_stable(self.now, b, c, duration))
             })
     }
 
     /// INV-32: a leader's own master is the run it announced, and a master.
     fn check_leader(&mut self, host: usize) {
-        let there = &self.hosts[host];
+        let machine = &self.hosts[host];
         let addr = self.redis_addr(host);
-        let wrong = there.hive.as_ref().is_some_and(|hive| {
-            let led = hive.seen.leadership.filter(|_| hive.seen.role == NodeRole::Leader);
-            let redis = &there.redis;
-            !hive.frozen
+        let invalid = machine.sidecar.as_ref().is_some_and(|sidecar| {
+            let leadership =
+                sidecar.observed.leadership.filter(|_| sidecar.observed.role == NodeRole::Leader);
+            let redis = &machine.redis;
+            !sidecar.frozen
                 && !redis.frozen
-                && led.is_some_and(|led| {
-                    led.master.addr == addr
-                        && (!redis.is_master() || redis.run_id != led.master.run_id)
+                && leadership.is_some_and(|leadership| {
+                    leadership.master.addr == addr
+                        && (!redis.is_master() || redis.run_id != leadership.master.run_id)
                 })
         });
-        let since = &mut self.checks.false_leader_since[host];
-        if !wrong {
+        let since = &mut self.invariants.false_leader_since[host];
+        if !invalid {
             *since = None;
-        } else if self.now - *since.get_or_insert(self.now) > NOTICE {
-            self.violated("INV-32", host, || "leads with a Redis that is not its master".into());
+        } else if self.now - *since.get_or_insert(self.now) > MAX_DETECTION_TIME {
+            self.record_violation("INV-32", host, || {
+                "leads with a Redis that is not its master".into()
+            });
         }
     }
 }

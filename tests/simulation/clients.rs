@@ -7,11 +7,11 @@
 use hive_election::Route;
 
 use crate::history::WriteId;
-use crate::redis::{Asks, Request, Waiting};
-use crate::world::{Event, MS, Micros, World};
+use crate::redis::{ClientRequest, QueuedCommand, RequestKind};
+use crate::world::{MS, Micros, SimEvent, World};
 
 #[derive(Debug, Default)]
-pub struct Clients {
+pub struct ClientStats {
     /// Writes that found a route and failed.
     pub errors: u64,
     /// Those that a master refused for want of replicas.
@@ -19,250 +19,286 @@ pub struct Clients {
     /// Writes that were kept waiting for want of a route.
     pub held: u64,
     /// When a write was last acknowledged, by the host it went through.
-    pub last_ack: [u64; crate::network::MAX_HOSTS],
+    pub last_ack_by_host: [u64; crate::network::MAX_HOSTS],
     /// The longest time between two acknowledged writes of anybody.
     pub longest_gap: u64,
-    last: u64,
+    last_ack_at: u64,
     /// The newest write that was acknowledged to a client, or seen by one.
-    pub known: Option<WriteId>,
+    pub newest_known: Option<WriteId>,
 }
 
 /// Writes a hung Redis keeps for one world; more would only repeat them.
-const MOST_WAITING: usize = 8;
+const MAX_QUEUED_WRITES: usize = 8;
 /// The same for requests and replies that wait before a hive that sleeps.
-const MOST_KEPT: u32 = 2;
+const MAX_QUEUED_REQUESTS: u32 = 2;
 /// The keys that a third of the writes delete: as many as the others set.
-const DELETED: u32 = 2;
+const KEYS_PER_DELETE: u32 = 2;
 /// A data set without keys is no loss, so some always stay.
-const KEPT: u64 = 5;
+const MIN_KEYS: u64 = 5;
 /// How long proxies go on without a sign of life of their loop.
-pub const FRESH: Micros = 800 * MS;
+pub const LIVENESS_TIMEOUT: Micros = 800 * MS;
 /// How often a kernel sends again what did not get through.
-const AGAIN: Micros = 100 * MS;
+const RETRANSMIT_INTERVAL: Micros = 100 * MS;
 
 /// What becomes of something that wants to pass a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Gate {
+enum GateState {
     Open,
     /// It waits: the hive sleeps, its loop is silent, or its lease has ended.
-    Shut,
+    Closed,
     /// The connection is gone.
-    Cut,
+    Disconnected,
 }
 
 impl World {
     /// Starts the writer of one host.
     pub fn start_writer(&mut self, host: usize) {
-        if !self.hosts[host].writes {
-            self.hosts[host].writes = true;
-            self.after(self.config.write_every / 2, Event::Write { host });
+        if !self.hosts[host].has_writer {
+            self.hosts[host].has_writer = true;
+            self.schedule_in(self.config.write_interval / 2, SimEvent::ClientTick { host });
         }
     }
 
     pub fn start_writers(&mut self) {
-        self.ours().into_iter().for_each(|host| self.start_writer(host));
-        self.clients.last = self.now;
+        self.own_hosts().into_iter().for_each(|host| self.start_writer(host));
+        self.clients.last_ack_at = self.now;
     }
 
     pub fn stop_writers(&mut self) {
-        self.hosts.iter_mut().for_each(|host| host.writes = false);
+        self.hosts.iter_mut().for_each(|host| host.has_writer = false);
     }
 
-    pub fn client_writes(&mut self, host: usize) {
-        if !self.hosts[host].writes {
+    pub fn handle_client_tick(&mut self, host: usize) {
+        if !self.hosts[host].has_writer {
             return;
         }
-        let next = self.rng.between(self.config.write_every / 2, self.config.write_every * 3 / 2);
-        self.after(next, Event::Write { host });
+        let next =
+            self.rng.between(self.config.write_interval / 2, self.config.write_interval * 3 / 2);
+        self.schedule_in(next, SimEvent::ClientTick { host });
         self.try_write(host);
-        if self.config.reads {
+        if self.config.sync_reads {
             self.try_read(host);
         }
     }
 
     /// One write through this host's route.
     pub fn try_write(&mut self, host: usize) {
-        self.try_request(host, Asks::Write);
+        self.try_request(host, RequestKind::Write);
     }
 
     /// One request through this host's route, if that goes anywhere.
-    pub fn try_request(&mut self, host: usize, asks: Asks) {
+    pub fn try_request(&mut self, host: usize, kind: RequestKind) {
         let now = self.now;
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        if hive.frozen {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        if sidecar.frozen {
             // The kernel took it: it is read when the hive wakes.
-            hive.asked = (hive.asked + 1).min(MOST_KEPT);
+            sidecar.queued_requests = (sidecar.queued_requests + 1).min(MAX_QUEUED_REQUESTS);
             return;
         }
-        let request = Request { host, life: hive.life, route_no: hive.route_no, asks };
-        let (open, route) = (hive.passes(now), hive.route.clone());
+        let request = ClientRequest {
+            host,
+            generation: sidecar.generation,
+            route_no: sidecar.route_no,
+            kind,
+        };
+        let (open, route) = (sidecar.can_forward(now), sidecar.route.clone());
         match route {
             Route::Forward { master, run_id, .. } if open => {
-                let at = self.host_at(master.ip).filter(|at| self.net.serves(host, *at));
-                let there = at.filter(|at| self.hosts[*at].redis.run_id == run_id);
-                let Some(at) = there else {
+                let server = self
+                    .host_at(master.ip)
+                    .filter(|server| self.net.can_reach_redis(host, *server));
+                let target = server.filter(|server| self.hosts[*server].redis.run_id == run_id);
+                let Some(server) = target else {
                     self.clients.errors += 1;
                     return;
                 };
-                let (delay, life) = (self.net.delay(&mut self.rng), self.hosts[at].redis.life);
-                self.after(delay, Event::Request { request, at, life, late: false });
+                let (delay, generation) =
+                    (self.net.delay(&mut self.rng), self.hosts[server].redis.generation);
+                self.schedule_in(
+                    delay,
+                    SimEvent::Request { request, server, generation, delayed: false },
+                );
             }
             _ => self.clients.held += 1,
         }
     }
 
     /// A request comes to the Redis it was sent to.
-    pub fn request_arrives(&mut self, request: Request, at: usize, life: u32, late: bool) {
-        let slow = self.hosts[at].slow_commands;
-        let redis = &mut self.hosts[at].redis;
-        if !redis.alive || redis.life != life {
+    pub fn handle_request(
+        &mut self,
+        request: ClientRequest,
+        server: usize,
+        generation: u32,
+        delayed: bool,
+    ) {
+        let slow = self.hosts[server].command_delay;
+        let redis = &mut self.hosts[server].redis;
+        if !redis.alive || redis.generation != generation {
             self.clients.errors += 1;
-        } else if !self.net.serves(request.host, at) {
-            if self.connected(request) {
-                self.after(AGAIN, Event::Request { request, at, life, late });
+        } else if !self.net.can_reach_redis(request.host, server) {
+            if self.is_connected(request) {
+                self.schedule_in(
+                    RETRANSMIT_INTERVAL,
+                    SimEvent::Request { request, server, generation, delayed },
+                );
             }
         } else if redis.frozen {
-            if redis.waiting.len() < MOST_WAITING {
-                redis.waiting.push(Waiting::Write(request));
+            if redis.queued.len() < MAX_QUEUED_WRITES {
+                redis.queued.push(QueuedCommand::Write(request));
             }
-        } else if slow > 0 && !late && self.rng.chance(1, 3) {
-            let span = self.rng.between(0, slow);
-            self.after(span, Event::Request { request, at, life, late: true });
+        } else if slow > 0 && !delayed && self.rng.chance(1, 3) {
+            let duration = self.rng.between(0, slow);
+            self.schedule_in(
+                duration,
+                SimEvent::Request { request, server, generation, delayed: true },
+            );
         } else {
-            self.execute_write(request, at);
+            self.execute_write(request, server);
         }
     }
 
     /// Whether a client's connection through a hive is still the one of this request.
-    fn connected(&mut self, request: Request) -> bool {
-        self.hive(request.host, request.life).is_some_and(|hive| hive.route_no == request.route_no)
+    fn is_connected(&mut self, request: ClientRequest) -> bool {
+        self.sidecar(request.host, request.generation)
+            .is_some_and(|sidecar| sidecar.route_no == request.route_no)
     }
 
-    pub fn execute_write(&mut self, request: Request, at: usize) {
-        if request.asks != Asks::Write {
-            return self.execute_read(request, at);
+    pub fn execute_write(&mut self, request: ClientRequest, server: usize) {
+        if request.kind != RequestKind::Write {
+            return self.execute_read(request, server);
         }
         let now = self.now;
-        let foreign = self.hosts[at].stranger.is_some();
-        let attached = self.replicas(at);
-        let redis = &mut self.hosts[at].redis;
+        let foreign = self.hosts[server].foreign.is_some();
+        let attached = self.replica_count(server);
+        let redis = &mut self.hosts[server].redis;
         let attached = attached.min(redis.good_replicas);
         if redis.paused_until > now {
-            redis.postponed.push(request);
+            redis.paused_requests.push(request);
             return;
         }
-        let few = attached < redis.min_replicas;
-        self.clients.refused += u64::from(few && redis.is_master());
-        if foreign || !redis.serves(now) || !redis.is_master() || few {
+        let too_few_replicas = attached < redis.min_replicas;
+        self.clients.refused += u64::from(too_few_replicas && redis.is_master());
+        if foreign || !redis.is_serving(now) || !redis.is_master() || too_few_replicas {
             self.clients.errors += 1;
             return;
         }
-        let run = redis.run_id;
-        let many = redis.data.keys() > KEPT;
-        let deletes = self.config.deletes && many && self.rng.chance(1, 3);
+        let run_id = redis.run_id;
+        let can_delete = redis.data.keys() > MIN_KEYS;
+        let deletes = self.config.deletes && can_delete && self.rng.chance(1, 3);
         let write = match deletes {
-            true => self.all.delete(&mut redis.data, DELETED),
-            false => self.all.write(&mut redis.data),
+            true => self.history.delete(&mut redis.data, KEYS_PER_DELETE),
+            false => self.history.write(&mut redis.data),
         };
-        redis.wrote(self.rng.between(40, 400));
-        self.feed_all(at);
+        redis.advance_offset(self.rng.between(40, 400));
+        self.send_stream_to_all(server);
         let delay = self.net.delay(&mut self.rng);
-        self.after(delay, Event::Ack { request, from: at, run, write });
+        self.schedule_in(delay, SimEvent::Ack { request, from: server, run_id, write });
     }
 
     /// Keys of a master expire, all at once.
-    pub fn expire(&mut self, at: usize, keys: u32) {
-        let redis = &mut self.hosts[at].redis;
-        self.all.delete(&mut redis.data, keys);
-        redis.wrote(100);
-        self.feed_all(at);
+    pub fn expire_keys(&mut self, server: usize, keys: u32) {
+        let redis = &mut self.hosts[server].redis;
+        self.history.delete(&mut redis.data, keys);
+        redis.advance_offset(100);
+        self.send_stream_to_all(server);
     }
 
     /// The pause of a Redis has ended: what waited is executed, if its client still waits for it.
-    pub fn pause_over(&mut self, at: usize, life: u32) {
+    pub fn handle_pause_expired(&mut self, server: usize, generation: u32) {
         let now = self.now;
-        let redis = &mut self.hosts[at].redis;
-        if !redis.alive || redis.life != life || redis.paused_until > now {
+        let redis = &mut self.hosts[server].redis;
+        if !redis.alive || redis.generation != generation || redis.paused_until > now {
             return;
         }
         if redis.frozen {
-            return self.after(50 * MS, Event::PauseOver { host: at, life });
+            return self.schedule_in(50 * MS, SimEvent::PauseExpired { host: server, generation });
         }
-        for request in std::mem::take(&mut redis.postponed) {
-            if self.connected(request) {
-                self.execute_write(request, at);
+        for request in std::mem::take(&mut redis.paused_requests) {
+            if self.is_connected(request) {
+                self.execute_write(request, server);
             }
         }
     }
 
     /// A reply comes back, unless the client's connection was cut meanwhile.
-    pub fn ack_arrives(
+    pub fn handle_ack(
         &mut self,
-        request: Request,
+        request: ClientRequest,
         from: usize,
-        run: hive_election::Id,
+        run_id: hive_election::HexId,
         write: WriteId,
     ) {
-        let again = Event::Ack { request, from, run, write };
-        match self.gate(request) {
-            Gate::Cut => {}
-            Gate::Open if !self.net.serves(request.host, from) => {
-                if self.hosts[from].redis.alive && self.hosts[from].redis.run_id == run {
-                    self.after(AGAIN, again);
+        let retry = SimEvent::Ack { request, from, run_id, write };
+        match self.gate_state(request) {
+            GateState::Disconnected => {}
+            GateState::Open if !self.net.can_reach_redis(request.host, from) => {
+                if self.hosts[from].redis.alive && self.hosts[from].redis.run_id == run_id {
+                    self.schedule_in(RETRANSMIT_INTERVAL, retry);
                 }
             }
-            Gate::Open => self.replied(request, run, write),
-            Gate::Shut => {
-                let frozen = self.hosts[request.host].hive.as_mut().filter(|hive| hive.frozen);
+            GateState::Open => self.handle_master_reply(request, run_id, write),
+            GateState::Closed => {
+                let frozen =
+                    self.hosts[request.host].sidecar.as_mut().filter(|sidecar| sidecar.frozen);
                 match frozen {
-                    Some(hive) => hive.replies.push((request, from, run, write)),
-                    None => self.after(20 * MS, again),
+                    Some(sidecar) => sidecar.queued_replies.push((request, from, run_id, write)),
+                    None => self.schedule_in(20 * MS, retry),
                 }
             }
         }
     }
 
-    fn gate(&mut self, request: Request) -> Gate {
+    fn gate_state(&mut self, request: ClientRequest) -> GateState {
         let now = self.now;
-        if !self.connected(request) {
-            return Gate::Cut;
+        if !self.is_connected(request) {
+            return GateState::Disconnected;
         }
-        let passes = self.hive(request.host, request.life).is_some_and(|hive| hive.passes(now));
-        if passes { Gate::Open } else { Gate::Shut }
+        let forwards = self
+            .sidecar(request.host, request.generation)
+            .is_some_and(|sidecar| sidecar.can_forward(now));
+        if forwards { GateState::Open } else { GateState::Closed }
     }
 
     /// A reply that waited for copies goes out, unless the client's connection was cut meanwhile.
-    pub fn release(&mut self, request: Request, run: hive_election::Id, write: WriteId) {
-        match self.gate(request) {
-            Gate::Cut => {}
-            Gate::Open => {
-                if let Asks::Read { known } = request.asks {
-                    self.was_read(request.host, run, write, known);
+    pub fn release_reply(
+        &mut self,
+        request: ClientRequest,
+        run_id: hive_election::HexId,
+        write: WriteId,
+    ) {
+        match self.gate_state(request) {
+            GateState::Disconnected => {}
+            GateState::Open => {
+                if let RequestKind::Read { known } = request.kind {
+                    self.check_read(request.host, run_id, write, known);
                 }
-                self.acknowledge(request.host, run, write);
+                self.acknowledge(request.host, run_id, write);
             }
-            Gate::Shut => self.after(AGAIN, Event::Released { request, run, write }),
+            GateState::Closed => self.schedule_in(
+                RETRANSMIT_INTERVAL,
+                SimEvent::ReleaseReply { request, run_id, write },
+            ),
         }
     }
 
-    pub fn acknowledge(&mut self, host: usize, run: hive_election::Id, write: WriteId) {
-        self.check_ack(host, run, write);
-        self.session_saw(host, run, write);
-        self.all.ack(write);
-        self.clients.known = self.clients.known.max(Some(write));
-        self.clients.last_ack[host] = self.now;
-        let gap = self.now - self.clients.last.min(self.now);
+    pub fn acknowledge(&mut self, host: usize, run_id: hive_election::HexId, write: WriteId) {
+        self.check_ack(host, run_id, write);
+        self.record_session_ack(host, run_id, write);
+        self.history.ack(write);
+        self.clients.newest_known = self.clients.newest_known.max(Some(write));
+        self.clients.last_ack_by_host[host] = self.now;
+        let gap = self.now - self.clients.last_ack_at.min(self.now);
         self.clients.longest_gap = self.clients.longest_gap.max(gap);
-        self.clients.last = self.now;
+        self.clients.last_ack_at = self.now;
     }
 
     /// A hive wakes: its proxies may run before its loop does. What waited before them passes, if they let it.
-    pub fn proxies_wake(&mut self, host: usize) {
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        let asked = std::mem::take(&mut hive.asked);
-        for (request, from, run, write) in std::mem::take(&mut hive.replies) {
-            self.ack_arrives(request, from, run, write);
+    pub fn resume_proxies(&mut self, host: usize) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let queued = std::mem::take(&mut sidecar.queued_requests);
+        for (request, from, run_id, write) in std::mem::take(&mut sidecar.queued_replies) {
+            self.handle_ack(request, from, run_id, write);
         }
-        (0..asked).for_each(|_| self.try_write(host));
+        (0..queued).for_each(|_| self.try_write(host));
     }
 }

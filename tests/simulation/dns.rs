@@ -6,7 +6,7 @@ use crate::world::Micros;
 
 /// How answers go wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum DnsMode {
     /// What is listed now.
     Live,
     /// What was listed this long ago.
@@ -14,60 +14,60 @@ pub enum Mode {
     /// SERVFAIL, timeouts, an empty answer.
     Failing,
     /// There is no such name.
-    Denied,
+    NxDomain,
     /// One address family fails: a part of the list.
-    Partly,
+    Partial,
     /// A cache that shows this host only itself.
-    OnlyMyself,
+    OnlySelf,
 }
 
 #[derive(Debug)]
-pub struct Dns {
+pub struct SimDns {
     /// What was listed since when, oldest first.
-    past: Vec<(Micros, Vec<NodeId>)>,
-    modes: [Mode; crate::network::MAX_HOSTS],
+    history: Vec<(Micros, Vec<NodeId>)>,
+    modes: [DnsMode; crate::network::MAX_HOSTS],
 }
 
-impl Dns {
-    pub fn new() -> Dns {
-        Dns { past: vec![(0, Vec::new())], modes: [Mode::Live; crate::network::MAX_HOSTS] }
+impl SimDns {
+    pub fn new() -> SimDns {
+        SimDns { history: vec![(0, Vec::new())], modes: [DnsMode::Live; crate::network::MAX_HOSTS] }
     }
 
     /// The list changed.
-    pub fn list(&mut self, now: Micros, mut nodes: Vec<NodeId>) {
+    pub fn set_records(&mut self, now: Micros, mut nodes: Vec<NodeId>) {
         nodes.sort_unstable();
         nodes.dedup();
-        if self.past.last().is_none_or(|(_, last)| *last != nodes) {
-            self.past.push((now, nodes));
+        if self.history.last().is_none_or(|(_, last)| *last != nodes) {
+            self.history.push((now, nodes));
         }
     }
 
-    pub fn set(&mut self, host: usize, mode: Mode) {
+    pub fn set_mode(&mut self, host: usize, mode: DnsMode) {
         self.modes[host] = mode;
     }
 
-    pub fn set_all(&mut self, mode: Mode) {
+    pub fn set_all_modes(&mut self, mode: DnsMode) {
         self.modes.fill(mode);
     }
 
     /// What one host is told.
-    pub fn answer(&self, now: Micros, host: usize, me: NodeId) -> Input {
-        let at = |then: Micros| {
-            let known = self.past.iter().rev().find(|(since, _)| *since <= then);
+    pub fn resolve(&self, now: Micros, host: usize, me: NodeId) -> Input {
+        let records_at = |time: Micros| {
+            let known = self.history.iter().rev().find(|(since, _)| *since <= time);
             known.map(|(_, nodes)| nodes.clone()).unwrap_or_default()
         };
         let nodes = match self.modes[host] {
-            Mode::Live => at(now),
-            Mode::Stale(by) => at(now.saturating_sub(by)),
-            Mode::Failing => Vec::new(),
-            Mode::Denied => return Input::Dns(Vec::new()),
-            Mode::Partly => {
-                let half = at(now).into_iter().enumerate().filter(|(i, _)| i % 2 == 0);
-                return Input::DnsPartly(half.map(|(_, node)| node).collect());
+            DnsMode::Live => records_at(now),
+            DnsMode::Stale(age) => records_at(now.saturating_sub(age)),
+            DnsMode::Failing => Vec::new(),
+            DnsMode::NxDomain => return Input::DnsResolved(Vec::new()),
+            DnsMode::Partial => {
+                let half = records_at(now).into_iter().enumerate().filter(|(i, _)| i % 2 == 0);
+                return Input::DnsPartiallyResolved(half.map(|(_, node)| node).collect());
             }
-            Mode::OnlyMyself => vec![me],
+            DnsMode::OnlySelf => vec![me],
         };
-        if nodes.is_empty() { Input::DnsFailed } else { Input::Dns(nodes) }
+        if nodes.is_empty() { Input::DnsFailed } else { Input::DnsResolved(nodes) }
     }
 }
 
@@ -78,16 +78,16 @@ mod tests {
     #[test]
     fn answers_are_live_stale_partial_or_none() {
         let node = |last: u8| NodeId::new([10, 0, 0, last].into(), 6390);
-        let mut dns = Dns::new();
-        assert_eq!(dns.answer(5, 0, node(1)), Input::DnsFailed, "an empty answer is none");
-        dns.list(10, vec![node(2), node(1)]);
-        dns.list(20, vec![node(3)]);
-        assert_eq!(dns.answer(25, 0, node(1)), Input::Dns(vec![node(3)]));
-        dns.set(0, Mode::Stale(10));
-        assert_eq!(dns.answer(25, 0, node(1)), Input::Dns(vec![node(1), node(2)]));
-        dns.set_all(Mode::Partly);
-        assert_eq!(dns.answer(15, 0, node(1)), Input::DnsPartly(vec![node(1)]));
-        dns.set(0, Mode::OnlyMyself);
-        assert_eq!(dns.answer(25, 0, node(7)), Input::Dns(vec![node(7)]));
+        let mut dns = SimDns::new();
+        assert_eq!(dns.resolve(5, 0, node(1)), Input::DnsFailed, "an empty answer is none");
+        dns.set_records(10, vec![node(2), node(1)]);
+        dns.set_records(20, vec![node(3)]);
+        assert_eq!(dns.resolve(25, 0, node(1)), Input::DnsResolved(vec![node(3)]));
+        dns.set_mode(0, DnsMode::Stale(10));
+        assert_eq!(dns.resolve(25, 0, node(1)), Input::DnsResolved(vec![node(1), node(2)]));
+        dns.set_all_modes(DnsMode::Partial);
+        assert_eq!(dns.resolve(15, 0, node(1)), Input::DnsPartiallyResolved(vec![node(1)]));
+        dns.set_mode(0, DnsMode::OnlySelf);
+        assert_eq!(dns.resolve(25, 0, node(7)), Input::DnsResolved(vec![node(7)]));
     }
 }

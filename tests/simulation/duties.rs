@@ -1,110 +1,145 @@
 //! More duties of the driver: leases, small wishes and questions to a Redis, what people ask for.
 
-use hive_election::frame::Verdict;
-use hive_election::{Ask, Input, NodeId, RedisAddr, Target, Time};
+use hive_election::frame::AdminResult;
+use hive_election::{AdminRequest, Input, NodeId, RedisAddr, Target, Time};
 
-use crate::checks_planned::Asked;
+use crate::checks_planned::TrackedAdminRequest;
 use crate::world::World;
 
 impl World {
     /// From this moment on the proxies judge by this lease.
-    pub fn lease(&mut self, host: usize, until: Option<Time>) {
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
+    pub fn set_lease(&mut self, host: usize, until: Option<Time>) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
         // The boot-time clock of every host is virtual time: it runs through every sleep.
-        hive.lease = until.map(|until| until.0);
-        self.route_leased(host);
+        sidecar.lease_deadline = until.map(|until| until.0);
+        self.check_leased_route(host);
     }
 
     /// `CONFIG SET min-replicas-to-write`, repeated until the run it is meant for has taken it.
-    pub fn wish_arrives(&mut self, host: usize, life: u32) {
-        let Some(hive) = self.hive(host, life).filter(|hive| !hive.frozen) else { return };
-        let wish = hive.wish;
-        self.keep(host, life);
-        let Some((target, run_id, replicas)) = wish else { return };
-        let Some(hive) = self.hive(host, life) else { return };
-        let watched = hive.watch.as_ref().and_then(|watch| watch.to).map(|to| to.0);
-        let at = match target {
-            Target::Own => Some(host),
+    pub fn apply_min_replicas(&mut self, host: usize, generation: u32) {
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        let pending = sidecar.pending_min_replicas;
+        self.store_metadata(host, generation);
+        let Some((target, run_id, replicas)) = pending else { return };
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        let watched = sidecar.watch.as_ref().and_then(|watch| watch.process).map(|to| to.0);
+        let server = match target {
+            Target::Local => Some(host),
             Target::Watched => watched,
         };
-        let Some(at) = at.filter(|at| self.net.serves(host, *at)) else { return };
+        let Some(server) = server.filter(|server| self.net.can_reach_redis(host, *server)) else {
+            return;
+        };
         let now = self.now;
-        let redis = &mut self.hosts[at].redis;
+        let redis = &mut self.hosts[server].redis;
         let other = redis.alive && redis.run_id != run_id;
-        let taken = redis.serves(now) && redis.run_id == run_id;
-        if taken {
+        let applied = redis.is_serving(now) && redis.run_id == run_id;
+        if applied {
             redis.min_replicas = replicas;
-            self.tell(at, || format!("redis asks for {replicas} replicas to write"));
+            self.log(server, || format!("redis asks for {replicas} replicas to write"));
         }
-        if let Some(hive) = self.hive(host, life).filter(|_| taken || other) {
-            hive.wish = None;
+        if let Some(sidecar) = self.sidecar(host, generation).filter(|_| applied || other) {
+            sidecar.pending_min_replicas = None;
         }
     }
 
     /// `CONFIG SET cluster-announce-hostname`: what a run keeps for its node.
-    pub fn keep(&mut self, host: usize, life: u32) {
-        let Some(hive) = self.hive(host, life).filter(|hive| !hive.frozen) else { return };
-        let watched = hive.watch.as_ref().and_then(|watch| watch.to).map(|to| to.0);
-        let keeps = hive.keeps;
-        if self.hosts[host].keeps_nothing {
+    pub fn store_metadata(&mut self, host: usize, generation: u32) {
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        let watched = sidecar.watch.as_ref().and_then(|watch| watch.process).map(|to| to.0);
+        let pending = sidecar.pending_metadata;
+        if self.hosts[host].rejects_metadata {
             return;
         }
-        for (slot, at) in [Some(host), watched].into_iter().enumerate() {
-            let (Some((run_id, kept)), Some(at)) = (keeps[slot], at) else { continue };
-            let redis = &self.hosts[at].redis;
-            if !redis.serves(self.now) || !self.net.serves(host, at) {
+        for (slot, server) in [Some(host), watched].into_iter().enumerate() {
+            let (Some((run_id, metadata)), Some(server)) = (pending[slot], server) else {
+                continue;
+            };
+            let redis = &self.hosts[server].redis;
+            if !redis.is_serving(self.now) || !self.net.can_reach_redis(host, server) {
                 continue;
             }
             if redis.run_id == run_id {
-                self.hosts[at].redis.kept = Some(kept);
+                self.hosts[server].redis.metadata = Some(metadata);
             }
             let own = self.hosts[host].redis.run_id == run_id;
-            if let Some(hive) = self.hive(host, life) {
-                hive.keeps[slot] = None;
+            if let Some(sidecar) = self.sidecar(host, generation) {
+                sidecar.pending_metadata[slot] = None;
             }
-            if own && kept.sync.is_some() {
-                self.deliver(host, life, Input::Kept { run_id, kept: Some(kept), own });
+            if own && metadata.sync.is_some() {
+                self.deliver(
+                    host,
+                    generation,
+                    Input::MetadataRead { run_id, metadata: Some(metadata), is_local: own },
+                );
             }
         }
     }
 
     /// `CLIENT LIST` of the watched master: whether this hive has a connection there.
-    pub fn tended(&mut self, host: usize, life: u32, addr: RedisAddr, node: NodeId) {
-        let Some(hive) = self.hive(host, life).filter(|hive| !hive.frozen) else { return };
-        let watch = hive.watch.as_ref().filter(|watch| watch.master.addr == addr);
-        let Some((at, at_life)) = watch.and_then(|watch| watch.to) else { return };
-        let redis = &self.hosts[at].redis;
-        let answers = redis.serves(self.now) && redis.life == at_life;
-        if !answers || !self.net.serves(host, at) {
+    pub fn check_for_sidecar(
+        &mut self,
+        host: usize,
+        generation: u32,
+        addr: RedisAddr,
+        node: NodeId,
+    ) {
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        let watch = sidecar.watch.as_ref().filter(|watch| watch.master.addr == addr);
+        let Some((server, server_generation)) = watch.and_then(|watch| watch.process) else {
+            return;
+        };
+        let redis = &self.hosts[server].redis;
+        let is_serving = redis.is_serving(self.now) && redis.generation == server_generation;
+        if !is_serving || !self.net.can_reach_redis(host, server) {
             return;
         }
         let run_id = redis.run_id;
         // A process that is stopped keeps its connections; one that was killed has none.
         let connected = |other: &usize| {
-            let hive = self.hosts[*other].hive.as_ref().filter(|hive| hive.me == node);
-            hive.is_some_and(|hive| {
-                let watches = hive.watch.as_ref().and_then(|w| w.to) == Some((at, at_life));
-                *other == at || watches
+            let sidecar = self.hosts[*other].sidecar.as_ref().filter(|sidecar| sidecar.me == node);
+            sidecar.is_some_and(|sidecar| {
+                let watches = sidecar.watch.as_ref().and_then(|w| w.process)
+                    == Some((server, server_generation));
+                *other == server || watches
             })
         };
-        let tended = (0..self.hosts.len()).any(|other| connected(&other));
-        self.input(500, host, life, Input::Tended { addr, run_id, node, tended });
+        let has_sidecar = (0..self.hosts.len()).any(|other| connected(&other));
+        self.schedule_input(
+            500,
+            host,
+            generation,
+            Input::SidecarChecked { addr, run_id, node, has_sidecar },
+        );
     }
 
     /// A person asks a hive for something. The token of the question.
-    pub fn ask(&mut self, host: usize, ask: Ask) -> u64 {
-        let token = self.checks.asks.len() as u64 + 1;
-        let Some(hive) = self.hosts[host].hive.as_ref() else { return token };
-        let (life, since) = (hive.life, self.now);
-        let asked = Asked { host, life, since, verdict: None, text: String::new(), void: false };
-        self.checks.asks.push(asked);
-        self.tell(host, || format!("is asked for {ask:?}, token {token}"));
-        self.deliver(host, life, Input::Ask { token, ask });
+    pub fn admin_request(&mut self, host: usize, request: AdminRequest) -> u64 {
+        let token = self.invariants.admin_requests.len() as u64 + 1;
+        let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return token };
+        let (generation, since) = (sidecar.generation, self.now);
+        let tracked = TrackedAdminRequest {
+            host,
+            generation,
+            since,
+            result: None,
+            text: String::new(),
+            abandoned: false,
+        };
+        self.invariants.admin_requests.push(tracked);
+        self.log(host, || format!("is asked for {request:?}, token {token}"));
+        self.deliver(host, generation, Input::AdminRequest { token, request });
         token
     }
 
     /// What a question was answered with.
-    pub fn verdict(&self, token: u64) -> Option<Verdict> {
-        self.checks.asks.get(token as usize - 1).and_then(|asked| asked.verdict)
+    pub fn admin_result(&self, token: u64) -> Option<AdminResult> {
+        self.invariants.admin_requests.get(token as usize - 1).and_then(|tracked| tracked.result)
     }
 }

@@ -2,184 +2,184 @@
 
 use std::time::Duration;
 
-use hive_election::{Ask, RedisAddr, RedisOrder, Verdict};
+use hive_election::{AdminRequest, AdminResult, RedisAddr, RedisOrder};
 
-use crate::executions_sync::{one_copy, two_copies};
-use crate::history::Data;
+use crate::executions_sync::{one_sync_replica, two_sync_replicas};
+use crate::history::Dataset;
 use crate::hosts::REDIS_PORT;
-use crate::scenario::{A, B, C, execution, plain};
-use crate::world::{Config, MS, SEC, World};
+use crate::scenario::{A, B, C, default_config, run_scenario};
+use crate::world::{MS, SEC, SimConfig, World};
 
-const OLD: RedisAddr = RedisAddr { ip: RedisAddr::FILE, port: REDIS_PORT };
+const IMPORT_SOURCE: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };
 
 impl World {
     /// Clients write to the old server.
-    fn old_writes(&mut self, old: usize, writes: usize) -> Data {
+    fn write_to_source(&mut self, old: usize, writes: usize) -> Dataset {
         for _ in 0..writes {
             let redis = &mut self.hosts[old].redis;
-            self.all.write(&mut redis.data);
-            redis.wrote(100);
+            self.history.write(&mut redis.data);
+            redis.advance_offset(100);
         }
-        self.feed_all(old);
+        self.send_stream_to_all(old);
         self.hosts[old].redis.data
     }
 
     /// The Redis of this host follows a server with ten keys. Returns the host of that server, and the token.
-    fn import(&mut self, host: usize) -> (usize, u64) {
-        let (old, _) = self.file(10);
-        self.in_sync(host);
-        let token = self.ask(host, Ask::Import { from: OLD });
+    fn start_import(&mut self, host: usize) -> (usize, u64) {
+        let (old, _) = self.add_file_source(10);
+        self.expect_in_sync(host);
+        let token = self.admin_request(host, AdminRequest::Import { from: IMPORT_SOURCE });
         (old, token)
     }
 
-    fn follows(&mut self, host: usize, data: Data) {
+    fn expect_imported(&mut self, host: usize, data: Dataset) {
         self.expect(5 * SEC, "it has all data of the old server", |w| {
-            w.hosts[host].redis.data == data && !w.hosts[host].redis.loading()
+            w.hosts[host].redis.data == data && !w.hosts[host].redis.is_loading()
         });
     }
 
-    fn ask_cutover(&mut self, host: usize) -> u64 {
+    fn request_cutover(&mut self, host: usize) -> u64 {
         let replid = self.hosts[host].redis.replid;
-        self.ask(host, Ask::Cutover { replid, trial: false })
+        self.admin_request(host, AdminRequest::Cutover { replid, dry_run: false })
     }
 
-    fn cut_over(&mut self, host: usize) -> Option<Verdict> {
-        let token = self.ask_cutover(host);
-        self.expect(SEC, "it is answered", |w| w.verdict(token).is_some());
-        self.verdict(token)
+    fn cut_over(&mut self, host: usize) -> Option<AdminResult> {
+        let token = self.request_cutover(host);
+        self.expect(SEC, "it is answered", |w| w.admin_result(token).is_some());
+        self.admin_result(token)
     }
 }
 
 /// The copy has no rank while it changes, whatever happens in the hive, and the highest one after the cutover.
 #[test]
 fn x66_a_replica_follows_an_old_server_until_the_cutover() {
-    execution(3, plain, |w| {
-        w.settled();
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
         w.write_some(A, 30);
-        let (old, token) = w.import(B);
-        let data = w.old_writes(old, 200);
-        w.follows(B, data);
+        let (old, token) = w.start_import(B);
+        let data = w.write_to_source(old, 200);
+        w.expect_imported(B, data);
         w.write_some(A, 5);
-        w.always(3 * SEC, "the master stays", |w| w.is_master(A));
-        assert_eq!(w.verdict(token), None);
-        let data = w.old_writes(old, 20);
-        w.follows(B, data);
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        assert_eq!(w.admin_result(token), None);
+        let data = w.write_to_source(old, 20);
+        w.expect_imported(B, data);
         w.run_for(300 * MS);
-        assert_eq!(w.cut_over(B), Some(Verdict::Done));
-        w.expect(SEC, "the copy counts", |w| w.verdict(token) == Some(Verdict::Done));
-        w.restored(data);
+        assert_eq!(w.cut_over(B), Some(AdminResult::Done));
+        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_restored(data);
         assert!(w.is_master(B));
-        w.ends_with(5 * SEC, data);
+        w.assert_converges_to(5 * SEC, data);
     });
 }
 
 /// The old server may be lost by then, so its data stays, also if no leader takes it before the request has failed.
 #[test]
-fn imported_data_is_not_given_up() {
-    let quorum = |config: &mut Config| config.quorum = 2;
-    execution(3, quorum, |w| {
-        w.settled_together();
-        let (old, token) = w.import(B);
-        let data = w.old_writes(old, 200);
-        w.follows(B, data);
+fn imported_data_is_not_discarded() {
+    let quorum = |config: &mut SimConfig| config.quorum = 2;
+    run_scenario(3, quorum, |w| {
+        w.start_hive_at_once();
+        let (old, token) = w.start_import(B);
+        let data = w.write_to_source(old, 200);
+        w.expect_imported(B, data);
         w.run_for(300 * MS);
-        [A, C].into_iter().for_each(|host| w.part(host, B, true, true));
-        assert_eq!(w.cut_over(B), Some(Verdict::Done));
-        w.expect(SEC, "the copy counts", |w| w.verdict(token) == Some(Verdict::Done));
-        w.moment(3 * SEC);
-        w.ask(B, Ask::EndRestore);
-        w.moment(SEC);
-        w.mend();
-        w.restored(data);
-        w.ends_with(15 * SEC, data);
+        [A, C].into_iter().for_each(|host| w.partition(host, B, true, true));
+        assert_eq!(w.cut_over(B), Some(AdminResult::Done));
+        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.run_up_to(3 * SEC);
+        w.admin_request(B, AdminRequest::EndRestore);
+        w.run_up_to(SEC);
+        w.heal_network();
+        w.expect_restored(data);
+        w.assert_converges_to(15 * SEC, data);
     });
 }
 
 /// With `--sync-replicas` the other replica confirms the writes meanwhile, and the cutover needs no other setting.
 #[test]
 fn x90_an_import_with_sync_replicas() {
-    execution(3, one_copy, |w| {
-        w.settled_in_sync();
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
         let old = w.agreed_master().expect("a master");
-        let (busy, other) = ((old + 1) % 3, (old + 2) % 3);
+        let (importer, other) = ((old + 1) % 3, (old + 2) % 3);
         w.write_some(old, 30);
-        let (server, token) = w.import(busy);
-        let data = w.old_writes(server, 200);
-        w.follows(busy, data);
+        let (server, token) = w.start_import(importer);
+        let data = w.write_to_source(server, 200);
+        w.expect_imported(importer, data);
         w.run_for(SEC);
-        let before = w.all.acknowledged();
+        let before = w.history.acknowledged();
         w.start_writer(old);
         w.run_for(SEC);
-        assert!(w.all.acknowledged() > before + 20, "the hive works");
-        w.moment(300 * MS);
-        assert_eq!(w.cut_over(busy), Some(Verdict::Done));
-        w.expect(SEC, "the copy counts", |w| w.verdict(token) == Some(Verdict::Done));
-        w.expect(3 * SEC, "its node leads", |w| w.is_master(busy));
-        w.moment(SEC);
-        w.crash_both(other);
-        w.moment(SEC);
-        w.start_both(other);
-        w.restored(data);
-        w.ends_whole_by_itself(10 * SEC);
+        assert!(w.history.acknowledged() > before + 20, "the hive works");
+        w.run_up_to(300 * MS);
+        assert_eq!(w.cut_over(importer), Some(AdminResult::Done));
+        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect(3 * SEC, "its node leads", |w| w.is_master(importer));
+        w.run_up_to(SEC);
+        w.crash_node(other);
+        w.run_up_to(SEC);
+        w.start_node(other);
+        w.expect_restored(data);
+        w.assert_no_loss_in_lineage(10 * SEC);
     });
 }
 
 /// The writes of the hive need both replicas, so none of them can follow another server.
 #[test]
 fn an_import_does_not_stop_writes() {
-    execution(3, two_copies, |w| {
-        w.settled_in_sync();
+    run_scenario(3, two_sync_replicas, |w| {
+        w.start_sync_hive();
         let old = w.agreed_master().expect("a master");
         w.write_some(old, 30);
-        let (_, token) = w.import((old + 1) % 3);
-        w.expect(SEC, "it is refused", |w| w.verdict(token) == Some(Verdict::Unfit));
-        w.checks.restored = None;
-        w.ends_whole(5 * SEC);
+        let (_, token) = w.start_import((old + 1) % 3);
+        w.expect(SEC, "it is refused", |w| w.admin_result(token) == Some(AdminResult::Ineligible));
+        w.invariants.restored_lineage = None;
+        w.assert_converges_without_loss(5 * SEC);
     });
 }
 
 /// The master dies while a replica follows the old server: the hive goes on with its own data, and can still take over.
 #[test]
 fn x67_the_master_dies_during_an_import() {
-    execution(3, plain, |w| {
-        w.settled();
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
         w.write_some(A, 30);
-        let kept = w.data(A);
-        let (old, _) = w.import(B);
-        let data = w.old_writes(old, 200);
-        w.follows(B, data);
-        w.moment(SEC);
-        w.crash_both(A);
+        let expected = w.data(A);
+        let (old, _) = w.start_import(B);
+        let data = w.write_to_source(old, 200);
+        w.expect_imported(B, data);
+        w.run_up_to(SEC);
+        w.crash_node(A);
         w.expect(10 * SEC, "C leads with the data of the hive", |w| w.is_master(C));
-        assert!(w.all.is_prefix(kept, w.data(C)));
-        w.start_both(A);
+        assert!(w.history.is_prefix(expected, w.data(C)));
+        w.start_node(A);
         w.run_for(5 * SEC);
         assert!(w.is_master(C) && w.hosts[B].redis.data == data, "B still follows the old server");
-        assert_eq!(w.cut_over(B), Some(Verdict::Done));
-        w.restored(data);
-        w.ends_with(10 * SEC, data);
+        assert_eq!(w.cut_over(B), Some(AdminResult::Done));
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
     });
 }
 
 /// The import ends without a cutover, after the old server has died or because somebody wants that.
 #[test]
 fn x68_an_import_that_ends_early_changes_nothing() {
-    execution(3, plain, |w| {
-        w.settled();
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
         w.write_some(A, 30);
-        let kept = w.data(A);
-        let (old, token) = w.import(B);
-        let data = w.old_writes(old, 200);
-        w.follows(B, data);
-        w.checks.restored = None;
-        w.moment(SEC);
+        let expected = w.data(A);
+        let (old, token) = w.start_import(B);
+        let data = w.write_to_source(old, 200);
+        w.expect_imported(B, data);
+        w.invariants.restored_lineage = None;
+        w.run_up_to(SEC);
         w.crash_redis(old);
-        w.moment(SEC);
-        w.ask(B, Ask::EndRestore);
-        w.expect(SEC, "it is answered", |w| w.verdict(token) == Some(Verdict::Failed));
-        w.always(3 * SEC, "the master stays", |w| w.is_master(A));
-        w.ends_with(5 * SEC, kept);
-        assert_eq!(w.cut_over(B), Some(Verdict::Conflict));
+        w.run_up_to(SEC);
+        w.admin_request(B, AdminRequest::EndRestore);
+        w.expect(SEC, "it is answered", |w| w.admin_result(token) == Some(AdminResult::Failed));
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        w.assert_converges_to(5 * SEC, expected);
+        assert_eq!(w.cut_over(B), Some(AdminResult::Conflict));
     });
 }
 
@@ -187,34 +187,34 @@ fn x68_an_import_that_ends_early_changes_nothing() {
 /// the hive is about to import.
 #[test]
 fn x69_two_nodes_and_the_master_dies_during_an_import() {
-    execution(2, plain, |w| {
-        w.settled();
-        let (old, _) = w.import(B);
-        let data = w.old_writes(old, 200);
-        w.follows(B, data);
-        w.moment(SEC);
-        w.crash_both(A);
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        let (old, _) = w.start_import(B);
+        let data = w.write_to_source(old, 200);
+        w.expect_imported(B, data);
+        w.run_up_to(SEC);
+        w.crash_node(A);
         w.run_for(2 * SEC);
-        assert_eq!(w.cut_over(B), Some(Verdict::Done));
+        assert_eq!(w.cut_over(B), Some(AdminResult::Done));
         w.expect(10 * SEC, "B leads", |w| w.is_master(B));
-        w.start_both(A);
-        w.restored(data);
-        w.ends_with(10 * SEC, data);
+        w.start_node(A);
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
     });
 }
 
-fn quorum(config: &mut Config) {
+fn quorum_of_two(config: &mut SimConfig) {
     config.quorum = 2;
 }
 
 impl World {
     /// Three nodes, and B has all data of the old server.
-    fn about_to_cut_over(&mut self) -> Data {
-        self.settled_together();
+    fn prepare_cutover(&mut self) -> Dataset {
+        self.start_hive_at_once();
         self.write_some(A, 30);
-        let (old, _) = self.import(B);
-        let data = self.old_writes(old, 200);
-        self.follows(B, data);
+        let (old, _) = self.start_import(B);
+        let data = self.write_to_source(old, 200);
+        self.expect_imported(B, data);
         self.run_for(SEC);
         data
     }
@@ -223,15 +223,15 @@ impl World {
 /// Writers of the old server wait for this, so it takes no election.
 #[test]
 fn x80_the_cutover_takes_milliseconds() {
-    for tune in [plain, quorum] {
-        execution(3, tune, |w| {
-            let data = w.about_to_cut_over();
-            let claims = w.checks.claims;
-            w.ask_cutover(B);
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            let data = w.prepare_cutover();
+            let vote_requests = w.invariants.vote_requests;
+            w.request_cutover(B);
             w.expect(60 * MS, "B is the master", |w| w.is_master(B));
-            assert_eq!(w.checks.claims, claims, "nobody requests votes");
-            w.restored(data);
-            w.ends_with(5 * SEC, data);
+            assert_eq!(w.invariants.vote_requests, vote_requests, "nobody requests votes");
+            w.expect_restored(data);
+            w.assert_converges_to(5 * SEC, data);
         });
     }
 }
@@ -239,15 +239,17 @@ fn x80_the_cutover_takes_milliseconds() {
 /// The node with the only copy of the old data dies at any moment of the cutover: the hive has one data set afterwards.
 #[test]
 fn x81_the_importing_node_dies_in_the_cutover() {
-    for tune in [plain, quorum] {
-        execution(3, tune, |w| {
-            w.about_to_cut_over();
-            w.ask_cutover(B);
-            w.moment(60 * MS);
-            w.crash_both(B);
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            w.prepare_cutover();
+            w.request_cutover(B);
+            w.run_up_to(60 * MS);
+            w.crash_node(B);
             w.expect(10 * SEC, "another node leads", |w| w.is_master(A) || w.is_master(C));
-            w.start_both(B);
-            w.expect(10 * SEC, "all have the same data", |w| w.agreed().is_some() && w.equal());
+            w.start_node(B);
+            w.expect(10 * SEC, "all have the same data", |w| {
+                w.agreed_leader().is_some() && w.copies_equal()
+            });
         });
     }
 }
@@ -255,26 +257,26 @@ fn x81_the_importing_node_dies_in_the_cutover() {
 /// The master dies, or is cut off from the importing node, at any moment of the cutover.
 #[test]
 fn x82_the_master_is_lost_in_the_cutover() {
-    for tune in [plain, quorum] {
-        execution(3, tune, |w| {
-            let data = w.about_to_cut_over();
-            w.ask_cutover(B);
-            w.moment(40 * MS);
-            w.crash_both(A);
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            let data = w.prepare_cutover();
+            w.request_cutover(B);
+            w.run_up_to(40 * MS);
+            w.crash_node(A);
             w.expect(10 * SEC, "B leads", |w| w.is_master(B));
-            w.start_both(A);
-            w.restored(data);
-            w.ends_with(10 * SEC, data);
+            w.start_node(A);
+            w.expect_restored(data);
+            w.assert_converges_to(10 * SEC, data);
         });
-        execution(3, tune, |w| {
-            let data = w.about_to_cut_over();
-            w.ask_cutover(B);
-            w.moment(40 * MS);
-            w.part(A, B, true, true);
+        run_scenario(3, configure, |w| {
+            let data = w.prepare_cutover();
+            w.request_cutover(B);
+            w.run_up_to(40 * MS);
+            w.partition(A, B, true, true);
             w.run_for(3 * SEC);
-            w.mend();
-            w.restored(data);
-            w.ends_with(15 * SEC, data);
+            w.heal_network();
+            w.expect_restored(data);
+            w.assert_converges_to(15 * SEC, data);
         });
     }
 }
@@ -283,60 +285,68 @@ fn x82_the_master_is_lost_in_the_cutover() {
 /// The hive takes its data back while a node is away. That one returns in a later pause, and still knows the handover.
 #[test]
 fn a_handover_of_an_earlier_pause_is_forgotten() {
-    execution(3, plain, |w| {
-        w.settled_together();
+    run_scenario(3, default_config, |w| {
+        w.start_hive_at_once();
         w.write_some(A, 30);
         w.run_for(SEC);
-        w.meddle(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
+        w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
         w.run_for(3 * SEC);
         w.isolate(C, true, true);
         w.run_for(3 * SEC);
-        w.ask(B, Ask::TakeBack);
+        w.admin_request(B, AdminRequest::ForceResume);
         w.expect(10 * SEC, "a node leads", |w| [A, B].iter().any(|at| w.is_master(*at)));
         w.run_for(SEC);
-        w.ask(B, Ask::Pause { lasting: None });
+        w.admin_request(B, AdminRequest::Pause { duration: None });
         w.run_for(SEC);
-        w.mend();
+        w.heal_network();
         w.run_for(3 * SEC);
-        let knows = |host: usize| {
-            let hive = w.hosts[host].hive.as_ref().expect("it runs");
-            (hive.core.view().paused, hive.core.view().handed_over)
+        let knows_import = |host: usize| {
+            let sidecar = w.hosts[host].sidecar.as_ref().expect("it runs");
+            (sidecar.election.status().paused, sidecar.election.status().handed_over)
         };
-        assert_eq!([A, B, C].map(knows), [(true, false); 3]);
+        assert_eq!([A, B, C].map(knows_import), [(true, false); 3]);
     });
 }
 
 #[test]
 fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
-    for tune in [plain, quorum] {
-        execution(3, tune, |w| {
-            w.settled_together();
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            w.start_hive_at_once();
             w.write_some(A, 30);
             w.run_for(SEC);
-            let kept = w.data(A);
-            w.meddle(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
-            w.moment(SEC);
-            w.crash_hive(C);
+            let expected = w.data(A);
+            w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
+            w.run_up_to(SEC);
+            w.crash_sidecar(C);
             w.run_for(100 * MS);
-            w.always(5 * SEC, "nobody is master", |w| ![A, B, C].iter().any(|at| w.is_master(*at)));
-            w.start_hive(C);
+            w.assert_always(5 * SEC, "nobody is master", |w| {
+                ![A, B, C].iter().any(|at| w.is_master(*at))
+            });
+            w.start_sidecar(C);
             w.run_for(5 * SEC);
             // The Redis that shows it may be away, and then others restart.
-            w.crash_both(A);
+            w.crash_node(A);
             w.run_for(3 * SEC);
-            w.crash_hive(C);
-            w.start_hive(C);
+            w.crash_sidecar(C);
+            w.start_sidecar(C);
             w.run_for(3 * SEC);
-            for ask in [Ask::Resume, Ask::Pause { lasting: Some(Duration::from_secs(1)) }] {
-                let token = w.ask(C, ask);
-                w.expect(SEC, "refused", |w| w.verdict(token) == Some(Verdict::Conflict));
+            for request in [
+                AdminRequest::Resume,
+                AdminRequest::Pause { duration: Some(Duration::from_secs(1)) },
+            ] {
+                let token = w.admin_request(C, request);
+                w.expect(SEC, "refused", |w| w.admin_result(token) == Some(AdminResult::Conflict));
             }
-            w.ask(B, Ask::TakeBack);
+            w.admin_request(B, AdminRequest::ForceResume);
             w.expect(10 * SEC, "a node leads with the data", |w| {
-                [A, B, C].iter().any(|at| w.is_master(*at) && w.data(*at) == kept)
+                [A, B, C].iter().any(|at| w.is_master(*at) && w.data(*at) == expected)
             });
-            w.always(3 * SEC, "the pause does not return", |w| {
-                !w.hosts.iter().filter_map(|it| it.hive.as_ref()).any(|it| it.core.view().paused)
+            w.assert_always(3 * SEC, "the pause does not return", |w| {
+                !w.hosts
+                    .iter()
+                    .filter_map(|it| it.sidecar.as_ref())
+                    .any(|it| it.election.status().paused)
             });
         });
     }

@@ -2,18 +2,18 @@
 
 /// A copy's content: the first `len` writes of the line that ends in segment `seg`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Data {
-    seg: u32,
+pub struct Dataset {
+    segment: u32,
     len: u32,
     keys: u32,
 }
 
-impl Data {
+impl Dataset {
     /// Nothing, and no history: a Redis as it starts.
-    pub const BLANK: Data = Data { seg: 0, len: 0, keys: 0 };
+    pub const EMPTY: Dataset = Dataset { segment: 0, len: 0, keys: 0 };
 
-    pub fn is_blank(self) -> bool {
-        self.seg == 0
+    pub fn is_empty(self) -> bool {
+        self.segment == 0
     }
 
     /// How many keys it has. A write sets a key of its own or deletes some, so older data may have more.
@@ -22,29 +22,29 @@ impl Data {
     }
 }
 
-/// A write: an index into [`Histories`].
+/// A write: an index into [`WriteHistory`].
 pub type WriteId = u32;
 
 #[derive(Clone, Copy, Debug)]
 struct Segment {
-    parent: Data,
+    parent: Dataset,
     end: u32,
 }
 
 /// All writes ever executed, by whom they were followed, and which were acknowledged.
 #[derive(Debug)]
-pub struct Histories {
+pub struct WriteHistory {
     segments: Vec<Segment>,
     /// Where each write stands: the copy right after it.
-    writes: Vec<Data>,
+    writes: Vec<Dataset>,
     acked: Vec<bool>,
     acknowledged: usize,
 }
 
-impl Histories {
-    pub fn new() -> Histories {
-        Histories {
-            segments: vec![Segment { parent: Data::BLANK, end: 0 }],
+impl WriteHistory {
+    pub fn new() -> WriteHistory {
+        WriteHistory {
+            segments: vec![Segment { parent: Dataset::EMPTY, end: 0 }],
             writes: Vec::new(),
             acked: Vec::new(),
             acknowledged: 0,
@@ -52,34 +52,34 @@ impl Histories {
     }
 
     /// A new history without writes: a blank Redis was made master.
-    pub fn found(&mut self) -> Data {
-        self.fork(Data::BLANK)
+    pub fn new_lineage(&mut self) -> Dataset {
+        self.fork(Dataset::EMPTY)
     }
 
-    fn fork(&mut self, parent: Data) -> Data {
+    fn fork(&mut self, parent: Dataset) -> Dataset {
         self.segments.push(Segment { parent, end: parent.len });
-        Data { seg: (self.segments.len() - 1) as u32, ..parent }
+        Dataset { segment: (self.segments.len() - 1) as u32, ..parent }
     }
 
     /// Executes one write on a copy, which sets a key.
-    pub fn write(&mut self, data: &mut Data) -> WriteId {
+    pub fn write(&mut self, data: &mut Dataset) -> WriteId {
         self.execute(data, data.keys + 1)
     }
 
     /// Executes one write that deletes so many keys.
-    pub fn delete(&mut self, data: &mut Data, keys: u32) -> WriteId {
+    pub fn delete(&mut self, data: &mut Dataset, keys: u32) -> WriteId {
         self.execute(data, data.keys.saturating_sub(keys))
     }
 
     /// Two copies that continue from the same place fork.
-    fn execute(&mut self, data: &mut Data, keys: u32) -> WriteId {
-        if data.seg == 0 {
-            *data = self.found();
-        } else if self.segments[data.seg as usize].end != data.len {
+    fn execute(&mut self, data: &mut Dataset, keys: u32) -> WriteId {
+        if data.segment == 0 {
+            *data = self.new_lineage();
+        } else if self.segments[data.segment as usize].end != data.len {
             *data = self.fork(*data);
         }
         (data.len, data.keys) = (data.len + 1, keys);
-        self.segments[data.seg as usize].end = data.len;
+        self.segments[data.segment as usize].end = data.len;
         self.writes.push(*data);
         self.acked.push(false);
         (self.writes.len() - 1) as WriteId
@@ -92,13 +92,13 @@ impl Histories {
     }
 
     /// The copy right after a write.
-    pub fn place(&self, write: WriteId) -> Data {
+    pub fn dataset_after(&self, write: WriteId) -> Dataset {
         self.writes[write as usize]
     }
 
     /// The last write that this copy holds.
-    pub fn newest(&self, data: Data) -> Option<WriteId> {
-        self.writes.iter().rposition(|place| *place == data).map(|write| write as WriteId)
+    pub fn newest_write(&self, data: Dataset) -> Option<WriteId> {
+        self.writes.iter().rposition(|dataset| *dataset == data).map(|write| write as WriteId)
     }
 
     /// How many writes were acknowledged.
@@ -107,51 +107,51 @@ impl Histories {
     }
 
     /// Whether `early` is where `late` came by.
-    pub fn is_prefix(&self, early: Data, late: Data) -> bool {
-        let mut at = late;
+    pub fn is_prefix(&self, prefix: Dataset, data: Dataset) -> bool {
+        let mut current = data;
         loop {
-            if at.seg == early.seg {
-                return early.len <= at.len;
+            if current.segment == prefix.segment {
+                return prefix.len <= current.len;
             }
-            if at.seg == 0 {
-                return early.is_blank();
+            if current.segment == 0 {
+                return prefix.is_empty();
             }
-            at = self.segments[at.seg as usize].parent;
+            current = self.segments[current.segment as usize].parent;
         }
     }
 
     /// The history a copy belongs to; 0 for a blank one.
-    pub fn root(&self, data: Data) -> u32 {
-        let mut seg = data.seg;
-        while seg != 0 && self.segments[seg as usize].parent.seg != 0 {
-            seg = self.segments[seg as usize].parent.seg;
+    pub fn lineage(&self, data: Dataset) -> u32 {
+        let mut segment = data.segment;
+        while segment != 0 && self.segments[segment as usize].parent.segment != 0 {
+            segment = self.segments[segment as usize].parent.segment;
         }
-        seg
+        segment
     }
 
     /// How many acknowledged writes `have` holds that `other` does not.
-    pub fn acked_beyond(&self, have: Data, other: Data) -> usize {
-        if self.is_prefix(have, other) {
+    pub fn acked_missing_from(&self, data: Dataset, other: Dataset) -> usize {
+        if self.is_prefix(data, other) {
             return 0;
         }
         (0..self.writes.len())
             .filter(|&i| self.acked[i])
-            .filter(|&i| self.is_prefix(self.writes[i], have))
+            .filter(|&i| self.is_prefix(self.writes[i], data))
             .filter(|&i| !self.is_prefix(self.writes[i], other))
             .count()
     }
 
     /// How many acknowledged writes of its own history a copy lacks.
-    pub fn lost_of_own(&self, data: Data) -> usize {
-        let root = self.root(data);
+    pub fn lost_in_lineage(&self, data: Dataset) -> usize {
+        let lineage = self.lineage(data);
         (0..self.writes.len())
-            .filter(|&i| self.acked[i] && self.root(self.writes[i]) == root)
+            .filter(|&i| self.acked[i] && self.lineage(self.writes[i]) == lineage)
             .filter(|&i| !self.is_prefix(self.writes[i], data))
             .count()
     }
 
     /// How many acknowledged writes a copy lacks.
-    pub fn lost(&self, data: Data) -> usize {
+    pub fn lost(&self, data: Dataset) -> usize {
         (0..self.writes.len())
             .filter(|&i| self.acked[i] && !self.is_prefix(self.writes[i], data))
             .count()
@@ -164,33 +164,33 @@ mod tests {
 
     #[test]
     fn older_data_may_have_more_keys() {
-        let mut all = Histories::new();
-        let mut data = all.found();
-        (0..3).for_each(|_| _ = all.write(&mut data));
+        let mut history = WriteHistory::new();
+        let mut data = history.new_lineage();
+        (0..3).for_each(|_| _ = history.write(&mut data));
         let old = data;
-        all.delete(&mut data, 2);
+        history.delete(&mut data, 2);
         assert_eq!((old.keys(), data.keys()), (3, 1));
-        assert!(all.is_prefix(old, data));
+        assert!(history.is_prefix(old, data));
     }
 
     #[test]
     fn copies_that_continue_from_the_same_place_fork() {
-        let mut all = Histories::new();
-        let mut a = all.found();
-        let first = all.write(&mut a);
+        let mut history = WriteHistory::new();
+        let mut a = history.new_lineage();
+        let first = history.write(&mut a);
         let mut b = a;
-        let on_a = all.write(&mut a);
-        let on_b = all.write(&mut b);
-        [first, on_a, on_b].into_iter().for_each(|write| all.ack(write));
+        let on_a = history.write(&mut a);
+        let on_b = history.write(&mut b);
+        [first, on_a, on_b].into_iter().for_each(|write| history.ack(write));
 
         assert_ne!(a, b);
-        assert_eq!(all.root(a), all.root(b));
-        assert!(!all.is_prefix(a, b) && !all.is_prefix(b, a));
-        assert_eq!((all.lost(a), all.lost(b)), (1, 1));
-        assert_eq!(all.acked_beyond(a, b), 1);
-        assert!(all.is_prefix(Data::BLANK, a));
-        let other = all.found();
-        assert_ne!(all.root(other), all.root(a));
-        assert_eq!(all.lost(other), 3);
+        assert_eq!(history.lineage(a), history.lineage(b));
+        assert!(!history.is_prefix(a, b) && !history.is_prefix(b, a));
+        assert_eq!((history.lost(a), history.lost(b)), (1, 1));
+        assert_eq!(history.acked_missing_from(a, b), 1);
+        assert!(history.is_prefix(Dataset::EMPTY, a));
+        let other = history.new_lineage();
+        assert_ne!(history.lineage(other), history.lineage(a));
+        assert_eq!(history.lost(other), 3);
     }
 }

@@ -3,183 +3,197 @@
 
 use hive_election::{Epoch, Input, Marker, Master};
 
-use crate::history::{Data, WriteId};
-use crate::redis::{Link, Request};
-use crate::world::{Event, MS, Micros, World};
+use crate::history::{Dataset, WriteId};
+use crate::redis::{ClientRequest, ReplicaLink};
+use crate::world::{MS, Micros, SimEvent, World};
 
 /// A marker that was not confirmed by then is sent again.
-const AGAIN: Micros = 20 * MS;
+const MARKER_RESEND_INTERVAL: Micros = 20 * MS;
 /// How often something that cannot go on now is tried.
-const LATER: Micros = 10 * MS;
+const MARKER_RETRY_DELAY: Micros = 10 * MS;
 /// A marker that no replica has read after so many tries is lost.
-const TRIES: u32 = 400;
+const MAX_MARKER_TRIES: u32 = 400;
 
 /// What the proxies of a hive wait for.
 #[derive(Debug, Default)]
-pub struct Waits {
+pub struct SyncWaits {
     /// Whose replies wait; `None`: the core has not said it yet, so all do.
     master: Option<Option<(Epoch, Master)>>,
     /// The number of the newest marker.
     number: u64,
-    replies: Vec<(u64, Reply)>,
+    replies: Vec<(u64, PendingReply)>,
     /// A marker is about to be sent.
-    due: bool,
+    marker_scheduled: bool,
 }
 
-type Reply = (Request, hive_election::Id, WriteId);
+type PendingReply = (ClientRequest, hive_election::HexId, WriteId);
 
 /// A marker on its way down the stream of a master.
 #[derive(Clone, Copy, Debug)]
-pub struct Passing {
+pub struct MarkerInFlight {
     pub marker: Marker,
     /// The Redis that executed it: host and life.
     from: (usize, u32),
     /// What that had then.
-    data: Data,
+    data: Dataset,
     offset: u64,
     /// The Redis at which it is read: its life, and whether it has passed it on to its subscribers.
-    life: u32,
-    passed_on: bool,
+    generation: u32,
+    published: bool,
     tries: u32,
 }
 
 impl World {
     /// A reply has come from the master.
-    pub fn replied(&mut self, request: Request, run: hive_election::Id, write: WriteId) {
+    pub fn handle_master_reply(
+        &mut self,
+        request: ClientRequest,
+        run: hive_election::HexId,
+        write: WriteId,
+    ) {
         let host = request.host;
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        if self.config.sync == 0 || hive.waits.master == Some(None) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        if self.config.sync_replicas == 0 || sidecar.sync_waits.master == Some(None) {
             return self.acknowledge(host, run, write);
         }
         // If the next master has it, the reply may still go out then (INV-45).
-        self.session_saw(host, run, write);
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        let number = hive.waits.number + 1;
-        hive.waits.replies.push((number, (request, run, write)));
-        self.marker_due(host, 500);
+        self.record_session_ack(host, run, write);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let number = sidecar.sync_waits.number + 1;
+        sidecar.sync_waits.replies.push((number, (request, run, write)));
+        self.schedule_marker(host, 500);
     }
 
-    fn marker_due(&mut self, host: usize, within: Micros) {
-        let delay = self.rng.between(within / 2, within);
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        if !std::mem::replace(&mut hive.waits.due, true) {
-            let life = hive.life;
-            self.after(delay, Event::SendMarker { host, life });
+    fn schedule_marker(&mut self, host: usize, max_delay: Micros) {
+        let delay = self.rng.between(max_delay / 2, max_delay);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        if !std::mem::replace(&mut sidecar.sync_waits.marker_scheduled, true) {
+            let generation = sidecar.generation;
+            self.schedule_in(delay, SimEvent::SendMarker { host, generation });
         }
     }
 
     pub fn await_copies(&mut self, host: usize, master: Option<(Epoch, Master)>) {
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        hive.waits.master = Some(master);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        sidecar.sync_waits.master = Some(master);
         if master.is_none() {
-            return self.confirmed(host, u64::MAX);
+            return self.release_confirmed(host, u64::MAX);
         }
-        self.marker_due(host, MS);
+        self.schedule_marker(host, MS);
     }
 
     /// One marker for all replies that came before it.
-    pub fn send_marker(&mut self, host: usize, life: u32) {
-        let Some(hive) = self.hive(host, life) else { return };
-        hive.waits.due = false;
-        if hive.frozen {
-            return self.marker_due(host, AGAIN);
+    pub fn send_marker(&mut self, host: usize, generation: u32) {
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        sidecar.sync_waits.marker_scheduled = false;
+        if sidecar.frozen {
+            return self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         }
-        let Some(Some((epoch, master))) = hive.waits.master else {
-            return self.marker_due(host, AGAIN);
+        let Some(Some((epoch, master))) = sidecar.sync_waits.master else {
+            return self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         };
-        hive.waits.number += 1;
-        let (node, incarnation, number) = (hive.me, hive.incarnation, hive.waits.number);
-        if !hive.waits.replies.is_empty() {
-            self.marker_due(host, AGAIN);
+        sidecar.sync_waits.number += 1;
+        let (node, incarnation, number) =
+            (sidecar.me, sidecar.incarnation, sidecar.sync_waits.number);
+        if !sidecar.sync_waits.replies.is_empty() {
+            self.schedule_marker(host, MARKER_RESEND_INTERVAL);
         }
         let marker = Marker { node, incarnation, epoch, run_id: master.run_id, number };
-        let Some(at) = self.host_at(master.addr.ip) else { return };
-        let life = self.hosts[at].redis.life;
+        let Some(server) = self.host_at(master.addr.ip) else { return };
+        let generation = self.hosts[server].redis.generation;
         let delay = self.net.delay(&mut self.rng);
-        self.after(delay, Event::MarkerArrives { host, at, life, marker });
+        self.schedule_in(delay, SimEvent::ExecuteMarker { host, server, generation, marker });
     }
 
     /// The master executes a marker: its own subscribers read it, and its replicas behind what it wrote before.
-    pub fn marker_arrives(&mut self, host: usize, at: usize, life: u32, marker: Marker) {
-        let redis = &self.hosts[at].redis;
-        let there = redis.alive && redis.life == life && redis.run_id == marker.run_id;
-        if !there || !self.net.serves(host, at) {
+    pub fn execute_marker(&mut self, host: usize, server: usize, generation: u32, marker: Marker) {
+        let redis = &self.hosts[server].redis;
+        let same_run =
+            redis.alive && redis.generation == generation && redis.run_id == marker.run_id;
+        if !same_run || !self.net.can_reach_redis(host, server) {
             return;
         }
-        if redis.frozen || redis.busy(self.now) || redis.paused_until > self.now {
-            return self.after(LATER, Event::MarkerArrives { host, at, life, marker });
+        if redis.frozen || redis.is_busy(self.now) || redis.paused_until > self.now {
+            return self.schedule_in(
+                MARKER_RETRY_DELAY,
+                SimEvent::ExecuteMarker { host, server, generation, marker },
+            );
         }
         let (data, offset, is_master) = (redis.data, redis.offset, redis.is_master());
         for reader in 0..self.hosts.len() {
-            if reader != at && !is_master {
+            if reader != server && !is_master {
                 continue;
             }
-            let life = self.hosts[reader].redis.life;
-            let from = (at, self.hosts[at].redis.life);
-            let (passed_on, tries) = (reader == at, 0);
-            let passing = Passing { marker, from, data, offset, life, passed_on, tries };
+            let generation = self.hosts[reader].redis.generation;
+            let from = (server, self.hosts[server].redis.generation);
+            let (published, tries) = (reader == server, 0);
+            let in_flight =
+                MarkerInFlight { marker, from, data, offset, generation, published, tries };
             let delay = self.net.delay(&mut self.rng);
-            self.after(delay, Event::MarkerPasses { host: reader, passing });
+            self.schedule_in(delay, SimEvent::ReadMarker { host: reader, in_flight });
         }
     }
 
     /// A replica comes to a marker in the stream, and its node reads it.
-    pub fn marker_passes(&mut self, host: usize, mut passing: Passing) {
+    pub fn read_marker(&mut self, host: usize, mut in_flight: MarkerInFlight) {
         let redis = &self.hosts[host].redis;
-        passing.tries += 1;
-        if !redis.alive || redis.life != passing.life || passing.tries > TRIES {
+        in_flight.tries += 1;
+        if !redis.alive
+            || redis.generation != in_flight.generation
+            || in_flight.tries > MAX_MARKER_TRIES
+        {
             return;
         }
-        if !passing.passed_on && !redis.frozen {
-            if redis.link != (Link::Up { from: passing.from }) {
+        if !in_flight.published && !redis.frozen {
+            if redis.link != (ReplicaLink::Up { from: in_flight.from }) {
                 return;
             }
-            let has = self.all.is_prefix(passing.data, redis.data);
-            passing.passed_on = has && redis.offset >= passing.offset;
+            let has_data = self.history.is_prefix(in_flight.data, redis.data);
+            in_flight.published = has_data && redis.offset >= in_flight.offset;
         }
-        let reads = self.hosts[host].hive.as_ref().is_some_and(|hive| !hive.frozen);
+        let can_read = self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| !sidecar.frozen);
         // The replication id is asked for when the marker is read, however late that is.
-        if !passing.passed_on || !reads || redis.frozen || redis.busy(self.now) {
-            return self.after(LATER, Event::MarkerPasses { host, passing });
+        if !in_flight.published || !can_read || redis.frozen || redis.is_busy(self.now) {
+            return self.schedule_in(MARKER_RETRY_DELAY, SimEvent::ReadMarker { host, in_flight });
         }
-        let (marker, replid) = (passing.marker, redis.replid);
-        let life = self.running(host).life;
-        self.deliver(host, life, Input::Marker { marker, replid });
+        let (marker, replid) = (in_flight.marker, redis.replid);
+        let generation = self.running_sidecar(host).generation;
+        self.deliver(host, generation, Input::Marker { marker, replid });
     }
 
     /// Replies that came before this marker go out, if their clients are still there.
-    pub fn confirmed(&mut self, host: usize, number: u64) {
-        let Some(hive) = self.hosts[host].hive.as_mut() else { return };
-        let (go, wait) = std::mem::take(&mut hive.waits.replies)
+    pub fn release_confirmed(&mut self, host: usize, number: u64) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let (ready, waiting) = std::mem::take(&mut sidecar.sync_waits.replies)
             .into_iter()
             .partition(|(before, _)| *before <= number);
-        hive.waits.replies = wait;
-        let go: Vec<(u64, Reply)> = go;
+        sidecar.sync_waits.replies = waiting;
+        let ready: Vec<(u64, PendingReply)> = ready;
         // With another master the connections of these clients are cut.
-        let master = hive.waits.master.flatten().map(|(_, master)| master.run_id);
-        for (_, (request, run, write)) in go {
+        let master = sidecar.sync_waits.master.flatten().map(|(_, master)| master.run_id);
+        for (_, (request, run, write)) in ready {
             if master.is_none_or(|master| master == run) {
-                self.release(request, run, write);
+                self.release_reply(request, run, write);
             }
         }
     }
 
     /// Members whose copy is not there: nothing runs, it is empty or comes in, or it does not count yet.
     pub fn copies_missing(&self) -> usize {
-        let there = |host: &usize| {
+        let has_copy = |host: &usize| {
             let redis = &self.hosts[*host].redis;
-            let counts = redis.keeps_copy();
-            redis.alive && redis.complete() && counts
+            let counts = redis.counts_for_sync();
+            redis.alive && redis.is_complete() && counts
         };
         let members = (0..self.config.members).filter(|host| !self.hosts[*host].witness);
-        members.filter(|host| !there(host)).count()
+        members.filter(|host| !has_copy(host)).count()
     }
 
     /// Whether one more copy may be lost.
     pub fn may_lose_copy(&self, host: usize) -> bool {
         let redis = &self.hosts[host].redis;
-        let gone = !redis.alive || !redis.keeps_copy();
-        let most = self.config.sync as usize;
-        self.config.sync == 0 || gone || self.copies_missing() < most
+        let gone = !redis.alive || !redis.counts_for_sync();
+        let max_missing = self.config.sync_replicas as usize;
+        self.config.sync_replicas == 0 || gone || self.copies_missing() < max_missing
     }
 }

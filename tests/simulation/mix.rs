@@ -4,23 +4,23 @@ use crate::rng::Rng;
 
 /// Which faults strike, and how often relative to each other.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Mix {
-    pub hive_crash: u64,
+pub struct FaultMix {
+    pub sidecar_crash: u64,
     pub redis_crash: u64,
-    pub both_crash: u64,
-    pub power: u64,
-    pub moves: u64,
-    pub stranger: u64,
-    pub hive_freeze: u64,
+    pub node_crash: u64,
+    pub power_loss: u64,
+    pub address_change: u64,
+    pub foreign_redis: u64,
+    pub sidecar_freeze: u64,
     pub redis_freeze: u64,
-    pub both_freeze: u64,
-    pub busy: u64,
+    pub node_freeze: u64,
+    pub slow_script: u64,
     pub partition: u64,
     pub one_way: u64,
     pub port_cut: u64,
-    pub weather: u64,
+    pub lossy_network: u64,
     pub throttle: u64,
-    pub clock: u64,
+    pub clock_skew: u64,
     pub dns: u64,
     pub demote: u64,
     pub slow_orders: u64,
@@ -36,30 +36,30 @@ pub struct Mix {
     pub pause: u64,
     pub slow_commands: u64,
     /// Another node dies while a hive that was told to stop waits for its clients to leave.
-    pub late_death: u64,
+    pub crash_during_drain: u64,
     /// Somebody asks for another master, and a moment later for pause mode.
-    pub paused_change: u64,
+    pub pause_in_switchover: u64,
 }
 
-impl Mix {
+impl FaultMix {
     /// Everything that can happen.
-    pub const ALL: Mix = Mix {
-        hive_crash: 12,
+    pub const ALL: FaultMix = FaultMix {
+        sidecar_crash: 12,
         redis_crash: 12,
-        both_crash: 12,
-        power: 8,
-        moves: 4,
-        stranger: 3,
-        hive_freeze: 8,
+        node_crash: 12,
+        power_loss: 8,
+        address_change: 4,
+        foreign_redis: 3,
+        sidecar_freeze: 8,
         redis_freeze: 6,
-        both_freeze: 4,
-        busy: 4,
+        node_freeze: 4,
+        slow_script: 4,
         partition: 12,
         one_way: 6,
         port_cut: 6,
-        weather: 8,
+        lossy_network: 8,
         throttle: 3,
-        clock: 4,
+        clock_skew: 4,
         dns: 6,
         demote: 3,
         slow_orders: 4,
@@ -69,23 +69,23 @@ impl Mix {
         switchover: 8,
         pause: 2,
         slow_commands: 3,
-        late_death: 4,
-        paused_change: 2,
+        crash_during_drain: 4,
+        pause_in_switchover: 2,
     };
     /// What a quorum has to stand: no address changes, no clock.
-    pub const QUORUM: Mix = Mix {
-        hive_crash: 8,
+    pub const QUORUM: FaultMix = FaultMix {
+        sidecar_crash: 8,
         redis_crash: 5,
-        both_crash: 8,
-        power: 5,
-        hive_freeze: 10,
+        node_crash: 8,
+        power_loss: 5,
+        sidecar_freeze: 10,
         redis_freeze: 8,
-        both_freeze: 8,
-        busy: 3,
+        node_freeze: 8,
+        slow_script: 3,
         partition: 20,
         one_way: 10,
         port_cut: 8,
-        weather: 6,
+        lossy_network: 6,
         throttle: 3,
         demote: 2,
         slow_orders: 6,
@@ -93,66 +93,66 @@ impl Mix {
         stop: 6,
         switchover: 6,
         slow_commands: 8,
-        late_death: 4,
-        stranger: 2,
-        ..Mix::NONE
+        crash_during_drain: 4,
+        foreign_redis: 2,
+        ..FaultMix::NONE
     };
     /// The same where members count: pods get other addresses too, and DNS lies.
-    pub const MEMBERS: Mix = Mix { moves: 6, dns: 6, ..Mix::QUORUM };
+    pub const MEMBERS: FaultMix = FaultMix { address_change: 6, dns: 6, ..FaultMix::QUORUM };
     /// What `--sync-replicas` has to stand: any partition and any restart.
-    pub const SYNC: Mix = Mix {
-        hive_crash: 10,
+    pub const SYNC: FaultMix = FaultMix {
+        sidecar_crash: 10,
         redis_crash: 8,
-        both_crash: 8,
+        node_crash: 8,
         redis_reboot: 6,
-        moves: 3,
+        address_change: 3,
         partition: 26,
-        ..Mix::MEMBERS
+        ..FaultMix::MEMBERS
     };
     /// Planned changes, and what a healthy set has to stand during them.
-    pub const CHANGES: Mix = Mix {
-        hive_freeze: 2,
-        weather: 3,
+    pub const CHANGES: FaultMix = FaultMix {
+        sidecar_freeze: 2,
+        lossy_network: 3,
         slow_orders: 3,
         slow_commands: 3,
         stop: 6,
         replace: 8,
         switchover: 12,
-        paused_change: 4,
-        ..Mix::NONE
+        pause_in_switchover: 4,
+        ..FaultMix::NONE
     };
     /// People restart sidecars while the hive is paused, and pods get addresses of others.
-    pub const PAUSES: Mix = Mix {
-        hive_crash: 14,
-        both_crash: 2,
-        power: 2,
-        moves: 4,
-        stranger: 5,
-        hive_freeze: 3,
+    pub const PAUSES: FaultMix = FaultMix {
+        sidecar_crash: 14,
+        node_crash: 2,
+        power_loss: 2,
+        address_change: 4,
+        foreign_redis: 5,
+        sidecar_freeze: 3,
         partition: 3,
         dns: 4,
         switchover: 2,
         pause: 8,
-        paused_change: 6,
-        ..Mix::NONE
+        pause_in_switchover: 6,
+        ..FaultMix::NONE
     };
-    pub const NONE: Mix = Mix {
-        hive_crash: 0,
+    pub const NONE: FaultMix = FaultMix {
+        sidecar_crash: 0,
         redis_crash: 0,
-        both_crash: 0,
-        power: 0,
-        moves: 0,
-        stranger: 0,
-        hive_freeze: 0,
+        node_crash: 0,
+        power_loss: 0,
+        address_change: 0,
+        foreign_redis: 0,
+        sidecar_freeze: 0,
         redis_freeze: 0,
-        both_freeze: 0,
-        busy: 0,
+        node_freeze: 0,
+        slow_script: 0,
         partition: 0,
         one_way: 0,
         port_cut: 0,
-        weather: 0,
+        lossy_network: 0,
         throttle: 0,
-        clock: 0,
+        clock_skew: 0,
         dns: 0,
         demote: 0,
         slow_orders: 0,
@@ -162,28 +162,28 @@ impl Mix {
         switchover: 0,
         pause: 0,
         slow_commands: 0,
-        late_death: 0,
-        paused_change: 0,
+        crash_during_drain: 0,
+        pause_in_switchover: 0,
     };
 
     fn weights(&self) -> [u64; 27] {
         [
-            self.hive_crash,
+            self.sidecar_crash,
             self.redis_crash,
-            self.both_crash,
-            self.power,
-            self.moves,
-            self.stranger,
-            self.hive_freeze,
+            self.node_crash,
+            self.power_loss,
+            self.address_change,
+            self.foreign_redis,
+            self.sidecar_freeze,
             self.redis_freeze,
-            self.both_freeze,
-            self.busy,
+            self.node_freeze,
+            self.slow_script,
             self.partition,
             self.one_way,
             self.port_cut,
-            self.weather,
+            self.lossy_network,
             self.throttle,
-            self.clock,
+            self.clock_skew,
             self.dns,
             self.demote,
             self.slow_orders,
@@ -193,20 +193,20 @@ impl Mix {
             self.switchover,
             self.pause,
             self.slow_commands,
-            self.late_death,
-            self.paused_change,
+            self.crash_during_drain,
+            self.pause_in_switchover,
         ]
     }
 
     /// One of the faults, by weight.
     pub fn pick(&self, rng: &mut Rng) -> usize {
         let weights = self.weights();
-        let mut left = rng.between(0, weights.iter().sum::<u64>().max(1));
+        let mut remaining = rng.between(0, weights.iter().sum::<u64>().max(1));
         for (fault, weight) in weights.iter().enumerate() {
-            if left < *weight {
+            if remaining < *weight {
                 return fault;
             }
-            left -= weight;
+            remaining -= weight;
         }
         0
     }

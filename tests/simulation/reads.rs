@@ -1,37 +1,44 @@
 //! `--sync-reads`: clients read too, and what they have seen must last (INV-47).
 
-use hive_election::Id;
+use hive_election::HexId;
 
 use crate::history::WriteId;
-use crate::redis::{Asks, Request};
-use crate::world::{Event, World};
+use crate::redis::{ClientRequest, RequestKind};
+use crate::world::{SimEvent, World};
 
 impl World {
     /// One read through this host's route.
     pub fn try_read(&mut self, host: usize) {
-        self.try_request(host, Asks::Read { known: self.clients.known });
+        self.try_request(host, RequestKind::Read { known: self.clients.newest_known });
     }
 
     /// A read takes no notice of paused writes, nor of the role of the Redis.
-    pub fn execute_read(&mut self, request: Request, at: usize) {
-        let there = &self.hosts[at];
-        let serves = there.stranger.is_none() && there.redis.serves(self.now);
-        let (run, data) = (there.redis.run_id, there.redis.data);
-        let Some(write) = self.all.newest(data).filter(|_| serves) else {
+    pub fn execute_read(&mut self, request: ClientRequest, server: usize) {
+        let machine = &self.hosts[server];
+        let is_serving = machine.foreign.is_none() && machine.redis.is_serving(self.now);
+        let (run_id, data) = (machine.redis.run_id, machine.redis.data);
+        let Some(write) = self.history.newest_write(data).filter(|_| is_serving) else {
             self.clients.errors += 1;
             return;
         };
         let delay = self.net.delay(&mut self.rng);
-        self.after(delay, Event::Ack { request, from: at, run, write });
+        self.schedule_in(delay, SimEvent::Ack { request, from: server, run_id, write });
     }
 
     /// A client reads the data as it was after this write.
-    pub fn was_read(&mut self, host: usize, run: Id, write: WriteId, known: Option<WriteId>) {
-        let seen = self.all.place(write);
-        if let Some(known) = known.filter(|known| !self.all.is_prefix(self.all.place(*known), seen))
+    pub fn check_read(
+        &mut self,
+        host: usize,
+        run_id: HexId,
+        write: WriteId,
+        known: Option<WriteId>,
+    ) {
+        let read_data = self.history.dataset_after(write);
+        if let Some(known) = known
+            .filter(|known| !self.history.is_prefix(self.history.dataset_after(*known), read_data))
         {
-            self.violated("INV-47", host, || {
-                format!("a client reads write {write} of {run:?}, and not {known}, which was known before")
+            self.record_violation("INV-47", host, || {
+                format!("a client reads write {write} of {run_id:?}, and not {known}, which was known before")
             });
         }
     }

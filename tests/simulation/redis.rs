@@ -3,21 +3,21 @@
 //! It knows no network and no clock: `world` and `replication` carry its messages. What it does is what
 //! `replication.c` does (7.0): ids, offsets, the backlog, the cached master, `-NOMASTERLINK`.
 
-use hive_election::{Id, Kept, Passport, RedisAddr, RedisRole, Version};
+use hive_election::{HexId, RedisAddr, RedisRole, ReplicationInfo, StoredMetadata, Version};
 
-use crate::history::Data;
+use crate::history::Dataset;
 use crate::rng::Rng;
 use crate::world::Micros;
 
 /// Where a replica stands with its master.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Link {
+pub enum ReplicaLink {
     /// Not connected.
     Down,
     /// A full file is coming in; the old data are still there.
-    Transfer(Sync),
+    Transfer(FullSync),
     /// The old data are gone, the file is being loaded: goes on without the master.
-    Loading(Sync),
+    Loading(FullSync),
     /// The stream flows from this process.
     Up {
         /// Host and life of the master.
@@ -27,31 +27,31 @@ pub enum Link {
 
 /// A full resync under way.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sync {
+pub struct FullSync {
     /// Host and life of the master.
     pub from: (usize, u32),
-    pub replid: Id,
+    pub replid: HexId,
     pub offset: u64,
-    pub data: Data,
+    pub data: Dataset,
     /// When this phase began and when it ends.
-    pub began: Micros,
-    pub until: Micros,
+    pub started_at: Micros,
+    pub ends_at: Micros,
 }
 
 /// What waits inside a Redis that does not answer: executed in this order when it wakes, unless its connection was reset.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Waiting {
+pub enum QueuedCommand {
     /// The order number `no` of the hive of that life on this host.
-    Order { host: usize, life: u32, no: u32 },
+    Order { host: usize, generation: u32, order_no: u32 },
     /// A standing fence.
-    Fence { host: usize, life: u32, no: u32 },
+    Fence { host: usize, generation: u32, order_no: u32 },
     /// A client's write.
-    Write(Request),
+    Write(ClientRequest),
 }
 
 /// What a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Asks {
+pub enum RequestKind {
     Write,
     /// To see the data. `known`: the newest write that any client knew of before.
     Read {
@@ -62,16 +62,16 @@ pub enum Asks {
 /// A client's request on its way: through which hive, and by which of its routes. Whoever cuts the
 /// client's connection takes the route's number away, and with it what was not executed yet.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Request {
+pub struct ClientRequest {
     pub host: usize,
-    pub life: u32,
+    pub generation: u32,
     pub route_no: u32,
-    pub asks: Asks,
+    pub kind: RequestKind,
 }
 
 /// How a `PSYNC` is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum PsyncReply {
     /// `+CONTINUE`
     Partial,
     /// `+FULLRESYNC`
@@ -81,33 +81,33 @@ pub enum Answer {
 }
 
 #[derive(Clone, Debug)]
-pub struct Redis {
+pub struct SimRedis {
     pub alive: bool,
     /// Counts the processes of this host: an event of an older one is void.
-    pub life: u32,
+    pub generation: u32,
     pub frozen: bool,
     pub busy_until: Micros,
-    pub run_id: Id,
+    pub run_id: HexId,
     /// `None`: a master.
     pub upstream: Option<RedisAddr>,
-    pub replid: Id,
-    pub replid2: Id,
+    pub replid: HexId,
+    pub replid2: HexId,
     pub second_offset: u64,
     pub offset: u64,
     /// The first byte the backlog still has.
-    pub backlog: Option<u64>,
+    pub backlog_start: Option<u64>,
     /// Whether it may ask its next master for a partial resync.
-    pub cached: bool,
-    pub data: Data,
-    pub link: Link,
+    pub cached_master: bool,
+    pub data: Dataset,
+    pub link: ReplicaLink,
     /// Grows with every change of the link: an event of an older one is void.
     pub link_no: u32,
     /// Its master closed the connection, which it cannot hear of before the path is open again.
-    pub deaf: bool,
-    pub waiting: Vec<Waiting>,
+    pub close_pending: bool,
+    pub queued: Vec<QueuedCommand>,
     /// `CLIENT PAUSE ... WRITE`: until when, and what waits for its end.
     pub paused_until: Micros,
-    pub postponed: Vec<Request>,
+    pub paused_requests: Vec<ClientRequest>,
     /// A save began that pause: the next order ends it.
     pub paused_to_save: bool,
     /// `min-replicas-to-write`
@@ -115,12 +115,12 @@ pub struct Redis {
     /// As a master: the replicas that it counts for that.
     pub good_replicas: u32,
     /// As a replica: when its master last had an acknowledgement of it.
-    pub acked: Micros,
+    pub acked_at: Micros,
     /// As a replica: from when on its master sends it the stream.
-    pub fed_from: Micros,
+    pub stream_starts_at: Micros,
     pub version: Version,
     /// What its node lets it keep.
-    pub kept: Option<Kept>,
+    pub metadata: Option<StoredMetadata>,
 }
 
 /// Bytes of the stream a backlog keeps.
@@ -128,36 +128,36 @@ pub const BACKLOG_BYTES: u64 = 1 << 20;
 /// What a key of the model takes.
 const KEY_BYTES: u64 = 1_000;
 
-impl Redis {
+impl SimRedis {
     /// A process as it starts behind the boot fence.
-    pub fn boot(life: u32, rng: &mut Rng) -> Redis {
-        Redis {
+    pub fn boot(generation: u32, rng: &mut Rng) -> SimRedis {
+        SimRedis {
             alive: true,
-            life,
+            generation,
             frozen: false,
             busy_until: 0,
             run_id: rng.id(),
-            upstream: Some(RedisAddr::PARKED),
+            upstream: Some(RedisAddr::DETACHED),
             replid: rng.id(),
-            replid2: Id::NONE,
+            replid2: HexId::NONE,
             second_offset: 0,
             offset: 0,
-            backlog: None,
-            cached: false,
-            data: Data::BLANK,
-            link: Link::Down,
+            backlog_start: None,
+            cached_master: false,
+            data: Dataset::EMPTY,
+            link: ReplicaLink::Down,
             link_no: 0,
-            deaf: false,
-            waiting: Vec::new(),
+            close_pending: false,
+            queued: Vec::new(),
             paused_until: 0,
-            postponed: Vec::new(),
+            paused_requests: Vec::new(),
             paused_to_save: false,
             min_replicas: 0,
             good_replicas: 0,
-            acked: 0,
-            fed_from: 0,
+            acked_at: 0,
+            stream_starts_at: 0,
             version: Version { major: 7, minor: 0, patch: 15 },
-            kept: None,
+            metadata: None,
         }
     }
 
@@ -165,43 +165,47 @@ impl Redis {
         self.alive && self.upstream.is_none()
     }
 
-    pub fn loading(&self) -> bool {
-        matches!(self.link, Link::Loading(_))
+    pub fn is_loading(&self) -> bool {
+        matches!(self.link, ReplicaLink::Loading(_))
     }
 
-    pub fn busy(&self, now: Micros) -> bool {
+    pub fn is_busy(&self, now: Micros) -> bool {
         now < self.busy_until
     }
 
     /// Whether its node keeps there that its copy counts for `--sync-replicas`.
-    pub fn keeps_copy(&self) -> bool {
-        self.kept.and_then(|kept| kept.sync).is_some_and(|sync| !sync.lost)
+    pub fn counts_for_sync(&self) -> bool {
+        self.metadata.and_then(|metadata| metadata.sync).is_some_and(|sync| !sync.lost)
     }
 
     /// Whether a command is executed now.
-    pub fn serves(&self, now: Micros) -> bool {
-        self.alive && !self.frozen && !self.busy(now) && !self.loading()
+    pub fn is_serving(&self, now: Micros) -> bool {
+        self.alive && !self.frozen && !self.is_busy(now) && !self.is_loading()
     }
 
     /// ELECTION 2.2, from what the process holds.
-    pub fn complete(&self) -> bool {
-        self.alive && !self.loading() && (self.upstream.is_none() || self.backlog.is_some())
+    pub fn is_complete(&self) -> bool {
+        self.alive
+            && !self.is_loading()
+            && (self.upstream.is_none() || self.backlog_start.is_some())
     }
 
     /// What `INFO` prints.
-    pub fn passport(&self, now: Micros, replicas: u32) -> Passport {
+    pub fn replication_info(&self, now: Micros, replicas: u32) -> ReplicationInfo {
         let loaded_bytes = match self.link {
-            Link::Loading(sync) => (now.max(sync.began) - sync.began) * 100 + 1,
-            Link::Transfer(sync) => (now.clamp(sync.began, sync.until) - sync.began) * 100 + 1,
+            ReplicaLink::Loading(sync) => (now.max(sync.started_at) - sync.started_at) * 100 + 1,
+            ReplicaLink::Transfer(sync) => {
+                (now.clamp(sync.started_at, sync.ends_at) - sync.started_at) * 100 + 1
+            }
             _ => 0,
         };
-        Passport {
+        ReplicationInfo {
             run_id: self.run_id,
             version: self.version,
             role: if self.upstream.is_none() { RedisRole::Master } else { RedisRole::Replica },
-            loading: self.loading(),
+            loading: self.is_loading(),
             loaded_bytes,
-            backlog: self.backlog.is_some(),
+            has_backlog: self.backlog_start.is_some(),
             offset: self.offset,
             keys: self.data.keys(),
             dataset_bytes: dataset_bytes(self.data),
@@ -209,8 +213,8 @@ impl Redis {
             replid2: self.replid2,
             second_offset: self.second_offset,
             upstream: self.upstream,
-            link_up: matches!(self.link, Link::Up { .. }),
-            syncing: matches!(self.link, Link::Transfer(_)),
+            link_up: matches!(self.link, ReplicaLink::Up { .. }),
+            syncing: matches!(self.link, ReplicaLink::Transfer(_)),
             replicas,
         }
     }
@@ -223,11 +227,11 @@ impl Redis {
         }
         if self.upstream.is_none() {
             // It continues its own stream: the next master may know the id.
-            self.cached = true;
-            self.backlog = self.backlog.or(Some(self.offset + 1));
+            self.cached_master = true;
+            self.backlog_start = self.backlog_start.or(Some(self.offset + 1));
         }
         self.upstream = Some(to);
-        self.unlink();
+        self.drop_link();
         true
     }
 
@@ -237,8 +241,8 @@ impl Redis {
             return false;
         }
         self.upstream = None;
-        self.unlink();
-        self.cached = false;
+        self.drop_link();
+        self.cached_master = false;
         self.replid2 = self.replid;
         self.second_offset = self.offset + 1;
         self.replid = rng.id();
@@ -248,109 +252,111 @@ impl Redis {
     /// The first replica attaches to a master without a backlog (or somebody opens one `PSYNC ? -1`):
     /// there is no valid past, so the id is made anew.
     pub fn open_backlog(&mut self, rng: &mut Rng) {
-        if self.backlog.is_none() {
-            self.backlog = Some(self.offset + 1);
+        if self.backlog_start.is_none() {
+            self.backlog_start = Some(self.offset + 1);
             if self.upstream.is_none() {
                 self.replid = rng.id();
-                self.replid2 = Id::NONE;
+                self.replid2 = HexId::NONE;
                 self.second_offset = 0;
             }
         }
     }
 
     /// Gives up the connection to the master; the stream can be continued where it was up.
-    pub fn unlink(&mut self) {
-        if !self.loading() {
-            self.link = Link::Down;
+    pub fn drop_link(&mut self) {
+        if !self.is_loading() {
+            self.link = ReplicaLink::Down;
         }
         self.link_no += 1;
-        self.deaf = false;
+        self.close_pending = false;
     }
 
     /// How this Redis answers a replica's `PSYNC`.
-    pub fn answer(&self, replica: &Redis) -> Answer {
-        let down = self.upstream.is_some() && !matches!(self.link, Link::Up { .. });
-        if self.loading() || down {
-            return Answer::Refused;
+    pub fn psync_reply(&self, replica: &SimRedis) -> PsyncReply {
+        let down = self.upstream.is_some() && !matches!(self.link, ReplicaLink::Up { .. });
+        if self.is_loading() || down {
+            return PsyncReply::Refused;
         }
-        let asked = if replica.cached { replica.replid } else { Id::NONE };
+        let requested = if replica.cached_master { replica.replid } else { HexId::NONE };
         let next = replica.offset + 1;
-        let known = asked == self.replid || (asked == self.replid2 && next <= self.second_offset);
-        match self.backlog {
+        let known =
+            requested == self.replid || (requested == self.replid2 && next <= self.second_offset);
+        match self.backlog_start {
             Some(first)
-                if known && !asked.is_none() && first <= next && next <= self.offset + 1 =>
+                if known && !requested.is_none() && first <= next && next <= self.offset + 1 =>
             {
-                Answer::Partial
+                PsyncReply::Partial
             }
-            _ => Answer::Full,
+            _ => PsyncReply::Full,
         }
     }
 
     /// `+CONTINUE`: takes over the master's id. Returns whether it changed: then its own replicas are cut off.
-    pub fn continue_from(&mut self, from: (usize, u32), replid: Id) -> bool {
+    pub fn continue_from(&mut self, from: (usize, u32), replid: HexId) -> bool {
         let changed = self.replid != replid;
         if changed {
             self.replid2 = self.replid;
             self.second_offset = self.offset + 1;
             self.replid = replid;
         }
-        self.backlog = self.backlog.or(Some(self.offset + 1));
-        self.link = Link::Up { from };
+        self.backlog_start = self.backlog_start.or(Some(self.offset + 1));
+        self.link = ReplicaLink::Up { from };
         changed
     }
 
     /// `+FULLRESYNC`: from here on no partial resync is possible, though the data are still there.
-    pub fn begin_transfer(&mut self, sync: Sync) {
-        self.cached = false;
-        self.link = Link::Transfer(sync);
+    pub fn start_transfer(&mut self, sync: FullSync) {
+        self.cached_master = false;
+        self.link = ReplicaLink::Transfer(sync);
     }
 
     /// The file is complete: the old data go.
-    pub fn begin_load(&mut self, sync: Sync) {
-        self.backlog = None;
-        self.data = Data::BLANK;
-        self.link = Link::Loading(sync);
+    pub fn start_load(&mut self, sync: FullSync) {
+        self.backlog_start = None;
+        self.data = Dataset::EMPTY;
+        self.link = ReplicaLink::Loading(sync);
     }
 
     /// The file is loaded. The link is up if the master is still the one it was loaded from.
-    pub fn loaded(&mut self, sync: Sync, still_there: bool) {
+    pub fn finish_load(&mut self, sync: FullSync, master_reachable: bool) {
         self.data = sync.data;
         self.replid = sync.replid;
-        self.replid2 = Id::NONE;
+        self.replid2 = HexId::NONE;
         self.second_offset = 0;
         self.offset = sync.offset;
-        self.backlog = Some(self.offset + 1);
-        self.cached = true;
-        self.link = if still_there { Link::Up { from: sync.from } } else { Link::Down };
+        self.backlog_start = Some(self.offset + 1);
+        self.cached_master = true;
+        self.link =
+            if master_reachable { ReplicaLink::Up { from: sync.from } } else { ReplicaLink::Down };
     }
 
     /// The file from its own disk is read. It brings keys, and no stream.
-    pub fn has_read_file(&mut self, data: Data) {
-        (self.data, self.link) = (data, Link::Down);
+    pub fn finish_disk_load(&mut self, data: Dataset) {
+        (self.data, self.link) = (data, ReplicaLink::Down);
     }
 
     /// Takes in the stream up to this point.
-    pub fn fed(&mut self, offset: u64, data: Data) {
+    pub fn apply_stream(&mut self, offset: u64, data: Dataset) {
         self.offset = offset;
         self.data = data;
-        self.trim();
+        self.trim_backlog();
     }
 
     /// One executed write of `bytes`; they count only where a backlog is.
-    pub fn wrote(&mut self, bytes: u64) {
-        if self.backlog.is_some() {
+    pub fn advance_offset(&mut self, bytes: u64) {
+        if self.backlog_start.is_some() {
             self.offset += bytes;
-            self.trim();
+            self.trim_backlog();
         }
     }
 
-    fn trim(&mut self) {
+    fn trim_backlog(&mut self) {
         let oldest = (self.offset + 1).saturating_sub(BACKLOG_BYTES);
-        self.backlog = self.backlog.map(|first| first.max(oldest));
+        self.backlog_start = self.backlog_start.map(|first| first.max(oldest));
     }
 }
 
 /// `used_memory_dataset` of a copy.
-pub fn dataset_bytes(data: Data) -> u64 {
+pub fn dataset_bytes(data: Dataset) -> u64 {
     100_000 + data.keys() * KEY_BYTES
 }

@@ -6,20 +6,20 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use crate::world::Micros;
 
 /// The hash so far; `None` if the run is not traced.
-pub struct Trace(Option<DefaultHasher>);
+pub struct ActionTrace(Option<DefaultHasher>);
 
-impl Trace {
-    pub fn new(enabled: bool) -> Trace {
-        Trace(enabled.then(DefaultHasher::new))
+impl ActionTrace {
+    pub fn new(enabled: bool) -> ActionTrace {
+        ActionTrace(enabled.then(DefaultHasher::new))
     }
 
-    pub fn add(&mut self, now: Micros, host: usize, outputs: &[impl Hash]) {
+    pub fn record(&mut self, now: Micros, host: usize, outputs: &[impl Hash]) {
         if let Some(hasher) = &mut self.0 {
             (now, host, outputs).hash(hasher);
         }
     }
 
-    pub fn number(&self) -> u64 {
+    pub fn hash(&self) -> u64 {
         self.0.as_ref().map_or(0, DefaultHasher::finish)
     }
 }

@@ -12,31 +12,31 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 /// The longest wait for an answer of the browser.
-const PATIENCE: Duration = Duration::from_secs(30);
+const BROWSER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a condition is looked at.
-const LOOK: Duration = Duration::from_millis(50);
-const NAMES: [&str; 2] = ["chromium-headless-shell", "chromium"];
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const BROWSER_NAMES: [&str; 2] = ["chromium-headless-shell", "chromium"];
 /// The pipe is on descriptors 3 and 4, where a shell can put it.
-const START: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
+const LAUNCH_SCRIPT: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
 
 /// A browser with one page.
 pub struct Browser {
     child: Child,
     input: Option<ChildStdin>,
-    said: Receiver<Value>,
+    messages: Receiver<Value>,
     session: Option<String>,
     calls: u64,
     profile: PathBuf,
-    complaints: Vec<String>,
+    errors: Vec<String>,
 }
 
 impl Browser {
     /// `None`, said loudly, where there is none; fails the test if `CI` is `true`.
     pub fn start() -> Option<Browser> {
-        let program = program()?;
-        let profile = profile();
+        let program = find_browser()?;
+        let profile = new_profile_dir();
         let mut child = Command::new("sh")
-            .args(["-c", START])
+            .args(["-c", LAUNCH_SCRIPT])
             .arg(&program)
             .args(["--headless", "--remote-debugging-pipe", "--disable-gpu"])
             // It asks nothing outside of this machine.
@@ -50,10 +50,10 @@ impl Browser {
             .stdout(Stdio::piped())
             .spawn()
             .expect("a shell");
-        let said = listen(child.stdout.take().expect("it is piped"));
+        let messages = spawn_reader(child.stdout.take().expect("it is piped"));
         let input = child.stdin.take();
-        let (session, complaints) = (None, Vec::new());
-        let mut browser = Browser { child, input, said, session, calls: 0, profile, complaints };
+        let (session, errors) = (None, Vec::new());
+        let mut browser = Browser { child, input, messages, session, calls: 0, profile, errors };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let attached = browser.call("Target.attachToTarget", attach);
@@ -66,12 +66,12 @@ impl Browser {
 
     /// Goes to a page.
     pub fn open(&mut self, url: &str) {
-        let gone = self.call("Page.navigate", json!({"url": url}));
-        assert!(gone.get("errorText").is_none(), "{url}: {gone}");
+        let navigation = self.call("Page.navigate", json!({"url": url}));
+        assert!(navigation.get("errorText").is_none(), "{url}: {navigation}");
     }
 
     /// What the screen is like.
-    pub fn screen(&mut self, width: u32, height: u32, scheme: &str) {
+    pub fn set_screen(&mut self, width: u32, height: u32, scheme: &str) {
         let mobile = width < 600;
         let size =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": mobile});
@@ -86,16 +86,17 @@ impl Browser {
     ///
     /// It throws.
     pub fn eval(&mut self, expression: &str) -> Value {
-        let asked = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
-        let mut answer = self.call("Runtime.evaluate", asked);
-        assert!(answer.get("exceptionDetails").is_none(), "{expression}: {answer}");
-        answer["result"]["value"].take()
+        let request =
+            json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
+        let mut response = self.call("Runtime.evaluate", request);
+        assert!(response.get("exceptionDetails").is_none(), "{expression}: {response}");
+        response["result"]["value"].take()
     }
 
     /// The text of the first element that a selector finds; empty if there is none.
     pub fn text(&mut self, selector: &str) -> String {
-        let of = format!("document.querySelector({selector:?})?.innerText ?? ''");
-        self.eval(&of).as_str().unwrap_or_default().to_owned()
+        let expression = format!("document.querySelector({selector:?})?.innerText ?? ''");
+        self.eval(&expression).as_str().unwrap_or_default().to_owned()
     }
 
     /// Waits until an expression is true.
@@ -104,36 +105,36 @@ impl Browser {
     ///
     /// It is not within `limit`; shows what the page has.
     #[track_caller]
-    pub fn until(&mut self, expression: &str, limit: Duration) {
-        let deadline = Instant::now() + limit;
+    pub fn wait_until(&mut self, expression: &str, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
         // As long as the page is not there it throws.
-        let tried =
+        let guarded =
             format!("(() => {{ try {{ return {expression} }} catch {{ return false }} }})()");
-        while self.eval(&tried) != true {
+        while self.eval(&guarded) != true {
             if Instant::now() >= deadline {
                 let page = self.text("body");
-                panic!("not within {limit:?}: {expression}\n{page}\n{:?}", self.complaints);
+                panic!("not within {timeout:?}: {expression}\n{page}\n{:?}", self.errors);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Presses and releases a key.
-    pub fn press(&mut self, key: &str) {
+    pub fn press_key(&mut self, key: &str) {
         for kind in ["keyDown", "keyUp"] {
             self.call("Input.dispatchKeyEvent", json!({"type": kind, "key": key, "code": key}));
         }
     }
 
     /// Saves a picture of the whole page, if `HIVE_SCREENSHOTS` is set.
-    pub fn picture(&mut self, name: &str) {
+    pub fn screenshot(&mut self, name: &str) {
         let Some(dir) = std::env::var_os("HIVE_SCREENSHOTS") else { return };
         let metrics = self.call("Page.getLayoutMetrics", json!({}));
         let size = &metrics["cssContentSize"];
         let clip =
             json!({"x": 0, "y": 0, "width": size["width"], "height": size["height"], "scale": 1});
-        let whole = json!({"format": "png", "captureBeyondViewport": true, "clip": clip});
-        let taken = self.call("Page.captureScreenshot", whole);
+        let params = json!({"format": "png", "captureBeyondViewport": true, "clip": clip});
+        let screenshot = self.call("Page.captureScreenshot", params);
         let file = Path::new(&dir).join(format!("{name}.png"));
         let mut decode = Command::new("base64")
             .arg("-d")
@@ -141,50 +142,51 @@ impl Browser {
             .stdout(std::fs::File::create(&file).expect("a file"))
             .spawn()
             .expect("base64");
-        let data = taken["data"].as_str().expect("a picture");
+        let data = screenshot["data"].as_str().expect("a picture");
         decode.stdin.take().expect("it is piped").write_all(data.as_bytes()).expect("it reads");
         assert!(decode.wait().expect("it ends").success());
     }
 
     /// What pages threw, what the policy forbade, and what else the browser did not like; that
     /// something could not be loaded is left out.
-    pub fn complaints(&mut self) -> &[String] {
+    pub fn errors(&mut self) -> &[String] {
         // An answer comes after all that was said before.
         self.eval("0");
-        &self.complaints
+        &self.errors
     }
 
     fn call(&mut self, method: &str, params: Value) -> Value {
         self.calls += 1;
         let id = self.calls;
-        let mut asked = json!({"id": id, "method": method, "params": params});
+        let mut request = json!({"id": id, "method": method, "params": params});
         if let Some(session) = &self.session {
-            asked["sessionId"] = json!(session);
+            request["sessionId"] = json!(session);
         }
         let input = self.input.as_mut().expect("it runs");
-        input.write_all(format!("{asked}\0").as_bytes()).expect("the browser reads");
-        let deadline = Instant::now() + PATIENCE;
+        input.write_all(format!("{request}\0").as_bytes()).expect("the browser reads");
+        let deadline = Instant::now() + BROWSER_TIMEOUT;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let said = self.said.recv_timeout(left);
-            let mut said = said.unwrap_or_else(|error| panic!("{method}: no answer: {error}"));
-            if said["id"] == id {
-                assert!(said.get("error").is_none(), "{method}: {said}");
-                return said["result"].take();
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let message = self.messages.recv_timeout(remaining);
+            let mut message =
+                message.unwrap_or_else(|error| panic!("{method}: no answer: {error}"));
+            if message["id"] == id {
+                assert!(message.get("error").is_none(), "{method}: {message}");
+                return message["result"].take();
             }
-            self.note(&said);
+            self.record_error(&message);
         }
     }
 
-    fn note(&mut self, said: &Value) {
-        let bad = match said["method"].as_str() {
+    fn record_error(&mut self, message: &Value) {
+        let is_error = match message["method"].as_str() {
             Some("Runtime.exceptionThrown") => true,
-            Some("Runtime.consoleAPICalled") => said["params"]["type"] == "error",
-            Some("Log.entryAdded") => said["params"]["entry"]["source"] != "network",
+            Some("Runtime.consoleAPICalled") => message["params"]["type"] == "error",
+            Some("Log.entryAdded") => message["params"]["entry"]["source"] != "network",
             _ => false,
         };
-        if bad {
-            self.complaints.push(said["params"].to_string());
+        if is_error {
+            self.errors.push(message["params"].to_string());
         }
     }
 }
@@ -195,7 +197,7 @@ impl Drop for Browser {
         drop(self.input.take());
         let deadline = Instant::now() + Duration::from_secs(5);
         while Instant::now() < deadline && !matches!(self.child.try_wait(), Ok(Some(_))) {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -203,13 +205,14 @@ impl Drop for Browser {
     }
 }
 
-fn program() -> Option<PathBuf> {
+fn find_browser() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("HIVE_TEST_BROWSER") {
         return Some(path.into());
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let everywhere = std::env::split_paths(&path).flat_map(|dir| NAMES.map(|name| dir.join(name)));
-    let found = everywhere.into_iter().find(|file| file.is_file());
+    let candidates =
+        std::env::split_paths(&path).flat_map(|dir| BROWSER_NAMES.map(|name| dir.join(name)));
+    let found = candidates.into_iter().find(|file| file.is_file());
     if found.is_none() {
         let missing = "there is no browser: run deploy/local/install browser";
         assert!(std::env::var("CI").as_deref() != Ok("true"), "{missing}");
@@ -219,22 +222,22 @@ fn program() -> Option<PathBuf> {
 }
 
 /// A directory that no other browser of this machine uses.
-fn profile() -> PathBuf {
+fn new_profile_dir() -> PathBuf {
     static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
     let number = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     std::env::temp_dir().join(format!("redis-hive-browser-{}-{number}", std::process::id()))
 }
 
 /// Messages end with a zero byte.
-fn listen(output: ChildStdout) -> Receiver<Value> {
-    let (send, said) = mpsc::channel();
+fn spawn_reader(output: ChildStdout) -> Receiver<Value> {
+    let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut output = BufReader::new(output);
         let mut message = Vec::new();
         while output.read_until(0, &mut message).is_ok_and(|read| read > 0) {
             message.pop();
             let Ok(value) = serde_json::from_slice(&message) else { break };
-            if send.send(value).is_err() {
+            if sender.send(value).is_err() {
                 break;
             }
             message.clear();
@@ -242,5 +245,5 @@ fn listen(output: ChildStdout) -> Receiver<Value> {
         // A process that keeps writing must not block the test forever.
         let _ = output.read_to_end(&mut message);
     });
-    said
+    receiver
 }

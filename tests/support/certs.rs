@@ -9,11 +9,11 @@ use rcgen::{
 };
 
 /// The name in all certificates of servers.
-pub const NAME: &str = "redis.hive.test";
+pub const SERVER_NAME: &str = "redis.hive.test";
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// A CA.
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     /// Its certificate, PEM.
     pub pem: String,
@@ -27,35 +27,35 @@ pub struct Identity {
     pub key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// A new one.
-    pub fn new(name: &str) -> Authority {
+    pub fn new(name: &str) -> CertificateAuthority {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.distinguished_name.push(rcgen::DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
         let pem = params.self_signed(&key).expect("a certificate").pem();
-        Authority { issuer: Issuer::new(params, key), pem }
+        CertificateAuthority { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate for [`NAME`] and these addresses that is valid for ten days more than what
+    /// A certificate for [`SERVER_NAME`] and these addresses that is valid for ten days more than what
     /// is worth a warning, for servers and clients.
     pub fn identity(&self, addresses: &[IpAddr]) -> Identity {
-        self.lasting(addresses, 24)
+        self.identity_valid_for(addresses, 24)
     }
 
     /// The same, valid for this many days from now; negative: already expired.
-    pub fn lasting(&self, addresses: &[IpAddr], days: i64) -> Identity {
-        let mut params = CertificateParams::new(vec![NAME.to_owned()]).expect("a name");
+    pub fn identity_valid_for(&self, addresses: &[IpAddr], days: i64) -> Identity {
+        let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned()]).expect("a name");
         params.subject_alt_names.extend(addresses.iter().map(|ip| SanType::IpAddress(*ip)));
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let now = SystemTime::now();
         params.not_before = (now - DAY * 100).into();
         // One hour more, so that the remaining days do not decrease during the test.
-        let span = Duration::from_secs(3_600)
+        let duration = Duration::from_secs(3_600)
             + DAY * u32::try_from(days.unsigned_abs()).expect("few days");
-        params.not_after = if days < 0 { now - span } else { now + span }.into();
+        params.not_after = if days < 0 { now - duration } else { now + duration }.into();
         self.sign(params)
     }
 
@@ -67,9 +67,9 @@ impl Authority {
     }
 }
 
-/// The files of one side, by the names that [`write`] gives them.
+/// The files of one side, by the names that [`run_writer`] gives them.
 #[derive(Clone, Debug)]
-pub struct Files {
+pub struct CertFiles {
     /// The CA's certificate.
     pub ca: PathBuf,
     /// The own certificate.
@@ -78,10 +78,10 @@ pub struct Files {
     pub key: PathBuf,
 }
 
-impl Files {
+impl CertFiles {
     /// The names in a folder.
-    pub fn inside(dir: &Path) -> Files {
-        Files { ca: dir.join("ca.pem"), cert: dir.join("cert.pem"), key: dir.join("key.pem") }
+    pub fn in_dir(dir: &Path) -> CertFiles {
+        CertFiles { ca: dir.join("ca.pem"), cert: dir.join("cert.pem"), key: dir.join("key.pem") }
     }
 
     /// The flags of a server that speaks nothing but TLS, on this port.
@@ -98,19 +98,19 @@ impl Files {
     }
 
     /// The flags of the sidecar for it.
-    pub fn hive_flags(&self) -> Vec<String> {
+    pub fn sidecar_flags(&self) -> Vec<String> {
         let flag = |name: &str, path: &Path| format!("{name}={}", path.display());
         vec![
             "--redis-tls".to_owned(),
             flag("--redis-ca", &self.ca),
             flag("--redis-cert", &self.cert),
             flag("--redis-key", &self.key),
-            format!("--redis-tls-server-name={NAME}"),
+            format!("--redis-tls-server-name={SERVER_NAME}"),
         ]
     }
 }
 
-/// What [`Files::inside`] names, with its content.
-pub fn contents<'a>(ca: &'a str, identity: &'a Identity) -> [(&'static str, &'a str); 3] {
+/// What [`CertFiles::in_dir`] names, with its content.
+pub fn cert_file_contents<'a>(ca: &'a str, identity: &'a Identity) -> [(&'static str, &'a str); 3] {
     [("ca.pem", ca), ("cert.pem", &identity.cert), ("key.pem", &identity.key)]
 }

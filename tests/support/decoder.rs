@@ -17,21 +17,21 @@ pub enum Decoded {
 
 /// Reads a whole frame, header included; gives it with its annotated dump.
 pub fn decode(bytes: &[u8]) -> Result<(Decoded, String), String> {
-    let mut reader = Reader { bytes, at: 0, dump: String::new() };
+    let mut reader = AnnotatingReader { bytes, position: 0, dump: String::new() };
     let decoded = reader.frame()?;
     Ok((decoded, reader.dump))
 }
 
-struct Reader<'a> {
+struct AnnotatingReader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    position: usize,
     dump: String,
 }
 
-type Read<T> = Result<T, String>;
+type ReadResult<T> = Result<T, String>;
 
-impl Reader<'_> {
-    fn frame(&mut self) -> Read<Decoded> {
+impl AnnotatingReader<'_> {
+    fn frame(&mut self) -> ReadResult<Decoded> {
         if self.u16("magic")? != 0x5248 {
             return Err("magic".into());
         }
@@ -41,7 +41,7 @@ impl Reader<'_> {
         let kind = self.u8("kind")?;
         let len = self.u32("length of the body")? as usize;
         let max = if kind == 0x01 { 1024 } else { 65536 };
-        if len > max || self.bytes.len() - self.at != len {
+        if len > max || self.bytes.len() - self.position != len {
             return Err("length".into());
         }
         let decoded = if kind == 0x01 {
@@ -50,82 +50,82 @@ impl Reader<'_> {
             Decoded::Frame(Box::new(Frame {
                 node: self.node("node")?,
                 incarnation: self.incarnation("incarnation")?,
-                number: self.u64("number")?,
+                seq: self.u64("number")?,
                 message: self.message(kind)?,
             }))
         };
-        if self.at == self.bytes.len() { Ok(decoded) } else { Err("trailing bytes".into()) }
+        if self.position == self.bytes.len() { Ok(decoded) } else { Err("trailing bytes".into()) }
     }
 
-    fn message(&mut self, kind: u8) -> Read<Message> {
+    fn message(&mut self, kind: u8) -> ReadResult<Message> {
         Ok(match kind {
-            0x10 => Message::State(Box::new(self.state()?)),
-            0x11 => Message::Claim(Claim {
+            0x10 => Message::Heartbeat(Box::new(self.heartbeat()?)),
+            0x11 => Message::VoteRequest(VoteRequest {
                 epoch: self.epoch("epoch")?,
-                since: self.wall("since")?,
+                election_timestamp: self.wall_time("since")?,
                 copy: self.option("copy", Self::copy)?,
-                living: self.option("living", Self::living)?,
-                by_term: self.bool("by_term")?,
+                surviving_master: self.option("living", Self::surviving_master)?,
+                ranks_by_term: self.bool("by_term")?,
                 term: self.option("term", Self::term)?,
             }),
-            0x12 => Message::Grant(Grant {
+            0x12 => Message::Vote(Vote {
                 epoch: self.epoch("epoch")?,
                 copy: self.option("copy", Self::copy)?,
                 term: self.option("term", Self::term)?,
             }),
-            0x13 => Message::Denial(self.denial()?),
-            0x14 => Message::Withdrawal(Withdrawal {
+            0x13 => Message::VoteRefusal(self.vote_refusal()?),
+            0x14 => Message::VoteRequestWithdrawal(VoteRequestWithdrawal {
                 epoch: self.epoch("epoch")?,
-                in_favour: self.option("in_favour", Self::node)?,
+                better_candidate: self.option("in_favour", Self::node)?,
             }),
-            0x15 => Message::Order(Order {
+            0x15 => Message::TransferLeadership(TransferLeadership {
                 epoch: self.epoch("epoch")?,
-                from: self.leadership("from")?,
+                previous: self.leadership("from")?,
                 master: self.master("master")?,
                 lease_ms: self.option("lease_ms", Self::u32)?,
             }),
             0x16 => Message::Hold(Hold { epoch: self.epoch("epoch")?, hold: self.bool("hold")? }),
             0x17 => Message::Held(Held { epoch: self.epoch("epoch")? }),
-            0x18 => Message::Request(Request {
+            0x18 => Message::SwitchoverRequest(SwitchoverRequest {
                 epoch: self.epoch("epoch")?,
-                to: self.option("to", Self::node)?,
+                successor: self.option("to", Self::node)?,
             }),
-            0x19 => Message::Answer(Answer {
+            0x19 => Message::SwitchoverResponse(SwitchoverResponse {
                 epoch: self.epoch("epoch")?,
-                verdict: match self.u8("verdict")? {
-                    1 => Verdict::Done,
-                    2 => Verdict::Conflict,
-                    3 => Verdict::Unfit,
-                    4 => Verdict::Failed,
+                result: match self.u8("verdict")? {
+                    1 => AdminResult::Done,
+                    2 => AdminResult::Conflict,
+                    3 => AdminResult::Ineligible,
+                    4 => AdminResult::Failed,
                     _ => return Err("verdict".into()),
                 },
                 reason: self.text("reason")?,
             }),
-            0x1a => Message::Confirm(Confirm {
+            0x1a => Message::MarkerAck(MarkerAck {
                 to: self.incarnation("to")?,
                 epoch: self.epoch("epoch")?,
                 number: self.u64("number")?,
-                needs: self.option("needs", Self::u32)?,
+                required_copies: self.option("needs", Self::u32)?,
             }),
             _ => return Err("kind".into()),
         })
     }
 
-    fn hello(&mut self) -> Read<Hello> {
+    fn hello(&mut self) -> ReadResult<Hello> {
         let minor = self.u16("minor version")?;
         let abilities = self.u32("abilities")?;
         Ok(Hello {
             minor,
-            abilities,
+            capabilities: abilities,
             name: self.text("name")?,
             node: self.node("node")?,
             incarnation: self.incarnation("incarnation")?,
-            dial: self.u64("dial")?,
+            connection_number: self.u64("dial")?,
         })
     }
 
-    fn state(&mut self) -> Read<State> {
-        Ok(State {
+    fn heartbeat(&mut self) -> ReadResult<Heartbeat> {
+        Ok(Heartbeat {
             epoch: self.epoch("epoch")?,
             role: match self.u8("role")? {
                 1 => NodeRole::Starting,
@@ -136,40 +136,40 @@ impl Reader<'_> {
             },
             start_age_ms: self.u64("start_age_ms")?,
             stopping: self.bool("stopping")?,
-            asks: self.bool("asks")?,
+            wants_reply: self.bool("asks")?,
             witness: self.bool("witness")?,
             priority: self.u32("priority")?,
             failed_promotion: self.bool("failed_promotion")?,
             redis: self.option("redis", Self::redis)?,
             copy: self.option("copy", Self::copy)?,
-            redis_answers: self.bool("redis_answers")?,
-            follows: self.option("follows", Self::following)?,
-            since: self.option("since", Self::wall)?,
-            promise: self.option("promise", Self::promise)?,
-            living: self.option("living", Self::living)?,
-            resignations: self.list("resignations", 64, Self::resignation)?,
-            leaders: self.list("leaders", 64, Self::news)?,
-            sheets: self.list("sheets", 64, Self::sheet)?,
-            hears: self.list("hears", 256, Self::heard)?,
-            usable: self.list("usable", 256, Self::node)?,
+            redis_responsive: self.bool("redis_answers")?,
+            following: self.option("follows", Self::following)?,
+            election_timestamp: self.option("since", Self::wall_time)?,
+            voted_for: self.option("promise", Self::voted_for)?,
+            surviving_master: self.option("living", Self::surviving_master)?,
+            step_downs: self.list("resignations", 64, Self::step_down)?,
+            leaders: self.list("leaders", 64, Self::known_leader)?,
+            summaries: self.list("sheets", 64, Self::leader_summary)?,
+            heard_peers: self.list("hears", 256, Self::heard_peer)?,
+            usable_peers: self.list("usable", 256, Self::node)?,
             pause: self.option("pause", Self::pause)?,
             reach: self.u16("reach")?,
-            clock: self.wall("clock")?,
+            wall_time: self.wall_time("clock")?,
             version: self.version("version")?,
-            troubles: Troubles(self.u32("troubles")?),
-            states_terms: self.bool("states_terms")?,
-            hears_terms: self.bool("hears_terms")?,
+            problems: NodeProblems(self.u32("troubles")?),
+            supports_terms: self.bool("states_terms")?,
+            peers_support_terms: self.bool("hears_terms")?,
             term: self.option("term", Self::term)?,
             master_term: self.option("master_term", Self::term)?,
-            sheet_terms: self.list("sheet_terms", 64, |it, name| it.option(name, Self::term))?,
+            summary_terms: self.list("sheet_terms", 64, |it, name| it.option(name, Self::term))?,
             membership: self.membership("membership")?.into(),
             abstains: self.bool("abstains")?,
             sync: SyncState {
                 replicas: self.u32("sync.replicas")?,
-                spared: self.u32("sync.spared")?,
-                needed: self.u32("sync.needed")?,
-                lost: self.option("sync.lost", Self::epoch)?,
-                stored: self.epoch("sync.stored")?,
+                tolerated_losses: self.u32("sync.spared")?,
+                required_copies: self.u32("sync.needed")?,
+                lost_until: self.option("sync.lost", Self::epoch)?,
+                stored_epoch: self.epoch("sync.stored")?,
             },
             place: Place { pod: self.text("place.pod")?, machine: self.text("place.machine")? }
                 .into(),
@@ -179,7 +179,7 @@ impl Reader<'_> {
         })
     }
 
-    fn membership(&mut self, name: &str) -> Read<Membership> {
+    fn membership(&mut self, name: &str) -> ReadResult<Membership> {
         Ok(Membership {
             name: self.text(&format!("{name}.name"))?,
             quorum: self.u32(&format!("{name}.quorum"))?,
@@ -190,41 +190,43 @@ impl Reader<'_> {
         })
     }
 
-    fn denial(&mut self) -> Read<Denial> {
+    fn vote_refusal(&mut self) -> ReadResult<VoteRefusal> {
         let epoch = self.epoch("epoch")?;
         let reason = self.u8("reason")?;
         let leader = self.option("leader", Self::leadership)?;
         let better = self.option("better", Self::node)?;
         let highest = self.option("highest", Self::epoch)?;
-        let promise = self.option("promise", Self::promise)?;
-        let living = self.option("living", Self::living)?;
+        let voted_for = self.option("promise", Self::voted_for)?;
+        let surviving_master = self.option("living", Self::surviving_master)?;
         let present = [
             leader.is_some(),
             better.is_some(),
             highest.is_some(),
-            promise.is_some(),
-            living.is_some(),
+            voted_for.is_some(),
+            surviving_master.is_some(),
         ];
-        let fits =
-            present.iter().enumerate().all(|(i, there)| *there == (i + 1 == usize::from(reason)));
+        let is_consistent = present
+            .iter()
+            .enumerate()
+            .all(|(i, is_present)| *is_present == (i + 1 == usize::from(reason)));
         let reason = match reason {
-            1 => leader.map(DenialReason::HasLeader),
-            2 => better.map(DenialReason::Better),
-            3 => highest.map(DenialReason::Epoch),
-            4 => promise.map(DenialReason::Promised),
-            5 => living.map(DenialReason::Living),
-            6 => Some(DenialReason::NotReady),
+            1 => leader.map(VoteRefusalReason::HasLeader),
+            2 => better.map(VoteRefusalReason::BetterCandidate),
+            3 => highest.map(VoteRefusalReason::StaleEpoch),
+            4 => voted_for.map(VoteRefusalReason::AlreadyVoted),
+            5 => surviving_master.map(VoteRefusalReason::SurvivingMaster),
+            6 => Some(VoteRefusalReason::NotReady),
             _ => None,
         };
         match reason {
-            Some(reason) if fits => Ok(Denial { epoch, reason }),
+            Some(reason) if is_consistent => Ok(VoteRefusal { epoch, reason }),
             _ => Err("denial reason".into()),
         }
     }
 
-    fn passport(&mut self, name: &str) -> Read<Passport> {
+    fn replication_info(&mut self, name: &str) -> ReadResult<ReplicationInfo> {
         let field = |field: &str| format!("{name}.{field}");
-        Ok(Passport {
+        Ok(ReplicationInfo {
             run_id: self.id(&field("run_id"))?,
             version: self.version(&field("version"))?,
             role: match self.u8(&field("role"))? {
@@ -234,7 +236,7 @@ impl Reader<'_> {
             },
             loading: self.bool(&field("loading"))?,
             loaded_bytes: self.u64(&field("loaded_bytes"))?,
-            backlog: self.bool(&field("backlog"))?,
+            has_backlog: self.bool(&field("backlog"))?,
             offset: self.u64(&field("offset"))?,
             keys: self.u64(&field("keys"))?,
             dataset_bytes: self.u64(&field("dataset_bytes"))?,
@@ -248,34 +250,34 @@ impl Reader<'_> {
         })
     }
 
-    fn copy(&mut self, name: &str) -> Read<Copy> {
+    fn copy(&mut self, name: &str) -> ReadResult<DataCopy> {
         let field = |field: &str| format!("{name}.{field}");
-        Ok(Copy {
-            passport: self.passport(&field("passport"))?,
+        Ok(DataCopy {
+            info: self.replication_info(&field("passport"))?,
             state: match self.u8(&field("state"))? {
-                1 => CopyState::Blank,
-                2 => CopyState::Coming,
+                1 => CopyState::Empty,
+                2 => CopyState::Loading,
                 3 => CopyState::Complete,
                 _ => return Err("copy state".into()),
             },
-            root: self.option(&field("root"), Self::id)?,
-            provisional: self.bool(&field("provisional"))?,
+            lineage: self.option(&field("root"), Self::id)?,
+            provisional_lineage: self.bool(&field("provisional"))?,
             offset: self.u64(&field("offset"))?,
-            current: self.bool(&field("current"))?,
+            in_sync: self.bool(&field("current"))?,
             term: None,
         })
     }
 
-    fn master(&mut self, name: &str) -> Read<Master> {
+    fn master(&mut self, name: &str) -> ReadResult<Master> {
         Ok(Master {
             addr: self.redis(&format!("{name}.addr"))?,
             run_id: self.id(&format!("{name}.run_id"))?,
             replid: self.id(&format!("{name}.replid"))?,
-            root: self.id(&format!("{name}.root"))?,
+            lineage: self.id(&format!("{name}.root"))?,
         })
     }
 
-    fn leadership(&mut self, name: &str) -> Read<Leadership> {
+    fn leadership(&mut self, name: &str) -> ReadResult<Leadership> {
         Ok(Leadership {
             epoch: self.epoch(&format!("{name}.epoch"))?,
             leader: self.node(&format!("{name}.leader"))?,
@@ -284,23 +286,23 @@ impl Reader<'_> {
         })
     }
 
-    fn following(&mut self, name: &str) -> Read<Following> {
-        Ok(Following {
+    fn following(&mut self, name: &str) -> ReadResult<FollowedLeadership> {
+        Ok(FollowedLeadership {
             leadership: self.leadership(&format!("{name}.leadership"))?,
-            heard_ms: self.option(&format!("{name}.heard_ms"), Self::u32)?,
+            heard_ago_ms: self.option(&format!("{name}.heard_ms"), Self::u32)?,
             lease_ms: self.option(&format!("{name}.lease_ms"), Self::u32)?,
         })
     }
 
-    fn promise(&mut self, name: &str) -> Read<Promise> {
-        Ok(Promise {
+    fn voted_for(&mut self, name: &str) -> ReadResult<VotedFor> {
+        Ok(VotedFor {
             epoch: self.epoch(&format!("{name}.epoch"))?,
-            to: self.node(&format!("{name}.to"))?,
+            candidate: self.node(&format!("{name}.to"))?,
         })
     }
 
-    fn living(&mut self, name: &str) -> Read<Living> {
-        Ok(Living {
+    fn surviving_master(&mut self, name: &str) -> ReadResult<SurvivingMaster> {
+        Ok(SurvivingMaster {
             epoch: self.epoch(&format!("{name}.epoch"))?,
             master: self.master(&format!("{name}.master"))?,
             offset: self.u64(&format!("{name}.offset"))?,
@@ -309,8 +311,8 @@ impl Reader<'_> {
         })
     }
 
-    fn resignation(&mut self, name: &str) -> Read<Resignation> {
-        Ok(Resignation {
+    fn step_down(&mut self, name: &str) -> ReadResult<StepDown> {
+        Ok(StepDown {
             epoch: self.epoch(&format!("{name}.epoch"))?,
             leader: self.node(&format!("{name}.leader"))?,
             incarnation: self.incarnation(&format!("{name}.incarnation"))?,
@@ -318,39 +320,39 @@ impl Reader<'_> {
         })
     }
 
-    fn news(&mut self, name: &str) -> Read<LeaderNews> {
-        Ok(LeaderNews {
+    fn known_leader(&mut self, name: &str) -> ReadResult<KnownLeader> {
+        Ok(KnownLeader {
             leadership: self.leadership(&format!("{name}.leadership"))?,
             age_ms: self.u32(&format!("{name}.age_ms"))?,
         })
     }
 
-    fn sheet(&mut self, name: &str) -> Read<FactSheet> {
+    fn leader_summary(&mut self, name: &str) -> ReadResult<LeaderSummary> {
         let field = |field: &str| format!("{name}.{field}");
-        Ok(FactSheet {
+        Ok(LeaderSummary {
             leadership: self.leadership(&field("leadership"))?,
-            against: self.node(&field("against"))?,
-            against_incarnation: self.incarnation(&field("against_incarnation"))?,
-            against_epoch: self.epoch(&field("against_epoch"))?,
-            root: self.id(&field("root"))?,
+            rival: self.node(&field("against"))?,
+            rival_incarnation: self.incarnation(&field("against_incarnation"))?,
+            rival_epoch: self.epoch(&field("against_epoch"))?,
+            lineage: self.id(&field("root"))?,
             dataset_bytes: self.u64(&field("dataset_bytes"))?,
             keys: self.u64(&field("keys"))?,
             holders: self.u32(&field("holders"))?,
             offset: self.u64(&field("offset"))?,
-            since: self.wall(&field("since"))?,
+            election_timestamp: self.wall_time(&field("since"))?,
             term: None,
         })
     }
 
-    fn heard(&mut self, name: &str) -> Read<Heard> {
-        Ok(Heard {
+    fn heard_peer(&mut self, name: &str) -> ReadResult<HeardPeer> {
+        Ok(HeardPeer {
             node: self.node(&format!("{name}.node"))?,
             incarnation: self.incarnation(&format!("{name}.incarnation"))?,
-            number: self.u64(&format!("{name}.number"))?,
+            seq: self.u64(&format!("{name}.number"))?,
         })
     }
 
-    fn pause(&mut self, name: &str) -> Read<Pause> {
+    fn pause(&mut self, name: &str) -> ReadResult<Pause> {
         Ok(Pause {
             counter: self.u64(&format!("{name}.counter"))?,
             node: self.node(&format!("{name}.node"))?,
@@ -358,7 +360,7 @@ impl Reader<'_> {
         })
     }
 
-    fn text(&mut self, name: &str) -> Read<String> {
+    fn text(&mut self, name: &str) -> ReadResult<String> {
         let len = self.u64(&format!("{name}: bytes"))?;
         if len > 255 {
             return Err(format!("{name} too long"));
@@ -366,7 +368,7 @@ impl Reader<'_> {
         let len = len as usize;
         let text = String::from_utf8(self.take(len)?.to_vec()).map_err(|_| name)?;
         if len > 0 {
-            self.note(len, name, format_args!("{text:?}"));
+            self.annotate(len, name, format_args!("{text:?}"));
         }
         Ok(text)
     }
@@ -374,8 +376,8 @@ impl Reader<'_> {
     fn option<T>(
         &mut self,
         name: &str,
-        value: impl FnOnce(&mut Self, &str) -> Read<T>,
-    ) -> Read<Option<T>> {
+        value: impl FnOnce(&mut Self, &str) -> ReadResult<T>,
+    ) -> ReadResult<Option<T>> {
         if self.bool(&format!("{name}?"))? { value(self, name).map(Some) } else { Ok(None) }
     }
 
@@ -383,8 +385,8 @@ impl Reader<'_> {
         &mut self,
         name: &str,
         max: u64,
-        entry: impl Fn(&mut Self, &str) -> Read<T>,
-    ) -> Read<Vec<T>> {
+        entry: impl Fn(&mut Self, &str) -> ReadResult<T>,
+    ) -> ReadResult<Vec<T>> {
         let len = self.u64(&format!("{name}: entries"))?;
         if len > max {
             return Err(format!("{len} {name}"));
@@ -392,52 +394,52 @@ impl Reader<'_> {
         (0..len).map(|i| entry(self, &format!("{name}[{i}]"))).collect()
     }
 
-    fn address(&mut self, name: &str) -> Read<(IpAddr, u16)> {
+    fn address(&mut self, name: &str) -> ReadResult<(IpAddr, u16)> {
         let mut ip = [0; 16];
         ip.copy_from_slice(self.take(16)?);
         let ip = Ipv6Addr::from(ip).to_canonical();
-        self.note(16, &format!("{name}.ip"), ip);
+        self.annotate(16, &format!("{name}.ip"), ip);
         Ok((ip, self.u16(&format!("{name}.port"))?))
     }
 
-    fn node(&mut self, name: &str) -> Read<NodeId> {
+    fn node(&mut self, name: &str) -> ReadResult<NodeId> {
         self.address(name).map(|(ip, port)| NodeId { ip, port })
     }
 
-    fn redis(&mut self, name: &str) -> Read<RedisAddr> {
+    fn redis(&mut self, name: &str) -> ReadResult<RedisAddr> {
         self.address(name).map(|(ip, port)| RedisAddr { ip, port })
     }
 
-    fn id(&mut self, name: &str) -> Read<Id> {
+    fn id(&mut self, name: &str) -> ReadResult<HexId> {
         let mut id = [0; 20];
         id.copy_from_slice(self.take(20)?);
-        self.note(20, name, "");
-        Ok(Id(id))
+        self.annotate(20, name, "");
+        Ok(HexId(id))
     }
 
-    fn epoch(&mut self, name: &str) -> Read<Epoch> {
+    fn epoch(&mut self, name: &str) -> ReadResult<Epoch> {
         let epoch = self.u64(name)?;
         if epoch > 1 << 48 { Err("epoch".into()) } else { Ok(Epoch(epoch)) }
     }
 
-    fn term(&mut self, name: &str) -> Read<Term> {
-        self.u64(name).map(Term::of)
+    fn term(&mut self, name: &str) -> ReadResult<Term> {
+        self.u64(name).map(Term::from_number)
     }
 
-    fn incarnation(&mut self, name: &str) -> Read<Incarnation> {
+    fn incarnation(&mut self, name: &str) -> ReadResult<Incarnation> {
         self.u64(name).map(Incarnation)
     }
 
-    fn version(&mut self, name: &str) -> Read<Version> {
+    fn version(&mut self, name: &str) -> ReadResult<Version> {
         let mut part = |part| self.u16(&format!("{name}.{part}"));
         Ok(Version { major: part("major")?, minor: part("minor")?, patch: part("patch")? })
     }
 
-    fn wall(&mut self, name: &str) -> Read<Wall> {
-        self.u64(name).map(Wall)
+    fn wall_time(&mut self, name: &str) -> ReadResult<WallTime> {
+        self.u64(name).map(WallTime)
     }
 
-    fn bool(&mut self, name: &str) -> Read<bool> {
+    fn bool(&mut self, name: &str) -> ReadResult<bool> {
         match self.u8(name)? {
             0 => Ok(false),
             1 => Ok(true),
@@ -445,40 +447,40 @@ impl Reader<'_> {
         }
     }
 
-    fn u8(&mut self, name: &str) -> Read<u8> {
+    fn u8(&mut self, name: &str) -> ReadResult<u8> {
         self.number(1, name).map(|value| value as u8)
     }
 
-    fn u16(&mut self, name: &str) -> Read<u16> {
+    fn u16(&mut self, name: &str) -> ReadResult<u16> {
         self.number(2, name).map(|value| value as u16)
     }
 
-    fn u32(&mut self, name: &str) -> Read<u32> {
+    fn u32(&mut self, name: &str) -> ReadResult<u32> {
         self.number(4, name).map(|value| value as u32)
     }
 
-    fn u64(&mut self, name: &str) -> Read<u64> {
+    fn u64(&mut self, name: &str) -> ReadResult<u64> {
         self.number(8, name)
     }
 
-    fn number(&mut self, width: usize, name: &str) -> Read<u64> {
+    fn number(&mut self, width: usize, name: &str) -> ReadResult<u64> {
         let value = self.take(width)?.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-        self.note(width, name, value);
+        self.annotate(width, name, value);
         Ok(value)
     }
 
-    fn take(&mut self, len: usize) -> Read<&[u8]> {
-        let end = self.at.checked_add(len).ok_or("length")?;
-        let bytes = self.bytes.get(self.at..end).ok_or("cut short")?;
-        self.at = end;
+    fn take(&mut self, len: usize) -> ReadResult<&[u8]> {
+        let end = self.position.checked_add(len).ok_or("length")?;
+        let bytes = self.bytes.get(self.position..end).ok_or("cut short")?;
+        self.position = end;
         Ok(bytes)
     }
 
     /// One line of the dump about the `len` bytes just read.
-    fn note(&mut self, len: usize, name: &str, value: impl Display) {
-        let start = self.at - len;
+    fn annotate(&mut self, len: usize, name: &str, value: impl Display) {
+        let start = self.position - len;
         let hex: String =
-            self.bytes[start..self.at].iter().map(|byte| format!("{byte:02x}")).collect();
+            self.bytes[start..self.position].iter().map(|byte| format!("{byte:02x}")).collect();
         let line = format!("{start:04x}  {hex:<40}  {name} {value}");
         writeln!(self.dump, "{}", line.trim_end()).expect("a String takes everything");
     }

@@ -1,6 +1,6 @@
 //! A tiny DNS server inside the test: UDP and TCP on one loopback port, and every way to fail.
 //!
-//! Used with `#[path = "support/dns.rs"] mod dns;`. It ends when the [`Dns`] is dropped.
+//! Used with `#[path = "support/dns.rs"] mod dns;`. It ends when the [`FakeDns`] is dropped.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 /// What one name answers to one kind of question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum DnsReply {
     /// These addresses; an empty list is NODATA.
     Addresses(Vec<IpAddr>),
     /// The name does not exist.
@@ -33,15 +33,15 @@ pub enum Reply {
 #[derive(Clone, Debug)]
 pub struct Zone {
     /// To A.
-    pub a: Reply,
+    pub a: DnsReply,
     /// To AAAA.
-    pub aaaa: Reply,
+    pub aaaa: DnsReply,
     /// Before every answer.
     pub delay: Duration,
     /// Answer over UDP with the TC bit and no record.
     pub truncate: bool,
     /// What happens to questions with EDNS.
-    pub edns: Edns,
+    pub edns: EdnsSupport,
     /// Nothing is answered over TCP.
     pub no_tcp: bool,
     /// The addresses belong to another name, which the answer gives first (CNAME).
@@ -50,10 +50,10 @@ pub struct Zone {
 
 /// What a server does with EDNS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Edns {
+pub enum EdnsSupport {
     /// It understands it.
     #[default]
-    Fine,
+    Supported,
     /// It answers FORMERR, without the question.
     Rejected,
     /// It, or a firewall before it, drops the question.
@@ -62,20 +62,20 @@ pub enum Edns {
 
 impl Zone {
     /// These addresses, each under its family.
-    pub fn of(addresses: &[&str]) -> Zone {
+    pub fn with_addresses(addresses: &[&str]) -> Zone {
         let all: Vec<IpAddr> = addresses.iter().map(|a| a.parse().expect("an IP")).collect();
         let (a, aaaa) = all.into_iter().partition(IpAddr::is_ipv4);
-        Zone { aaaa: Reply::Addresses(aaaa), ..Zone::both(Reply::Addresses(a)) }
+        Zone { aaaa: DnsReply::Addresses(aaaa), ..Zone::with_reply(DnsReply::Addresses(a)) }
     }
 
     /// The same reply to both questions.
-    pub fn both(reply: Reply) -> Zone {
+    pub fn with_reply(reply: DnsReply) -> Zone {
         Zone {
             a: reply.clone(),
             aaaa: reply,
             delay: Duration::ZERO,
             truncate: false,
-            edns: Edns::Fine,
+            edns: EdnsSupport::Supported,
             no_tcp: false,
             alias: false,
         }
@@ -84,7 +84,7 @@ impl Zone {
 
 /// A question that was asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct DnsQuery {
     /// Lower case, with its dot.
     pub name: String,
     /// A, AAAA or something else.
@@ -94,27 +94,27 @@ pub struct Asked {
 }
 
 /// The running server. Unknown names are NXDOMAIN.
-pub struct Dns {
+pub struct FakeDns {
     /// Where it listens.
     pub addr: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<FakeDnsState>>,
     _tasks: JoinSet<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct FakeDnsState {
     zones: BTreeMap<String, Zone>,
-    asked: Vec<Asked>,
+    queries: Vec<DnsQuery>,
 }
 
-impl Dns {
+impl FakeDns {
     /// Begins to listen on a free port of 127.0.0.1.
-    pub async fn start() -> Dns {
-        Dns::start_at(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("a free port")
+    pub async fn start() -> FakeDns {
+        FakeDns::start_at(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("a free port")
     }
 
     /// The same at another address; port 0 means any free port.
-    pub async fn start_at(at: SocketAddr) -> std::io::Result<Dns> {
+    pub async fn start_at(at: SocketAddr) -> std::io::Result<FakeDns> {
         let (udp, tcp, addr) = loop {
             let tcp = TcpListener::bind(at).await?;
             let addr = tcp.local_addr()?;
@@ -124,11 +124,11 @@ impl Dns {
                 Err(_) => {}
             }
         };
-        let state = Arc::new(Mutex::new(State::default()));
+        let state = Arc::new(Mutex::new(FakeDnsState::default()));
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(udp, Arc::clone(&state)));
         tasks.spawn(serve_tcp(tcp, Arc::clone(&state)));
-        Ok(Dns { addr, state, _tasks: tasks })
+        Ok(FakeDns { addr, state, _tasks: tasks })
     }
 
     /// Sets what a name (absolute, with its dot) answers from now on.
@@ -137,12 +137,12 @@ impl Dns {
     }
 
     /// All questions so far.
-    pub fn asked(&self) -> Vec<Asked> {
-        self.state.lock().expect("state").asked.clone()
+    pub fn queries(&self) -> Vec<DnsQuery> {
+        self.state.lock().expect("state").queries.clone()
     }
 }
 
-async fn serve_udp(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
+async fn serve_udp(socket: Arc<UdpSocket>, state: Arc<Mutex<FakeDnsState>>) {
     let mut answers = JoinSet::new();
     let mut buffer = vec![0; 4096];
     loop {
@@ -152,14 +152,14 @@ async fn serve_udp(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
         let socket = Arc::clone(&socket);
         while answers.try_join_next().is_some() {}
         answers.spawn(async move {
-            if let Some(answer) = answer(&request, &state, false).await {
+            if let Some(answer) = build_response(&request, &state, false).await {
                 let _ = socket.send_to(&answer, from).await;
             }
         });
     }
 }
 
-async fn serve_tcp(listener: TcpListener, state: Arc<Mutex<State>>) {
+async fn serve_tcp(listener: TcpListener, state: Arc<Mutex<FakeDnsState>>) {
     let mut connections = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.expect("loopback");
@@ -168,13 +168,13 @@ async fn serve_tcp(listener: TcpListener, state: Arc<Mutex<State>>) {
     }
 }
 
-async fn serve_stream(mut stream: TcpStream, state: Arc<Mutex<State>>) {
+async fn serve_stream(mut stream: TcpStream, state: Arc<Mutex<FakeDnsState>>) {
     while let Ok(size) = stream.read_u16().await {
         let mut request = vec![0; usize::from(size)];
         if stream.read_exact(&mut request).await.is_err() {
             return;
         }
-        let Some(answer) = answer(&request, &state, true).await else { continue };
+        let Some(answer) = build_response(&request, &state, true).await else { continue };
         let size = u16::try_from(answer.len()).expect("fits a message");
         let framed = [size.to_be_bytes().as_slice(), &answer].concat();
         if stream.write_all(&framed).await.is_err() {
@@ -184,35 +184,35 @@ async fn serve_stream(mut stream: TcpStream, state: Arc<Mutex<State>>) {
 }
 
 /// The bytes of the answer; `None` drops it.
-async fn answer(request: &[u8], state: &Mutex<State>, tcp: bool) -> Option<Vec<u8>> {
+async fn build_response(request: &[u8], state: &Mutex<FakeDnsState>, tcp: bool) -> Option<Vec<u8>> {
     let request = Message::from_vec(request).ok()?;
     let query = request.queries.first()?.clone();
     let name = query.name().to_ascii().to_ascii_lowercase();
     let kind = query.query_type();
     let zone = {
         let mut state = state.lock().expect("state");
-        state.asked.push(Asked { name: name.clone(), kind, tcp });
+        state.queries.push(DnsQuery { name: name.clone(), kind, tcp });
         state.zones.get(&name).cloned()
     };
-    let zone = zone.unwrap_or(Zone::both(Reply::NxDomain));
+    let zone = zone.unwrap_or(Zone::with_reply(DnsReply::NxDomain));
     if tcp && zone.no_tcp {
         return None;
     }
     let reply = match kind {
         RecordType::A => zone.a,
         RecordType::AAAA => zone.aaaa,
-        _ => Reply::Addresses(Vec::new()),
+        _ => DnsReply::Addresses(Vec::new()),
     };
     let truncate = zone.truncate && !tcp;
     tokio::time::sleep(zone.delay).await;
     match zone.edns {
-        Edns::Rejected if request.edns.is_some() => {
+        EdnsSupport::Rejected if request.edns.is_some() => {
             let mut error = Message::query();
             error.metadata = Metadata::response_from_request(&request.metadata);
             error.metadata.response_code = ResponseCode::FormErr;
             return Some(error.to_vec().expect("encodes"));
         }
-        Edns::Dropped if request.edns.is_some() => return None,
+        EdnsSupport::Dropped if request.edns.is_some() => return None,
         _ => {}
     }
 
@@ -220,17 +220,17 @@ async fn answer(request: &[u8], state: &Mutex<State>, tcp: bool) -> Option<Vec<u
     message.metadata = Metadata::response_from_request(&request.metadata);
     message.add_query(query.clone());
     match reply {
-        Reply::Drop => return None,
-        Reply::ServFail => message.metadata.response_code = ResponseCode::ServFail,
-        Reply::Refused => message.metadata.response_code = ResponseCode::Refused,
-        Reply::NxDomain => {
+        DnsReply::Drop => return None,
+        DnsReply::ServFail => message.metadata.response_code = ResponseCode::ServFail,
+        DnsReply::Refused => message.metadata.response_code = ResponseCode::Refused,
+        DnsReply::NxDomain => {
             message.metadata.response_code = ResponseCode::NXDomain;
             message.add_authority(soa());
         }
-        Reply::Addresses(list) if list.is_empty() => {
+        DnsReply::Addresses(list) if list.is_empty() => {
             message.add_authority(soa());
         }
-        Reply::Addresses(list) => {
+        DnsReply::Addresses(list) => {
             let mut owner = query.name().clone();
             if zone.alias {
                 let target = Name::from_ascii("real.test.").expect("a name");
@@ -251,8 +251,8 @@ async fn answer(request: &[u8], state: &Mutex<State>, tcp: bool) -> Option<Vec<u
         }
     }
     let bytes = message.to_vec().expect("encodes");
-    let room = usize::from(request.max_payload().min(1232));
-    if !truncate && (tcp || bytes.len() <= room) {
+    let max_size = usize::from(request.max_payload().min(1232));
+    if !truncate && (tcp || bytes.len() <= max_size) {
         return Some(bytes);
     }
     message.metadata.truncation = true;

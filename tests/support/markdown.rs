@@ -12,7 +12,7 @@ pub struct Document {
 }
 
 /// Text between two fences.
-pub struct Block<'a> {
+pub struct CodeBlock<'a> {
     /// What stands behind the opening fence, such as `sh cluster`.
     pub info: &'a str,
     /// The line of the opening fence, from 1.
@@ -22,7 +22,7 @@ pub struct Block<'a> {
 }
 
 /// The root of the project.
-pub fn root() -> &'static Path {
+pub fn project_root() -> &'static Path {
     crate::root()
 }
 
@@ -34,10 +34,10 @@ pub fn root() -> &'static Path {
 pub fn documents() -> Vec<Document> {
     let mut git = Command::new("git");
     git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard", "*.md"]);
-    let listed = git.current_dir(root()).output().expect("git lists the files").stdout;
+    let listed = git.current_dir(project_root()).output().expect("git lists the files").stdout;
     let names = String::from_utf8(listed).expect("names are text");
     let read = |name: &str| {
-        let text = std::fs::read_to_string(root().join(name)).ok()?;
+        let text = std::fs::read_to_string(project_root().join(name)).ok()?;
         Some(Document { path: PathBuf::from(name), text })
     };
     let found: Vec<Document> = names.split_terminator('\0').filter_map(read).collect();
@@ -46,12 +46,14 @@ pub fn documents() -> Vec<Document> {
 }
 
 /// The fenced blocks of a document.
-pub fn blocks(text: &str) -> Vec<Block<'_>> {
+pub fn code_blocks(text: &str) -> Vec<CodeBlock<'_>> {
     let mut found = Vec::new();
-    let mut open: Option<Block<'_>> = None;
-    for (at, line) in text.lines().enumerate() {
-        match (fence(line), &mut open) {
-            (Some(info), None) => open = Some(Block { info, line: at + 1, text: String::new() }),
+    let mut open: Option<CodeBlock<'_>> = None;
+    for (index, line) in text.lines().enumerate() {
+        match (fence_info(line), &mut open) {
+            (Some(info), None) => {
+                open = Some(CodeBlock { info, line: index + 1, text: String::new() })
+            }
             (Some(_), Some(_)) => found.extend(open.take()),
             (None, Some(block)) => {
                 block.text.push_str(line);
@@ -65,17 +67,17 @@ pub fn blocks(text: &str) -> Vec<Block<'_>> {
 }
 
 /// The lines outside fenced blocks with their numbers, from 1.
-pub fn prose(text: &str) -> Vec<(usize, &str)> {
+pub fn prose_lines(text: &str) -> Vec<(usize, &str)> {
     let mut inside = false;
     let mut outside = |line: &str| {
-        let fence = fence(line).is_some();
+        let fence = fence_info(line).is_some();
         inside ^= fence;
         !inside && !fence
     };
-    let lines = text.lines().enumerate().map(|(at, line)| (at + 1, line));
+    let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line));
     lines.filter(|(_, line)| outside(line)).collect()
 }
 
-fn fence(line: &str) -> Option<&str> {
+fn fence_info(line: &str) -> Option<&str> {
     line.trim_start().strip_prefix("```").map(str::trim)
 }

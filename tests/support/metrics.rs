@@ -4,38 +4,41 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A family: its type, and the labels of its samples; `None` where it has no sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Family {
+pub struct MetricFamily {
     pub kind: String,
     pub labels: Option<BTreeSet<String>>,
 }
 
-type Families = BTreeMap<String, Family>;
+type MetricFamilies = BTreeMap<String, MetricFamily>;
 
 /// The table of the page, by whole names.
-pub fn documented() -> Families {
+pub fn documented_metrics() -> MetricFamilies {
     let page = include_str!("../../docs/metrics.md");
     let rows = page.lines().filter(|line| line.starts_with("| `redis_hive_"));
     let row = |line: &str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let [name, kind, labels, _unit, meaning, cure] = cells[..] else {
+        let [name, kind, labels, _unit, meaning, action] = cells[..] else {
             panic!("not six columns: {line}");
         };
-        assert!(!meaning.is_empty() && !cure.is_empty(), "{line}");
-        let words = labels.split(',').map(|label| label.trim().trim_matches('`'));
-        let labels = words.filter(|label| *label != "-").map(str::to_owned).collect();
-        (name.trim_matches('`').to_owned(), Family { kind: kind.to_owned(), labels: Some(labels) })
+        assert!(!meaning.is_empty() && !action.is_empty(), "{line}");
+        let names = labels.split(',').map(|label| label.trim().trim_matches('`'));
+        let labels = names.filter(|label| *label != "-").map(str::to_owned).collect();
+        (
+            name.trim_matches('`').to_owned(),
+            MetricFamily { kind: kind.to_owned(), labels: Some(labels) },
+        )
     };
     rows.map(row).collect()
 }
 
 /// The families of a page in the text format 0.0.4.
-pub fn served(page: &str) -> Families {
-    let mut families = Families::new();
+pub fn parse_metrics(page: &str) -> MetricFamilies {
+    let mut families = MetricFamilies::new();
     for line in page.lines() {
         if let Some((name, kind)) =
             line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
         {
-            let family = Family { kind: kind.to_owned(), labels: None };
+            let family = MetricFamily { kind: kind.to_owned(), labels: None };
             assert!(families.insert(name.to_owned(), family).is_none(), "twice: {name}");
         } else if !line.starts_with('#') {
             let (series, value) = line.rsplit_once(' ').expect("a value");
@@ -55,9 +58,9 @@ pub fn served(page: &str) -> Families {
 }
 
 /// The family a sample belongs to.
-fn family_of(families: &Families, name: &str) -> String {
-    let ends = ["", "_sum", "_count", "_bucket"];
-    let mut found = ends.iter().filter_map(|end| name.strip_suffix(end));
+fn family_of(families: &MetricFamilies, name: &str) -> String {
+    let suffixes = ["", "_sum", "_count", "_bucket"];
+    let mut found = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
     let family = found.find(|family| families.contains_key(*family));
     family.unwrap_or_else(|| panic!("{name} has no description")).to_owned()
 }
@@ -68,20 +71,20 @@ fn family_of(families: &Families, name: &str) -> String {
 ///
 /// Naming what is only on one side, or differs.
 pub fn assert_as_documented(page: &str) {
-    let (documented, served) = (documented(), served(page));
-    let names = |families: &Families| families.keys().cloned().collect::<BTreeSet<_>>();
-    let (written, told) = (names(&documented), names(&served));
-    let missing: Vec<_> = written.difference(&told).collect();
-    let silent: Vec<_> = told.difference(&written).collect();
+    let (documented, served) = (documented_metrics(), parse_metrics(page));
+    let names = |families: &MetricFamilies| families.keys().cloned().collect::<BTreeSet<_>>();
+    let (documented_names, served_names) = (names(&documented), names(&served));
+    let missing: Vec<_> = documented_names.difference(&served_names).collect();
+    let undocumented: Vec<_> = served_names.difference(&documented_names).collect();
     assert!(
-        missing.is_empty() && silent.is_empty(),
-        "only documented {missing:?}, only served {silent:?}"
+        missing.is_empty() && undocumented.is_empty(),
+        "only documented {missing:?}, only served {undocumented:?}"
     );
     for (name, family) in served {
-        let promised = &documented[&name];
-        assert_eq!(family.kind, promised.kind, "{name}");
+        let expected = &documented[&name];
+        assert_eq!(family.kind, expected.kind, "{name}");
         if family.labels.is_some() {
-            assert_eq!(family.labels, promised.labels, "{name}");
+            assert_eq!(family.labels, expected.labels, "{name}");
         }
     }
 }

@@ -6,20 +6,20 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Such a folder; removed with the value.
-pub struct Mount {
+pub struct SecretMount {
     dir: PathBuf,
     versions: AtomicU32,
 }
 
-impl Mount {
+impl SecretMount {
     /// With these files.
-    pub fn new(files: &[(&str, &str)]) -> Mount {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+    pub fn new(files: &[(&str, &str)]) -> SecretMount {
+        static NEXT_MOUNT: AtomicU32 = AtomicU32::new(0);
+        let number = NEXT_MOUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("redis-hive-mount-{}-{number}", std::process::id());
         let dir = std::env::temp_dir().join(name);
         std::fs::create_dir(&dir).expect("a folder");
-        let mount = Mount { dir, versions: AtomicU32::new(0) };
+        let mount = SecretMount { dir, versions: AtomicU32::new(0) };
         mount.swap(files);
         for (name, _) in files {
             symlink(Path::new("..data").join(name), mount.path(name)).expect("a link");
@@ -51,7 +51,7 @@ impl Mount {
     }
 }
 
-impl Drop for Mount {
+impl Drop for SecretMount {
     fn drop(&mut self) {
         // Files that remain in the temporary directory do no harm.
         let _ = std::fs::remove_dir_all(&self.dir);

@@ -10,8 +10,8 @@ pub fn free_ports<const N: usize>() -> [u16; N] {
     const RANGE: std::ops::Range<u32> = 10_000..20_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
     loop {
-        let place = std::process::id() * 16 + NEXT.fetch_add(N as u32, Ordering::Relaxed);
-        let first = RANGE.start + place % (RANGE.end - RANGE.start);
+        let offset = std::process::id() * 16 + NEXT.fetch_add(N as u32, Ordering::Relaxed);
+        let first = RANGE.start + offset % (RANGE.end - RANGE.start);
         let ports = std::array::from_fn(|n| first as u16 + n as u16);
         if ports.iter().all(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok()) {
             return ports;

@@ -2,81 +2,84 @@
 
 use std::cell::RefCell;
 
-use hive_resp::{Frame, Replies, Reply, Request, Requests, args};
+use hive_resp::{Replies, Reply, ReplyFrame, Request, Requests, args};
 
 use crate::resp_simple;
-use crate::resp_simple::Stop;
+use crate::resp_simple::StopReason;
 
 /// How bytes come in.
 #[derive(Clone, Copy, Debug)]
-pub struct Piece {
+pub struct Chunk {
     /// Size of the pieces, at least 1.
     pub bytes: usize,
     /// Where these are a part of a body, they go by unseen.
-    pub unseen: bool,
+    pub skip_body: bool,
 }
 
 /// Panics unless the scanner finds in `input` what the simple reader does. Returns how many replies.
-pub fn replies(input: &[u8], pieces: &[Piece]) -> usize {
-    replies_are(&resp_simple::replies(input), input, pieces)
+pub fn compare_replies(input: &[u8], chunks: &[Chunk]) -> usize {
+    assert_replies(&resp_simple::parse_replies(input), input, chunks)
 }
 
 /// The same, where it is known already what the simple reader finds.
-pub fn replies_are(
-    (wanted, stop): &(Vec<resp_simple::Reply>, Stop),
+pub fn assert_replies(
+    (expected, stop): &(Vec<resp_simple::ParsedReply>, StopReason),
     input: &[u8],
-    pieces: &[Piece],
+    chunks: &[Chunk],
 ) -> usize {
-    let (count, end) = Replies::default().run(input, u64::MAX);
-    is_run((count, end), wanted.iter().map(|reply| reply.end));
-    assert_eq!(Replies::default().run(input, count.saturating_sub(1)).0, count.saturating_sub(1));
-    let mut found = wanted.iter();
-    let mut scanner = Following { scanner: Replies::default(), frame: None };
-    let ended = drive(&mut scanner, input, pieces, |scanner, end, whole, all_seen| {
-        let (wanted, frame) = (found.next().expect("no such reply"), scanner.frame.unwrap());
-        assert_eq!((end, frame.last), (wanted.end, wanted.last));
-        let (bytes, lead) = (&input[wanted.begin..end], scanner.scanner.lead(whole));
+    let (count, end) = Replies::default().skip_simple(input, u64::MAX);
+    assert_run_end((count, end), expected.iter().map(|reply| reply.end));
+    assert_eq!(
+        Replies::default().skip_simple(input, count.saturating_sub(1)).0,
+        count.saturating_sub(1)
+    );
+    let mut remaining = expected.iter();
+    let mut scanner = ReplyScanner { scanner: Replies::default(), frame: None };
+    let ended = feed_scanner(&mut scanner, input, chunks, |scanner, end, tail, nothing_skipped| {
+        let (expected, frame) = (remaining.next().expect("no such reply"), scanner.frame.unwrap());
+        assert_eq!((end, frame.last_integer), (expected.end, expected.last));
+        let (bytes, lead) = (&input[expected.begin..end], scanner.scanner.prefix(tail));
         assert_eq!(frame.kind, bytes[0]);
         assert!(bytes.starts_with(lead), "{:?}", lead.escape_ascii());
-        assert!(!all_seen || lead.len() == bytes.len().min(48), "{:?}", lead.escape_ascii());
+        assert!(!nothing_skipped || lead.len() == bytes.len().min(48), "{:?}", lead.escape_ascii());
     });
-    assert_eq!((ended, found.next()), (*stop, None));
-    wanted.len()
+    assert_eq!((ended, remaining.next()), (*stop, None));
+    expected.len()
 }
 
 /// Panics unless the scanner finds in `input` what the simple reader does. Returns how many requests
 /// have words.
-pub fn requests(input: &[u8], pieces: &[Piece]) -> usize {
-    requests_are(&resp_simple::requests(input), input, pieces)
+pub fn compare_requests(input: &[u8], chunks: &[Chunk]) -> usize {
+    assert_requests(&resp_simple::parse_requests(input), input, chunks)
 }
 
 /// The same, where it is known already what the simple reader finds.
-pub fn requests_are(
-    (wanted, stop): &(Vec<resp_simple::Request>, Stop),
+pub fn assert_requests(
+    (expected, stop): &(Vec<resp_simple::ParsedRequest>, StopReason),
     input: &[u8],
-    pieces: &[Piece],
+    chunks: &[Chunk],
 ) -> usize {
     let names = RefCell::new(Vec::new());
-    let (count, end) = Requests::default().run(input, |name| {
+    let (count, end) = Requests::default().skip_plain(input, |name| {
         names.borrow_mut().push(name.to_vec());
         true
     });
-    is_run((count, end), wanted.iter().map(|request| request.end));
-    let run = wanted.iter().take(count as usize);
-    assert!(run.zip(names.take()).all(|(request, name)| request.words[0] == name));
-    let (mut found, mut begin) = (wanted.iter(), 0);
-    let ended = drive(&mut Requests::default(), input, pieces, |_, end, _, _| {
-        let wanted = found.next().expect("no such request");
-        assert_eq!(end, wanted.end);
-        assert!(args(&input[begin..end]).eq(wanted.words.iter().map(Vec::as_slice)));
+    assert_run_end((count, end), expected.iter().map(|request| request.end));
+    let run = expected.iter().take(count as usize);
+    assert!(run.zip(names.take()).all(|(request, name)| request.args[0] == name));
+    let (mut remaining, mut begin) = (expected.iter(), 0);
+    let ended = feed_scanner(&mut Requests::default(), input, chunks, |_, end, _, _| {
+        let expected = remaining.next().expect("no such request");
+        assert_eq!(end, expected.end);
+        assert!(args(&input[begin..end]).eq(expected.args.iter().map(Vec::as_slice)));
         begin = end;
     });
-    assert_eq!((ended, found.next()), (*stop, None));
-    wanted.iter().filter(|request| !request.words.is_empty()).count()
+    assert_eq!((ended, remaining.next()), (*stop, None));
+    expected.iter().filter(|request| !request.args.is_empty()).count()
 }
 
 /// Panics unless the last of these `count` ends is `end`.
-fn is_run((count, end): (u64, usize), mut ends: impl Iterator<Item = usize>) {
+fn assert_run_end((count, end): (u64, usize), mut ends: impl Iterator<Item = usize>) {
     let last = (count as usize).checked_sub(1).map(|last| ends.nth(last).expect("so many"));
     assert_eq!(last.unwrap_or(0), end);
 }
@@ -84,76 +87,80 @@ fn is_run((count, end): (u64, usize), mut ends: impl Iterator<Item = usize>) {
 /// What both scanners can do.
 trait Scanner {
     /// The end of what comes first; an error if it is not there.
-    fn next(&mut self, input: &[u8]) -> Result<usize, Stop>;
+    fn next(&mut self, input: &[u8]) -> Result<usize, StopReason>;
     fn skip(&mut self, bytes: u64) -> bool;
-    fn between(&self) -> bool;
+    fn is_at_boundary(&self) -> bool;
 }
 
 impl Scanner for Requests {
-    fn next(&mut self, input: &[u8]) -> Result<usize, Stop> {
+    fn next(&mut self, input: &[u8]) -> Result<usize, StopReason> {
         match self.next(input) {
-            Request::Whole { end } => Ok(end),
-            Request::Part { body } => Err(Stop::Part(body)),
-            Request::Lost => Err(Stop::Lost),
+            Request::Complete { end } => Ok(end),
+            Request::Partial { body_remaining: body } => Err(StopReason::Incomplete(body)),
+            Request::Invalid => Err(StopReason::Invalid),
         }
     }
 
     fn skip(&mut self, bytes: u64) -> bool {
-        self.skip(bytes)
+        self.skip_body(bytes)
     }
 
-    fn between(&self) -> bool {
-        self.between()
+    fn is_at_boundary(&self) -> bool {
+        self.is_at_boundary()
     }
 }
 
 /// Remembers the frame.
-struct Following {
+struct ReplyScanner {
     scanner: Replies,
-    frame: Option<Frame>,
+    frame: Option<ReplyFrame>,
 }
 
-impl Scanner for Following {
-    fn next(&mut self, input: &[u8]) -> Result<usize, Stop> {
+impl Scanner for ReplyScanner {
+    fn next(&mut self, input: &[u8]) -> Result<usize, StopReason> {
         match self.scanner.next(input) {
-            Reply::Whole { end, frame } => {
+            Reply::Complete { end, frame } => {
                 self.frame = Some(frame);
                 Ok(end)
             }
-            Reply::Part { body } => Err(Stop::Part(body)),
-            Reply::Lost => Err(Stop::Lost),
+            Reply::Partial { body_remaining: body } => Err(StopReason::Incomplete(body)),
+            Reply::Invalid => Err(StopReason::Invalid),
         }
     }
 
     fn skip(&mut self, bytes: u64) -> bool {
-        self.frame = self.scanner.skip(bytes);
+        self.frame = self.scanner.skip_body(bytes);
         self.frame.is_some()
     }
 
-    fn between(&self) -> bool {
-        self.scanner.between()
+    fn is_at_boundary(&self) -> bool {
+        self.scanner.is_at_boundary()
     }
 }
 
 /// Gives all of `input` to the scanner. Tells `ended` where something ends, the last bytes given and
 /// whether all of its bytes were.
-fn drive<S: Scanner>(
+fn feed_scanner<S: Scanner>(
     scanner: &mut S,
     input: &[u8],
-    pieces: &[Piece],
-    mut ended: impl FnMut(&S, usize, &[u8], bool),
-) -> Stop {
-    let (mut at, mut in_body, mut all_seen) = (0, 0, true);
-    for piece in pieces.iter().cycle() {
-        let mut rest = &input[at..(at + piece.bytes).min(input.len())];
-        let unseen = if piece.unseen { skippable(in_body, rest.len(), &input[at..]) } else { 0 };
-        if unseen > 0 {
-            at += unseen;
-            in_body -= unseen as u64;
-            all_seen = false;
-            if scanner.skip(unseen as u64) {
-                ended(scanner, at, &[], all_seen);
-                all_seen = true;
+    chunks: &[Chunk],
+    mut on_end: impl FnMut(&S, usize, &[u8], bool),
+) -> StopReason {
+    let (mut position, mut in_body, mut nothing_skipped) = (0, 0, true);
+    for chunk in chunks.iter().cycle() {
+        let mut rest = &input[position..(position + chunk.bytes).min(input.len())];
+        let skipped = if chunk.skip_body {
+            skippable_len(in_body, rest.len(), &input[position..])
+        } else {
+            0
+        };
+        if skipped > 0 {
+            position += skipped;
+            in_body -= skipped as u64;
+            nothing_skipped = false;
+            if scanner.skip(skipped as u64) {
+                on_end(scanner, position, &[], nothing_skipped);
+                nothing_skipped = true;
             }
             continue;
         }
@@ -161,25 +168,25 @@ fn drive<S: Scanner>(
             match scanner.next(rest) {
                 Ok(end) => {
                     assert!((1..=rest.len()).contains(&end), "{end} of {}", rest.len());
-                    assert!(scanner.between());
-                    at += end;
-                    ended(scanner, at, &rest[..end], all_seen);
+                    assert!(scanner.is_at_boundary());
+                    position += end;
+                    on_end(scanner, position, &rest[..end], nothing_skipped);
                     rest = &rest[end..];
-                    all_seen = true;
+                    nothing_skipped = true;
                 }
-                Err(Stop::Part(body)) => {
-                    at += rest.len();
+                Err(StopReason::Incomplete(body)) => {
+                    position += rest.len();
                     in_body = body;
                     break;
                 }
-                Err(Stop::Lost) => {
-                    assert_eq!(scanner.next(b"*1\r\n$4\r\nPING\r\n"), Err(Stop::Lost));
-                    return Stop::Lost;
+                Err(StopReason::Invalid) => {
+                    assert_eq!(scanner.next(b"*1\r\n$4\r\nPING\r\n"), Err(StopReason::Invalid));
+                    return StopReason::Invalid;
                 }
             }
         }
-        if at == input.len() {
-            return Stop::Part(in_body);
+        if position == input.len() {
+            return StopReason::Incomplete(in_body);
         }
     }
     unreachable!("there are pieces")
@@ -187,7 +194,7 @@ fn drive<S: Scanner>(
 
 /// How many of the next `bytes` can be skipped: those of the body, with its line end only if that
 /// is valid, because skipping would hide an error.
-fn skippable(in_body: u64, bytes: usize, rest: &[u8]) -> usize {
+fn skippable_len(in_body: u64, bytes: usize, rest: &[u8]) -> usize {
     let left = usize::try_from(in_body).unwrap_or(usize::MAX);
     let is_line_end = left <= rest.len() && b"\r\n".ends_with(&rest[left.saturating_sub(2)..left]);
     bytes.min(if is_line_end { left } else { left.saturating_sub(2) })

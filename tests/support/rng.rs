@@ -9,7 +9,7 @@ impl Rng {
         Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -19,30 +19,30 @@ impl Rng {
 
     /// A number in `low..high`; `low` when the range is empty.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
-        if high <= low { low } else { low + self.next() % (high - low) }
+        if high <= low { low } else { low + self.next_u64() % (high - low) }
     }
 
     /// An index below `len`, which must not be 0.
     pub fn below(&mut self, len: usize) -> usize {
-        (self.next() % len as u64) as usize
+        (self.next_u64() % len as u64) as usize
     }
 
     /// One of them; there must be one.
-    pub fn pick<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.below(all.len())]
+    pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())]
     }
 
     /// True in `part` of `whole` cases.
-    pub fn chance(&mut self, part: u64, whole: u64) -> bool {
-        self.next() % whole < part
+    pub fn chance(&mut self, numerator: u64, denominator: u64) -> bool {
+        self.next_u64() % denominator < numerator
     }
 
     /// Forty random hexadecimal digits, as Redis makes its ids.
-    pub fn id(&mut self) -> hive_election::Id {
+    pub fn id(&mut self) -> hive_election::HexId {
         let mut id = [0; 20];
         for bytes in id.chunks_mut(8) {
-            bytes.copy_from_slice(&self.next().to_be_bytes()[..bytes.len()]);
+            bytes.copy_from_slice(&self.next_u64().to_be_bytes()[..bytes.len()]);
         }
-        hive_election::Id(id)
+        hive_election::HexId(id)
     }
 }

@@ -7,15 +7,15 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use hive_election::{Passport, RedisAddr};
-use hive_redis::Info;
+use hive_election::{RedisAddr, ReplicationInfo};
+use hive_redis::RedisInfo;
 /// The flags with which every Redis of a hive starts.
 pub use redis_hive::cli::dev::launch::BOOT_FENCE as BOOT_FLAGS;
 
 /// The port of every test server.
 pub const PORT: u16 = 6379;
 /// The longest that any step of a test may take.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// [`BOOT_FLAGS`] without `--replica-serve-stale-data no` on 6.2, where it costs replicas of a fenced
 /// server their backlog.
@@ -28,11 +28,11 @@ pub fn boot_flags(binary: &Path) -> Vec<&'static str> {
 }
 
 /// What tests run against, as `tests/servers` names it.
-pub const ALL: [&str; 4] = ["redis-6.2", "redis-system", "redis-8.8", "valkey-9.1"];
+pub const SERVER_NAMES: [&str; 4] = ["redis-6.2", "redis-system", "redis-8.8", "valkey-9.1"];
 
 /// The servers that are there, with their names; the others are said to be skipped.
-pub fn all() -> impl Iterator<Item = (&'static str, PathBuf)> {
-    ALL.into_iter().filter_map(|name| Some((name, binary(name)?)))
+pub fn installed_servers() -> impl Iterator<Item = (&'static str, PathBuf)> {
+    SERVER_NAMES.into_iter().filter_map(|name| Some((name, binary(name)?)))
 }
 
 /// The server binary of this name, or `None` after saying loudly that the test is skipped. Where
@@ -48,8 +48,9 @@ pub fn binary(name: &str) -> Option<PathBuf> {
         return Some(path);
     }
     // The first file is about one server, the second one about all others.
-    let why = |file: &str| std::fs::read_to_string(dir.join(file));
-    let missing = match why(&format!("missing-{name}")).or_else(|_| why("missing")) {
+    let read_reason = |file: &str| std::fs::read_to_string(dir.join(file));
+    let missing = match read_reason(&format!("missing-{name}")).or_else(|_| read_reason("missing"))
+    {
         Ok(reason) => format!("{name} is missing: {}", reason.trim()),
         Err(_) => {
             let missing = format!("{name} is missing: run tests/servers");
@@ -86,7 +87,7 @@ macro_rules! on_every_server {
 pub use on_every_server;
 
 /// A running server. Killed, and its folder removed, when dropped.
-pub struct Server {
+pub struct RedisServer {
     binary: PathBuf,
     child: Child,
     dir: PathBuf,
@@ -113,35 +114,39 @@ pub fn unused_address() -> RedisAddr {
     }
 }
 
-impl Server {
+impl RedisServer {
     /// Starts a server like every Redis of a hive, with the boot fence.
-    pub fn fenced(binary: &Path) -> Server {
-        Server::start(binary, &boot_flags(binary))
+    pub fn fenced(binary: &Path) -> RedisServer {
+        RedisServer::start(binary, &boot_flags(binary))
     }
 
     /// Starts a fenced server and promotes it.
-    pub fn master(binary: &Path) -> Server {
-        let server = Server::fenced(binary);
-        server.ask(&["REPLICAOF", "NO", "ONE"]);
+    pub fn master(binary: &Path) -> RedisServer {
+        let server = RedisServer::fenced(binary);
+        server.query(&["REPLICAOF", "NO", "ONE"]);
         server
     }
 
     /// Starts a server with these flags and waits until it answers.
-    pub fn start(binary: &Path, flags: &[&str]) -> Server {
-        Server::start_with_password(binary, flags, None)
+    pub fn start(binary: &Path, flags: &[&str]) -> RedisServer {
+        RedisServer::start_with_password(binary, flags, None)
     }
 
     /// The same, for flags that demand this password of the default user.
-    pub fn start_with_password(binary: &Path, flags: &[&str], password: Option<&str>) -> Server {
+    pub fn start_with_password(
+        binary: &Path,
+        flags: &[&str],
+        password: Option<&str>,
+    ) -> RedisServer {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Server::launch(binary, unused_address(), flags, password.map(str::to_owned), false)
+        RedisServer::launch(binary, unused_address(), flags, password.map(str::to_owned), false)
     }
 
     /// Starts a fenced server that speaks nothing but TLS, which these flags say.
-    pub fn with_tls(binary: &Path, flags: &[String]) -> Server {
+    pub fn with_tls(binary: &Path, flags: &[String]) -> RedisServer {
         let fence = boot_flags(binary).into_iter().map(str::to_owned);
         let all = fence.chain(flags.iter().cloned()).collect();
-        Server::launch(binary, unused_address(), all, None, true)
+        RedisServer::launch(binary, unused_address(), all, None, true)
     }
 
     fn launch(
@@ -150,17 +155,17 @@ impl Server {
         mut flags: Vec<String>,
         password: Option<String>,
         tls: bool,
-    ) -> Server {
+    ) -> RedisServer {
         let dir = std::env::temp_dir().join(format!("redis-hive-test-{}", addr.ip));
         std::fs::create_dir_all(&dir).expect("a folder for the server");
         let socket = tls.then(|| dir.join("socket"));
         if let Some(socket) = &socket {
             flags.extend(["--unixsocket".to_owned(), socket.to_string_lossy().into_owned()]);
         }
-        let child = spawn(binary, addr, &dir, &flags);
+        let child = spawn_server(binary, addr, &dir, &flags);
         let binary = binary.to_owned();
-        let server = Server { binary, child, dir, flags, password, socket, addr };
-        server.await_answer();
+        let server = RedisServer { binary, child, dir, flags, password, socket, addr };
+        server.wait_until_up();
         server
     }
 
@@ -171,34 +176,34 @@ impl Server {
     }
 
     /// Starts it anew, on the same address, with the same flags and without what was on its disk.
-    pub fn revive(&mut self) {
+    pub fn restart(&mut self) {
         for entry in std::fs::read_dir(&self.dir).expect("its folder").flatten() {
             if entry.path().extension().is_some_and(|extension| extension == "rdb") {
                 std::fs::remove_file(entry.path()).expect("a file of the server");
             }
         }
-        self.child = spawn(&self.binary, self.addr, &self.dir, &self.flags);
-        self.await_answer();
+        self.child = spawn_server(&self.binary, self.addr, &self.dir, &self.flags);
+        self.wait_until_up();
     }
 
     /// Stops the process, as SIGSTOP does, and waits until it stands.
     pub fn freeze(&self) {
-        self.freezer().freeze();
+        self.freeze_handle().freeze();
     }
 
     /// Lets it continue.
     pub fn thaw(&self) {
-        signal(self.child.id(), "CONT");
+        send_signal(self.child.id(), "CONT");
     }
 
     /// What can stop this process from another thread.
-    pub fn freezer(&self) -> Freezer {
-        Freezer(self.child.id())
+    pub fn freeze_handle(&self) -> FreezeHandle {
+        FreezeHandle(self.child.id())
     }
 
     /// Opens a connection of its own.
     pub fn client(&self) -> redis::Connection {
-        let client = self.way();
+        let client = self.redis_client();
         let connection = eventually("the server takes a connection", || {
             client.get_connection_with_timeout(Duration::from_secs(5)).ok()
         });
@@ -207,39 +212,39 @@ impl Server {
     }
 
     /// Sends one command that must succeed.
-    pub fn ask(&self, words: &[&str]) -> redis::Value {
-        self.try_ask(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub fn query(&self, args: &[&str]) -> redis::Value {
+        self.try_query(args).unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
     /// Sends one command.
-    pub fn try_ask(&self, words: &[&str]) -> redis::RedisResult<redis::Value> {
-        send(&mut self.client(), words)
+    pub fn try_query(&self, args: &[&str]) -> redis::RedisResult<redis::Value> {
+        send(&mut self.client(), args)
     }
 
     /// The word an error begins with.
-    pub fn refusal(&self, words: &[&str]) -> String {
-        let error = self.try_ask(words).expect_err("it is refused");
+    pub fn error_code(&self, args: &[&str]) -> String {
+        let error = self.try_query(args).expect_err("it is refused");
         error.code().unwrap_or_default().to_owned()
     }
 
     /// The text of `INFO`.
     pub fn info(&self) -> String {
-        match self.ask(&["INFO"]) {
+        match self.query(&["INFO"]) {
             redis::Value::BulkString(bytes) => String::from_utf8(bytes).expect("text"),
             other => panic!("INFO answered {other:?}"),
         }
     }
 
     /// One field of `INFO`; empty if it is not there.
-    pub fn field(&self, name: &str) -> String {
+    pub fn info_field(&self, name: &str) -> String {
         let info = self.info();
         let found = info.lines().find_map(|line| line.strip_prefix(&format!("{name}:")));
         found.unwrap_or_default().trim_end().to_owned()
     }
 
     /// One field of a section of `INFO`; empty if it is not there.
-    pub fn info_of(&self, section: &str, name: &str) -> String {
-        let info = self.ask(&["INFO", section]);
+    pub fn section_field(&self, section: &str, name: &str) -> String {
+        let info = self.query(&["INFO", section]);
         let redis::Value::BulkString(bytes) = info else { panic!("INFO answered {info:?}") };
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let found = text.lines().find_map(|line| line.strip_prefix(&format!("{name}:")));
@@ -247,26 +252,26 @@ impl Server {
     }
 
     /// Reads its copy state.
-    pub fn passport(&self) -> Passport {
-        Info::parse(&self.info()).expect("INFO of a real server is readable").passport
+    pub fn replication_info(&self) -> ReplicationInfo {
+        RedisInfo::parse(&self.info()).expect("INFO of a real server is readable").replication
     }
 
     /// Points it at a master and waits until the link is up.
-    pub fn follow(&self, master: &Server) {
+    pub fn follow(&self, master: &RedisServer) {
         let (ip, port) = (master.addr.ip.to_string(), master.addr.port.to_string());
-        self.ask(&["REPLICAOF", &ip, &port]);
-        eventually("the link is up", || self.passport().link_up.then_some(()));
+        self.query(&["REPLICAOF", &ip, &port]);
+        eventually("the link is up", || self.replication_info().link_up.then_some(()));
     }
 
     /// Waits until it has all that `master` has.
-    pub fn await_copy_of(&self, master: &Server) {
+    pub fn wait_for_sync_with(&self, master: &RedisServer) {
         eventually("the copy is whole", || {
-            (self.passport().offset == master.passport().offset).then_some(())
+            (self.replication_info().offset == master.replication_info().offset).then_some(())
         });
     }
 
     /// How tests reach it.
-    fn way(&self) -> redis::Client {
+    fn redis_client(&self) -> redis::Client {
         let auth = self.password.as_ref().map_or(String::new(), |it| format!(":{it}@"));
         let url = match &self.socket {
             Some(socket) => format!("redis+unix://{}", socket.display()),
@@ -275,22 +280,22 @@ impl Server {
         redis::Client::open(url).expect("a valid address")
     }
 
-    fn await_answer(&self) {
+    fn wait_until_up(&self) {
         let start = Instant::now();
         loop {
-            if let Ok(mut connection) = self.way().get_connection_with_timeout(PATIENCE)
+            if let Ok(mut connection) = self.redis_client().get_connection_with_timeout(TIMEOUT)
                 && send(&mut connection, &["INFO"]).is_ok()
             {
                 return;
             }
             let log = || std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-            assert!(start.elapsed() < PATIENCE, "the server does not answer:\n{}", log());
+            assert!(start.elapsed() < TIMEOUT, "the server does not answer:\n{}", log());
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
 
-impl Drop for Server {
+impl Drop for RedisServer {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -299,25 +304,25 @@ impl Drop for Server {
 }
 
 /// Gives the master a hundred more keys, which the replica will load for a second or two.
-pub fn make_a_copy_slow(master: &Server, replica: &Server) {
+pub fn slow_down_full_sync(master: &RedisServer, replica: &RedisServer) {
     // A server that loads answers once every 2 MiB of the file.
-    master.ask(&["CONFIG", "SET", "rdbcompression", "no"]);
+    master.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     let big = "x".repeat(200_000);
     let mut client = master.client();
     for key in 0..100 {
         send(&mut client, &["SET", &format!("big{key}"), &big]).expect("a master takes it");
     }
     // Microseconds a key.
-    replica.ask(&["CONFIG", "SET", "key-load-delay", "10000"]);
+    replica.query(&["CONFIG", "SET", "key-load-delay", "10000"]);
 }
 
 /// Stops one server.
-pub struct Freezer(u32);
+pub struct FreezeHandle(u32);
 
-impl Freezer {
-    /// As [`Server::freeze`]. Must not be used after that server was dropped.
+impl FreezeHandle {
+    /// As [`RedisServer::freeze`]. Must not be used after that server was dropped.
     pub fn freeze(&self) {
-        signal(self.0, "STOP");
+        send_signal(self.0, "STOP");
         let stat = format!("/proc/{}/stat", self.0);
         eventually("the server is stopped", || {
             let stat = std::fs::read_to_string(&stat).unwrap_or_default();
@@ -326,12 +331,12 @@ impl Freezer {
     }
 }
 
-fn signal(pid: u32, name: &str) {
+fn send_signal(pid: u32, name: &str) {
     let status = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
     assert!(status.expect("kill runs").success());
 }
 
-fn spawn(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> Child {
+fn spawn_server(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> Child {
     let log = std::fs::File::create(dir.join("log")).expect("a log");
     let mut command = Command::new(binary);
     command
@@ -346,26 +351,23 @@ fn spawn(binary: &Path, addr: RedisAddr, dir: &Path, flags: &[String]) -> Child 
 }
 
 /// Sends one command on this connection.
-pub fn send(
-    connection: &mut redis::Connection,
-    words: &[&str],
-) -> redis::RedisResult<redis::Value> {
+pub fn send(connection: &mut redis::Connection, args: &[&str]) -> redis::RedisResult<redis::Value> {
     let mut command = redis::Cmd::new();
-    for word in words {
-        command.arg(word);
+    for arg in args {
+        command.arg(arg);
     }
     command.query(connection)
 }
 
-/// Waits, within [`PATIENCE`], until `look` finds something.
+/// Waits, within [`TIMEOUT`], until `look` finds something.
 #[track_caller]
-pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub fn eventually<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
-        assert!(start.elapsed() < PATIENCE, "it never came to this: {what}");
+        assert!(start.elapsed() < TIMEOUT, "it never came to this: {description}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use dns::{Dns, Reply, Zone};
+use dns::{DnsReply, FakeDns, Zone};
 use tokio::sync::oneshot;
 
 use crate::dns;
@@ -17,7 +17,7 @@ pub const SERVICE: &str = "redis-peers.dev.svc.cluster.local.";
 
 /// A fault of the server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fault {
+pub enum DnsFault {
     #[default]
     None,
     /// It answers every question with SERVFAIL.
@@ -29,45 +29,45 @@ pub enum Fault {
     /// It does not answer questions for AAAA, or answers them with SERVFAIL.
     NoAaaa { silent: bool },
     /// It answers questions for AAAA with NXDOMAIN, although the name exists.
-    AaaaDenied,
+    AaaaNxDomain,
 }
 
 /// A running server, which ends with this value.
-pub struct DnsServer {
+pub struct ServiceDns {
     name: String,
-    dns: Dns,
-    state: Mutex<State>,
+    dns: FakeDns,
+    state: Mutex<ServiceDnsState>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
-struct State {
+struct ServiceDnsState {
     addresses: BTreeSet<IpAddr>,
-    fault: Fault,
+    fault: DnsFault,
 }
 
-impl DnsServer {
+impl ServiceDns {
     /// Starts a server for this name on a free port of 127.0.0.1, without addresses.
-    pub fn start(name: &str) -> io::Result<DnsServer> {
-        DnsServer::start_on(Ipv4Addr::LOCALHOST, name)
+    pub fn start(name: &str) -> io::Result<ServiceDns> {
+        ServiceDns::start_on(Ipv4Addr::LOCALHOST, name)
     }
 
     /// The same on another address of this machine.
-    pub fn start_on(ip: Ipv4Addr, name: &str) -> io::Result<DnsServer> {
-        DnsServer::start_at(SocketAddrV4::new(ip, 0), name)
+    pub fn start_on(ip: Ipv4Addr, name: &str) -> io::Result<ServiceDns> {
+        ServiceDns::start_at(SocketAddrV4::new(ip, 0), name)
     }
 
     /// The same on this port; 0 means any free port.
-    pub fn start_at(at: SocketAddrV4, name: &str) -> io::Result<DnsServer> {
+    pub fn start_at(at: SocketAddrV4, name: &str) -> io::Result<ServiceDns> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         // This thread may be in another network namespace than new ones.
-        let dns = runtime.block_on(Dns::start_at(at.into()))?;
+        let dns = runtime.block_on(FakeDns::start_at(at.into()))?;
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::spawn(move || _ = runtime.block_on(stopped));
         let (state, name) = (Mutex::default(), name.to_owned());
-        let server = DnsServer { name, dns, state, stop: Some(stop), thread: Some(thread) };
-        server.change(|_| {});
+        let server = ServiceDns { name, dns, state, stop: Some(stop), thread: Some(thread) };
+        server.update(|_| {});
         Ok(server)
     }
 
@@ -78,17 +78,17 @@ impl DnsServer {
 
     /// Replaces the addresses of the name.
     pub fn set(&self, addresses: impl IntoIterator<Item = IpAddr>) {
-        self.change(|state| state.addresses = addresses.into_iter().collect());
+        self.update(|state| state.addresses = addresses.into_iter().collect());
     }
 
     /// Adds an address, even if nothing uses it, because DNS may be out of date.
     pub fn list(&self, address: impl Into<IpAddr>) {
-        self.change(|state| _ = state.addresses.insert(address.into()));
+        self.update(|state| _ = state.addresses.insert(address.into()));
     }
 
     /// Removes an address.
     pub fn unlist(&self, address: impl Into<IpAddr>) {
-        self.change(|state| _ = state.addresses.remove(&address.into()));
+        self.update(|state| _ = state.addresses.remove(&address.into()));
     }
 
     /// The addresses of the name.
@@ -102,40 +102,41 @@ impl DnsServer {
             .collect()
     }
 
-    /// Sets a fault, or ends it with [`Fault::None`].
-    pub fn set_fault(&self, fault: Fault) {
-        self.change(|state| state.fault = fault);
+    /// Sets a fault, or ends it with [`DnsFault::None`].
+    pub fn set_fault(&self, fault: DnsFault) {
+        self.update(|state| state.fault = fault);
     }
 
     /// How many questions have arrived, answered or not.
-    pub fn queries(&self) -> usize {
-        self.dns.asked().len()
+    pub fn query_count(&self) -> usize {
+        self.dns.queries().len()
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update(&self, change: impl FnOnce(&mut ServiceDnsState)) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut state);
         self.dns.set(&self.name, state.zone());
     }
 }
 
-impl State {
+impl ServiceDnsState {
     fn zone(&self) -> Zone {
         let (a, aaaa) = self.addresses.iter().partition(|ip| ip.is_ipv4());
-        let fine = Zone { aaaa: Reply::Addresses(aaaa), ..Zone::both(Reply::Addresses(a)) };
+        let healthy =
+            Zone { aaaa: DnsReply::Addresses(aaaa), ..Zone::with_reply(DnsReply::Addresses(a)) };
         match self.fault {
-            Fault::None => fine,
-            Fault::ServFail => Zone::both(Reply::ServFail),
-            Fault::Drop => Zone::both(Reply::Drop),
-            Fault::Slow(delay) => Zone { delay, ..fine },
-            Fault::AaaaDenied => Zone { aaaa: Reply::NxDomain, ..fine },
-            Fault::NoAaaa { silent: true } => Zone { aaaa: Reply::Drop, ..fine },
-            Fault::NoAaaa { silent: false } => Zone { aaaa: Reply::ServFail, ..fine },
+            DnsFault::None => healthy,
+            DnsFault::ServFail => Zone::with_reply(DnsReply::ServFail),
+            DnsFault::Drop => Zone::with_reply(DnsReply::Drop),
+            DnsFault::Slow(delay) => Zone { delay, ..healthy },
+            DnsFault::AaaaNxDomain => Zone { aaaa: DnsReply::NxDomain, ..healthy },
+            DnsFault::NoAaaa { silent: true } => Zone { aaaa: DnsReply::Drop, ..healthy },
+            DnsFault::NoAaaa { silent: false } => Zone { aaaa: DnsReply::ServFail, ..healthy },
         }
     }
 }
 
-impl Drop for DnsServer {
+impl Drop for ServiceDns {
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {

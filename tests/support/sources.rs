@@ -2,34 +2,37 @@
 
 use std::sync::Arc;
 
-use hive_app_proxy::routes::api::Upgrades;
-use hive_dataset::backup::api::Backups;
-use hive_dataset::import::api::{ImportStatus, Imports};
-use hive_dataset::restore::api::Restores;
-use hive_http::clients::Lists;
+use hive_app_proxy::routes::api::RouteEndpoint;
+use hive_dataset::backup::api::BackupEndpoint;
+use hive_dataset::import::api::{ImportEndpoint, ImportStatus};
+use hive_dataset::restore::api::RestoreEndpoint;
+use hive_http::clients::ClientsEndpoint;
 use hive_secrets::Keyring;
 use hive_status::Status;
-use hive_status::history::History;
+use hive_status::history::ChartHistory;
 use hive_status::journal::Journal;
-use hive_status::metrics::Measured;
-use redis_hive::node::api::Sources;
+use hive_status::metrics::MetricsSource;
+use redis_hive::node::api::HttpSources;
 use tokio::sync::{mpsc, watch};
 
 /// Only a status. Requests for other things are answered as if the node were stopping.
-pub fn of(status: watch::Receiver<Arc<Status>>) -> Sources {
+pub fn status_only_sources(status: watch::Receiver<Arc<Status>>) -> HttpSources {
     let journal = Journal::new(status.borrow().incarnation.clone());
-    let shown = watch::channel(ImportStatus::default()).1;
-    Sources {
+    let import_status = watch::channel(ImportStatus::default()).1;
+    HttpSources {
         status,
-        measured: watch::channel(Arc::new(()) as Arc<dyn Measured>).1,
+        metrics: watch::channel(Arc::new(()) as Arc<dyn MetricsSource>).1,
         journal,
-        history: History::default(),
-        pulse: Arc::default(),
-        upgrades: Upgrades { to: mpsc::channel(1).0, secrets: Keyring::default() },
-        backups: Backups::new(mpsc::channel(1).0),
-        restores: Restores::new(mpsc::channel(1).0),
-        imports: Imports { wanted: mpsc::channel(1).0, shown },
-        clients: Lists(mpsc::channel(1).0),
-        viewers: Keyring::default(),
+        history: ChartHistory::default(),
+        liveness: Arc::default(),
+        routes: RouteEndpoint {
+            connections: mpsc::channel(1).0,
+            client_keyring: Keyring::default(),
+        },
+        backups: BackupEndpoint::new(mpsc::channel(1).0),
+        restores: RestoreEndpoint::new(mpsc::channel(1).0),
+        imports: ImportEndpoint { requests: mpsc::channel(1).0, status: import_status },
+        clients: ClientsEndpoint(mpsc::channel(1).0),
+        view_keyring: Keyring::default(),
     }
 }

@@ -3,6 +3,6 @@
 use hive_status::Status;
 
 /// A follower of 10.0.0.1 with a current copy.
-pub fn follower() -> Status {
+pub fn follower_status() -> Status {
     serde_json::from_str(include_str!("status.json")).expect("the example is a status")
 }

@@ -6,16 +6,16 @@ impl World {
     /// Turns a look into what is seen.
     pub(super) fn look(&self, host: usize, waiting: Waiting) -> Waiting {
         let input = match waiting {
-            Waiting::Local => Input::Redis(self.redis_at(redis_addr(host))),
+            Waiting::Local => Input::LocalRedis(self.redis_at(redis_addr(host))),
             Waiting::Watched => match self.hosts[host].watch {
                 Some(master) => {
-                    Input::Watched { addr: master.addr, view: self.redis_at(master.addr) }
+                    Input::WatchedMaster { addr: master.addr, state: self.redis_at(master.addr) }
                 }
                 None => return waiting,
             },
-            Waiting::Probe(addr) => Input::Probed { addr, view: self.redis_at(addr) },
-            Waiting::Dialled(addr) => Input::Dialled { addr, outcome: self.outcome(addr) },
-            Waiting::Dns => Input::Dns((0..self.hosts.len()).map(node).collect()),
+            Waiting::Probe(addr) => Input::ProbeResult { addr, state: self.redis_at(addr) },
+            Waiting::Dialled(addr) => Input::DialResult { addr, result: self.outcome(addr) },
+            Waiting::Dns => Input::DnsResolved((0..self.hosts.len()).map(node).collect()),
             Waiting::Bytes { from, .. } if !self.hosts[host].linked[from] => {
                 return Waiting::Watched;
             }
@@ -24,19 +24,19 @@ impl World {
         Waiting::Input(Box::new(input))
     }
 
-    fn redis_at(&self, addr: RedisAddr) -> RedisView {
+    fn redis_at(&self, addr: RedisAddr) -> RedisState {
         let there = self.at(addr.ip).map(|at| &self.hosts[at].redis).filter(|redis| redis.alive);
-        there.map_or(RedisView::Gone, |redis| {
+        there.map_or(RedisState::Gone, |redis| {
             let attached = |host: &&Host| host.redis.link_up && host.redis.upstream == Some(addr);
             let replicas = self.hosts.iter().filter(attached).count();
-            RedisView::Up(redis.passport(replicas as u32))
+            RedisState::Up(redis.passport(replicas as u32))
         })
     }
 
-    fn outcome(&self, addr: NodeId) -> Dialled {
+    fn outcome(&self, addr: NodeId) -> DialResult {
         match self.at(addr.ip).filter(|at| self.hosts[*at].core.is_some()) {
-            Some(at) => Dialled::Node { node: addr, incarnation: Incarnation(at as u64 + 1) },
-            None => Dialled::Refused,
+            Some(at) => DialResult::Node { node: addr, incarnation: Incarnation(at as u64 + 1) },
+            None => DialResult::Refused,
         }
     }
 
@@ -65,19 +65,19 @@ impl World {
                 self.dial(host);
             }
             Action::Resolve => {
-                let listed = Input::Dns((0..self.hosts.len()).map(node).collect());
+                let listed = Input::DnsResolved((0..self.hosts.len()).map(node).collect());
                 self.input(took + 2 * NETWORK, host, Waiting::Input(Box::new(listed)));
             }
-            Action::Route { id, route, keep: _ } => {
+            Action::Route { id, route, move_policy: _ } => {
                 self.hosts[host].route = route;
-                let routed = Waiting::Input(Box::new(Input::Routed { id }));
+                let routed = Waiting::Input(Box::new(Input::RouteConfirmed { id }));
                 self.input(took + ROUTED, host, routed);
             }
             Action::Redis { id, order, .. } => {
                 self.hosts[host].order_no += 1;
                 let no = self.hosts[host].order_no;
                 let span = match order {
-                    RedisOrder::Park => PARK,
+                    RedisOrder::Detach => PARK,
                     RedisOrder::Follow(_) => FOLLOW,
                     RedisOrder::Promote { .. } => PROMOTE,
                     RedisOrder::PauseWrites { .. } | RedisOrder::ResumeWrites => NETWORK,
@@ -91,14 +91,14 @@ impl World {
             }
             Action::Probe(addr) => self.input(took + 2 * NETWORK, host, Waiting::Probe(addr)),
             // The dead refuse connections here: nothing is ever fenced.
-            Action::Fence { .. } | Action::LiftFence | Action::Exit | Action::Stay => {}
-            Action::MinReplicas { .. }
-            | Action::Keep { .. }
-            | Action::AskTended { .. }
+            Action::Fence { .. } | Action::LiftFence | Action::Exit | Action::CancelExit => {}
+            Action::SetMinReplicas { .. }
+            | Action::StoreMetadata { .. }
+            | Action::CheckSidecar { .. }
             | Action::Lease(_)
             | Action::AwaitCopies(_)
-            | Action::Confirmed(_)
-            | Action::Answer { .. } => {}
+            | Action::MarkerConfirmed(_)
+            | Action::AdminResponse { .. } => {}
         }
     }
 
@@ -141,7 +141,7 @@ impl World {
                 self.hosts[host].redis.copy(&stream);
                 self.input(100, host, Waiting::Local);
             }
-            None if to != RedisAddr::PARKED => self.after(SYNC, Event::Sync { host, link_no }),
+            None if to != RedisAddr::DETACHED => self.after(SYNC, Event::Sync { host, link_no }),
             _ => {}
         }
     }

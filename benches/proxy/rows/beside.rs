@@ -4,63 +4,72 @@ use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::fair::{BULK, Busy, against, repeat};
-use super::idle::settled;
-use super::{Scale, Sheet};
-use crate::load::{Load, Took};
+use super::fair::{
+    BackgroundControl, GREEDY_VALUE_BYTES, measure_with_background, repeat_exchange,
+};
+use super::idle::stable_memory_kib;
+use super::{LoadResults, RunParams};
+use crate::load::{LoadGenerator, RunResult};
 use crate::meter;
-use crate::report::{Finding, GROWTH, P50, P99, REQUESTS};
+use crate::report::{MEMORY_GROWTH, Measurement, P50, P99, REQUESTS};
 use crate::systems::System;
-use crate::talk::{self, Exchange, SMALL};
+use crate::talk::{self, Exchange, SMALL_VALUE_BYTES};
 
 /// Clients with small requests.
-const CLIENTS: usize = 20;
+const SMALL_CLIENTS: usize = 20;
 /// Requests that the greedy client sends at once.
-const PIPELINE: usize = 5_000;
+const GREEDY_PIPELINE: usize = 5_000;
 /// Requests that the slow client sends at once,
 const SLOW_PIPELINE: usize = 16;
 /// and what it reads each time, in bytes: less than the replies to these.
-const SLOW_READ: usize = 256;
+const SLOW_READ_BYTES: usize = 256;
 /// Its pause between two reads.
-const SLOW_PAUSE: Duration = Duration::from_micros(200);
+const SLOW_READ_INTERVAL: Duration = Duration::from_micros(200);
 
 /// Alone, and beside each of the others; with the growth of the proxy's memory.
-pub fn beside(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
+pub fn noisy_neighbor(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
     let addr = system.addr;
-    let mut findings = sheet("20 small clients", small(scale, addr)?).findings;
-    let (pipeline, bulk) = (Exchange::get(SMALL).pipelined(PIPELINE), Exchange::get(BULK));
-    type Greedy<'a> = Box<dyn FnOnce(&Busy) -> io::Result<()> + Send + 'a>;
-    let others: [(&str, Greedy); 3] = [
+    let mut measurements =
+        summarize_clients("20 small clients", run_small_clients(params, addr)?).measurements;
+    let (pipeline, bulk) = (
+        Exchange::get(SMALL_VALUE_BYTES).pipelined(GREEDY_PIPELINE),
+        Exchange::get(GREEDY_VALUE_BYTES),
+    );
+    type BackgroundClient<'a> = Box<dyn FnOnce(&BackgroundControl) -> io::Result<()> + Send + 'a>;
+    let neighbors: [(&str, BackgroundClient); 3] = [
         (
             "the same beside 5,000 GETs at once",
-            Box::new(|busy| repeat(busy, addr, &pipeline).map(drop)),
+            Box::new(|control| repeat_exchange(control, addr, &pipeline).map(drop)),
         ),
-        ("the same beside 1 MiB values", Box::new(|busy| repeat(busy, addr, &bulk).map(drop))),
-        ("the same beside a slow reader", Box::new(|busy| read_slowly(busy, addr))),
+        (
+            "the same beside 1 MiB values",
+            Box::new(|control| repeat_exchange(control, addr, &bulk).map(drop)),
+        ),
+        ("the same beside a slow reader", Box::new(|control| read_slowly(control, addr))),
     ];
-    for (load, other) in others {
-        let before = settled(system)?;
+    for (load, neighbor) in neighbors {
+        let before = stable_memory_kib(system)?;
         let pids = system.processes();
-        let measured = || Ok((small(scale, addr)?, meter::resident_kib(&pids)?));
-        let ((took, after), ()) = against(other, measured)?;
-        let sheet = sheet(load, took);
-        let sheet = match system.is_proxy() {
-            true => sheet.add(&GROWTH, (after - before).max(0.0) / 1024.0),
-            false => sheet,
+        let measure = || Ok((run_small_clients(params, addr)?, meter::resident_kib(&pids)?));
+        let ((result, after), ()) = measure_with_background(neighbor, measure)?;
+        let results = summarize_clients(load, result);
+        let results = match system.is_proxy() {
+            true => results.add(&MEMORY_GROWTH, (after - before).max(0.0) / 1024.0),
+            false => results,
         };
-        findings.extend(sheet.findings);
+        measurements.extend(results.measurements);
     }
-    Ok(findings)
+    Ok(measurements)
 }
 
 /// Sends small requests whenever there is room, and takes few of the replies.
-fn read_slowly(busy: &Busy, addr: SocketAddr) -> io::Result<()> {
-    let mut stream = talk::open(addr)?;
+fn read_slowly(control: &BackgroundControl, addr: SocketAddr) -> io::Result<()> {
+    let mut stream = talk::open_connection(addr)?;
     stream.set_nonblocking(true)?;
-    let request = Exchange::get(SMALL).pipelined(SLOW_PIPELINE).request;
-    let (mut sent, mut begun) = (0, 0);
-    let mut buffer = [0; SLOW_READ];
-    while busy.goes_on(begun) {
+    let request = Exchange::get(SMALL_VALUE_BYTES).pipelined(SLOW_PIPELINE).request;
+    let (mut sent, mut started) = (0, 0);
+    let mut buffer = [0; SLOW_READ_BYTES];
+    while control.should_continue(started) {
         // A request that was begun has to be completed.
         match stream.write(&request[sent..]) {
             Ok(len) => sent += len,
@@ -68,27 +77,27 @@ fn read_slowly(busy: &Busy, addr: SocketAddr) -> io::Result<()> {
             Err(error) => return Err(error),
         }
         if sent == request.len() {
-            (sent, begun) = (0, begun + 1);
+            (sent, started) = (0, started + 1);
         }
         match stream.read(&mut buffer) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
             _ => {}
         }
-        std::thread::sleep(SLOW_PAUSE);
+        std::thread::sleep(SLOW_READ_INTERVAL);
     }
     Ok(())
 }
 
-fn small(scale: &Scale, addr: SocketAddr) -> io::Result<Took> {
-    let mut load = Load::connect(addr, CLIENTS)?;
-    load.run_for(&Exchange::get(SMALL), scale.span / 8)?;
-    load.run_for(&Exchange::get(SMALL), scale.span)
+fn run_small_clients(params: &RunParams, addr: SocketAddr) -> io::Result<RunResult> {
+    let mut load = LoadGenerator::connect(addr, SMALL_CLIENTS)?;
+    load.run_for(&Exchange::get(SMALL_VALUE_BYTES), params.duration / 8)?;
+    load.run_for(&Exchange::get(SMALL_VALUE_BYTES), params.duration)
 }
 
-fn sheet(load: &str, mut took: Took) -> Sheet {
-    Sheet::of(load)
-        .add(&REQUESTS, took.exchanges as f64 / took.seconds)
-        .add(&P50, took.quantile(0.5))
-        .add(&P99, took.quantile(0.99))
+fn summarize_clients(load: &str, mut result: RunResult) -> LoadResults {
+    LoadResults::new(load)
+        .add(&REQUESTS, result.exchanges as f64 / result.seconds)
+        .add(&P50, result.quantile(0.5))
+        .add(&P99, result.quantile(0.99))
 }

@@ -5,76 +5,85 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{Scale, Sheet};
-use crate::load::{Load, Took};
-use crate::report::{Finding, MEGABYTES, P50, P99, RAISED, REQUESTS};
+use super::{LoadResults, RunParams};
+use crate::load::{LoadGenerator, RunResult};
+use crate::report::{MEGABYTES, Measurement, P50, P99, P99_RATIO, REQUESTS};
 use crate::systems::System;
-use crate::talk::{Exchange, SMALL};
+use crate::talk::{Exchange, SMALL_VALUE_BYTES};
 
 /// Bytes of each value that the greedy client gets.
-pub const BULK: usize = 1024 * 1024;
+pub const GREEDY_VALUE_BYTES: usize = 1024 * 1024;
 /// Exchanges of the greedy client before anything is measured beside it.
-const WARM: u64 = 10;
+const WARMUP_EXCHANGES: u64 = 10;
 
 /// Without the greedy client, and with it.
-pub fn fair(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
-    let mut alone = small(scale, system)?;
+pub fn fairness(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
+    let mut alone = run_small_client(params, system)?;
     let before = alone.quantile(0.99);
-    let greedy = |busy: &Busy| repeat(busy, system.addr, &Exchange::get(BULK));
-    let (mut beside, pumped) = against(greedy, || small(scale, system))?;
-    let rate = pumped.exchanges as f64 * BULK as f64 / 1e6 / pumped.seconds;
-    let raised = beside.quantile(0.99) / before;
-    let beside = sheet("the same beside one that pumps 1 MiB values", beside);
-    let mut findings = sheet("1 small client alone", alone).findings;
-    findings.extend(beside.add(&RAISED, raised).add(&MEGABYTES, rate).findings);
-    Ok(findings)
+    let greedy = |control: &BackgroundControl| {
+        repeat_exchange(control, system.addr, &Exchange::get(GREEDY_VALUE_BYTES))
+    };
+    let (mut contended, greedy_result) =
+        measure_with_background(greedy, || run_small_client(params, system))?;
+    let rate =
+        greedy_result.exchanges as f64 * GREEDY_VALUE_BYTES as f64 / 1e6 / greedy_result.seconds;
+    let p99_ratio = contended.quantile(0.99) / before;
+    let contended = summarize_client("the same beside one that pumps 1 MiB values", contended);
+    let mut measurements = summarize_client("1 small client alone", alone).measurements;
+    measurements.extend(contended.add(&P99_RATIO, p99_ratio).add(&MEGABYTES, rate).measurements);
+    Ok(measurements)
 }
 
 /// What the greedy client and the measuring thread share.
 #[derive(Default)]
-pub struct Busy {
+pub struct BackgroundControl {
     stop: AtomicBool,
-    begun: AtomicU64,
+    started: AtomicU64,
 }
 
-impl Busy {
+impl BackgroundControl {
     /// So many exchanges of the greedy client have begun. Returns whether it continues.
-    pub fn goes_on(&self, begun: u64) -> bool {
-        self.begun.store(begun, Ordering::Relaxed);
+    pub fn should_continue(&self, started: u64) -> bool {
+        self.started.store(started, Ordering::Relaxed);
         !self.stop.load(Ordering::Relaxed)
     }
 }
 
 /// Measures while a greedy client is at work; what both return.
-pub fn against<G: Send, T>(
-    greedy: impl FnOnce(&Busy) -> io::Result<G> + Send,
-    measured: impl FnOnce() -> io::Result<T>,
+pub fn measure_with_background<G: Send, T>(
+    greedy: impl FnOnce(&BackgroundControl) -> io::Result<G> + Send,
+    measure: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<(T, G)> {
-    let busy = Busy::default();
+    let control = BackgroundControl::default();
     std::thread::scope(|scope| {
-        let greedy = scope.spawn(|| greedy(&busy));
-        while busy.begun.load(Ordering::Relaxed) < WARM && !greedy.is_finished() {
+        let greedy = scope.spawn(|| greedy(&control));
+        while control.started.load(Ordering::Relaxed) < WARMUP_EXCHANGES && !greedy.is_finished() {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let beside = measured();
-        busy.stop.store(true, Ordering::Relaxed);
+        let contended = measure();
+        control.stop.store(true, Ordering::Relaxed);
         let greedy = greedy.join().map_err(|_| io::Error::other("a panic"))?;
-        Ok((beside?, greedy?))
+        Ok((contended?, greedy?))
     })
 }
 
 /// A greedy client that repeats this exchange on one connection.
-pub fn repeat(busy: &Busy, addr: SocketAddr, exchange: &Exchange) -> io::Result<Took> {
-    Load::connect(addr, 1)?.run(exchange, |begun, _| busy.goes_on(begun))
+pub fn repeat_exchange(
+    control: &BackgroundControl,
+    addr: SocketAddr,
+    exchange: &Exchange,
+) -> io::Result<RunResult> {
+    LoadGenerator::connect(addr, 1)?.run(exchange, |started, _| control.should_continue(started))
 }
 
-fn small(scale: &Scale, system: &System) -> io::Result<Took> {
-    Load::connect(system.addr, 1)?.run_for(&Exchange::get(SMALL), scale.span)
+fn run_small_client(params: &RunParams, system: &System) -> io::Result<RunResult> {
+    LoadGenerator::connect(system.addr, 1)?
+        .run_for(&Exchange::get(SMALL_VALUE_BYTES), params.duration)
 }
 
-fn sheet(load: &str, mut took: Took) -> Sheet {
-    Sheet::of(load)
-        .add(&REQUESTS, took.exchanges as f64 / took.seconds)
-        .add(&P50, took.quantile(0.5))
-        .add(&P99, took.quantile(0.99))
+fn summarize_client(load: &str, mut result: RunResult) -> LoadResults {
+    LoadResults::new(load)
+        .add(&REQUESTS, result.exchanges as f64 / result.seconds)
+        .add(&P50, result.quantile(0.5))
+        .add(&P99, result.quantile(0.99))
 }

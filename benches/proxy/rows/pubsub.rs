@@ -3,11 +3,11 @@
 use std::io;
 use std::time::Instant;
 
-use super::{Scale, Sheet, metered};
-use crate::load::{Load, Took};
-use crate::report::{CPU_MESSAGES, Finding, MESSAGES, P99};
+use super::{LoadResults, RunParams, run_metered};
+use crate::load::{LoadGenerator, RunResult};
+use crate::report::{CPU_MESSAGES, MESSAGES, Measurement, P99};
 use crate::systems::System;
-use crate::talk::{Exchange, bulk, open, request};
+use crate::talk::{Exchange, append_bulk, encode_request, open_connection};
 
 const SUBSCRIBERS: usize = 50;
 /// Messages published at once; the next ones follow when everybody has got these.
@@ -15,58 +15,58 @@ const BATCH: usize = 32;
 const MESSAGE: &[u8] = b"a message of thirty-two bytes...";
 
 /// All through the same proxy, the publisher as well.
-pub fn pubsub(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
+pub fn pubsub(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
     // The proxy that was measured before may still have its subscribers at the same Redis.
     let channel = format!("{:_<12}", system.name).into_bytes();
-    let (publish, delivery) = (publish(&channel), delivery(&channel));
-    let mut subscribers = Load::connect(system.addr, SUBSCRIBERS)?;
-    subscribers.run_times(&subscribe(&channel), 0)?;
-    let mut publisher = open(system.addr)?;
-    let mut round = || -> io::Result<Took> {
+    let (publish, delivery) = (publish_exchange(&channel), delivery_exchange(&channel));
+    let mut subscribers = LoadGenerator::connect(system.addr, SUBSCRIBERS)?;
+    subscribers.run_times(&subscribe_exchange(&channel), 0)?;
+    let mut publisher = open_connection(system.addr)?;
+    let mut round = || -> io::Result<RunResult> {
         // Nothing is read in between, so that the three of them take one turn.
         io::Write::write_all(&mut publisher, &publish.request)?;
-        let took = subscribers.run_times(&delivery, 0)?;
-        publish.answered(&mut publisher)?;
-        Ok(took)
+        let result = subscribers.run_times(&delivery, 0)?;
+        publish.read_reply(&mut publisher)?;
+        Ok(result)
     };
-    let warm = Instant::now();
-    while warm.elapsed() < scale.span / 8 {
+    let warmup_start = Instant::now();
+    while warmup_start.elapsed() < params.duration / 8 {
         round()?;
     }
-    let mut spent = metered(system, || {
+    let mut run = run_metered(system, || {
         let start = Instant::now();
-        let mut all = Took::default();
-        while start.elapsed() < scale.span {
-            let took = round()?;
-            all.exchanges += took.exchanges;
-            all.latencies.extend(took.latencies);
+        let mut total = RunResult::default();
+        while start.elapsed() < params.duration {
+            let result = round()?;
+            total.exchanges += result.exchanges;
+            total.latencies.extend(result.latencies);
         }
-        all.seconds = start.elapsed().as_secs_f64();
-        Ok(all)
+        total.seconds = start.elapsed().as_secs_f64();
+        Ok(total)
     })?;
-    let messages = (spent.took.exchanges * BATCH as u64) as f64;
-    let sheet = Sheet::of("pub/sub, 1 to 50")
-        .add(&MESSAGES, messages / spent.took.seconds)
-        .add(&P99, spent.took.quantile(0.99));
-    Ok(sheet.cpu(&spent, &CPU_MESSAGES, messages / 1e6).findings)
+    let messages = (run.result.exchanges * BATCH as u64) as f64;
+    let results = LoadResults::new("pub/sub, 1 to 50")
+        .add(&MESSAGES, messages / run.result.seconds)
+        .add(&P99, run.result.quantile(0.99));
+    Ok(results.add_cpu(&run, &CPU_MESSAGES, messages / 1e6).measurements)
 }
 
-fn subscribe(channel: &[u8]) -> Exchange {
+fn subscribe_exchange(channel: &[u8]) -> Exchange {
     let mut reply = b"*3\r\n".to_vec();
-    bulk(b"subscribe", &mut reply);
-    bulk(channel, &mut reply);
+    append_bulk(b"subscribe", &mut reply);
+    append_bulk(channel, &mut reply);
     reply.extend_from_slice(b":1\r\n");
-    Exchange { request: request(&[b"SUBSCRIBE", channel]), reply, requests: 1 }
+    Exchange { request: encode_request(&[b"SUBSCRIBE", channel]), reply, request_count: 1 }
 }
 
-fn publish(channel: &[u8]) -> Exchange {
-    let request = request(&[b"PUBLISH", channel, MESSAGE]);
+fn publish_exchange(channel: &[u8]) -> Exchange {
+    let request = encode_request(&[b"PUBLISH", channel, MESSAGE]);
     let reply = format!(":{SUBSCRIBERS}\r\n").into_bytes();
-    Exchange { request, reply, requests: 1 }.pipelined(BATCH)
+    Exchange { request, reply, request_count: 1 }.pipelined(BATCH)
 }
 
 /// What every subscriber gets, without asking.
-fn delivery(channel: &[u8]) -> Exchange {
-    let reply = request(&[b"message", channel, MESSAGE]);
-    Exchange { request: Vec::new(), reply, requests: 1 }.pipelined(BATCH)
+fn delivery_exchange(channel: &[u8]) -> Exchange {
+    let reply = encode_request(&[b"message", channel, MESSAGE]);
+    Exchange { request: Vec::new(), reply, request_count: 1 }.pipelined(BATCH)
 }

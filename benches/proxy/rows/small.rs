@@ -2,67 +2,91 @@
 
 use std::io;
 
-use super::{Scale, Sheet, steady};
-use crate::report::{CPU_REQUESTS, Finding, P50, P99, P999, REQUESTS};
+use super::{LoadResults, RunParams, run_steady_load};
+use crate::report::{CPU_REQUESTS, Measurement, P50, P99, P999, REQUESTS};
 use crate::systems::System;
-use crate::talk::{Exchange, SMALL};
+use crate::talk::{Exchange, SMALL_VALUE_BYTES};
 
 /// Clients of the loads with many,
-pub const MANY: usize = 50;
+pub const MANY_CLIENTS: usize = 50;
 /// and of those with more.
-const CROWD: usize = 500;
+const VERY_MANY_CLIENTS: usize = 500;
 
 /// One connection, one request at a time.
-pub fn latency(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
-    both(scale, system, &Load { name: "1 connection", connections: 1, depth: 1, rare: true })
+pub fn latency(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
+    measure_get_and_set(
+        params,
+        system,
+        &LoadSpec { name: "1 connection", connections: 1, depth: 1, reports_p999: true },
+    )
 }
 
 /// Many connections, one request at a time on each.
-pub fn many(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
-    let mut findings = Vec::new();
-    for (name, connections) in [("50 connections", MANY), ("500 connections", CROWD)] {
-        findings.extend(both(scale, system, &Load { name, connections, depth: 1, rare: false })?);
+pub fn many_connections(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
+    let mut measurements = Vec::new();
+    for (name, connections) in
+        [("50 connections", MANY_CLIENTS), ("500 connections", VERY_MANY_CLIENTS)]
+    {
+        measurements.extend(measure_get_and_set(
+            params,
+            system,
+            &LoadSpec { name, connections, depth: 1, reports_p999: false },
+        )?);
     }
-    Ok(findings)
+    Ok(measurements)
 }
 
 /// The same beside a hive that has a lease.
-pub fn lease(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
+pub fn lease(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
     let name = "50 connections, lease";
-    both(scale, system, &Load { name, connections: MANY, depth: 1, rare: false })
+    measure_get_and_set(
+        params,
+        system,
+        &LoadSpec { name, connections: MANY_CLIENTS, depth: 1, reports_p999: false },
+    )
 }
 
 /// Many connections, several requests at a time on each.
-pub fn pipeline(scale: &Scale, system: &mut System) -> io::Result<Vec<Finding>> {
-    let mut findings = Vec::new();
+pub fn pipeline(params: &RunParams, system: &mut System) -> io::Result<Vec<Measurement>> {
+    let mut measurements = Vec::new();
     for (name, depth) in [("pipeline 16", 16), ("pipeline 64", 64)] {
-        let load = Load { name, connections: MANY, depth, rare: false };
-        findings.extend(both(scale, system, &load)?);
+        let load = LoadSpec { name, connections: MANY_CLIENTS, depth, reports_p999: false };
+        measurements.extend(measure_get_and_set(params, system, &load)?);
     }
-    Ok(findings)
+    Ok(measurements)
 }
 
-struct Load {
+struct LoadSpec {
     name: &'static str,
     connections: usize,
     depth: usize,
     /// Whether rare latencies are told.
-    rare: bool,
+    reports_p999: bool,
 }
 
-fn both(scale: &Scale, system: &mut System, load: &Load) -> io::Result<Vec<Finding>> {
-    let mut findings = Vec::new();
-    for (command, exchange) in [("GET", Exchange::get(SMALL)), ("SET", Exchange::set(SMALL))] {
+fn measure_get_and_set(
+    params: &RunParams,
+    system: &mut System,
+    load: &LoadSpec,
+) -> io::Result<Vec<Measurement>> {
+    let mut measurements = Vec::new();
+    for (command, exchange) in
+        [("GET", Exchange::get(SMALL_VALUE_BYTES)), ("SET", Exchange::set(SMALL_VALUE_BYTES))]
+    {
         let exchange = exchange.pipelined(load.depth);
-        let mut spent = steady(scale, system, load.connections, &exchange)?;
-        let requests = (spent.took.exchanges * exchange.requests) as f64;
-        let sheet = Sheet::of(format!("{}, {command}", load.name))
-            .add(&REQUESTS, requests / spent.took.seconds)
-            .add(&P50, spent.took.quantile(0.5))
-            .add(&P99, spent.took.quantile(0.99));
-        let sheet = if load.rare { sheet.add(&P999, spent.took.quantile(0.999)) } else { sheet };
-        let sheet = sheet.cpu(&spent, &CPU_REQUESTS, requests / 1e6);
-        findings.extend(sheet.findings);
+        let mut run = run_steady_load(params, system, load.connections, &exchange)?;
+        let requests = (run.result.exchanges * exchange.request_count) as f64;
+        let results = LoadResults::new(format!("{}, {command}", load.name))
+            .add(&REQUESTS, requests / run.result.seconds)
+            .add(&P50, run.result.quantile(0.5))
+            .add(&P99, run.result.quantile(0.99));
+        let results = if load.reports_p999 {
+            results.add(&P999, run.result.quantile(0.999))
+        } else {
+            results
+        };
+        let results = results.add_cpu(&run, &CPU_REQUESTS, requests / 1e6);
+        measurements.extend(results.measurements);
     }
-    Ok(findings)
+    Ok(measurements)
 }

@@ -1,29 +1,29 @@
 //! The lines between a node and a proxy beside an application.
 //!
-//! Times are microseconds on the [`super::boot_time`] of the machine that sends them. A [`Heard`] relates the clocks of the
+//! Times are microseconds on the [`super::boot_time_us`] of the machine that sends them. A [`RoutePong`] relates the clocks of the
 //! two machines: whatever the node dates after `at` happened after the proxy had sent `sign`.
 
 use std::fmt;
 use std::net::SocketAddr;
 
-use hive_election::{Epoch, Id, Keep, RedisAddr, Route, RunId, Time};
+use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, RunId, Time};
 use serde::{Deserialize, Serialize};
 
 /// What a node sends, in JSON. Readers skip lines and fields that they do not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Line {
+pub enum RouteMessage {
     /// The route of the node, or another field of the notice, has changed.
-    Route(Notice),
+    Route(RouteNotice),
     /// The new end of the lease.
     Lease(u64),
     /// The number of connections that clients may still open to the master.
     Free(u64),
-    /// The answer to a [`Sign`].
-    Heard(Heard),
+    /// The answer to a [`RoutePing`].
+    Heard(RoutePong),
 }
 
-impl Line {
+impl RouteMessage {
     /// The line as it is sent.
     pub fn encode(&self) -> String {
         // Numbers and strings always serialise, and compact JSON contains no line end.
@@ -35,7 +35,7 @@ impl Line {
 
 /// What the proxy of a node does with clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Notice {
+pub struct RouteNotice {
     /// The name of the hive.
     pub hive: String,
     /// When the node started.
@@ -46,82 +46,86 @@ pub struct Notice {
     /// Number of the route; it grows.
     pub number: u64,
     /// The route.
-    pub route: Way,
+    pub route: PublishedRoute,
     /// The end of the lease; `None`: there is no lease.
     pub lease: Option<u64>,
     /// Which sessions of the previous master may continue; `None`: none.
-    pub moves: Option<Moves>,
+    pub moves: Option<SessionMoves>,
     /// Redis servers that may be the next master.
     #[serde(default)]
-    pub successors: Vec<Server>,
+    pub successors: Vec<RouteServer>,
 }
 
 /// An [`election::Route`](Route).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Way {
+pub enum PublishedRoute {
     /// No master is known.
     Hold,
     /// During a switchover from this master: replies pass, requests wait.
-    Held(Master),
+    Held(RouteMaster),
     /// Clients are forwarded to this master.
-    Forward(Master),
+    Forward(RouteMaster),
     /// Clients get an error with this reason.
     Refuse(String),
 }
 
-impl Way {
+impl PublishedRoute {
     /// The master, if there is one.
-    pub fn master(&self) -> Option<Master> {
+    pub fn master(&self) -> Option<RouteMaster> {
         match self {
-            Way::Held(master) | Way::Forward(master) => Some(*master),
-            Way::Hold | Way::Refuse(_) => None,
+            PublishedRoute::Held(master) | PublishedRoute::Forward(master) => Some(*master),
+            PublishedRoute::Hold | PublishedRoute::Refuse(_) => None,
         }
     }
 
     /// Converts it for the data plane, which gets this epoch.
-    pub fn route(&self, epoch: Epoch) -> Route {
+    pub fn to_route(&self, epoch: Epoch) -> Route {
         match self {
-            Way::Hold => Route::Hold,
-            Way::Refuse(reason) => Route::Refuse { reason: reason.clone() },
-            Way::Forward(Master { server, .. }) => {
-                Route::Forward { epoch, master: server.redis(), run_id: server.run_id }
+            PublishedRoute::Hold => Route::Hold,
+            PublishedRoute::Refuse(reason) => Route::Refuse { reason: reason.clone() },
+            PublishedRoute::Forward(RouteMaster { server, .. }) => {
+                Route::Forward { epoch, master: server.redis_addr(), run_id: server.run_id }
             }
-            Way::Held(Master { server, .. }) => {
-                Route::Held { epoch, master: server.redis(), run_id: server.run_id }
+            PublishedRoute::Held(RouteMaster { server, .. }) => {
+                Route::Held { epoch, master: server.redis_addr(), run_id: server.run_id }
             }
         }
     }
 }
 
-impl From<&Route> for Way {
-    fn from(route: &Route) -> Way {
-        let to = |epoch: &Epoch, master: &RedisAddr, run_id: &RunId| Master {
+impl From<&Route> for PublishedRoute {
+    fn from(route: &Route) -> PublishedRoute {
+        let to_master = |epoch: &Epoch, master: &RedisAddr, run_id: &RunId| RouteMaster {
             epoch: epoch.0,
-            server: Server::new(*master, *run_id),
+            server: RouteServer::new(*master, *run_id),
         };
         match route {
-            Route::Hold => Way::Hold,
-            Route::Refuse { reason } => Way::Refuse(reason.clone()),
-            Route::Forward { epoch, master, run_id } => Way::Forward(to(epoch, master, run_id)),
-            Route::Held { epoch, master, run_id } => Way::Held(to(epoch, master, run_id)),
+            Route::Hold => PublishedRoute::Hold,
+            Route::Refuse { reason } => PublishedRoute::Refuse(reason.clone()),
+            Route::Forward { epoch, master, run_id } => {
+                PublishedRoute::Forward(to_master(epoch, master, run_id))
+            }
+            Route::Held { epoch, master, run_id } => {
+                PublishedRoute::Held(to_master(epoch, master, run_id))
+            }
         }
     }
 }
 
 /// A master and its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Master {
+pub struct RouteMaster {
     /// The number of the leadership.
     pub epoch: u64,
     /// Its Redis.
     #[serde(flatten)]
-    pub server: Server,
+    pub server: RouteServer,
 }
 
 /// One run of a Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Server {
+pub struct RouteServer {
     /// Where clients reach it.
     pub addr: SocketAddr,
     /// Its run id.
@@ -129,21 +133,21 @@ pub struct Server {
     pub run_id: RunId,
 }
 
-impl Server {
+impl RouteServer {
     /// This run of the Redis at this address.
-    pub fn new(addr: RedisAddr, run_id: RunId) -> Server {
-        Server { addr: SocketAddr::new(addr.ip, addr.port), run_id }
+    pub fn new(addr: RedisAddr, run_id: RunId) -> RouteServer {
+        RouteServer { addr: SocketAddr::new(addr.ip, addr.port), run_id }
     }
 
     /// Its address as the data plane uses it.
-    pub fn redis(&self) -> RedisAddr {
+    pub fn redis_addr(&self) -> RedisAddr {
         RedisAddr::new(self.addr.ip(), self.addr.port())
     }
 }
 
 /// Which sessions of the previous master may continue on this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moves {
+pub struct SessionMoves {
     /// The run id of the previous master.
     #[serde(with = "digits")]
     pub from: RunId,
@@ -156,23 +160,27 @@ pub struct Moves {
     pub whole: bool,
 }
 
-impl Moves {
+impl SessionMoves {
     /// Converts `keep`, whose clock was 0 at `zero`, for the sessions of `from`.
-    pub(super) fn new(from: RunId, keep: Keep, zero: u64) -> Option<Moves> {
-        let (planned, before) = match keep {
-            Keep::None => return None,
-            Keep::Crash { before } => (false, before),
-            Keep::Planned { before } => (true, before),
-            Keep::Whole => (true, Time(u64::MAX)),
+    pub(super) fn new(
+        from: RunId,
+        move_policy: MovePolicy,
+        clock_origin: u64,
+    ) -> Option<SessionMoves> {
+        let (planned, before) = match move_policy {
+            MovePolicy::None => return None,
+            MovePolicy::Failover { replied_before: before } => (false, before),
+            MovePolicy::Switchover { replied_before: before } => (true, before),
+            MovePolicy::Lossless => (true, Time(u64::MAX)),
         };
-        let whole = keep == Keep::Whole;
-        Some(Moves { from, planned, before: zero.saturating_add(before.0), whole })
+        let whole = move_policy == MovePolicy::Lossless;
+        Some(SessionMoves { from, planned, before: clock_origin.saturating_add(before.0), whole })
     }
 }
 
-/// The answer to a [`Sign`].
+/// The answer to a [`RoutePing`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Heard {
+pub struct RoutePong {
     /// When the proxy sent it, on the proxy's clock.
     pub sign: u64,
     /// When the node read it, on the node's clock.
@@ -181,24 +189,24 @@ pub struct Heard {
 
 /// What a proxy sends: two numbers in a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sign {
+pub struct RoutePing {
     /// When it is sent, on the proxy's clock.
-    pub at: u64,
+    pub sent_at: u64,
     /// The proxy holds its clients as the route of the node with this number demands.
-    pub number: u64,
+    pub acked_route: u64,
 }
 
-impl Sign {
+impl RoutePing {
     /// Reads a line.
-    pub fn parse(line: &str) -> Option<Sign> {
-        let (at, number) = line.trim_end().split_once(' ')?;
-        Some(Sign { at: at.parse().ok()?, number: number.parse().ok()? })
+    pub fn parse(line: &str) -> Option<RoutePing> {
+        let (sent_at, acked_route) = line.trim_end().split_once(' ')?;
+        Some(RoutePing { sent_at: sent_at.parse().ok()?, acked_route: acked_route.parse().ok()? })
     }
 }
 
-impl fmt::Display for Sign {
+impl fmt::Display for RoutePing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{} {}", self.at, self.number)
+        writeln!(f, "{} {}", self.sent_at, self.acked_route)
     }
 }
 
@@ -206,15 +214,15 @@ impl fmt::Display for Sign {
 mod digits {
     use serde::{Deserialize, Deserializer, Serializer};
 
-    use super::Id;
+    use super::HexId;
 
-    pub fn serialize<S: Serializer>(id: &Id, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(id)
+    pub fn serialize<S: Serializer>(id: &HexId, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(id)
     }
 
-    pub fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Id, D::Error> {
-        let text = String::deserialize(from)?;
-        Id::parse(&text).ok_or_else(|| serde::de::Error::custom("not 40 hexadecimal digits"))
+    pub fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<HexId, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        HexId::parse(&text).ok_or_else(|| serde::de::Error::custom("not 40 hexadecimal digits"))
     }
 }
 
@@ -225,8 +233,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_as_they_were_written() {
-        let (epoch, run_id) = (Epoch(7), Id([0xab; 20]));
+    fn messages_are_read_as_they_were_written() {
+        let (epoch, run_id) = (Epoch(7), HexId([0xab; 20]));
         let master = RedisAddr::new([10, 0, 0, 1].into(), 6379);
         let routes = [
             Route::Hold,
@@ -235,39 +243,45 @@ mod tests {
             Route::Held { epoch, master, run_id },
         ];
         for route in routes {
-            let notice = Notice {
+            let notice = RouteNotice {
                 hive: "shop".to_owned(),
                 started: 1,
                 silence_ms: 1000,
                 number: 2,
-                route: Way::from(&route),
+                route: PublishedRoute::from(&route),
                 lease: Some(3),
-                moves: Moves::new(run_id, Keep::Planned { before: Time(4) }, 5),
-                successors: vec![Server::new(master, run_id)],
+                moves: SessionMoves::new(
+                    run_id,
+                    MovePolicy::Switchover { replied_before: Time(4) },
+                    5,
+                ),
+                successors: vec![RouteServer::new(master, run_id)],
             };
-            assert_eq!(notice.route.route(epoch), route);
+            assert_eq!(notice.route.to_route(epoch), route);
             assert_eq!(notice.moves.map(|moves| moves.before), Some(9));
-            let line = Line::Route(notice);
-            let text = line.encode();
+            let message = RouteMessage::Route(notice);
+            let text = message.encode();
             assert_eq!(text.matches('\n').count(), 1, "{text}");
-            assert_eq!(serde_json::from_str::<Line>(&text).expect(&text), line);
+            assert_eq!(serde_json::from_str::<RouteMessage>(&text).expect(&text), message);
         }
-        let sign = Sign { at: 12, number: 3 };
-        assert_eq!(Sign::parse(&sign.to_string()), Some(sign));
-        for wrong in ["", "1", "1 2 3", "-1 2", "a b"] {
-            assert_eq!(Sign::parse(wrong), None, "{wrong}");
+        let ping = RoutePing { sent_at: 12, acked_route: 3 };
+        assert_eq!(RoutePing::parse(&ping.to_string()), Some(ping));
+        for invalid in ["", "1", "1 2 3", "-1 2", "a b"] {
+            assert_eq!(RoutePing::parse(invalid), None, "{invalid}");
         }
     }
 
     #[test]
     fn a_proxy_learns_that_the_next_master_has_everything() {
-        let moves = |keep| Moves::new(Id([1; 20]), keep, 5).expect("some may continue");
-        assert!(moves(Keep::Whole).whole);
-        assert!(!moves(Keep::Planned { before: Time(u64::MAX) }).whole);
-        let text = serde_json::to_string(&moves(Keep::Whole)).expect("text");
+        let moves = |move_policy| {
+            SessionMoves::new(HexId([1; 20]), move_policy, 5).expect("some may continue")
+        };
+        assert!(moves(MovePolicy::Lossless).whole);
+        assert!(!moves(MovePolicy::Switchover { replied_before: Time(u64::MAX) }).whole);
+        let text = serde_json::to_string(&moves(MovePolicy::Lossless)).expect("text");
         let older = text.replace(",\"whole\":true", "");
-        let older: Moves = serde_json::from_str(&older).expect("nodes of an older version");
-        assert_eq!(older, Moves { whole: false, ..moves(Keep::Whole) });
+        let older: SessionMoves = serde_json::from_str(&older).expect("nodes of an older version");
+        assert_eq!(older, SessionMoves { whole: false, ..moves(MovePolicy::Lossless) });
     }
 
     /// A later version may say more.
@@ -276,10 +290,10 @@ mod tests {
         let text = r#"{"route":{"hive":"x","started":1,"number":1,"route":{"forward":{"epoch":1,
             "addr":"[fd00::1]:6379","run_id":"abababababababababababababababababababab","new":0}},
             "lease":null,"moves":null,"more":[]}}"#;
-        let Line::Route(notice) = serde_json::from_str(text).expect("a line") else {
+        let RouteMessage::Route(notice) = serde_json::from_str(text).expect("a line") else {
             panic!("a route was written")
         };
         let master = notice.route.master().expect("a master");
-        assert_eq!(master.server.redis().to_string(), "[fd00::1]:6379");
+        assert_eq!(master.server.redis_addr().to_string(), "[fd00::1]:6379");
     }
 }

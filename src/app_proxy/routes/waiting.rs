@@ -6,103 +6,107 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::Confirmed;
+use super::RouteAckCallback;
 
 /// How long a switchover waits for proxies to hold their clients. The leader waits for 150 ms for each node.
-const HOLD_WAIT: Duration = Duration::from_millis(40);
+const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(40);
 
 /// Whether switchovers wait for a proxy.
 #[derive(Clone, Copy, Default)]
-struct Proxy {
+struct ProxyAckState {
     /// It has not missed a switchover since its last sign.
-    prompt: bool,
+    is_responsive: bool,
     /// The current switchover waits for it.
-    awaited: bool,
+    is_awaited: bool,
 }
 
 /// A switchover that waits for proxies.
 #[derive(Clone, Copy)]
-struct Hold {
-    number: u64,
-    missing: usize,
-    until: Instant,
+struct PendingHold {
+    route_id: u64,
+    missing_acks: usize,
+    deadline: Instant,
 }
 
-impl Hold {
-    fn without(self, awaited: bool) -> Hold {
-        Hold { missing: self.missing.saturating_sub(awaited.into()), ..self }
+impl PendingHold {
+    fn count_ack(self, was_awaited: bool) -> PendingHold {
+        PendingHold { missing_acks: self.missing_acks.saturating_sub(was_awaited.into()), ..self }
     }
 }
 
 /// The connected proxies, and the switchover that waits for them.
-pub(super) struct Waiting {
-    proxies: RefCell<HashMap<u64, Proxy>>,
-    hold: Cell<Option<Hold>>,
-    confirmed: Confirmed,
+pub(super) struct HoldBarrier {
+    proxies: RefCell<HashMap<u64, ProxyAckState>>,
+    hold: Cell<Option<PendingHold>>,
+    on_applied: RouteAckCallback,
 }
 
-impl Waiting {
-    pub fn new(confirmed: Confirmed) -> Waiting {
-        Waiting { proxies: RefCell::default(), hold: Cell::new(None), confirmed }
+impl HoldBarrier {
+    pub fn new(on_applied: RouteAckCallback) -> HoldBarrier {
+        HoldBarrier { proxies: RefCell::default(), hold: Cell::new(None), on_applied }
     }
 
     /// The number of connected proxies.
-    pub fn proxies(&self) -> usize {
+    pub fn proxy_count(&self) -> usize {
         self.proxies.borrow().len()
     }
 
-    pub fn join(&self, id: u64) {
-        self.proxies.borrow_mut().insert(id, Proxy::default());
+    pub fn add_proxy(&self, id: u64) {
+        self.proxies.borrow_mut().insert(id, ProxyAckState::default());
     }
 
-    /// When [`Waiting::stop`] has to be called; `None`: no switchover waits.
-    pub fn ends(&self) -> Option<Instant> {
-        self.hold.get().map(|hold| hold.until)
+    /// When [`HoldBarrier::finish`] has to be called; `None`: no switchover waits.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.hold.get().map(|hold| hold.deadline)
     }
 
     /// Confirms this held route as soon as all prompt proxies hold their clients. `None`: the route is not held any more.
-    pub fn begin(&self, held: Option<u64>) {
-        self.stop();
-        let Some(number) = held else { return };
-        let mut missing = 0;
+    pub fn start(&self, held_route: Option<u64>) {
+        self.finish();
+        let Some(route_id) = held_route else { return };
+        let mut missing_acks = 0;
         for proxy in self.proxies.borrow_mut().values_mut() {
-            proxy.awaited = proxy.prompt;
-            missing += usize::from(proxy.prompt);
+            proxy.is_awaited = proxy.is_responsive;
+            missing_acks += usize::from(proxy.is_responsive);
         }
-        self.hold.set(Some(Hold { number, missing, until: Instant::now() + HOLD_WAIT }));
+        self.hold.set(Some(PendingHold {
+            route_id,
+            missing_acks,
+            deadline: Instant::now() + HOLD_ACK_TIMEOUT,
+        }));
         self.confirm_if_complete();
     }
 
     /// Confirms the held route. The next switchover does not wait for proxies that have not answered, unless they send a sign.
-    pub fn stop(&self) {
+    pub fn finish(&self) {
         let Some(hold) = self.hold.take() else { return };
-        for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.awaited) {
-            *proxy = Proxy::default();
+        for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.is_awaited) {
+            *proxy = ProxyAckState::default();
         }
-        (self.confirmed)(hold.number);
+        (self.on_applied)(hold.route_id);
     }
 
     /// A proxy holds its clients as the route with this number demands.
-    pub fn signed(&self, id: u64, number: u64) {
-        let holds = self.hold.get().is_none_or(|hold| number >= hold.number);
-        if let Some(proxy) = self.proxies.borrow_mut().get_mut(&id).filter(|_| holds) {
-            let awaited = proxy.awaited;
-            *proxy = Proxy { prompt: true, awaited: false };
-            self.hold.set(self.hold.get().map(|hold| hold.without(awaited)));
+    pub fn handle_ack(&self, id: u64, route_id: u64) {
+        let is_current = self.hold.get().is_none_or(|hold| route_id >= hold.route_id);
+        if let Some(proxy) = self.proxies.borrow_mut().get_mut(&id).filter(|_| is_current) {
+            let was_awaited = proxy.is_awaited;
+            *proxy = ProxyAckState { is_responsive: true, is_awaited: false };
+            self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
         }
         self.confirm_if_complete();
     }
 
-    pub fn leave(&self, id: u64) {
-        let gone = self.proxies.borrow_mut().remove(&id);
-        let awaited = gone.is_some_and(|proxy| proxy.awaited);
-        self.hold.set(self.hold.get().map(|hold| hold.without(awaited)));
+    pub fn remove_proxy(&self, id: u64) {
+        let removed = self.proxies.borrow_mut().remove(&id);
+        let was_awaited = removed.is_some_and(|proxy| proxy.is_awaited);
+        self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
         self.confirm_if_complete();
     }
 
     fn confirm_if_complete(&self) {
-        if self.hold.get().is_some_and(|hold| hold.missing == 0) {
-            self.stop();
+        if self.hold.get().is_some_and(|hold| hold.missing_acks == 0) {
+            self.finish();
         }
     }
 }
@@ -118,32 +122,32 @@ mod tests {
     fn a_planned_change_waits_only_for_proxies_that_answer() {
         let confirmed: Arc<Mutex<Vec<u64>>> = Arc::default();
         let list = confirmed.clone();
-        let confirm = move |number| list.lock().expect("a list").push(number);
-        let waiting = Waiting::new(Arc::new(confirm));
-        let is_confirmed = |number| confirmed.lock().expect("a list").last() == Some(&number);
-        waiting.begin(Some(1));
+        let confirm = move |route_id| list.lock().expect("a list").push(route_id);
+        let barrier = HoldBarrier::new(Arc::new(confirm));
+        let is_confirmed = |route_id| confirmed.lock().expect("a list").last() == Some(&route_id);
+        barrier.start(Some(1));
         assert!(is_confirmed(1), "there are none");
-        (1..=3).for_each(|id| waiting.join(id));
-        waiting.begin(Some(2));
+        (1..=3).for_each(|id| barrier.add_proxy(id));
+        barrier.start(Some(2));
         assert!(is_confirmed(2), "they have not said anything yet");
-        [1, 2].into_iter().for_each(|id| waiting.signed(id, 2));
-        waiting.begin(Some(3));
+        [1, 2].into_iter().for_each(|id| barrier.handle_ack(id, 2));
+        barrier.start(Some(3));
         assert!(!is_confirmed(3));
-        waiting.signed(1, 2);
-        waiting.signed(1, 3);
-        waiting.signed(1, 3);
+        barrier.handle_ack(1, 2);
+        barrier.handle_ack(1, 3);
+        barrier.handle_ack(1, 3);
         assert!(!is_confirmed(3), "the second one forwards still");
-        waiting.leave(2);
+        barrier.remove_proxy(2);
         assert!(is_confirmed(3));
-        waiting.signed(3, 3);
-        waiting.begin(Some(4));
-        waiting.signed(1, 4);
+        barrier.handle_ack(3, 3);
+        barrier.start(Some(4));
+        barrier.handle_ack(1, 4);
         assert!(!is_confirmed(4));
-        waiting.stop();
+        barrier.finish();
         assert!(is_confirmed(4), "its time is over");
-        waiting.begin(Some(5));
+        barrier.start(Some(5));
         assert!(!is_confirmed(5));
-        waiting.signed(1, 5);
+        barrier.handle_ack(1, 5);
         assert!(is_confirmed(5), "the third one is not waited for again");
     }
 }

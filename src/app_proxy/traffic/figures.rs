@@ -1,100 +1,129 @@
 //! Metrics of the ports for clients.
 
-use hive_proxy::{Counters, ERRORS, TIMES, Why};
-use hive_status::metrics::{About, Buckets, Labels, Page, by, labelled};
+use hive_proxy::{CloseReason, ERROR_CODES, LATENCY_BUCKETS, ProxyCounters};
+use hive_status::metrics::{
+    HistogramBuckets, Labels, MetricFamily, MetricsPage, by_label, to_labels,
+};
 
 /// Writes the metrics of the write endpoint, and of the read endpoint if there is one.
-pub fn write(page: &mut Page, write: &Counters, read: Option<&Counters>) {
-    Endpoints { write, read }.write(page)
+pub fn write_metrics(page: &mut MetricsPage, write: &ProxyCounters, read: Option<&ProxyCounters>) {
+    EndpointCounters { write, read }.write_to(page)
 }
 
-struct Endpoints<'a> {
-    write: &'a Counters,
-    read: Option<&'a Counters>,
+struct EndpointCounters<'a> {
+    write: &'a ProxyCounters,
+    read: Option<&'a ProxyCounters>,
 }
 
-impl Endpoints<'_> {
-    fn write(&self, page: &mut Page) {
+impl EndpointCounters<'_> {
+    fn write_to(&self, page: &mut MetricsPage) {
         page.gauge(
-            About::of("proxy_connections", "Connected clients, by state"),
-            self.by_endpoint("state", |it| {
+            MetricFamily::new("proxy_connections", "Connected clients, by state"),
+            self.per_endpoint_and_label("state", |it| {
                 let other = it.clients.saturating_sub(it.held + it.attached);
                 vec![("held", it.held), ("attached", it.attached), ("other", other)]
             }),
         );
         page.counter(
-            About::of("proxy_connections_accepted", "Client connections, including refused ones"),
-            self.of_endpoints(|it| it.accepted_total),
+            MetricFamily::new(
+                "proxy_connections_accepted",
+                "Client connections, including refused ones",
+            ),
+            self.per_endpoint(|it| it.accepted_total),
         );
         page.counter(
-            About::of("proxy_connections_refused", "Clients that received an error"),
-            self.by_endpoint("reason", |it| {
-                let (limit, users) = (it.over_limit_total, it.crowded_total);
+            MetricFamily::new("proxy_connections_refused", "Clients that received an error"),
+            self.per_endpoint_and_label("reason", |it| {
+                let (limit, users) = (it.over_limit_total, it.over_user_limit_total);
                 let no_master = it.refused_total.saturating_sub(limit);
                 vec![("limit", limit), ("user_limit", users), ("no_master", no_master)]
             }),
         );
         page.counter(
-            About::bytes("proxy", "Forwarded bytes"),
-            self.by_endpoint("direction", |it| {
+            MetricFamily::bytes("proxy", "Forwarded bytes"),
+            self.per_endpoint_and_label("direction", |it| {
                 vec![("to_master", it.bytes_up), ("to_client", it.bytes_down)]
             }),
         );
         page.counter(
-            About::bytes("proxy_path", "The same bytes by how they were moved"),
-            self.by_endpoint("path", |it| {
+            MetricFamily::bytes("proxy_path", "The same bytes by how they were moved"),
+            self.per_endpoint_and_label("path", |it| {
                 let copied = (it.bytes_up + it.bytes_down).saturating_sub(it.bytes_spliced);
                 vec![("copy", copied), ("splice", it.bytes_spliced)]
             }),
         );
         page.counter(
-            About::of("proxy_requests", "Answered requests"),
-            self.of_endpoints(|it| it.answered_total),
+            MetricFamily::new("proxy_requests", "Answered requests"),
+            self.per_endpoint(|it| it.answered_total),
         );
         page.counter(
-            About::of("proxy_errors", "Errors that Redis answered, by their first word"),
-            self.by_endpoint("error", |it| ERRORS.into_iter().zip(it.errors).collect()),
+            MetricFamily::new("proxy_errors", "Errors that Redis answered, by their first word"),
+            self.per_endpoint_and_label("error", |it| {
+                ERROR_CODES.into_iter().zip(it.errors).collect()
+            }),
         );
         let help = "Time from a request to the beginning of its reply, of 1 in 61 requests";
-        page.histogram(About::seconds("proxy_request_duration", help), self.of_endpoints(times));
-        page.counter(
-            About::of("proxy_sessions_moved", "Client sessions that continued on a new master"),
-            self.of_endpoints(|it| it.moved_total),
+        page.histogram(
+            MetricFamily::seconds("proxy_request_duration", help),
+            self.per_endpoint(request_durations),
         );
         page.counter(
-            About::of("proxy_sessions_cut", "Client sessions that were closed with their master"),
-            self.by_endpoint("reason", |it| {
-                Why::ALL.map(Why::word).into_iter().zip(it.cut).collect()
+            MetricFamily::new(
+                "proxy_sessions_moved",
+                "Client sessions that continued on a new master",
+            ),
+            self.per_endpoint(|it| it.moved_total),
+        );
+        page.counter(
+            MetricFamily::new(
+                "proxy_sessions_cut",
+                "Client sessions that were closed with their master",
+            ),
+            self.per_endpoint_and_label("reason", |it| {
+                CloseReason::ALL
+                    .map(CloseReason::as_str)
+                    .into_iter()
+                    .zip(it.cut_by_reason)
+                    .collect()
             }),
         )
     }
 
-    fn endpoints(&self) -> impl Iterator<Item = (&'static str, &Counters)> {
+    fn endpoints(&self) -> impl Iterator<Item = (&'static str, &ProxyCounters)> {
         let read = self.read.map(|read| ("read", read));
         std::iter::once(("write", self.write)).chain(read)
     }
 
     /// A sample for each endpoint.
-    fn of_endpoints<V>(&self, of: impl Fn(&Counters) -> V) -> impl Iterator<Item = (Labels, V)> {
-        by("endpoint", self.endpoints().map(move |(endpoint, counters)| (endpoint, of(counters))))
+    fn per_endpoint<V>(
+        &self,
+        extract: impl Fn(&ProxyCounters) -> V,
+    ) -> impl Iterator<Item = (Labels, V)> {
+        by_label(
+            "endpoint",
+            self.endpoints().map(move |(endpoint, counters)| (endpoint, extract(counters))),
+        )
     }
 
     /// Samples for each endpoint, which differ in another label.
-    fn by_endpoint(
+    fn per_endpoint_and_label(
         &self,
         label: &'static str,
-        of: impl Fn(&Counters) -> Vec<(&'static str, u64)>,
+        extract: impl Fn(&ProxyCounters) -> Vec<(&'static str, u64)>,
     ) -> impl Iterator<Item = (Labels, u64)> {
         self.endpoints().flat_map(move |(endpoint, counters)| {
-            let samples = of(counters).into_iter();
+            let samples = extract(counters).into_iter();
             samples.map(move |(value, count)| {
-                (labelled([("endpoint", endpoint), (label, value)]), count)
+                (to_labels([("endpoint", endpoint), (label, value)]), count)
             })
         })
     }
 }
 
-fn times(counters: &Counters) -> Buckets {
-    let bounds = TIMES.into_iter().chain([f64::INFINITY]);
-    Buckets { counts: bounds.zip(counters.times).collect(), sum: counters.time_micros as f64 / 1e6 }
+fn request_durations(counters: &ProxyCounters) -> HistogramBuckets {
+    let bounds = LATENCY_BUCKETS.into_iter().chain([f64::INFINITY]);
+    HistogramBuckets {
+        counts: bounds.zip(counters.latency_buckets).collect(),
+        sum: counters.latency_sum_micros as f64 / 1e6,
+    }
 }

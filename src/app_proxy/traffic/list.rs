@@ -1,49 +1,52 @@
 //! Lists the clients of all endpoints for the HTTP server.
 
-use hive_http::clients::{Client, Found, List, Lists, User};
-use hive_proxy::{Lister, Own};
+use hive_http::clients::{
+    ClientListEntry, ClientListRequest, ClientsEndpoint, ClientsSnapshot, UserClientCount,
+};
+use hive_proxy::{ClientLister, DedicatedReason};
 use tokio::sync::mpsc;
 
 /// Number of requests that wait.
-const WAITING: usize = 4;
+const LIST_QUEUE_SIZE: usize = 4;
 
 /// Answers requests until the HTTP server ends. The event loop has no part in it.
-pub fn start(write: Lister, read: Option<Lister>) -> Lists {
-    let (lists, mut asked) = mpsc::channel::<List>(WAITING);
+pub fn start_client_lister(write: ClientLister, read: Option<ClientLister>) -> ClientsEndpoint {
+    let (request_tx, mut requests) = mpsc::channel::<ClientListRequest>(LIST_QUEUE_SIZE);
     tokio::spawn(async move {
-        while let Some(List { limit, to }) = asked.recv().await {
-            let mut all = write.list(limit).await;
+        while let Some(ClientListRequest { limit, reply }) = requests.recv().await {
+            let mut listing = write.list(limit).await;
             if let Some(read) = &read {
-                all.add(read.list(limit).await);
-                all.cut(limit);
+                listing.merge(read.list(limit).await);
+                listing.sort_and_truncate(limit);
             }
-            let users = all.users.into_iter().map(|(user, clients)| User { user, clients });
-            let found = Found {
-                total: all.total,
+            let users =
+                listing.users.into_iter().map(|(user, clients)| UserClientCount { user, clients });
+            let response = ClientsSnapshot {
+                total: listing.total,
                 users: users.collect(),
-                clients: all.clients.into_iter().map(shown).collect(),
+                clients: listing.clients.into_iter().map(to_http_client).collect(),
             };
             // The client may have disconnected.
-            let _ = to.send(found);
+            let _ = reply.send(response);
         }
     });
-    Lists(lists)
+    ClientsEndpoint(request_tx)
 }
 
-fn shown(client: hive_proxy::Client) -> Client {
-    Client {
+fn to_http_client(client: hive_proxy::ClientInfo) -> ClientListEntry {
+    ClientListEntry {
         addr: client.addr,
-        endpoint: if client.reads { "read" } else { "write" }.to_owned(),
+        endpoint: if client.via_read_port { "read" } else { "write" }.to_owned(),
         user: client.user,
         name: client.name,
         library: client.library,
         version: client.version,
         db: client.db,
-        state: client.state.word().to_owned(),
+        state: client.state.as_str().to_owned(),
         age_s: client.age.into(),
         idle_s: client.idle.into(),
-        bytes_up: client.up,
-        bytes_down: client.down,
-        connection: client.own.map_or("shared", Own::word).to_owned(),
+        bytes_up: client.bytes_up,
+        bytes_down: client.bytes_down,
+        connection: client.dedicated.map_or("shared", DedicatedReason::as_str).to_owned(),
     }
 }

@@ -3,5 +3,5 @@
 mod figures;
 mod list;
 
-pub use figures::write as write_metrics;
-pub use list::start as start_lists;
+pub use figures::write_metrics;
+pub use list::start_client_lister as start_lists;

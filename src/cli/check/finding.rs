@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use hive_status::problem::Problem;
 use serde::Serialize;
 
-use crate::cli::text::{Style, WIDTH, hang};
+use crate::cli::text::{DEFAULT_WIDTH, TextStyle, wrap_with_label};
 
 /// Where the text of a finding begins.
-const INDENT: usize = 15;
+const FINDING_INDENT: usize = 15;
 
 /// How serious a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(in crate::cli) enum Level {
+pub(in crate::cli) enum FindingLevel {
     /// As it should be.
     #[serde(rename = "ok")]
     Good,
@@ -30,7 +30,7 @@ pub(in crate::cli) struct Finding {
     /// The subject, one word; for a fault followed by a dot and its kind.
     pub id: Cow<'static, str>,
     /// How serious it is.
-    pub level: Level,
+    pub level: FindingLevel,
     /// What the check found.
     pub seen: String,
     /// Why it matters; empty if nothing is wrong.
@@ -40,38 +40,44 @@ pub(in crate::cli) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn good(id: &'static str, seen: impl Into<String>) -> Finding {
-        let (id, seen) = (id.into(), seen.into());
-        Finding { id, level: Level::Good, seen, why: String::new(), mend: String::new() }
+    pub(super) fn ok(id: &'static str, observed: impl Into<String>) -> Finding {
+        let (id, observed) = (id.into(), observed.into());
+        Finding {
+            id,
+            level: FindingLevel::Good,
+            seen: observed,
+            why: String::new(),
+            mend: String::new(),
+        }
     }
 
-    pub(super) fn odd(
+    pub(super) fn warn(
         id: impl Into<Cow<'static, str>>,
-        seen: impl Into<String>,
-        why: impl Into<String>,
-        mend: impl Into<String>,
+        observed: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
     ) -> Finding {
-        let (seen, why, mend) = (seen.into(), why.into(), mend.into());
-        Finding { id: id.into(), level: Level::Odd, seen, why, mend }
+        let (observed, reason, fix) = (observed.into(), reason.into(), fix.into());
+        Finding { id: id.into(), level: FindingLevel::Odd, seen: observed, why: reason, mend: fix }
     }
 
     pub(super) fn bad(
         id: impl Into<Cow<'static, str>>,
-        seen: impl Into<String>,
-        why: impl Into<String>,
-        mend: impl Into<String>,
+        observed: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
     ) -> Finding {
-        Finding { level: Level::Bad, ..Finding::odd(id, seen, why, mend) }
+        Finding { level: FindingLevel::Bad, ..Finding::warn(id, observed, reason, fix) }
     }
 
     /// A problem that `status` would report too, with the texts of the list.
-    pub(super) fn listed(
+    pub(super) fn from_problem(
         id: impl Into<Cow<'static, str>>,
-        level: Level,
+        level: FindingLevel,
         problem: &Problem,
     ) -> Finding {
         let entry = problem.code.entry();
-        Finding { level, ..Finding::odd(id, &**problem, entry.means, entry.advice) }
+        Finding { level, ..Finding::warn(id, &**problem, entry.meaning, entry.advice) }
     }
 
     /// The first word of the id.
@@ -81,75 +87,80 @@ impl Finding {
 }
 
 /// All findings and their number, for people.
-pub(super) fn text(findings: &[Finding], colours: bool) -> String {
+pub(super) fn findings_to_text(findings: &[Finding], colours: bool) -> String {
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-    let (bad, odd) = (count(Level::Bad), count(Level::Odd));
-    let all: String = findings.iter().map(|finding| show(finding, colours)).collect();
-    let next = match (bad, odd) {
+    let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Odd));
+    let body: String = findings.iter().map(|finding| format_finding(finding, colours)).collect();
+    let hint = match (bad, warnings) {
         (0, 0) => "; next: start the hive, and look at `redis-hive status`",
         _ => "; each says how",
     };
-    format!("{all}\n{bad} to fix, {odd} to think about{next}\n")
+    format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")
 }
 
 /// All findings, for programs.
-pub(super) fn json(findings: &[Finding]) -> String {
+pub(super) fn findings_to_json(findings: &[Finding]) -> String {
     // Texts always serialise.
     serde_json::to_string_pretty(findings).unwrap_or_default() + "\n"
 }
 
-fn show(finding: &Finding, colours: bool) -> String {
-    let (word, style) = match finding.level {
-        Level::Good => ("ok", Style::Good),
-        Level::Odd => ("warn", Style::Odd),
-        Level::Bad => ("BAD", Style::Bad),
+fn format_finding(finding: &Finding, colours: bool) -> String {
+    let (tag, style) = match finding.level {
+        FindingLevel::Good => ("ok", TextStyle::Good),
+        FindingLevel::Odd => ("warn", TextStyle::Warning),
+        FindingLevel::Bad => ("BAD", TextStyle::Bad),
     };
-    let word = style.paint(&format!("{word:5}"), colours);
+    let tag = style.paint(&format!("{tag:5}"), colours);
     let parts = [("", &finding.seen), ("why:  ", &finding.why), ("fix:  ", &finding.mend)];
     let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
-    let lines = parts.flat_map(|(label, part)| hang(label, label.len(), part, WIDTH - INDENT));
-    let lines = lines.collect::<Vec<_>>().join(&format!("\n{:INDENT$}", ""));
-    format!("{word} {:8} {lines}\n", finding.subject())
+    let lines = parts.flat_map(|(label, part)| {
+        wrap_with_label(label, label.len(), part, DEFAULT_WIDTH - FINDING_INDENT)
+    });
+    let lines = lines.collect::<Vec<_>>().join(&format!("\n{:FINDING_INDENT$}", ""));
+    format!("{tag} {:8} {lines}\n", finding.subject())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn bad(words: &str) -> Finding {
-        Finding::bad("redis.old", words, words, words)
+    fn bad_finding(message: &str) -> Finding {
+        Finding::bad("redis.old", message, message, message)
     }
 
     #[test]
-    fn a_finding_says_what_why_and_how_in_eighty_columns() {
+    fn a_finding_shows_observation_reason_and_fix_in_eighty_columns() {
         for long in ["word ".repeat(40), "x".repeat(300)] {
-            let text = show(&bad(&long), false);
+            let text = format_finding(&bad_finding(&long), false);
             assert!(text.starts_with(&format!("BAD   redis    {}", &long[..5])), "{text}");
             assert!(text.contains(&format!("\n               why:  {}", &long[..5])), "{text}");
             assert!(text.contains(&format!("\n               fix:  {}", &long[..5])), "{text}");
-            assert!(text.lines().all(|line| line.chars().count() <= WIDTH), "{text}");
+            assert!(text.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH), "{text}");
         }
-        assert_eq!(show(&Finding::good("dns", "fine"), false), "ok    dns      fine\n");
-        assert_eq!(show(&Finding::good("dns", "a\x1b[2J"), false), "ok    dns      a?[2J\n");
-        assert!(show(&bad("x"), true).starts_with("\x1b[31mBAD  \x1b[0m redis "));
+        assert_eq!(format_finding(&Finding::ok("dns", "fine"), false), "ok    dns      fine\n");
+        assert_eq!(
+            format_finding(&Finding::ok("dns", "a\x1b[2J"), false),
+            "ok    dns      a?[2J\n"
+        );
+        assert!(format_finding(&bad_finding("x"), true).starts_with("\x1b[31mBAD  \x1b[0m redis "));
     }
 
     #[test]
-    fn programs_get_a_list_of_objects_that_stays_as_it_is() {
-        let told = json(&[Finding::good("dns", "fine"), bad("\"x\"")]);
-        let told: serde_json::Value = serde_json::from_str(&told).expect("JSON");
-        let wrong = "\"x\"";
+    fn json_output_is_a_stable_list_of_objects() {
+        let parsed = findings_to_json(&[Finding::ok("dns", "fine"), bad_finding("\"x\"")]);
+        let parsed: serde_json::Value = serde_json::from_str(&parsed).expect("JSON");
+        let quoted = "\"x\"";
         let expected = serde_json::json!([
             {"id": "dns", "level": "ok", "seen": "fine", "why": "", "mend": ""},
-            {"id": "redis.old", "level": "bad", "seen": wrong, "why": wrong, "mend": wrong},
+            {"id": "redis.old", "level": "bad", "seen": quoted, "why": quoted, "mend": quoted},
         ]);
-        assert_eq!(told, expected);
+        assert_eq!(parsed, expected);
     }
 
     #[test]
-    fn the_sum_is_told_last() {
-        let odd = Finding::odd("clock.unset", "a", "b", "c");
-        let text = text(&[bad("x"), odd], false);
+    fn the_totals_are_printed_last() {
+        let warning = Finding::warn("clock.unset", "a", "b", "c");
+        let text = findings_to_text(&[bad_finding("x"), warning], false);
         assert!(text.ends_with("\n1 to fix, 1 to think about; each says how\n"), "{text}");
     }
 }

@@ -1,16 +1,16 @@
 //! The commands of `dev`: single keys on a terminal, lines otherwise.
 
-use super::nodes::Part;
+use super::nodes::NodePart;
 
 /// What to do with a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum NodeAction {
     /// SIGKILL.
     Kill,
     /// Start again, empty.
-    Revive,
+    Restart,
     /// Kill what lives, or revive what does not.
-    Toggle,
+    ToggleRunning,
     /// SIGSTOP what runs, or SIGCONT what was stopped.
     ToggleFreeze,
     /// SIGSTOP.
@@ -23,146 +23,165 @@ pub enum Deed {
 
 /// A command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum DevCommand {
     /// Act on one node.
     Node {
         /// What to do.
-        deed: Deed,
+        action: NodeAction,
         /// On which of its processes.
-        part: Part,
+        part: NodePart,
         /// The node.
         host: u8,
     },
     /// Show the commands.
     Help,
     /// Show this, because the key alone does nothing.
-    Tell(&'static str),
+    Hint(&'static str),
     /// End everything.
     Quit,
 }
 
 /// The commands on a terminal.
-pub const KEYS: [&str; 2] = [
+pub const KEYS_HELP: [&str; 2] = [
     "keys: k1 kill or revive node 1; r1 only its Redis, h1 only its sidecar;",
     "      f1 freeze or thaw it; s1 SIGTERM to its sidecar; qq quit",
 ];
 
 /// The commands on standard input if it is not a terminal.
-pub const LINES: &str = "commands: kill|revive|freeze|thaw|stop [redis|hive] N; quit";
+pub const COMMANDS_HELP: &str = "commands: kill|revive|freeze|thaw|stop [redis|hive] N; quit";
 
 /// A digit alone does nothing, so that no single key ends a node.
-const WITHOUT_LETTER: &str = "press a letter first: k1 kills or revives node 1";
+const MISSING_LETTER_HINT: &str = "press a letter first: k1 kills or revives node 1";
 /// Quitting ends all nodes.
-const ONCE: &str = "press q again to end all nodes: their data is lost";
+const CONFIRM_QUIT_HINT: &str = "press q again to end all nodes: their data is lost";
 
 /// Reads keys one by one: a letter, then the number of the node.
 #[derive(Debug, Default)]
-pub struct Keys {
-    letter: Option<char>,
+pub struct KeyCommandParser {
+    pending_letter: Option<char>,
 }
 
-impl Keys {
+impl KeyCommandParser {
     /// Adds a key. Returns a command if the key completes one.
-    pub fn press(&mut self, key: char) -> Option<Command> {
-        let letter = self.letter.take();
-        let host = key.to_digit(10).filter(|d| *d > 0).and_then(|d| u8::try_from(d).ok());
+    pub fn handle_key(&mut self, key: char) -> Option<DevCommand> {
+        let letter = self.pending_letter.take();
+        let host =
+            key.to_digit(10).filter(|digit| *digit > 0).and_then(|digit| u8::try_from(digit).ok());
         let Some(host) = host else {
             return match key {
-                '\u{3}' | '\u{4}' => Some(Command::Quit),
-                'q' if letter == Some('q') => Some(Command::Quit),
+                '\u{3}' | '\u{4}' => Some(DevCommand::Quit),
+                'q' if letter == Some('q') => Some(DevCommand::Quit),
                 'q' => {
-                    self.letter = Some(key);
-                    Some(Command::Tell(ONCE))
+                    self.pending_letter = Some(key);
+                    Some(DevCommand::Hint(CONFIRM_QUIT_HINT))
                 }
-                '?' => Some(Command::Help),
+                '?' => Some(DevCommand::Help),
                 'k' | 'r' | 'h' | 'f' | 's' => {
-                    self.letter = Some(key);
+                    self.pending_letter = Some(key);
                     None
                 }
                 _ => None,
             };
         };
-        let (deed, part) = match letter {
-            Some('r') => (Deed::Toggle, Part::Redis),
-            Some('h') => (Deed::Toggle, Part::Hive),
-            Some('f') => (Deed::ToggleFreeze, Part::Both),
-            Some('s') => (Deed::Stop, Part::Hive),
-            Some('k') => (Deed::Toggle, Part::Both),
-            _ => return Some(Command::Tell(WITHOUT_LETTER)),
+        let (action, part) = match letter {
+            Some('r') => (NodeAction::ToggleRunning, NodePart::Redis),
+            Some('h') => (NodeAction::ToggleRunning, NodePart::Sidecar),
+            Some('f') => (NodeAction::ToggleFreeze, NodePart::Both),
+            Some('s') => (NodeAction::Stop, NodePart::Sidecar),
+            Some('k') => (NodeAction::ToggleRunning, NodePart::Both),
+            _ => return Some(DevCommand::Hint(MISSING_LETTER_HINT)),
         };
-        Some(Command::Node { deed, part, host })
+        Some(DevCommand::Node { action, part, host })
     }
 }
 
 /// Reads a line such as `kill 2` or `freeze hive 1`; `None` if it is not a command.
 #[must_use]
-pub fn line(line: &str) -> Option<Command> {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    let (deed, rest) = match words.split_first()? {
-        (&("quit" | "exit" | "q"), []) => return Some(Command::Quit),
-        (&("help" | "?"), []) => return Some(Command::Help),
-        (&"kill", rest) => (Deed::Kill, rest),
-        (&"revive", rest) => (Deed::Revive, rest),
-        (&"freeze", rest) => (Deed::Freeze, rest),
-        (&"thaw", rest) => (Deed::Thaw, rest),
-        (&"stop", rest) => (Deed::Stop, rest),
+pub fn parse_command_line(line: &str) -> Option<DevCommand> {
+    let args: Vec<&str> = line.split_whitespace().collect();
+    let (action, rest) = match args.split_first()? {
+        (&("quit" | "exit" | "q"), []) => return Some(DevCommand::Quit),
+        (&("help" | "?"), []) => return Some(DevCommand::Help),
+        (&"kill", rest) => (NodeAction::Kill, rest),
+        (&"revive", rest) => (NodeAction::Restart, rest),
+        (&"freeze", rest) => (NodeAction::Freeze, rest),
+        (&"thaw", rest) => (NodeAction::Thaw, rest),
+        (&"stop", rest) => (NodeAction::Stop, rest),
         _ => return None,
     };
     let (part, host) = match rest {
-        ["redis", host] => (Part::Redis, host),
-        ["hive", host] => (Part::Hive, host),
-        [host] => (Part::Both, host),
+        ["redis", host] => (NodePart::Redis, host),
+        ["hive", host] => (NodePart::Sidecar, host),
+        [host] => (NodePart::Both, host),
         _ => return None,
     };
-    Some(Command::Node { deed, part, host: host.parse().ok()? })
+    Some(DevCommand::Node { action, part, host: host.parse().ok()? })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn pressed(keys: &str) -> Vec<Command> {
-        let mut reader = Keys::default();
-        keys.chars().filter_map(|key| reader.press(key)).collect()
+    fn parse_keys(keys: &str) -> Vec<DevCommand> {
+        let mut parser = KeyCommandParser::default();
+        keys.chars().filter_map(|key| parser.handle_key(key)).collect()
     }
 
-    fn node(deed: Deed, part: Part, host: u8) -> Command {
-        Command::Node { deed, part, host }
+    fn node_command(action: NodeAction, part: NodePart, host: u8) -> DevCommand {
+        DevCommand::Node { action, part, host }
     }
 
     #[test]
     fn a_letter_and_a_digit_act_on_a_node() {
-        assert_eq!(pressed("k2"), [node(Deed::Toggle, Part::Both, 2)]);
-        assert_eq!(pressed("r1"), [node(Deed::Toggle, Part::Redis, 1)]);
-        assert_eq!(pressed("h3"), [node(Deed::Toggle, Part::Hive, 3)]);
+        assert_eq!(parse_keys("k2"), [node_command(NodeAction::ToggleRunning, NodePart::Both, 2)]);
+        assert_eq!(parse_keys("r1"), [node_command(NodeAction::ToggleRunning, NodePart::Redis, 1)]);
         assert_eq!(
-            pressed("f1s2"),
-            [node(Deed::ToggleFreeze, Part::Both, 1), node(Deed::Stop, Part::Hive, 2)]
+            parse_keys("h3"),
+            [node_command(NodeAction::ToggleRunning, NodePart::Sidecar, 3)]
         );
-        assert_eq!(pressed("qq"), [Command::Tell(ONCE), Command::Quit]);
-        assert_eq!(pressed("\u{4}"), [Command::Quit]);
+        assert_eq!(
+            parse_keys("f1s2"),
+            [
+                node_command(NodeAction::ToggleFreeze, NodePart::Both, 1),
+                node_command(NodeAction::Stop, NodePart::Sidecar, 2)
+            ]
+        );
+        assert_eq!(parse_keys("qq"), [DevCommand::Hint(CONFIRM_QUIT_HINT), DevCommand::Quit]);
+        assert_eq!(parse_keys("\u{4}"), [DevCommand::Quit]);
         // A letter is forgotten after any other key; noise is nothing.
-        assert_eq!(pressed("kx2"), [Command::Tell(WITHOUT_LETTER)]);
-        assert_eq!(pressed("x0\u{1b}[A\u{fffd}"), []);
+        assert_eq!(parse_keys("kx2"), [DevCommand::Hint(MISSING_LETTER_HINT)]);
+        assert_eq!(parse_keys("x0\u{1b}[A\u{fffd}"), []);
     }
 
     #[test]
     fn no_single_key_ends_anything() {
         for key in (' '..='~').filter(|key| *key != 'q') {
-            let done = pressed(&format!("{key}"));
-            assert!(done.iter().all(|it| matches!(it, Command::Tell(_) | Command::Help)), "{key}");
+            let commands = parse_keys(&format!("{key}"));
+            assert!(
+                commands.iter().all(|it| matches!(it, DevCommand::Hint(_) | DevCommand::Help)),
+                "{key}"
+            );
         }
     }
 
     #[test]
     fn lines_are_read_and_anything_else_is_refused() {
-        assert_eq!(line(" kill 2 "), Some(node(Deed::Kill, Part::Both, 2)));
-        assert_eq!(line("revive redis 1"), Some(node(Deed::Revive, Part::Redis, 1)));
-        assert_eq!(line("freeze hive 1"), Some(node(Deed::Freeze, Part::Hive, 1)));
-        assert_eq!(line("quit"), Some(Command::Quit));
+        assert_eq!(
+            parse_command_line(" kill 2 "),
+            Some(node_command(NodeAction::Kill, NodePart::Both, 2))
+        );
+        assert_eq!(
+            parse_command_line("revive redis 1"),
+            Some(node_command(NodeAction::Restart, NodePart::Redis, 1))
+        );
+        assert_eq!(
+            parse_command_line("freeze hive 1"),
+            Some(node_command(NodeAction::Freeze, NodePart::Sidecar, 1))
+        );
+        assert_eq!(parse_command_line("quit"), Some(DevCommand::Quit));
         for bad in ["", "kill", "kill all", "kill 1 2", "kill 300", "kill hive", "quit 1", "fly 1"]
         {
-            assert_eq!(line(bad), None, "{bad:?}");
+            assert_eq!(parse_command_line(bad), None, "{bad:?}");
         }
     }
 }

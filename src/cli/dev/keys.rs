@@ -4,70 +4,77 @@
 use std::time::{Duration, Instant};
 
 /// The bytes of one key arrive within this time.
-const TOGETHER: Duration = Duration::from_millis(100);
+const KEY_SEQUENCE_TIMEOUT: Duration = Duration::from_millis(100);
 /// More characters at once were not typed but pasted, and are ignored.
-const TYPED_AT_ONCE: usize = 4;
+const MAX_TYPED_AT_ONCE: usize = 4;
 
 /// The position within an escape sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum EscapeState {
     /// Outside.
     #[default]
     Plain,
     /// After ESC; the next byte gives the kind of the sequence.
     Escape,
     /// After `ESC [`: parameters and one last byte follow.
-    Control { first: bool },
+    Csi { at_start: bool },
     /// After `ESC O`: one letter follows, possibly after digits.
-    Function,
+    Ss3,
     /// In a text for programs, which ends with BEL or `ESC \`.
-    Text { ends: bool },
+    ControlString { after_escape: bool },
 }
 
 /// Returns the keys that are characters, and ignores all others.
 #[derive(Debug, Default)]
-pub struct Keyboard {
-    state: State,
-    last: Option<Instant>,
+pub struct KeyDecoder {
+    state: EscapeState,
+    last_input_at: Option<Instant>,
     pasting: bool,
 }
 
-impl Keyboard {
+impl KeyDecoder {
     /// Returns the typed characters in `bytes`, which were read together at the time `now`.
-    pub fn read(&mut self, bytes: &[u8], now: Instant) -> Vec<char> {
-        let apart = self.last.replace(now).is_none_or(|last| now - last > TOGETHER);
-        if apart {
+    pub fn decode(&mut self, bytes: &[u8], now: Instant) -> Vec<char> {
+        let is_new_input =
+            self.last_input_at.replace(now).is_none_or(|last| now - last > KEY_SEQUENCE_TIMEOUT);
+        if is_new_input {
             // An ESC alone is the key Esc.
-            (self.state, self.pasting) = (State::Plain, false);
+            (self.state, self.pasting) = (EscapeState::Plain, false);
         }
         let typed: Vec<char> = bytes
             .iter()
-            .filter(|byte| self.is_plain(**byte))
+            .filter(|byte| self.advance(**byte))
             .map(|byte| char::from(*byte))
             .collect();
-        self.pasting |= typed.len() > TYPED_AT_ONCE;
+        self.pasting |= typed.len() > MAX_TYPED_AT_ONCE;
         if self.pasting { Vec::new() } else { typed }
     }
 
     /// Whether this byte is outside escape sequences.
-    fn is_plain(&mut self, byte: u8) -> bool {
-        let before = self.state;
-        self.state = match (before, byte) {
-            (State::Text { .. }, 0x07) | (State::Text { ends: true }, b'\\') => State::Plain,
-            (State::Text { .. }, _) => State::Text { ends: byte == 0x1b },
-            (_, 0x1b) => State::Escape,
-            (State::Escape, b'[') => State::Control { first: true },
-            (State::Escape, b'O') => State::Function,
-            (State::Escape, b']' | b'P' | b'X' | b'^' | b'_') => State::Text { ends: false },
-            // The Linux console has `ESC [ [ A` for F1.
-            (State::Control { first: true }, b'[') | (State::Function, b'0'..=b'9' | b';') => {
-                State::Function
+    fn advance(&mut self, byte: u8) -> bool {
+        let previous = self.state;
+        self.state = match (previous, byte) {
+            (EscapeState::ControlString { .. }, 0x07)
+            | (EscapeState::ControlString { after_escape: true }, b'\\') => EscapeState::Plain,
+            (EscapeState::ControlString { .. }, _) => {
+                EscapeState::ControlString { after_escape: byte == 0x1b }
             }
+            (_, 0x1b) => EscapeState::Escape,
+            (EscapeState::Escape, b'[') => EscapeState::Csi { at_start: true },
+            (EscapeState::Escape, b'O') => EscapeState::Ss3,
+            (EscapeState::Escape, b']' | b'P' | b'X' | b'^' | b'_') => {
+                EscapeState::ControlString { after_escape: false }
+            }
+            // The Linux console has `ESC [ [ A` for F1.
+            (EscapeState::Csi { at_start: true }, b'[')
+            | (EscapeState::Ss3, b'0'..=b'9' | b';') => EscapeState::Ss3,
             // `$` is the last byte of a sequence only in rxvt, after a number.
-            (State::Control { .. }, 0x20..=0x23 | 0x25..=0x3f) => State::Control { first: false },
-            _ => State::Plain,
+            (EscapeState::Csi { .. }, 0x20..=0x23 | 0x25..=0x3f) => {
+                EscapeState::Csi { at_start: false }
+            }
+            _ => EscapeState::Plain,
         };
-        before == State::Plain && self.state == State::Plain
+        previous == EscapeState::Plain && self.state == EscapeState::Plain
     }
 }
 
@@ -76,7 +83,7 @@ mod tests {
     use super::*;
 
     /// What xterm, its relatives, rxvt, the Linux console and tmux send for keys that are no characters.
-    const SPECIAL: &[(&str, &str)] = &[
+    const SPECIAL_KEYS: &[(&str, &str)] = &[
         ("arrows", "\x1b[A\x1b[B\x1b[C\x1b[D\x1bOA\x1bOB\x1bOC\x1bOD"),
         ("arrows with Ctrl, Shift and Alt", "\x1b[1;5A\x1b[1;2D\x1b[1;3C\x1bOa\x1b[a\x1b\x1b[A"),
         ("Home and End", "\x1b[H\x1b[F\x1bOH\x1bOF\x1b[1~\x1b[4~\x1b[7~\x1b[8~"),
@@ -94,37 +101,37 @@ mod tests {
         ("kitty's own", "\x1b[49;5u\x1b[57421;1:3u"),
     ];
 
-    fn typed(keyboard: &mut Keyboard, bytes: &[u8], now: Instant) -> String {
-        keyboard.read(bytes, now).into_iter().collect()
+    fn decode_to_string(decoder: &mut KeyDecoder, bytes: &[u8], now: Instant) -> String {
+        decoder.decode(bytes, now).into_iter().collect()
     }
 
     #[test]
     fn keys_that_are_no_characters_do_nothing() {
         let now = Instant::now();
-        for (name, bytes) in SPECIAL {
-            let mut keyboard = Keyboard::default();
-            assert_eq!(typed(&mut keyboard, bytes.as_bytes(), now), "", "{name}");
+        for (name, bytes) in SPECIAL_KEYS {
+            let mut decoder = KeyDecoder::default();
+            assert_eq!(decode_to_string(&mut decoder, bytes.as_bytes(), now), "", "{name}");
             // A slow line brings them byte by byte, and what is typed then counts.
             for byte in bytes.as_bytes() {
-                assert_eq!(typed(&mut keyboard, &[*byte], now), "", "{name}");
+                assert_eq!(decode_to_string(&mut decoder, &[*byte], now), "", "{name}");
             }
-            assert_eq!(typed(&mut keyboard, b"1", now), "1", "{name}");
+            assert_eq!(decode_to_string(&mut decoder, b"1", now), "1", "{name}");
         }
     }
 
     #[test]
     fn characters_are_typed_and_escape_alone_is_a_key() {
-        let (mut keyboard, now) = (Keyboard::default(), Instant::now());
-        assert_eq!(typed(&mut keyboard, b"r1", now), "r1");
-        assert_eq!(typed(&mut keyboard, b"\x1b", now), "");
-        assert_eq!(typed(&mut keyboard, b"2", now + 2 * TOGETHER), "2");
+        let (mut decoder, now) = (KeyDecoder::default(), Instant::now());
+        assert_eq!(decode_to_string(&mut decoder, b"r1", now), "r1");
+        assert_eq!(decode_to_string(&mut decoder, b"\x1b", now), "");
+        assert_eq!(decode_to_string(&mut decoder, b"2", now + 2 * KEY_SEQUENCE_TIMEOUT), "2");
     }
 
     #[test]
     fn a_paste_is_not_typed() {
-        let (mut keyboard, now) = (Keyboard::default(), Instant::now());
-        assert_eq!(typed(&mut keyboard, b"redis-cli -p 17000 SET key 1\n", now), "");
-        assert_eq!(typed(&mut keyboard, b"23", now), "", "its end comes a little later");
-        assert_eq!(typed(&mut keyboard, b"3", now + 2 * TOGETHER), "3");
+        let (mut decoder, now) = (KeyDecoder::default(), Instant::now());
+        assert_eq!(decode_to_string(&mut decoder, b"redis-cli -p 17000 SET key 1\n", now), "");
+        assert_eq!(decode_to_string(&mut decoder, b"23", now), "", "its end comes a little later");
+        assert_eq!(decode_to_string(&mut decoder, b"3", now + 2 * KEY_SEQUENCE_TIMEOUT), "3");
     }
 }

@@ -7,8 +7,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use super::nodes::Node;
-use super::process::Process;
+use super::nodes::LocalNode;
+use super::process::ChildProcess;
 
 /// The local Redis of every node.
 pub const REDIS_PORT: u16 = 6379;
@@ -21,9 +21,9 @@ pub const PEER_PORT: u16 = 6390;
 /// HTTP of every sidecar.
 pub const HTTP_PORT: u16 = 6391;
 
-/// The settings of a test setup. Start from [`Options::new`].
+/// The settings of a test setup. Start from [`LocalHiveOptions::new`].
 #[derive(Clone)]
-pub struct Options {
+pub struct LocalHiveOptions {
     /// The `redis-hive` program, for sidecars and for `dev --guard`.
     pub exe: PathBuf,
     /// The `redis-server` or `valkey-server` binary.
@@ -32,16 +32,16 @@ pub struct Options {
     /// which the addresses 1 to 3 are known to be free.
     pub network: Option<[u8; 3]>,
     /// More arguments for every sidecar.
-    pub hive_args: Vec<String>,
+    pub sidecar_args: Vec<String>,
     /// More arguments for every Redis.
     pub redis_args: Vec<String>,
 }
 
-impl Options {
+impl LocalHiveOptions {
     /// A free network, and no more arguments.
     #[must_use]
     pub fn new(exe: PathBuf, redis_server: PathBuf) -> Self {
-        Self { exe, redis_server, network: None, hive_args: Vec::new(), redis_args: Vec::new() }
+        Self { exe, redis_server, network: None, sidecar_args: Vec::new(), redis_args: Vec::new() }
     }
 }
 
@@ -89,10 +89,10 @@ pub fn find_redis_server() -> Result<PathBuf, String> {
 /// # Errors
 ///
 /// An error that names the first port in use.
-pub(super) fn free(ip: Ipv4Addr) -> io::Result<()> {
+pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
     for port in [REDIS_PORT, PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
-        TcpListener::bind((ip, port)).map_err(|e| {
-            io::Error::new(e.kind(), format!("port {port} of {ip} cannot be used: {e}"))
+        TcpListener::bind((ip, port)).map_err(|error| {
+            io::Error::new(error.kind(), format!("port {port} of {ip} cannot be used: {error}"))
         })?;
     }
     Ok(())
@@ -101,48 +101,51 @@ pub(super) fn free(ip: Ipv4Addr) -> io::Result<()> {
 /// A network that is reserved while this value exists: the ports of its first addresses are free,
 /// and no other test setup can reserve it.
 #[derive(Debug)]
-pub(super) struct Network {
-    bytes: [u8; 3],
+pub(super) struct LoopbackNetwork {
+    prefix: [u8; 3],
     /// Two processes that start at the same time both see free ports, but only one can open this
     /// socket.
-    _claim: UdpSocket,
+    _reservation: UdpSocket,
 }
 
-impl Network {
+impl LoopbackNetwork {
     /// Reserves the network if its first `hosts` addresses are free.
-    pub(super) fn take(bytes: [u8; 3], hosts: u8) -> io::Result<Self> {
-        let [a, b, c] = bytes;
-        (1..=hosts).try_for_each(|host| free(Ipv4Addr::new(a, b, c, host)))?;
-        let claim = UdpSocket::bind((Ipv4Addr::new(a, b, c, 1), PEER_PORT))?;
-        Ok(Self { bytes, _claim: claim })
+    pub(super) fn reserve(prefix: [u8; 3], hosts: u8) -> io::Result<Self> {
+        let [a, b, c] = prefix;
+        (1..=hosts).try_for_each(|host| ensure_ports_free(Ipv4Addr::new(a, b, c, host)))?;
+        let reservation = UdpSocket::bind((Ipv4Addr::new(a, b, c, 1), PEER_PORT))?;
+        Ok(Self { prefix, _reservation: reservation })
     }
 
     /// Reserves a random network.
-    pub(super) fn any() -> io::Result<Self> {
-        let mut last = io::Error::from(io::ErrorKind::AddrInUse);
+    pub(super) fn reserve_random() -> io::Result<Self> {
+        let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
         for _ in 0..50 {
-            let [b, c, ..] = random().to_be_bytes();
+            let [b, c, ..] = random_u64().to_be_bytes();
             // Other servers of the user listen in 127.0.*.
-            match Self::take([127, b.max(1), c], 3) {
+            match Self::reserve([127, b.max(1), c], 3) {
                 Ok(network) => return Ok(network),
-                Err(e) => last = e,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// The address with this last byte.
     pub(super) fn ip(&self, host: u8) -> Ipv4Addr {
-        let [a, b, c] = self.bytes;
+        let [a, b, c] = self.prefix;
         Ipv4Addr::new(a, b, c, host)
     }
 }
 
 /// Starts the Redis of a node, empty and detached.
-pub(super) fn launch_redis(options: &Options, node: &Node) -> io::Result<Process> {
-    let data = node.dir.join("redis");
-    let _ = fs::remove_dir_all(&data);
-    private_dir(&data)?;
+pub(super) fn launch_redis(
+    options: &LocalHiveOptions,
+    node: &LocalNode,
+) -> io::Result<ChildProcess> {
+    let data_dir = node.dir.join("redis");
+    let _ = fs::remove_dir_all(&data_dir);
+    create_private_dir(&data_dir)?;
     let mut args: Vec<OsString> = Vec::new();
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
     push("--port", &REDIS_PORT.to_string());
@@ -150,28 +153,31 @@ pub(super) fn launch_redis(options: &Options, node: &Node) -> io::Result<Process
     // All loopback connections come from 127.0.0.1, so the master cannot see this address itself.
     push("--replica-announce-ip", &node.ip.to_string());
     push("--protected-mode", "no");
-    push("--dir", &data.to_string_lossy());
+    push("--dir", &data_dir.to_string_lossy());
     args.extend(BOOT_FENCE.iter().map(OsString::from));
     args.extend(options.redis_args.iter().chain(&node.redis_args).map(OsString::from));
-    Process::start(&options.exe, &options.redis_server, args, node.redis_log())
+    ChildProcess::start(&options.exe, &options.redis_server, args, node.redis_log())
 }
 
 /// Starts a node's sidecar.
-pub(super) fn launch_hive(options: &Options, node: &Node) -> io::Result<Process> {
-    let mut args = sidecar_args(node.ip);
-    let more = || options.hive_args.iter().chain(&node.hive_args);
-    if more().any(|arg| arg == "--redis")
-        && let Some(at) = args.iter().position(|arg| arg == "--redis")
+pub(super) fn launch_sidecar(
+    options: &LocalHiveOptions,
+    node: &LocalNode,
+) -> io::Result<ChildProcess> {
+    let mut args = base_sidecar_args(node.ip);
+    let extra_args = || options.sidecar_args.iter().chain(&node.sidecar_args);
+    if extra_args().any(|arg| arg == "--redis")
+        && let Some(index) = args.iter().position(|arg| arg == "--redis")
     {
-        args.drain(at..at + 2);
+        args.drain(index..index + 2);
     }
-    args.extend(more().map(OsString::from));
-    Process::start(&options.exe, &options.exe, args, node.hive_log())
+    args.extend(extra_args().map(OsString::from));
+    ChildProcess::start(&options.exe, &options.exe, args, node.sidecar_log())
 }
 
 /// The arguments of a sidecar at `ip`, except how it finds the others.
 #[must_use]
-pub fn sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
+pub fn base_sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
     let mut args: Vec<OsString> = vec!["run".into()];
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
     push("--advertise", &ip.to_string());
@@ -180,12 +186,12 @@ pub fn sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
     args
 }
 
-pub(super) fn private_dir(path: &Path) -> io::Result<()> {
+pub(super) fn create_private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).recursive(true).create(path)
 }
 
 /// Unpredictable enough for a directory name; the keys of a hash map come from the kernel.
-fn random() -> u64 {
+fn random_u64() -> u64 {
     std::hash::RandomState::new().build_hasher().finish()
 }
 
@@ -196,8 +202,8 @@ pub(super) struct TempDir {
 
 impl TempDir {
     pub(super) fn new() -> io::Result<Self> {
-        let path = std::env::temp_dir().join(format!("redis-hive-{:016x}", random()));
-        private_dir(&path)?;
+        let path = std::env::temp_dir().join(format!("redis-hive-{:016x}", random_u64()));
+        create_private_dir(&path)?;
         Ok(Self { path })
     }
 }

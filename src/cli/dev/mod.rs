@@ -13,14 +13,14 @@ use std::ffi::OsString;
 use std::io;
 use std::process::ExitCode;
 
-use launch::Options;
+use launch::LocalHiveOptions;
 use nodes::LocalHive;
-use relay::Endpoint;
+use relay::DevEndpoint;
 
 use super::{EXIT_FAILED, EXIT_UNAVAILABLE};
 
 /// Number of networks (127.0.0, 127.0.1, ...) to try if addresses are already in use.
-const NETWORKS: u8 = 20;
+const MAX_NETWORK_ATTEMPTS: u8 = 20;
 
 /// What `dev` takes.
 #[derive(clap::Args, Clone, Debug)]
@@ -48,61 +48,69 @@ pub struct DevArgs {
 #[must_use]
 pub fn run(args: &DevArgs) -> ExitCode {
     if let Some(parent) = args.guard {
-        let error = process::guard(parent, &args.command);
-        eprintln!("redis-hive: {}: {error}", name(&args.command));
+        let error = process::exec_guarded(parent, &args.command);
+        eprintln!("redis-hive: {}: {error}", program_name(&args.command));
         return ExitCode::FAILURE;
     }
-    match start(args) {
+    match run_local_hive(args) {
         Ok(()) => ExitCode::SUCCESS,
-        Err((code, why)) => {
-            eprintln!("redis-hive: {why}");
+        Err((code, reason)) => {
+            eprintln!("redis-hive: {reason}");
             ExitCode::from(code)
         }
     }
 }
 
 /// Starts the hive and runs until the user quits. All started processes have ended when this returns.
-fn start(args: &DevArgs) -> Result<(), (u8, String)> {
-    let unavailable = |why: String| (EXIT_UNAVAILABLE, why);
+fn run_local_hive(args: &DevArgs) -> Result<(), (u8, String)> {
+    let unavailable = |reason: String| (EXIT_UNAVAILABLE, reason);
     let exe = std::env::current_exe()
-        .map_err(|e| (EXIT_FAILED, format!("cannot find the path of this program: {e}")))?;
+        .map_err(|error| (EXIT_FAILED, format!("cannot find the path of this program: {error}")))?;
     let redis_server = launch::find_redis_server().map_err(unavailable)?;
     let port = args.base_port;
-    let endpoint = |port: u16| {
-        let why = |e| unavailable(format!("--base-port: port {port} of 127.0.0.1: {e}"));
-        Endpoint::bind(port).map_err(why)
+    let bind_endpoint = |port: u16| {
+        let reason = |error| unavailable(format!("--base-port: port {port} of 127.0.0.1: {error}"));
+        DevEndpoint::bind(port).map_err(reason)
     };
-    let (write, read) = (endpoint(port)?, endpoint(port.saturating_add(1))?);
-    let mut options = Options::new(exe, redis_server);
-    options.hive_args.clone_from(&args.hive_arg);
-    let mut hive = prepare(&options, args.nodes).map_err(|e| unavailable(e.to_string()))?;
+    let (write_endpoint, read_endpoint) =
+        (bind_endpoint(port)?, bind_endpoint(port.saturating_add(1))?);
+    let mut options = LocalHiveOptions::new(exe, redis_server);
+    options.sidecar_args.clone_from(&args.hive_arg);
+    let mut hive =
+        reserve_local_hive(&options, args.nodes).map_err(|error| unavailable(error.to_string()))?;
     hive.set_peers(1..=args.nodes);
     for host in 1..=args.nodes {
-        hive.start(host).map_err(|e| (EXIT_FAILED, format!("node {host}: {e}")))?;
+        hive.start(host).map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
     }
-    match show::show(&mut hive, write, read, port) {
+    match show::run_console(&mut hive, write_endpoint, read_endpoint, port) {
         // The reader of the output is gone: a normal end.
-        Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err((EXIT_FAILED, e.to_string())),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err((EXIT_FAILED, error.to_string()))
+        }
         _ => Ok(()),
     }
 }
 
 /// Prepares nodes on the first free network, which is 127.0.0 if nothing listens there.
-fn prepare(options: &Options, nodes: u8) -> io::Result<LocalHive> {
-    let on = |third: u8| {
-        let network = Some([127, 0, third]);
-        (1..=nodes).try_for_each(|host| launch::free([127, 0, third, host].into()))?;
-        LocalHive::new(Options { network, ..options.clone() })
+fn reserve_local_hive(options: &LocalHiveOptions, nodes: u8) -> io::Result<LocalHive> {
+    let try_network = |third_octet: u8| {
+        let network = Some([127, 0, third_octet]);
+        (1..=nodes)
+            .try_for_each(|host| launch::ensure_ports_free([127, 0, third_octet, host].into()))?;
+        LocalHive::new(LocalHiveOptions { network, ..options.clone() })
     };
-    on(0).or_else(|why| {
-        let hive = (1..NETWORKS).find_map(|third| on(third).ok());
+    try_network(0).or_else(|reason| {
+        let hive = (1..MAX_NETWORK_ATTEMPTS).find_map(|third_octet| try_network(third_octet).ok());
         if let Some(hive) = &hive {
-            eprintln!("redis-hive: {why}; using {} and the addresses after it instead", hive.ip(1));
+            eprintln!(
+                "redis-hive: {reason}; using {} and the addresses after it instead",
+                hive.ip(1)
+            );
         }
-        hive.ok_or(why)
+        hive.ok_or(reason)
     })
 }
 
-fn name(command: &[OsString]) -> String {
-    command.first().map(|c| c.to_string_lossy().into_owned()).unwrap_or_default()
+fn program_name(command: &[OsString]) -> String {
+    command.first().map(|program| program.to_string_lossy().into_owned()).unwrap_or_default()
 }

@@ -9,46 +9,48 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use super::launch::{
-    HTTP_PORT, Options, PEER_PORT, PROXY_PORT, READ_PORT, REDIS_PORT, find_redis_server,
-    sidecar_args,
+    HTTP_PORT, LocalHiveOptions, PEER_PORT, PROXY_PORT, READ_PORT, REDIS_PORT, base_sidecar_args,
+    find_redis_server,
 };
-use super::launch::{Network, TempDir, free, launch_hive, launch_redis, private_dir};
-use super::process::Process;
+use super::launch::{
+    LoopbackNetwork, TempDir, create_private_dir, ensure_ports_free, launch_redis, launch_sidecar,
+};
+use super::process::ChildProcess;
 
 /// Selects processes of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum NodePart {
     /// The Redis server.
     Redis,
     /// The sidecar.
-    Hive,
+    Sidecar,
     /// Both.
     Both,
 }
 
-impl Part {
-    fn redis(self) -> bool {
-        self != Self::Hive
+impl NodePart {
+    fn includes_redis(self) -> bool {
+        self != Self::Sidecar
     }
 
-    fn hive(self) -> bool {
+    fn includes_sidecar(self) -> bool {
         self != Self::Redis
     }
 }
 
 /// A node: the last byte of its address and its two processes.
 #[derive(Debug)]
-pub struct Node {
+pub struct LocalNode {
     host: u8,
     pub(super) ip: Ipv4Addr,
     pub(super) dir: PathBuf,
-    redis: Option<Process>,
-    hive: Option<Process>,
-    pub(super) hive_args: Vec<String>,
+    redis: Option<ChildProcess>,
+    sidecar: Option<ChildProcess>,
+    pub(super) sidecar_args: Vec<String>,
     pub(super) redis_args: Vec<String>,
 }
 
-impl Node {
+impl LocalNode {
     /// The last byte of its address.
     #[must_use]
     pub fn host(&self) -> u8 {
@@ -63,35 +65,41 @@ impl Node {
 
     /// A port of it.
     #[must_use]
-    pub fn at(&self, port: u16) -> SocketAddr {
+    pub fn addr(&self, port: u16) -> SocketAddr {
         SocketAddr::from((self.ip, port))
     }
 
-    /// Whether the process was started and has not ended. [`Part::Both`]: whether both are running.
-    pub fn alive(&mut self, part: Part) -> bool {
-        let up = |p: &mut Option<Process>| p.as_mut().is_some_and(|p| p.ended().is_none());
-        (!part.redis() || up(&mut self.redis)) && (!part.hive() || up(&mut self.hive))
+    /// Whether the process was started and has not ended. [`NodePart::Both`]: whether both are running.
+    pub fn is_running(&mut self, part: NodePart) -> bool {
+        let is_up = |process: &mut Option<ChildProcess>| {
+            process.as_mut().is_some_and(|process| process.exit_status().is_none())
+        };
+        (!part.includes_redis() || is_up(&mut self.redis))
+            && (!part.includes_sidecar() || is_up(&mut self.sidecar))
     }
 
     /// Whether one of the processes that `part` names was stopped with SIGSTOP.
     #[must_use]
-    pub fn frozen(&self, part: Part) -> bool {
-        let stopped = |p: &Option<Process>| p.as_ref().is_some_and(Process::frozen);
-        (part.redis() && stopped(&self.redis)) || (part.hive() && stopped(&self.hive))
+    pub fn is_frozen(&self, part: NodePart) -> bool {
+        let is_stopped =
+            |process: &Option<ChildProcess>| process.as_ref().is_some_and(ChildProcess::is_frozen);
+        (part.includes_redis() && is_stopped(&self.redis))
+            || (part.includes_sidecar() && is_stopped(&self.sidecar))
     }
 
     /// The ids of the running processes, Redis first.
     pub fn pids(&mut self) -> Vec<u32> {
-        let live = |p: &mut Process| p.ended().is_none().then(|| p.id());
-        [&mut self.redis, &mut self.hive]
+        let running_pid =
+            |process: &mut ChildProcess| process.exit_status().is_none().then(|| process.id());
+        [&mut self.redis, &mut self.sidecar]
             .into_iter()
-            .filter_map(|p| p.as_mut().and_then(live))
+            .filter_map(|process| process.as_mut().and_then(running_pid))
             .collect()
     }
 
     /// The log file of the sidecar, for all its starts.
     #[must_use]
-    pub fn hive_log(&self) -> PathBuf {
+    pub fn sidecar_log(&self) -> PathBuf {
         self.dir.join("hive.log")
     }
 
@@ -102,20 +110,20 @@ impl Node {
     }
 
     /// The selected processes that were started.
-    fn each(&mut self, part: Part) -> impl Iterator<Item = &mut Process> {
-        let redis = self.redis.as_mut().filter(|_| part.redis());
-        let hive = self.hive.as_mut().filter(|_| part.hive());
-        redis.into_iter().chain(hive)
+    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
+        let redis = self.redis.as_mut().filter(|_| part.includes_redis());
+        let sidecar = self.sidecar.as_mut().filter(|_| part.includes_sidecar());
+        redis.into_iter().chain(sidecar)
     }
 }
 
 /// All nodes of a test setup. Dropping it kills every process and deletes every file. The thread
-/// that starts the nodes must live as long as they do (see [`Process::start`]).
+/// that starts the nodes must live as long as they do (see [`ChildProcess::start`]).
 pub struct LocalHive {
-    options: Options,
-    network: Network,
+    options: LocalHiveOptions,
+    network: LoopbackNetwork,
     dir: TempDir,
-    nodes: Vec<Node>,
+    nodes: Vec<LocalNode>,
 }
 
 impl LocalHive {
@@ -124,10 +132,10 @@ impl LocalHive {
     /// # Errors
     ///
     /// The network is not free, or the directory cannot be created.
-    pub fn new(options: Options) -> io::Result<Self> {
+    pub fn new(options: LocalHiveOptions) -> io::Result<Self> {
         let network = match options.network {
-            Some(bytes) => Network::take(bytes, 1)?,
-            None => Network::any()?,
+            Some(prefix) => LoopbackNetwork::reserve(prefix, 1)?,
+            None => LoopbackNetwork::reserve_random()?,
         };
         let dir = TempDir::new()?;
         Ok(Self { options, network, dir, nodes: Vec::new() })
@@ -141,19 +149,19 @@ impl LocalHive {
 
     /// The settings.
     #[must_use]
-    pub fn options(&self) -> &Options {
+    pub fn options(&self) -> &LocalHiveOptions {
         &self.options
     }
 
     /// The settings of processes that start from now on.
-    pub fn options_mut(&mut self) -> &mut Options {
+    pub fn options_mut(&mut self) -> &mut LocalHiveOptions {
         &mut self.options
     }
 
     /// Lets sidecars that start from now on find these nodes by their addresses, without DNS.
     pub fn set_peers(&mut self, hosts: impl IntoIterator<Item = u8>) {
         let peers = hosts.into_iter().map(|host| format!("--peer={}", self.network.ip(host)));
-        self.options.hive_args.extend(peers);
+        self.options.sidecar_args.extend(peers);
     }
 
     /// The address with this last byte.
@@ -164,12 +172,12 @@ impl LocalHive {
 
     /// All nodes in the order of their first start, without removed ones.
     #[must_use]
-    pub fn nodes(&self) -> &[Node] {
+    pub fn nodes(&self) -> &[LocalNode] {
         &self.nodes
     }
 
     /// All nodes, for changes.
-    pub fn nodes_mut(&mut self) -> &mut [Node] {
+    pub fn nodes_mut(&mut self) -> &mut [LocalNode] {
         &mut self.nodes
     }
 
@@ -178,9 +186,9 @@ impl LocalHive {
     /// # Errors
     ///
     /// `NotFound` if there is no such node.
-    pub fn node(&mut self, host: u8) -> io::Result<&mut Node> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("no node {host}"));
-        self.nodes.iter_mut().find(|n| n.host == host).ok_or_else(missing)
+    pub fn node(&mut self, host: u8) -> io::Result<&mut LocalNode> {
+        let not_found = || io::Error::new(io::ErrorKind::NotFound, format!("no node {host}"));
+        self.nodes.iter_mut().find(|n| n.host == host).ok_or_else(not_found)
     }
 
     /// Starts an empty node.
@@ -197,25 +205,30 @@ impl LocalHive {
     /// # Errors
     ///
     /// A port is in use, the node exists, or a process does not start.
-    pub fn start_with(&mut self, host: u8, hive: &[&str], redis: &[&str]) -> io::Result<()> {
+    pub fn start_with(
+        &mut self,
+        host: u8,
+        sidecar_args: &[&str],
+        redis_args: &[&str],
+    ) -> io::Result<()> {
         if self.nodes.iter().any(|n| n.host == host) {
             return Err(io::Error::other(format!("node {host} exists")));
         }
         let ip = self.ip(host);
-        free(ip)?;
+        ensure_ports_free(ip)?;
         let dir = self.dir.path.join(format!("node-{host}"));
-        private_dir(&dir)?;
-        let own = |args: &[&str]| args.iter().map(|a| (*a).to_owned()).collect();
-        self.nodes.push(Node {
+        create_private_dir(&dir)?;
+        let to_owned = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
+        self.nodes.push(LocalNode {
             host,
             ip,
             dir,
             redis: None,
-            hive: None,
-            hive_args: own(hive),
-            redis_args: own(redis),
+            sidecar: None,
+            sidecar_args: to_owned(sidecar_args),
+            redis_args: to_owned(redis_args),
         });
-        self.revive(host, Part::Both)
+        self.restart(host, NodePart::Both)
     }
 
     /// Starts the selected processes that are not running. Redis starts empty and detached.
@@ -223,14 +236,14 @@ impl LocalHive {
     /// # Errors
     ///
     /// No such node, or a process does not start.
-    pub fn revive(&mut self, host: u8, part: Part) -> io::Result<()> {
+    pub fn restart(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         let options = self.options.clone();
         let node = self.node(host)?;
-        if part.redis() && !node.alive(Part::Redis) {
+        if part.includes_redis() && !node.is_running(NodePart::Redis) {
             node.redis = Some(launch_redis(&options, node)?);
         }
-        if part.hive() && !node.alive(Part::Hive) {
-            node.hive = Some(launch_hive(&options, node)?);
+        if part.includes_sidecar() && !node.is_running(NodePart::Sidecar) {
+            node.sidecar = Some(launch_sidecar(&options, node)?);
         }
         Ok(())
     }
@@ -240,13 +253,13 @@ impl LocalHive {
     /// # Errors
     ///
     /// No such node.
-    pub fn kill(&mut self, host: u8, part: Part) -> io::Result<()> {
+    pub fn kill(&mut self, host: u8, part: NodePart) -> io::Result<()> {
         // Suspend both first, so that they end at the same moment, as in a power failure.
         let node = self.node(host)?;
-        if part == Part::Both {
-            node.each(part).for_each(Process::freeze);
+        if part == NodePart::Both {
+            node.processes(part).for_each(ChildProcess::freeze);
         }
-        node.each(part).for_each(Process::kill);
+        node.processes(part).for_each(ChildProcess::kill);
         Ok(())
     }
 
@@ -257,15 +270,15 @@ impl LocalHive {
     /// # Errors
     ///
     /// No such node.
-    pub fn stop(&mut self, host: u8, part: Part, limit: Duration) -> io::Result<bool> {
+    pub fn stop(&mut self, host: u8, part: NodePart, timeout: Duration) -> io::Result<bool> {
         let mut order = Vec::new();
-        order.extend(part.hive().then_some(Part::Hive));
-        order.extend(part.redis().then_some(Part::Redis));
+        order.extend(part.includes_sidecar().then_some(NodePart::Sidecar));
+        order.extend(part.includes_redis().then_some(NodePart::Redis));
         let node = self.node(host)?;
-        for one in order {
-            for process in node.each(one) {
+        for next_part in order {
+            for process in node.processes(next_part) {
                 process.terminate();
-                if process.wait(limit).is_none() {
+                if process.wait(timeout).is_none() {
                     return Ok(false);
                 }
             }
@@ -278,8 +291,8 @@ impl LocalHive {
     /// # Errors
     ///
     /// No such node.
-    pub fn freeze(&mut self, host: u8, part: Part) -> io::Result<()> {
-        self.node(host)?.each(part).for_each(Process::freeze);
+    pub fn freeze(&mut self, host: u8, part: NodePart) -> io::Result<()> {
+        self.node(host)?.processes(part).for_each(ChildProcess::freeze);
         Ok(())
     }
 
@@ -288,8 +301,8 @@ impl LocalHive {
     /// # Errors
     ///
     /// No such node.
-    pub fn thaw(&mut self, host: u8, part: Part) -> io::Result<()> {
-        self.node(host)?.each(part).for_each(Process::thaw);
+    pub fn thaw(&mut self, host: u8, part: NodePart) -> io::Result<()> {
+        self.node(host)?.processes(part).for_each(ChildProcess::thaw);
         Ok(())
     }
 
@@ -299,7 +312,7 @@ impl LocalHive {
     ///
     /// No such node.
     pub fn remove(&mut self, host: u8) -> io::Result<()> {
-        self.kill(host, Part::Both)?;
+        self.kill(host, NodePart::Both)?;
         self.nodes.retain(|n| n.host != host);
         Ok(())
     }
@@ -309,7 +322,7 @@ impl Drop for LocalHive {
     fn drop(&mut self) {
         // All at the same time, so that no remaining node starts an election.
         for node in &mut self.nodes {
-            node.each(Part::Both).for_each(Process::freeze);
+            node.processes(NodePart::Both).for_each(ChildProcess::freeze);
         }
         self.nodes.clear();
     }

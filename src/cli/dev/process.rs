@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal};
 
 /// How long to wait for the end of a killed process. The kernel needs microseconds; a process that
 /// takes longer is stuck in a system call, and waiting for it would block the caller.
-const REAP: Duration = Duration::from_secs(5);
+const REAP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Replaces this process with `command` (the program and its arguments). The kernel kills it when
 /// the thread that started this process ends, even after SIGKILL. `dev --guard PID -- COMMAND`
@@ -20,13 +20,14 @@ const REAP: Duration = Duration::from_secs(5);
 ///
 /// Returns only on an error: `parent` has already ended, or the command does not start.
 #[must_use]
-pub fn guard(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
-    if let Err(e) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
-        return e.into();
+pub fn exec_guarded(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
+    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
+        return error.into();
     }
     // The parent may have ended before the previous line; then there will be no signal.
-    let now = rustix::process::getppid().map(|p| p.as_raw_nonzero().get().unsigned_abs());
-    if now != Some(parent) {
+    let current_parent =
+        rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
+    if current_parent != Some(parent) {
         return io::Error::other("the process that started this one is gone");
     }
     match command.split_first() {
@@ -38,13 +39,13 @@ pub fn guard(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
 /// A child process in its own process group, which may have ended. Dropping this value kills the
 /// process and waits for its end.
 #[derive(Debug)]
-pub struct Process {
+pub struct ChildProcess {
     child: Child,
     log: PathBuf,
     frozen: bool,
 }
 
-impl Process {
+impl ChildProcess {
     /// Starts `program` with `args` through `exe dev --guard`. The output is appended to `log`. The
     /// process does not inherit `POD_IP` and variables that start with `HIVE_`.
     ///
@@ -60,7 +61,7 @@ impl Process {
         args: impl IntoIterator<Item = A>,
         log: PathBuf,
     ) -> io::Result<Self> {
-        let out = File::options().create(true).append(true).open(&log)?;
+        let log_file = File::options().create(true).append(true).open(&log)?;
         let mut command = Command::new(exe);
         command.args(["dev", "--guard"]).arg(std::process::id().to_string()).arg("--");
         command.arg(program).args(args).process_group(0);
@@ -69,7 +70,7 @@ impl Process {
                 command.env_remove(key);
             }
         }
-        command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
+        command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
         Ok(Self { child: command.spawn()?, log, frozen: false })
     }
 
@@ -87,12 +88,12 @@ impl Process {
 
     /// Whether it was suspended with SIGSTOP.
     #[must_use]
-    pub fn frozen(&self) -> bool {
+    pub fn is_frozen(&self) -> bool {
         self.frozen
     }
 
     /// Its exit status, or `None` while it runs.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         // An error means that its status was already read elsewhere: it has ended, and its status
         // is unknown.
         self.child.try_wait().unwrap_or_else(|_| Some(ExitStatus::from_raw(0)))
@@ -100,51 +101,51 @@ impl Process {
 
     /// Kills the process and its children, and waits for the end.
     pub fn kill(&mut self) {
-        if self.ended().is_none() {
+        if self.exit_status().is_none() {
             let pid = Pid::from_child(&self.child);
             let _ = rustix::process::kill_process_group(pid, Signal::KILL);
             let _ = self.child.kill();
-            self.wait(REAP);
+            self.wait(REAP_TIMEOUT);
         }
     }
 
     /// SIGTERM; returns at once.
     pub fn terminate(&mut self) {
-        self.signal(Signal::TERM);
+        self.send_signal(Signal::TERM);
     }
 
     /// Suspends the process with SIGSTOP; its sockets stay open.
     pub fn freeze(&mut self) {
-        self.signal(Signal::STOP);
+        self.send_signal(Signal::STOP);
         self.frozen = true;
     }
 
     /// SIGCONT.
     pub fn thaw(&mut self) {
-        self.signal(Signal::CONT);
+        self.send_signal(Signal::CONT);
         self.frozen = false;
     }
 
     /// Waits at most `limit` for the end. Returns `None` if it is still running.
-    pub fn wait(&mut self, limit: Duration) -> Option<ExitStatus> {
-        let deadline = Instant::now() + limit;
+    pub fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        let deadline = Instant::now() + timeout;
         loop {
-            let ended = self.ended();
-            if ended.is_some() || Instant::now() >= deadline {
-                return ended;
+            let status = self.exit_status();
+            if status.is_some() || Instant::now() >= deadline {
+                return status;
             }
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 
-    fn signal(&mut self, signal: Signal) {
-        if self.ended().is_none() {
+    fn send_signal(&mut self, signal: Signal) {
+        if self.exit_status().is_none() {
             let _ = rustix::process::kill_process(Pid::from_child(&self.child), signal);
         }
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         self.kill();
     }

@@ -12,15 +12,15 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// A node on this machine that does not take a connection within this time is hung.
-const CONNECT: Duration = Duration::from_millis(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// More connections wait until others have ended.
 const MAX_CONNECTIONS: usize = 1024;
 
 /// The addresses behind an endpoint, tried in turn. They change while it runs.
 #[derive(Clone, Debug, Default)]
-pub struct Targets(Arc<Mutex<Vec<SocketAddr>>>);
+pub struct EndpointTargets(Arc<Mutex<Vec<SocketAddr>>>);
 
-impl Targets {
+impl EndpointTargets {
     /// Replaces them; connections that are open stay.
     pub fn set(&self, targets: Vec<SocketAddr>) {
         *lock(&self.0) = targets;
@@ -33,12 +33,12 @@ impl Targets {
 
 /// An endpoint that is bound and not yet served.
 #[derive(Debug)]
-pub struct Endpoint {
+pub struct DevEndpoint {
     listener: TcpListener,
-    targets: Targets,
+    targets: EndpointTargets,
 }
 
-impl Endpoint {
+impl DevEndpoint {
     /// Binds a port of 127.0.0.1.
     ///
     /// # Errors
@@ -47,12 +47,12 @@ impl Endpoint {
     pub fn bind(port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
         listener.set_nonblocking(true)?;
-        Ok(Self { listener, targets: Targets::default() })
+        Ok(Self { listener, targets: EndpointTargets::default() })
     }
 
     /// A handle to change where it leads to.
     #[must_use]
-    pub fn targets(&self) -> Targets {
+    pub fn targets(&self) -> EndpointTargets {
         self.targets.clone()
     }
 
@@ -64,31 +64,31 @@ impl Endpoint {
     pub async fn serve(self) -> io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(self.listener)?;
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        let mut turn = 0_usize;
+        let mut round_robin = 0_usize;
         loop {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return Ok(()) };
             let Ok((client, _)) = listener.accept().await else {
                 // There is no free descriptor until a client disconnects.
-                tokio::time::sleep(CONNECT).await;
+                tokio::time::sleep(CONNECT_TIMEOUT).await;
                 continue;
             };
-            turn = turn.wrapping_add(1);
+            round_robin = round_robin.wrapping_add(1);
             let mut targets = self.targets.get();
             if !targets.is_empty() {
-                let middle = turn % targets.len();
-                targets.rotate_left(middle);
+                let offset = round_robin % targets.len();
+                targets.rotate_left(offset);
             }
             tokio::spawn(async move {
-                pass_on(client, &targets).await;
+                forward_to_first_target(client, &targets).await;
                 drop(slot);
             });
         }
     }
 }
 
-async fn pass_on(mut client: TcpStream, targets: &[SocketAddr]) {
+async fn forward_to_first_target(mut client: TcpStream, targets: &[SocketAddr]) {
     for target in targets {
-        if let Ok(Ok(mut server)) = timeout(CONNECT, TcpStream::connect(target)).await {
+        if let Ok(Ok(mut server)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
             let _ = client.set_nodelay(true);
             let _ = server.set_nodelay(true);
             let _ = copy_bidirectional(&mut client, &mut server).await;
@@ -105,9 +105,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_target_that_lives_is_taken() {
-        let dead = TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("dead");
+        let dead = TcpListener::bind("127.0.0.1:0")
+            .and_then(|listener| listener.local_addr())
+            .expect("dead");
         let alive = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("alive");
-        let endpoint = Endpoint::bind(0).expect("bind");
+        let endpoint = DevEndpoint::bind(0).expect("bind");
         let addr = endpoint.listener.local_addr().expect("addr");
         endpoint.targets().set(vec![dead, alive.local_addr().expect("addr")]);
         let serving = tokio::spawn(endpoint.serve());
@@ -115,16 +117,16 @@ mod tests {
             let mut client = TcpStream::connect(addr).await.expect("connect");
             client.write_all(b"ping").await.expect("write");
             let (mut server, _) = alive.accept().await.expect("accept");
-            let mut got = [0_u8; 4];
-            server.read_exact(&mut got).await.expect("read");
-            assert_eq!(&got, b"ping");
+            let mut received = [0_u8; 4];
+            server.read_exact(&mut received).await.expect("read");
+            assert_eq!(&received, b"ping");
         }
         serving.abort();
     }
 
     #[tokio::test]
     async fn without_a_target_a_client_is_closed() {
-        let endpoint = Endpoint::bind(0).expect("bind");
+        let endpoint = DevEndpoint::bind(0).expect("bind");
         let addr = endpoint.listener.local_addr().expect("addr");
         let serving = tokio::spawn(endpoint.serve());
         let mut client = TcpStream::connect(addr).await.expect("connect");

@@ -12,69 +12,75 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-use super::control::{self, Command, Deed, Keys};
-use super::keys::Keyboard;
-use super::nodes::{HTTP_PORT, LocalHive, Node, PROXY_PORT, Part, READ_PORT, REDIS_PORT};
-use super::relay::{Endpoint, Targets};
-use super::view::{self, Row};
+use super::control::{self, DevCommand, KeyCommandParser, NodeAction};
+use super::keys::KeyDecoder;
+use super::nodes::{HTTP_PORT, LocalHive, LocalNode, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
+use super::relay::{DevEndpoint, EndpointTargets};
+use super::view::{self, DevNodeState};
 use crate::cli::fetch;
-use crate::cli::text::terminal;
+use crate::cli::text::terminal_size;
 
 /// Interval between two status requests to a node, and between two tables.
-const PACE: Duration = Duration::from_millis(250);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a status request.
-const ASK: Duration = Duration::from_millis(400);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
-enum Event {
+enum DevEvent {
     Key(char),
     Line(String),
     Stop,
 }
 
-type Answers = Arc<Mutex<Vec<Option<Status>>>>;
+type SharedStatuses = Arc<Mutex<Vec<Option<Status>>>>;
 
 /// Shows the nodes, serves the two endpoints and executes commands, until `quit` or a signal.
 ///
 /// # Errors
 ///
 /// A thread or the runtime cannot be started, or standard output is closed.
-pub fn show(hive: &mut LocalHive, write: Endpoint, read: Endpoint, port: u16) -> io::Result<()> {
-    let (events, inbox) = mpsc::channel();
+pub fn run_console(
+    hive: &mut LocalHive,
+    write: DevEndpoint,
+    read: DevEndpoint,
+    port: u16,
+) -> io::Result<()> {
+    let (events, receiver) = mpsc::channel();
     let targets = (write.targets(), read.targets());
-    let answers = serve(write, read, events.clone(), hive.nodes())?;
-    let terminal = Terminal::take();
-    listen(events, terminal.is_some())?;
-    let mut screen = Screen { live: terminal.is_some(), drawn: 0, told: Vec::new() };
-    screen.say(&greeting(hive, port))?;
-    let result = attend(hive, &inbox, &answers, &targets, &mut screen);
+    let statuses = spawn_endpoints(write, read, events.clone(), hive.nodes())?;
+    let terminal = RawModeGuard::enable();
+    spawn_input_reader(events, terminal.is_some())?;
+    let mut screen =
+        DevScreen { is_terminal: terminal.is_some(), drawn_lines: 0, last_summaries: Vec::new() };
+    screen.print_lines(&banner_lines(hive, port))?;
+    let result = run_event_loop(hive, &receiver, &statuses, &targets, &mut screen);
     drop(terminal);
     result
 }
 
-fn attend(
+fn run_event_loop(
     hive: &mut LocalHive,
-    inbox: &Receiver<Event>,
-    answers: &Answers,
-    (write, read): &(Targets, Targets),
-    screen: &mut Screen,
+    receiver: &Receiver<DevEvent>,
+    statuses: &SharedStatuses,
+    (write, read): &(EndpointTargets, EndpointTargets),
+    screen: &mut DevScreen,
 ) -> io::Result<()> {
-    let mut keys = Keys::default();
-    let mut next = Instant::now();
+    let mut parser = KeyCommandParser::default();
+    let mut next_refresh_at = Instant::now();
     loop {
-        let wait = next.saturating_duration_since(Instant::now());
-        let command = match inbox.recv_timeout(wait) {
-            Ok(Event::Stop) => return Ok(()),
-            Ok(Event::Key(key)) => keys.press(key),
-            Ok(Event::Line(line)) => {
-                let command = control::line(&line);
+        let wait = next_refresh_at.saturating_duration_since(Instant::now());
+        let command = match receiver.recv_timeout(wait) {
+            Ok(DevEvent::Stop) => return Ok(()),
+            Ok(DevEvent::Key(key)) => parser.handle_key(key),
+            Ok(DevEvent::Line(line)) => {
+                let command = control::parse_command_line(&line);
                 if command.is_none() && !line.trim().is_empty() {
-                    screen.say(&[control::LINES.to_owned()])?;
+                    screen.print_lines(&[control::COMMANDS_HELP.to_owned()])?;
                 }
                 command
             }
             Err(RecvTimeoutError::Timeout) => {
-                next = Instant::now() + PACE;
-                let rows = rows(hive, answers);
+                next_refresh_at = Instant::now() + REFRESH_INTERVAL;
+                let rows = collect_rows(hive, statuses);
                 write.set(write_targets(&rows));
                 read.set(read_targets(&rows));
                 screen.draw(&rows)?;
@@ -83,12 +89,12 @@ fn attend(
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         };
         match command {
-            Some(Command::Quit) => return Ok(()),
-            Some(Command::Help) => screen.say(&screen.help())?,
-            Some(Command::Tell(what)) => screen.say(&[what.to_owned()])?,
-            Some(Command::Node { deed, part, host }) => {
-                screen.say(&[act(hive, deed, part, host)])?;
-                next = Instant::now();
+            Some(DevCommand::Quit) => return Ok(()),
+            Some(DevCommand::Help) => screen.print_lines(&screen.help())?,
+            Some(DevCommand::Hint(hint)) => screen.print_lines(&[hint.to_owned()])?,
+            Some(DevCommand::Node { action, part, host }) => {
+                screen.print_lines(&[apply_node_action(hive, action, part, host)])?;
+                next_refresh_at = Instant::now();
             }
             None => {}
         }
@@ -96,71 +102,74 @@ fn attend(
 }
 
 /// Executes a command and returns a line about the result.
-fn act(hive: &mut LocalHive, deed: Deed, part: Part, host: u8) -> String {
+fn apply_node_action(hive: &mut LocalHive, action: NodeAction, part: NodePart, host: u8) -> String {
     let Ok(node) = hive.node(host) else {
         return format!("there is no node {host}");
     };
-    let deed = match deed {
-        Deed::Toggle if node.alive(part) => Deed::Kill,
-        Deed::Toggle => Deed::Revive,
-        Deed::ToggleFreeze if node.frozen(part) => Deed::Thaw,
-        Deed::ToggleFreeze => Deed::Freeze,
+    let action = match action {
+        NodeAction::ToggleRunning if node.is_running(part) => NodeAction::Kill,
+        NodeAction::ToggleRunning => NodeAction::Restart,
+        NodeAction::ToggleFreeze if node.is_frozen(part) => NodeAction::Thaw,
+        NodeAction::ToggleFreeze => NodeAction::Freeze,
         other => other,
     };
-    let (said, done) = match deed {
-        Deed::Kill => ("killed", hive.kill(host, part)),
-        Deed::Revive => ("started, empty,", hive.revive(host, part)),
-        Deed::Freeze => ("frozen", hive.freeze(host, part)),
-        Deed::Thaw => ("thawed", hive.thaw(host, part)),
+    let (verb, result) = match action {
+        NodeAction::Kill => ("killed", hive.kill(host, part)),
+        NodeAction::Restart => ("started, empty,", hive.restart(host, part)),
+        NodeAction::Freeze => ("frozen", hive.freeze(host, part)),
+        NodeAction::Thaw => ("thawed", hive.thaw(host, part)),
         // The table shows when it has stopped. Waiting here would block everything else.
         _ => ("sent SIGTERM", hive.stop(host, part, Duration::ZERO).map(|_| ())),
     };
-    let what = match part {
-        Part::Redis => "the Redis of ",
-        Part::Hive => "the hive of ",
-        Part::Both => "",
+    let subject = match part {
+        NodePart::Redis => "the Redis of ",
+        NodePart::Sidecar => "the hive of ",
+        NodePart::Both => "",
     };
-    match done {
-        Ok(()) => format!("{said} {what}node {host}"),
-        Err(e) => format!("{what}node {host}: {e}"),
+    match result {
+        Ok(()) => format!("{verb} {subject}node {host}"),
+        Err(error) => format!("{subject}node {host}: {error}"),
     }
 }
 
-fn rows(hive: &mut LocalHive, answers: &Answers) -> Vec<Row> {
-    let known = lock(answers).clone();
-    let row = |(node, status): (&mut Node, Option<Status>)| Row {
+fn collect_rows(hive: &mut LocalHive, statuses: &SharedStatuses) -> Vec<DevNodeState> {
+    let latest = lock(statuses).clone();
+    let row = |(node, status): (&mut LocalNode, Option<Status>)| DevNodeState {
         host: node.host(),
         ip: node.ip(),
-        redis: node.alive(Part::Redis),
-        hive: node.alive(Part::Hive),
-        frozen: node.frozen(Part::Both),
+        redis_running: node.is_running(NodePart::Redis),
+        sidecar_running: node.is_running(NodePart::Sidecar),
+        frozen: node.is_frozen(NodePart::Both),
         pids: node.pids(),
         status,
     };
-    hive.nodes_mut().iter_mut().zip(known).map(row).collect()
+    hive.nodes_mut().iter_mut().zip(latest).map(row).collect()
 }
 
-fn write_targets(rows: &[Row]) -> Vec<SocketAddr> {
-    let lives = |r: &&Row| r.hive && !r.frozen;
-    rows.iter().filter(lives).map(|r| (r.ip, PROXY_PORT).into()).collect()
+fn write_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
+    let is_running = |r: &&DevNodeState| r.sidecar_running && !r.frozen;
+    rows.iter().filter(is_running).map(|r| (r.ip, PROXY_PORT).into()).collect()
 }
 
 /// The nodes with a copy in sync, or all living nodes if none reports one.
-fn read_targets(rows: &[Row]) -> Vec<SocketAddr> {
-    let current = |r: &Row| r.status.as_ref().is_some_and(|status| status.redis.current);
-    let pick = |all: bool| -> Vec<SocketAddr> {
-        let fit = |r: &&Row| r.redis && !r.frozen && (all || (r.hive && current(r)));
-        rows.iter().filter(fit).map(|r| (r.ip, REDIS_PORT).into()).collect()
+fn read_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
+    let is_in_sync =
+        |r: &DevNodeState| r.status.as_ref().is_some_and(|status| status.redis.current);
+    let pick = |any_copy: bool| -> Vec<SocketAddr> {
+        let is_eligible = |r: &&DevNodeState| {
+            r.redis_running && !r.frozen && (any_copy || (r.sidecar_running && is_in_sync(r)))
+        };
+        rows.iter().filter(is_eligible).map(|r| (r.ip, REDIS_PORT).into()).collect()
     };
-    let best = pick(false);
-    if best.is_empty() { pick(true) } else { best }
+    let in_sync = pick(false);
+    if in_sync.is_empty() { pick(true) } else { in_sync }
 }
 
-fn greeting(hive: &LocalHive, port: u16) -> Vec<String> {
+fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
     let nodes = hive.nodes();
     let list = |port: u16| {
-        let each = nodes.iter().map(|n| format!("{}:{port}", n.ip()));
-        each.collect::<Vec<_>>().join(" ")
+        let addrs = nodes.iter().map(|n| format!("{}:{port}", n.ip()));
+        addrs.collect::<Vec<_>>().join(" ")
     };
     let mut lines = vec![
         format!("{} nodes; their files are in {}", nodes.len(), hive.dir().display()),
@@ -180,19 +189,19 @@ fn greeting(hive: &LocalHive, port: u16) -> Vec<String> {
 }
 
 /// Serves the two endpoints, receives signals and polls the status of all nodes, on one thread.
-fn serve(
-    write: Endpoint,
-    read: Endpoint,
-    events: Sender<Event>,
-    nodes: &[Node],
-) -> io::Result<Answers> {
-    let answers: Answers = Arc::new(Mutex::new(vec![None; nodes.len()]));
-    let addrs: Vec<SocketAddr> = nodes.iter().map(|node| node.at(HTTP_PORT)).collect();
-    let shared = Arc::clone(&answers);
+fn spawn_endpoints(
+    write: DevEndpoint,
+    read: DevEndpoint,
+    events: Sender<DevEvent>,
+    nodes: &[LocalNode],
+) -> io::Result<SharedStatuses> {
+    let statuses: SharedStatuses = Arc::new(Mutex::new(vec![None; nodes.len()]));
+    let addrs: Vec<SocketAddr> = nodes.iter().map(|node| node.addr(HTTP_PORT)).collect();
+    let shared = Arc::clone(&statuses);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut signals = Vec::new();
     {
-        let _inside = runtime.enter();
+        let _context = runtime.enter();
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
             signals.push(signal(kind)?);
         }
@@ -203,46 +212,47 @@ fn serve(
                 let events = events.clone();
                 tokio::spawn(async move {
                     signal.recv().await;
-                    let _ = events.send(Event::Stop);
+                    let _ = events.send(DevEvent::Stop);
                 });
             }
             for (index, addr) in addrs.into_iter().enumerate() {
-                tokio::spawn(ask(addr, index, Arc::clone(&shared)));
+                tokio::spawn(poll_node_status(addr, index, Arc::clone(&shared)));
             }
             let _ = tokio::join!(write.serve(), read.serve());
         });
     })?;
-    Ok(answers)
+    Ok(statuses)
 }
 
 /// Polls the status of one node.
-async fn ask(addr: SocketAddr, index: usize, answers: Answers) {
+async fn poll_node_status(addr: SocketAddr, index: usize, statuses: SharedStatuses) {
     loop {
-        let status = timeout(ASK, fetch::status(&addr.to_string())).await.ok().flatten();
-        if let Some(mine) = lock(&answers).get_mut(index) {
-            *mine = status;
+        let status =
+            timeout(STATUS_TIMEOUT, fetch::fetch_status(&addr.to_string())).await.ok().flatten();
+        if let Some(slot) = lock(&statuses).get_mut(index) {
+            *slot = status;
         }
-        sleep(PACE).await;
+        sleep(REFRESH_INTERVAL).await;
     }
 }
 
 /// Reads standard input on a thread: keys of a terminal, or lines. The end of the input does not stop `dev`.
-fn listen(events: Sender<Event>, keys: bool) -> io::Result<()> {
+fn spawn_input_reader(events: Sender<DevEvent>, is_terminal: bool) -> io::Result<()> {
     std::thread::Builder::new().name("dev-input".into()).spawn(move || {
         let stdin = io::stdin();
-        if keys {
-            let (mut bytes, mut keyboard) = ([0_u8; 4096], Keyboard::default());
+        if is_terminal {
+            let (mut bytes, mut decoder) = ([0_u8; 4096], KeyDecoder::default());
             while let Ok(count @ 1..) = stdin.lock().read(&mut bytes) {
-                let read = bytes.get(..count).unwrap_or_default();
-                for key in keyboard.read(read, Instant::now()) {
-                    if events.send(Event::Key(key)).is_err() {
+                let input = bytes.get(..count).unwrap_or_default();
+                for key in decoder.decode(input, Instant::now()) {
+                    if events.send(DevEvent::Key(key)).is_err() {
                         return;
                     }
                 }
             }
         } else {
             for line in stdin.lock().lines().map_while(Result::ok) {
-                if events.send(Event::Line(line)).is_err() {
+                if events.send(DevEvent::Line(line)).is_err() {
                     return;
                 }
             }
@@ -252,25 +262,25 @@ fn listen(events: Sender<Event>, keys: bool) -> io::Result<()> {
 }
 
 /// The output: a table that is redrawn on a terminal, otherwise a line for each change.
-struct Screen {
-    live: bool,
+struct DevScreen {
+    is_terminal: bool,
     /// Number of lines of the last table, which the next one overwrites.
-    drawn: usize,
+    drawn_lines: usize,
     /// The last line about each node, if the output is not a terminal.
-    told: Vec<String>,
+    last_summaries: Vec<String>,
 }
 
-impl Screen {
+impl DevScreen {
     fn help(&self) -> Vec<String> {
-        if self.live {
-            control::KEYS.map(String::from).into()
+        if self.is_terminal {
+            control::KEYS_HELP.map(String::from).into()
         } else {
-            vec![control::LINES.to_owned()]
+            vec![control::COMMANDS_HELP.to_owned()]
         }
     }
 
     /// Prints lines above the table.
-    fn say(&mut self, lines: &[String]) -> io::Result<()> {
+    fn print_lines(&mut self, lines: &[String]) -> io::Result<()> {
         let mut out = io::stdout().lock();
         self.erase(&mut out)?;
         for line in lines {
@@ -279,27 +289,27 @@ impl Screen {
         out.flush()
     }
 
-    fn draw(&mut self, rows: &[Row]) -> io::Result<()> {
+    fn draw(&mut self, rows: &[DevNodeState]) -> io::Result<()> {
         let mut out = io::stdout().lock();
-        if self.live {
+        if self.is_terminal {
             self.erase(&mut out)?;
-            let mut lines = view::table(rows, terminal().0);
+            let mut lines = view::render_dev_table(rows, terminal_size().0);
             lines.extend(self.help());
             for line in &lines {
                 // No line wrapping, because the next table overwrites a fixed number of lines.
                 writeln!(out, "\x1b[?7l{line}\x1b[?7h")?;
             }
-            self.drawn = lines.len();
+            self.drawn_lines = lines.len();
         } else {
-            if self.told.is_empty() {
+            if self.last_summaries.is_empty() {
                 writeln!(out, "{}", self.help().join("\n"))?;
             }
-            self.told.resize(rows.len(), String::new());
-            for (row, told) in rows.iter().zip(&mut self.told) {
-                let now = view::summary(row);
-                if *told != now {
-                    writeln!(out, "{now}")?;
-                    *told = now;
+            self.last_summaries.resize(rows.len(), String::new());
+            for (row, last_summary) in rows.iter().zip(&mut self.last_summaries) {
+                let summary = view::summary_line(row);
+                if *last_summary != summary {
+                    writeln!(out, "{summary}")?;
+                    *last_summary = summary;
                 }
             }
         }
@@ -307,7 +317,7 @@ impl Screen {
     }
 
     fn erase(&mut self, out: &mut impl io::Write) -> io::Result<()> {
-        match std::mem::take(&mut self.drawn) {
+        match std::mem::take(&mut self.drawn_lines) {
             0 => Ok(()),
             lines => write!(out, "\x1b[{lines}A\r\x1b[J"),
         }
@@ -315,24 +325,24 @@ impl Screen {
 }
 
 /// Switches the terminal to single keys without echo, until the value is dropped.
-struct Terminal(Termios);
+struct RawModeGuard(Termios);
 
-impl Terminal {
+impl RawModeGuard {
     /// `None` unless both standard input and output are a terminal.
-    fn take() -> Option<Self> {
+    fn enable() -> Option<Self> {
         if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
             return None;
         }
-        let before = tcgetattr(io::stdin()).ok()?;
-        let mut raw = before.clone();
+        let original = tcgetattr(io::stdin()).ok()?;
+        let mut raw = original.clone();
         // Ctrl-C still sends a signal.
         raw.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
         tcsetattr(io::stdin(), OptionalActions::Now, &raw).ok()?;
-        Some(Self(before))
+        Some(Self(original))
     }
 }
 
-impl Drop for Terminal {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }

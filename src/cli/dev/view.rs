@@ -2,21 +2,21 @@
 
 use std::net::Ipv4Addr;
 
-use hive_status::{CopyState, RedisRole, Status};
+use hive_status::{ReportedCopyState, ReportedRedisRole, Status};
 
-use crate::cli::columns::{Column, Layout, column};
+use crate::cli::columns::{Column, TableLayout, text_column};
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub struct DevNodeState {
     /// The last byte of its address, which is also its name.
     pub host: u8,
     /// Its address.
     pub ip: Ipv4Addr,
     /// Whether its Redis is running.
-    pub redis: bool,
+    pub redis_running: bool,
     /// Whether its sidecar is running.
-    pub hive: bool,
+    pub sidecar_running: bool,
     /// Whether one of them is suspended.
     pub frozen: bool,
     /// The ids of its running processes.
@@ -25,93 +25,107 @@ pub struct Row {
     pub status: Option<Status>,
 }
 
-const COLUMNS: [Column; 9] = [
-    column("node", 0, 0),
-    column("address", 0, 1),
-    column("hive", 0, 0),
-    column("epoch", 0, 0),
-    column("redis", 0, 0),
-    column("offset", 0, 4),
-    column("lag", 0, 2),
-    column("master", 0, 0),
-    column("end it with", 0, 3),
+const DEV_COLUMNS: [Column; 9] = [
+    text_column("node", 0, 0),
+    text_column("address", 0, 1),
+    text_column("hive", 0, 0),
+    text_column("epoch", 0, 0),
+    text_column("redis", 0, 0),
+    text_column("offset", 0, 4),
+    text_column("lag", 0, 2),
+    text_column("master", 0, 0),
+    text_column("end it with", 0, 3),
 ];
 
 /// The lines of the table, without line ends, at most `room` characters wide.
 #[must_use]
-pub fn table(rows: &[Row], room: usize) -> Vec<String> {
+pub fn render_dev_table(rows: &[DevNodeState], max_width: usize) -> Vec<String> {
     let cells: Vec<[String; 9]> = rows.iter().map(row_cells).collect();
-    let layout = Layout::new(&COLUMNS, &cells, room);
-    let lines = cells.iter().map(|row| layout.line(row));
-    [layout.head()].into_iter().chain(lines).map(|line| line.chars().take(room).collect()).collect()
+    let layout = TableLayout::new(&DEV_COLUMNS, &cells, max_width);
+    let lines = cells.iter().map(|row| layout.format_row(row));
+    [layout.format_header()]
+        .into_iter()
+        .chain(lines)
+        .map(|line| line.chars().take(max_width).collect())
+        .collect()
 }
 
 /// The values whose change is worth a line: roles and which nodes are running, but not offsets.
 #[must_use]
-pub fn summary(row: &Row) -> String {
+pub fn summary_line(row: &DevNodeState) -> String {
     let cells = row_cells(row);
-    let [node, address, hive, epoch, redis, _, _, master, _] = &cells;
-    format!("node {node} {address}: hive {hive}, epoch {epoch}, redis {redis}, master {master}")
+    let [node, address, sidecar, epoch, redis, _, _, master, _] = &cells;
+    format!("node {node} {address}: hive {sidecar}, epoch {epoch}, redis {redis}, master {master}")
 }
 
-fn row_cells(row: &Row) -> [String; 9] {
-    let status = row.status.as_ref().filter(|_| row.hive && !row.frozen);
-    let text = |of: fn(&Status) -> Option<String>| status.and_then(of).unwrap_or("-".to_owned());
-    let hive = match (row.hive, row.frozen, status) {
+fn row_cells(row: &DevNodeState) -> [String; 9] {
+    let status = row.status.as_ref().filter(|_| row.sidecar_running && !row.frozen);
+    let cell =
+        |extract: fn(&Status) -> Option<String>| status.and_then(extract).unwrap_or("-".to_owned());
+    let sidecar = match (row.sidecar_running, row.frozen, status) {
         (false, ..) => "down",
         (true, true, _) => "frozen",
         (true, false, None) => "no answer",
-        (true, false, Some(status)) => status.role.word(),
+        (true, false, Some(status)) => status.role.as_str(),
     };
     let redis = status.map(|status| &status.redis);
     let role = redis.and_then(|redis| redis.role);
     let redis = match (role, redis) {
-        _ if !row.redis => "down",
-        (Some(RedisRole::Master), _) => "master",
+        _ if !row.redis_running => "down",
+        (Some(ReportedRedisRole::Master), _) => "master",
         (Some(_), Some(redis)) if redis.current => "replica",
         (Some(_), Some(redis)) => match redis.state {
-            Some(CopyState::Blank) => "replica (empty)",
-            Some(CopyState::Coming) => "replica (syncing)",
+            Some(ReportedCopyState::Blank) => "replica (empty)",
+            Some(ReportedCopyState::Coming) => "replica (syncing)",
             _ => "replica (behind)",
         },
         _ => "up",
     };
-    let ids: Vec<String> = row.pids.iter().map(ToString::to_string).collect();
-    let end = if ids.is_empty() { "-".to_owned() } else { format!("kill -9 {}", ids.join(" ")) };
+    let pids: Vec<String> = row.pids.iter().map(ToString::to_string).collect();
+    let kill_command =
+        if pids.is_empty() { "-".to_owned() } else { format!("kill -9 {}", pids.join(" ")) };
     [
         row.host.to_string(),
         row.ip.to_string(),
-        hive.to_owned(),
-        text(|status| Some(status.epoch.to_string())),
+        sidecar.to_owned(),
+        cell(|status| Some(status.epoch.to_string())),
         redis.to_owned(),
-        text(|status| Some(status.redis.offset.to_string())),
-        text(|status| Some(status.redis.lag_bytes?.to_string())),
-        text(|status| Some(status.master?.to_string())),
-        end,
+        cell(|status| Some(status.redis.offset.to_string())),
+        cell(|status| Some(status.redis.lag_bytes?.to_string())),
+        cell(|status| Some(status.master?.to_string())),
+        kill_command,
     ]
 }
 
 #[cfg(test)]
 mod tests {
-    use hive_status::Role;
+    use hive_status::ReportedRole;
 
     use super::*;
 
-    fn row(status: Option<Status>) -> Row {
+    fn node_state(status: Option<Status>) -> DevNodeState {
         let ip = Ipv4Addr::new(127, 0, 0, 2);
-        Row { host: 2, ip, redis: true, hive: true, frozen: false, pids: vec![10, 11], status }
+        DevNodeState {
+            host: 2,
+            ip,
+            redis_running: true,
+            sidecar_running: true,
+            frozen: false,
+            pids: vec![10, 11],
+            status,
+        }
     }
 
-    fn follower() -> Status {
+    fn follower_status() -> Status {
         let json = include_str!("../../../tests/support/status.json");
         serde_json::from_str(json).expect("a status")
     }
 
     #[test]
-    fn the_table_tells_what_status_says() {
-        let lines = table(&[row(Some(follower()))], 200);
-        let [head, line] = lines.as_slice() else { panic!("{lines:?}") };
-        assert!(head.starts_with("node  address"));
+    fn the_table_shows_the_status() {
+        let lines = render_dev_table(&[node_state(Some(follower_status()))], 200);
+        let [header, line] = lines.as_slice() else { panic!("{lines:?}") };
+        assert!(header.starts_with("node  address"));
         assert_eq!(
             line.split_whitespace().collect::<Vec<_>>(),
             [
@@ -132,51 +146,62 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_not_current_says_why() {
-        for (state, word) in [
-            (CopyState::Blank, "empty"),
-            (CopyState::Coming, "syncing"),
-            (CopyState::Complete, "behind"),
+    fn a_copy_that_is_not_in_sync_shows_its_state() {
+        for (state, label) in [
+            (ReportedCopyState::Blank, "empty"),
+            (ReportedCopyState::Coming, "syncing"),
+            (ReportedCopyState::Complete, "behind"),
         ] {
-            let mut status = follower();
+            let mut status = follower_status();
             (status.redis.state, status.redis.current) = (Some(state), false);
-            assert_eq!(row_cells(&row(Some(status)))[4], format!("replica ({word})"));
+            assert_eq!(row_cells(&node_state(Some(status)))[4], format!("replica ({label})"));
         }
     }
 
     /// What is longer than the terminal is written over its last column.
     #[test]
     fn the_table_fits_the_terminal() {
-        let mut status = follower();
-        (status.role, status.epoch) = (Role::Candidate, 123_456);
+        let mut status = follower_status();
+        (status.role, status.epoch) = (ReportedRole::Candidate, 123_456);
         status.master = "127.0.19.1:6379".parse().ok();
         (status.redis.offset, status.redis.lag_bytes) = (123_456_789_012, Some(123_456_789));
         status.redis.current = false;
-        let mut long = row(Some(status));
+        let mut long = node_state(Some(status));
         long.pids = vec![4_194_303, 4_194_304];
-        for room in [200, 100, 80, 40] {
-            let lines = table(&[long.clone()], room);
-            assert!(lines.iter().all(|line| line.chars().count() <= room), "{room}: {lines:?}");
+        for max_width in [200, 100, 80, 40] {
+            let lines = render_dev_table(&[long.clone()], max_width);
+            assert!(
+                lines.iter().all(|line| line.chars().count() <= max_width),
+                "{max_width}: {lines:?}"
+            );
         }
-        let at_eighty = table(&[long], 80).concat();
+        let at_eighty = render_dev_table(&[long], 80).concat();
         assert!(at_eighty.contains("candidate") && at_eighty.contains("127.0.19.1:6379"));
-        for help in crate::cli::dev::control::KEYS {
+        for help in crate::cli::dev::control::KEYS_HELP {
             assert!(help.len() <= 80, "{help}");
         }
     }
 
     /// An old answer of a sidecar that is gone or frozen must not look like news.
     #[test]
-    fn who_cannot_answer_is_not_shown_as_it_was() {
-        let mut gone = row(Some(follower()));
-        gone.hive = false;
-        assert!(summary(&gone).contains("hive down, epoch -, redis up"), "{}", summary(&gone));
-        let mut frozen = row(Some(follower()));
+    fn an_unresponsive_node_does_not_show_its_old_status() {
+        let mut gone = node_state(Some(follower_status()));
+        gone.sidecar_running = false;
+        assert!(
+            summary_line(&gone).contains("hive down, epoch -, redis up"),
+            "{}",
+            summary_line(&gone)
+        );
+        let mut frozen = node_state(Some(follower_status()));
         frozen.frozen = true;
-        assert!(summary(&frozen).contains("hive frozen, epoch -"), "{}", summary(&frozen));
-        assert!(summary(&row(None)).contains("no answer"));
-        let mut dead = row(Some(follower()));
-        dead.redis = false;
-        assert!(summary(&dead).contains("redis down"));
+        assert!(
+            summary_line(&frozen).contains("hive frozen, epoch -"),
+            "{}",
+            summary_line(&frozen)
+        );
+        assert!(summary_line(&node_state(None)).contains("no answer"));
+        let mut dead = node_state(Some(follower_status()));
+        dead.redis_running = false;
+        assert!(summary_line(&dead).contains("redis down"));
     }
 }

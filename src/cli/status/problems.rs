@@ -1,89 +1,97 @@
 //! The problems for people: each cause with its consequences and advice.
 
-use hive_status::problem::{Code, Found, Problem, by_cause};
+use hive_status::problem::{Code, DiagnosedProblem, Problem, sort_by_cause};
 use hive_status::{Diagnosis, RouteKind, Status};
 
-use super::Line;
-use crate::cli::text::{Style, hang};
+use super::StyledLine;
+use crate::cli::text::{TextStyle, wrap_with_label};
 
 /// Maximum number of causes shown; `--json` has all.
-const CAUSES: usize = 8;
+const MAX_CAUSES: usize = 8;
 /// Maximum number of consequences shown for each cause.
-const CONSEQUENCES: usize = 4;
+const MAX_CONSEQUENCES: usize = 4;
 /// Advice for a node of an older version, which sends none.
-const OTHERWISE: &str = "see docs/operations.md, problems that `status` reports";
+const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
 
 /// A problem without a known cause, and its consequences.
-pub(super) struct Group {
+pub(super) struct ProblemGroup {
     pub cause: Diagnosis,
     consequences: Vec<Diagnosis>,
 }
 
 /// The problems, the most severe first.
-pub(super) fn groups(status: &Status) -> Vec<Group> {
-    let mut groups: Vec<Group> = Vec::new();
+pub(super) fn group_problems(status: &Status) -> Vec<ProblemGroup> {
+    let mut groups: Vec<ProblemGroup> = Vec::new();
     // A standby site refuses clients and is healthy. Older versions have none.
-    let is_older = status.diagnosis.is_empty() && status.standby.is_none();
-    for problem in if is_older { older(status) } else { status.diagnosis.clone() } {
+    let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
+    for problem in
+        if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() }
+    {
         match groups.last_mut().filter(|_| problem.cause.is_some()) {
             Some(group) => group.consequences.push(problem),
-            None => groups.push(Group { cause: problem, consequences: Vec::new() }),
+            None => groups.push(ProblemGroup { cause: problem, consequences: Vec::new() }),
         }
     }
     groups
 }
 
 /// A node of version 0.1.0 sends only sentences, and none for a missing master or for clients that wait.
-fn older(status: &Status) -> Vec<Diagnosis> {
-    let mut seen = Vec::new();
+fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
+    let mut inferred = Vec::new();
     if status.master.is_none() {
-        seen.push(Problem::new(Code::NoLeader, &[]));
+        inferred.push(Problem::new(Code::NoLeader, &[]));
     }
     match status.route {
         RouteKind::Forward => {}
-        RouteKind::Hold => seen.push(Problem::new(Code::ClientsHeld, &[&status.node])),
-        RouteKind::Refuse => seen.push(Problem::new(Code::ClientsRefused, &[&status.node])),
+        RouteKind::Hold => inferred.push(Problem::new(Code::ClientsHeld, &[&status.node])),
+        RouteKind::Refuse => inferred.push(Problem::new(Code::ClientsRefused, &[&status.node])),
     }
-    let seen = by_cause(seen);
-    let said = status.problems.iter().map(|text| Diagnosis {
+    let inferred = sort_by_cause(inferred);
+    let reported = status.problems.iter().map(|text| Diagnosis {
         code: String::new(),
         level: String::new(),
         text: text.clone(),
         means: String::new(),
-        advice: OTHERWISE.to_owned(),
+        advice: FALLBACK_ADVICE.to_owned(),
         cause: None,
         nodes: Vec::new(),
     });
-    seen.iter().map(|found: &Found| Diagnosis::from(found)).chain(said).collect()
+    inferred
+        .iter()
+        .map(|problem: &DiagnosedProblem| Diagnosis::from(problem))
+        .chain(reported)
+        .collect()
 }
 
 /// The groups as lines.
-pub(super) fn lines(groups: &[Group], width: usize) -> Vec<Line> {
-    let mut page: Vec<Line> =
-        groups.iter().take(CAUSES).flat_map(|group| group.lines(width)).collect();
-    if let Some(more) = groups.len().checked_sub(CAUSES + 1) {
-        page.push((Style::Bad, format!("! and {} more: --json has all", more + 1)));
+pub(super) fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
+    let mut lines: Vec<StyledLine> =
+        groups.iter().take(MAX_CAUSES).flat_map(|group| group.lines(width)).collect();
+    if let Some(omitted) = groups.len().checked_sub(MAX_CAUSES + 1) {
+        lines.push((TextStyle::Bad, format!("! and {} more: --json has all", omitted + 1)));
     }
-    page
+    lines
 }
 
-impl Group {
+impl ProblemGroup {
     /// The cause, what it means for clients, its consequences, and what to do.
-    fn lines(&self, width: usize) -> Vec<Line> {
+    fn lines(&self, width: usize) -> Vec<StyledLine> {
         let indented = |style, mark: &str, text: &str| {
-            hang(mark, mark.len(), text, width).into_iter().map(move |line| (style, line))
+            wrap_with_label(mark, mark.len(), text, width)
+                .into_iter()
+                .map(move |line| (style, line))
         };
-        let mut page: Vec<Line> = indented(Style::Bad, "! ", &self.cause.text).collect();
+        let mut lines: Vec<StyledLine> = indented(TextStyle::Bad, "! ", &self.cause.text).collect();
         if !self.cause.means.is_empty() {
-            page.extend(indented(Style::Plain, "  ", &self.cause.means));
+            lines.extend(indented(TextStyle::Plain, "  ", &self.cause.means));
         }
-        for consequence in self.consequences.iter().take(CONSEQUENCES) {
-            page.extend(indented(Style::Plain, "  so: ", &consequence.text));
+        for consequence in self.consequences.iter().take(MAX_CONSEQUENCES) {
+            lines.extend(indented(TextStyle::Plain, "  so: ", &consequence.text));
         }
-        if let Some(more) = self.consequences.len().checked_sub(CONSEQUENCES + 1) {
-            page.push((Style::Plain, format!("  so: {} more, see --json", more + 1)));
+        if let Some(omitted) = self.consequences.len().checked_sub(MAX_CONSEQUENCES + 1) {
+            lines.push((TextStyle::Plain, format!("  so: {} more, see --json", omitted + 1)));
         }
-        page.extend(indented(Style::Plain, "  -> ", &self.cause.advice));
-        page
+        lines.extend(indented(TextStyle::Plain, "  -> ", &self.cause.advice));
+        lines
     }
 }

@@ -9,113 +9,121 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::unfold;
-use hive_http::serve::Visit;
-use hive_http::{Answer, asks, streamed};
-use hive_redis::rdb::Part;
+use hive_http::serve::HttpContext;
+use hive_http::{HttpResponse, asks, streamed_response};
+use hive_redis::rdb::RdbChunk;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, HeaderValue, RETRY_AFTER};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// The path of the request.
-pub const PATH: &str = "/backup";
+pub const BACKUP_PATH: &str = "/backup";
 /// Maximum number of downloads at the same time.
-const DOWNLOADS_MAX: usize = 4;
+const MAX_DOWNLOADS: usize = 4;
 /// How long a client waits for the first byte.
-const BEGIN_MAX: Duration = Duration::from_secs(20);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request for a backup.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct BackupRequest {
     /// A new copy, not the newest file.
     pub fresh: bool,
     /// The channel for the answer.
-    pub found: oneshot::Sender<Found>,
+    pub reply: oneshot::Sender<BackupLookup>,
 }
 
 /// Where a backup is.
 #[derive(Debug)]
-pub enum Found {
+pub enum BackupLookup {
     /// Here.
-    Here(Download),
+    Local(BackupDownload),
     /// This node has one.
-    Elsewhere(IpAddr),
+    Redirect(IpAddr),
     /// There will be one later. The reason is a sentence.
-    Later(String),
+    RetryLater(String),
     /// There is none. The reason is a sentence.
     Missing(String),
 }
 
 /// A backup on its way.
 #[derive(Debug)]
-pub struct Download {
+pub struct BackupDownload {
     /// The name of the file.
     pub name: String,
     /// Its length, if it is known.
     pub bytes: Option<u64>,
     /// Its content.
-    pub parts: mpsc::Receiver<Part>,
+    pub parts: mpsc::Receiver<RdbChunk>,
 }
 
 /// Forwards requests for backups to the node.
 #[derive(Clone, Debug)]
-pub struct Backups {
-    wanted: mpsc::Sender<Wanted>,
-    seats: Arc<Semaphore>,
+pub struct BackupEndpoint {
+    requests: mpsc::Sender<BackupRequest>,
+    permits: Arc<Semaphore>,
 }
 
-impl Backups {
+impl BackupEndpoint {
     /// `wanted` receives the requests.
-    pub fn new(wanted: mpsc::Sender<Wanted>) -> Backups {
-        Backups { wanted, seats: Arc::new(Semaphore::new(DOWNLOADS_MAX)) }
+    pub fn new(requests: mpsc::Sender<BackupRequest>) -> BackupEndpoint {
+        BackupEndpoint { requests, permits: Arc::new(Semaphore::new(MAX_DOWNLOADS)) }
     }
 
-    pub async fn answer(&self, visit: &Visit, query: Option<&str>) -> Answer {
-        let Ok(seat) = Arc::clone(&self.seats).try_acquire_owned() else {
-            return later("too many downloads are running: try again");
+    pub async fn handle(&self, context: &HttpContext, query: Option<&str>) -> HttpResponse {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            return retry_later_response("too many downloads are running: try again");
         };
-        let mut words = query.unwrap_or_default().split('&');
-        let fresh = words.any(|word| word.split('=').next() == Some("fresh"));
-        let (found, answer) = oneshot::channel();
-        if self.wanted.try_send(Wanted { fresh, found }).is_err() {
-            return later("this node is starting or stopping: try again");
+        let mut parameters = query.unwrap_or_default().split('&');
+        let fresh = parameters.any(|parameter| parameter.split('=').next() == Some("fresh"));
+        let (reply, reply_rx) = oneshot::channel();
+        if self.requests.try_send(BackupRequest { fresh, reply }).is_err() {
+            return retry_later_response("this node is starting or stopping: try again");
         }
-        let _waiting = visit.wait();
-        match tokio::time::timeout(BEGIN_MAX, answer).await {
-            Ok(Ok(Found::Here(download))) => send(visit, download, seat),
-            Ok(Ok(Found::Elsewhere(ip))) => hive_http::elsewhere(visit, ip, PATH),
-            Ok(Ok(Found::Later(why))) => later(&why),
-            Ok(Ok(Found::Missing(why))) => asks::outcome(StatusCode::NOT_FOUND, "unfit", &why),
-            Ok(Err(_)) => later("this node is stopping"),
-            Err(_) => later("Redis has not begun to send a copy yet: try again"),
+        let _waiting = context.mark_waiting();
+        match tokio::time::timeout(FIRST_BYTE_TIMEOUT, reply_rx).await {
+            Ok(Ok(BackupLookup::Local(download))) => download_response(context, download, permit),
+            Ok(Ok(BackupLookup::Redirect(ip))) => {
+                hive_http::redirect_to_node(context, ip, BACKUP_PATH)
+            }
+            Ok(Ok(BackupLookup::RetryLater(reason))) => retry_later_response(&reason),
+            Ok(Ok(BackupLookup::Missing(reason))) => {
+                asks::admin_response(StatusCode::NOT_FOUND, "unfit", &reason)
+            }
+            Ok(Err(_)) => retry_later_response("this node is stopping"),
+            Err(_) => retry_later_response("Redis has not begun to send a copy yet: try again"),
         }
     }
 }
 
-fn later(why: &str) -> Answer {
-    let mut answer = asks::outcome(StatusCode::SERVICE_UNAVAILABLE, "conflict", why);
-    answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("5"));
-    answer
+fn retry_later_response(reason: &str) -> HttpResponse {
+    let mut response = asks::admin_response(StatusCode::SERVICE_UNAVAILABLE, "conflict", reason);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("5"));
+    response
 }
 
-fn send(visit: &Visit, download: Download, seat: OwnedSemaphorePermit) -> Answer {
-    let Download { name, bytes, parts } = download;
-    let pieces = unfold((parts, visit.clone(), seat), |(mut parts, visit, seat)| async {
-        let piece = match parts.recv().await {
-            Some(Part::Bytes(bytes)) => Ok(bytes.into()),
-            Some(Part::End) => return None,
+fn download_response(
+    context: &HttpContext,
+    download: BackupDownload,
+    permit: OwnedSemaphorePermit,
+) -> HttpResponse {
+    let BackupDownload { name, bytes, parts } = download;
+    let chunks = unfold((parts, context.clone(), permit), |(mut parts, context, permit)| async {
+        let chunk = match parts.recv().await {
+            Some(RdbChunk::Bytes(bytes)) => Ok(bytes.into()),
+            Some(RdbChunk::End) => return None,
             // The connection breaks, so that the client notices.
             None => Err(io::Error::other("the copy was not complete")),
         };
-        visit.download();
-        Some((piece, (parts, visit, seat)))
+        context.mark_progress();
+        Some((chunk, (parts, context, permit)))
     });
-    let mut answer = streamed("application/octet-stream", pieces);
-    let headers = answer.headers_mut();
+    let mut response = streamed_response("application/octet-stream", chunks);
+    let headers = response.headers_mut();
     if let Some(bytes) = bytes {
         headers.insert(CONTENT_LENGTH, bytes.into());
     }
     if let Ok(name) = HeaderValue::from_str(&format!("attachment; filename=\"{name}\"")) {
         headers.insert(CONTENT_DISPOSITION, name);
     }
-    answer
+    response
 }

@@ -13,190 +13,198 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::{Download, Found, Wanted};
-use copies::{Copies, Ended};
+use api::{BackupDownload, BackupLookup, BackupRequest};
+use copies::{BackupOutcome, BackupRunner};
 use hive_config::Config;
-use hive_election::{BackupNote, NodeId};
-use hive_redis::Copier;
+use hive_election::{BackupFlag, NodeId};
+use hive_redis::RdbFetcher;
 use hive_status::problem::{Code, Problem};
 use hive_status::{BackupStatus, Status};
-use store::{Backup, Store};
+use store::{BackupFile, BackupStore};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{interval, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::timing::{BACKUP_AGAIN, BACKUPS_COMPARED, DIRECTORY_ANSWERS, DIRECTORY_TESTED};
+use crate::timing::{
+    BACKUP_CHECK_INTERVAL, BACKUP_RETRY_DELAY, DIRECTORY_TEST_INTERVAL, DIRECTORY_TIMEOUT,
+};
 
 /// Length of the queue of requests for backups.
-const WANTED: usize = 8;
+const BACKUP_REQUEST_QUEUE_SIZE: usize = 8;
 /// Number of pieces of a file in the queue to a client.
-const PIECES: usize = 4;
+const DOWNLOAD_QUEUE_SIZE: usize = 4;
 
 /// The backups of a node.
-pub struct Backups {
-    report: watch::Receiver<Report>,
+pub struct BackupService {
+    report: watch::Receiver<BackupReport>,
     _task: AbortOnDropHandle<()>,
 }
 
 /// What a node reports about its backups.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub struct BackupReport {
     /// `--backup-every`; `None` without `--backup-dir`.
-    every: Option<Duration>,
+    interval: Option<Duration>,
     running: bool,
     /// Number of copies that this node has requested, for files and for clients.
-    pub copies: u64,
-    able: bool,
+    pub copies_requested: u64,
+    can_write: bool,
     /// The directory has been read. Until then it is not known whether there is a backup.
-    read: bool,
+    directory_read: bool,
     /// The newest complete backup.
-    newest: Option<Backup>,
+    newest: Option<BackupFile>,
     /// Why this node writes none.
     pub problem: Option<Problem>,
 }
 
 /// The newest backup, for metrics.
 #[derive(Clone, Copy, Debug)]
-pub struct Newest {
+pub struct BackupMetrics {
     /// When it was begun, in seconds since the Unix epoch; 0: there is none. `None`: not known, or the hive is empty and
     /// writes none.
-    pub at: Option<u64>,
+    pub started_at: Option<u64>,
     /// Its length.
     pub bytes: Option<u64>,
     /// `--backup-every`
-    pub every: Duration,
+    pub interval: Duration,
 }
 
-impl Report {
+impl BackupReport {
     /// The newest backup is younger than `--backup-every`.
     fn is_fresh(&self) -> bool {
-        let newest = self.newest.as_ref().zip(self.every);
-        newest.is_some_and(|(newest, every)| is_younger(newest, every))
+        let newest = self.newest.as_ref().zip(self.interval);
+        newest.is_some_and(|(newest, every)| is_younger_than(newest, every))
     }
 
     /// For the other nodes.
-    pub fn notes(&self) -> impl Iterator<Item = BackupNote> {
+    pub fn notes(&self) -> impl Iterator<Item = BackupFlag> {
         let notes = [
-            (BackupNote::Able, self.able),
-            (BackupNote::Running, self.running),
-            (BackupNote::Fresh, self.is_fresh()),
-            (BackupNote::Kept, self.newest.is_some()),
+            (BackupFlag::Capable, self.can_write),
+            (BackupFlag::Running, self.running),
+            (BackupFlag::Fresh, self.is_fresh()),
+            (BackupFlag::Exists, self.newest.is_some()),
         ];
-        notes.into_iter().filter_map(|(note, there)| there.then_some(note))
+        notes.into_iter().filter_map(|(note, applies)| applies.then_some(note))
     }
 
     /// For `/status`.
     pub fn status(&self) -> Option<BackupStatus> {
-        self.every?;
+        self.interval?;
         let newest = self.newest.as_ref();
         Some(BackupStatus {
             running: self.running,
             file: newest.map(|newest| newest.name.clone()),
-            age_seconds: newest.and_then(Store::age).map(|age| age.as_secs()),
+            age_seconds: newest.and_then(BackupStore::age).map(|age| age.as_secs()),
             bytes: newest.map(|newest| newest.bytes),
         })
     }
 
     /// For `/metrics`. `data`: the hive has data that should be in a backup.
-    pub fn newest(&self, data: bool) -> Option<Newest> {
+    pub fn metrics(&self, has_data: bool) -> Option<BackupMetrics> {
         let newest = self.newest.as_ref();
-        let at = (data && self.read).then(|| newest.map_or(0, |newest| newest.at));
-        Some(Newest { at, bytes: newest.map(|newest| newest.bytes), every: self.every? })
+        let at =
+            (has_data && self.directory_read).then(|| newest.map_or(0, |newest| newest.started_at));
+        Some(BackupMetrics {
+            started_at: at,
+            bytes: newest.map(|newest| newest.bytes),
+            interval: self.interval?,
+        })
     }
 }
 
-fn is_younger(backup: &Backup, every: Duration) -> bool {
-    Store::age(backup).is_some_and(|age| age < every)
+fn is_younger_than(backup: &BackupFile, every: Duration) -> bool {
+    BackupStore::age(backup).is_some_and(|age| age < every)
 }
 
 /// When and where backups are written.
 #[derive(Clone, Debug)]
-struct Schedule {
-    store: Store,
-    every: Duration,
+struct BackupSchedule {
+    store: BackupStore,
+    interval: Duration,
 }
 
-impl Backups {
+impl BackupService {
     /// Starts the task, which does nothing without `--backup-dir` until a client wants a backup.
     pub fn start(
         config: &Config,
         me: NodeId,
         hive: &str,
-        copier: Copier,
+        copier: RdbFetcher,
         status: watch::Receiver<Arc<Status>>,
-    ) -> (Backups, mpsc::Sender<Wanted>) {
+    ) -> (BackupService, mpsc::Sender<BackupRequest>) {
         // A witness has no data.
         let backup = config.backup.as_ref().filter(|_| !config.witness);
-        let schedule = backup.map(|backup| Schedule {
-            store: Store::new(backup.dir.clone(), hive, &me.ip.to_string(), backup.keep),
-            every: backup.every,
+        let schedule = backup.map(|backup| BackupSchedule {
+            store: BackupStore::new(backup.dir.clone(), hive, &me.ip.to_string(), backup.keep),
+            interval: backup.every,
         });
-        let every = schedule.as_ref().map(|schedule| schedule.every);
-        let (report, reported) = watch::channel(Report { every, ..Report::default() });
+        let every = schedule.as_ref().map(|schedule| schedule.interval);
+        let (report, report_rx) =
+            watch::channel(BackupReport { interval: every, ..BackupReport::default() });
         let report = Arc::new(report);
-        let (sender, wanted) = mpsc::channel(WANTED);
-        let copies = Copies::new(me, copier, status, report.clone(), hive);
-        let task = Task {
+        let (sender, requests) = mpsc::channel(BACKUP_REQUEST_QUEUE_SIZE);
+        let runner = BackupRunner::new(me, copier, status, report.clone(), hive);
+        let task = BackupTask {
             schedule,
-            copies,
+            runner,
             report,
-            wanted,
-            running: JoinSet::new(),
-            reading: None,
-            tested: None,
-            unusable: None,
-            ahead: None,
-            failed: None,
-            chosen: false,
+            requests,
+            jobs: JoinSet::new(),
+            pending_scan: None,
+            write_tested_at: None,
+            directory_error: None,
+            future_backup: None,
+            last_failure: None,
+            was_writer: false,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
-        (Backups { report: reported, _task: task }, sender)
+        (BackupService { report: report_rx, _task: task }, sender)
     }
 
     /// The current state.
-    pub fn report(&self) -> Report {
+    pub fn report(&self) -> BackupReport {
         self.report.borrow().clone()
     }
 }
 
 /// The result of a test of the directory, if it was due, and its backups.
-type Seen = (Option<Result<(), String>>, io::Result<Vec<Backup>>);
+type DirectoryScan = (Option<Result<(), String>>, io::Result<Vec<BackupFile>>);
 
-struct Task {
-    schedule: Option<Schedule>,
-    copies: Copies,
-    report: Arc<watch::Sender<Report>>,
-    wanted: mpsc::Receiver<Wanted>,
+struct BackupTask {
+    schedule: Option<BackupSchedule>,
+    runner: BackupRunner,
+    report: Arc<watch::Sender<BackupReport>>,
+    requests: mpsc::Receiver<BackupRequest>,
     /// Copies for files and for clients. Only the former have a result.
-    running: JoinSet<Option<Ended>>,
+    jobs: JoinSet<Option<BackupOutcome>>,
     /// A look at the directory that has not ended.
-    reading: Option<JoinHandle<Seen>>,
+    pending_scan: Option<JoinHandle<DirectoryScan>>,
     /// When the directory was last tested.
-    tested: Option<Instant>,
+    write_tested_at: Option<Instant>,
     /// Why nothing can be written to the directory.
-    unusable: Option<String>,
+    directory_error: Option<String>,
     /// A backup with a time in the future.
-    ahead: Option<String>,
+    future_backup: Option<String>,
     /// Why the last copy failed, and when.
-    failed: Option<(String, Instant)>,
+    last_failure: Option<(String, Instant)>,
     /// This node was the writer when it last looked.
-    chosen: bool,
+    was_writer: bool,
 }
 
-impl Task {
+impl BackupTask {
     async fn run(mut self) {
-        let mut looks = interval(BACKUPS_COMPARED);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticker = interval(BACKUP_CHECK_INTERVAL);
+        ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                Some(wanted) = self.wanted.recv() => self.serve(wanted),
-                Some(ended) = self.running.join_next() => {
-                    if let Ok(Some(ended)) = ended {
-                        self.note(ended);
+                Some(request) = self.requests.recv() => self.handle_request(request),
+                Some(outcome) = self.jobs.join_next() => {
+                    if let Ok(Some(outcome)) = outcome {
+                        self.handle_outcome(outcome);
                     }
                 }
-                _ = looks.tick(), if self.schedule.is_some() => self.look().await,
+                _ = ticker.tick(), if self.schedule.is_some() => self.back_up_if_due().await,
                 // The HTTP server has ended.
                 else => return,
             }
@@ -204,92 +212,102 @@ impl Task {
     }
 
     /// Reads the directory, and begins a backup if it is due and this node is the writer.
-    async fn look(&mut self) {
-        let Some(Schedule { store, every }) = self.schedule.clone() else { return };
-        let due = self.tested.is_none_or(|at| at.elapsed() >= DIRECTORY_TESTED);
-        let read = move || (due.then(|| store.prepare()), store.all());
-        let reading = self.reading.get_or_insert_with(|| spawn_blocking(read));
-        let Ok(seen) = timeout(DIRECTORY_ANSWERS, reading).await else {
+    async fn back_up_if_due(&mut self) {
+        let Some(BackupSchedule { store, interval: every }) = self.schedule.clone() else { return };
+        let write_test_due =
+            self.write_tested_at.is_none_or(|at| at.elapsed() >= DIRECTORY_TEST_INTERVAL);
+        let scan_directory = move || (write_test_due.then(|| store.prepare()), store.list());
+        let pending_scan = self.pending_scan.get_or_insert_with(|| spawn_blocking(scan_directory));
+        let Ok(scan) = timeout(DIRECTORY_TIMEOUT, pending_scan).await else {
             // A file server is out of reach. Another node may have a directory that works.
-            (self.tested, self.unusable) =
+            (self.write_tested_at, self.directory_error) =
                 (None, Some("the directory does not respond".to_owned()));
             let newest = self.report.borrow().newest.clone();
             return self.publish(newest, false);
         };
-        self.reading = None;
-        let Ok((tested, all)) = seen else { return };
-        if let Some(tested) = tested {
-            (self.tested, self.unusable) = (Some(Instant::now()), tested.err());
+        self.pending_scan = None;
+        let Ok((write_test, backups)) = scan else { return };
+        if let Some(write_test) = write_test {
+            (self.write_tested_at, self.directory_error) = (Some(Instant::now()), write_test.err());
         }
-        if all.is_err() {
+        if backups.is_err() {
             // It has vanished. The next look has the reason.
-            self.tested = None;
+            self.write_tested_at = None;
         }
-        let status = self.copies.status();
-        let (mut past, mut ahead): (Vec<_>, Vec<_>) =
-            all.unwrap_or_default().into_iter().partition(|backup| Store::age(backup).is_some());
+        let status = self.runner.status();
+        let (mut past, mut future): (Vec<_>, Vec<_>) = backups
+            .unwrap_or_default()
+            .into_iter()
+            .partition(|backup| BackupStore::age(backup).is_some());
         let newest = past.pop();
-        self.ahead = ahead.pop().map(|backup| backup.name);
-        let fresh = newest.as_ref().is_some_and(|newest| is_younger(newest, every));
+        self.future_backup = future.pop().map(|backup| backup.name);
+        let fresh = newest.as_ref().is_some_and(|newest| is_younger_than(newest, every));
         let fresh = fresh || plan::is_fresh_elsewhere(&status);
         if fresh {
-            self.failed = None;
+            self.last_failure = None;
         }
-        let resting =
-            self.failed.as_ref().is_some_and(|(_, at)| at.elapsed() < BACKUP_AGAIN.min(every));
-        let able = self.unusable.is_none() && !resting;
-        self.publish(newest, able);
-        let chosen = !fresh
-            && plan::writer(&status, self.copies.me, able) == Some(self.copies.me)
+        let backing_off = self
+            .last_failure
+            .as_ref()
+            .is_some_and(|(_, at)| at.elapsed() < BACKUP_RETRY_DELAY.min(every));
+        let can_write = self.directory_error.is_none() && !backing_off;
+        self.publish(newest, can_write);
+        let is_writer = !fresh
+            && plan::choose_writer(&status, self.runner.me, can_write) == Some(self.runner.me)
             // An empty hive would replace backups that have data.
-            && plan::source(&status, self.copies.me).is_ok_and(|source| source.has_data);
+            && plan::choose_source(&status, self.runner.me).is_ok_and(|source| source.has_data);
         // The same answer twice: a hive that is changing has time to settle.
-        let before = std::mem::replace(&mut self.chosen, chosen);
+        let was_writer = std::mem::replace(&mut self.was_writer, is_writer);
         let running = self.report.borrow().running;
-        if chosen && before && !running {
-            self.begin();
+        if is_writer && was_writer && !running {
+            self.start_backup();
         }
     }
 
-    fn publish(&self, newest: Option<Backup>, able: bool) {
-        let why = self.unusable.as_ref().or(self.failed.as_ref().map(|(why, _)| why));
-        let me = self.copies.me.ip;
-        let ahead = self.ahead.as_ref();
-        let problem = why
-            .map(|why| Problem::new(Code::BackupFails, &[&me, why]))
-            .or_else(|| ahead.map(|file| Problem::new(Code::BackupAhead, &[&me, file])));
+    fn publish(&self, newest: Option<BackupFile>, can_write: bool) {
+        let reason =
+            self.directory_error.as_ref().or(self.last_failure.as_ref().map(|(reason, _)| reason));
+        let me = self.runner.me.ip;
+        let future_backup = self.future_backup.as_ref();
+        let problem = reason
+            .map(|reason| Problem::new(Code::BackupFails, &[&me, reason]))
+            .or_else(|| future_backup.map(|file| Problem::new(Code::BackupAhead, &[&me, file])));
         self.report.send_if_modified(|report| {
-            if let Some(what) = problem.as_deref().filter(|_| report.problem != problem) {
-                tracing::warn!(event = "backup_failed", what, "the backups need attention");
+            if let Some(description) = problem.as_deref().filter(|_| report.problem != problem) {
+                tracing::warn!(
+                    event = "backup_failed",
+                    what = description,
+                    "the backups need attention"
+                );
             }
-            (report.newest, report.able, report.problem) = (newest, able, problem);
-            report.read = true;
+            (report.newest, report.can_write, report.problem) = (newest, can_write, problem);
+            report.directory_read = true;
             false
         });
     }
 
     /// Writes a backup in a task of its own.
-    fn begin(&mut self) {
-        let Some(Schedule { store, .. }) = self.schedule.clone() else { return };
-        let copies = self.copies.clone();
-        self.running.spawn(async move { Some(copies.write(store).await) });
+    fn start_backup(&mut self) {
+        let Some(BackupSchedule { store, .. }) = self.schedule.clone() else { return };
+        let runner = self.runner.clone();
+        self.jobs.spawn(async move { Some(runner.write_to_store(store).await) });
     }
 
-    fn note(&mut self, ended: Ended) {
-        match ended {
-            Ended::Written(backup) => {
+    fn handle_outcome(&mut self, outcome: BackupOutcome) {
+        match outcome {
+            BackupOutcome::Written(backup) => {
                 let (file, bytes) = (&*backup.name, backup.bytes);
                 tracing::info!(event = "backup_written", file, bytes, "wrote a backup");
-                self.failed = None;
+                self.last_failure = None;
                 self.publish(Some(backup), true);
             }
-            Ended::GaveWay(reason) => {
+            BackupOutcome::Postponed(reason) => {
                 tracing::info!(event = "backup_postponed", reason, "a backup has to wait");
             }
-            Ended::Failed(why) => {
-                self.failed = Some((why, Instant::now()));
+            BackupOutcome::Failed(reason) => {
+                self.last_failure = Some((reason, Instant::now()));
                 // A full disk is the most likely reason.
-                self.tested = None;
+                self.write_tested_at = None;
                 // In a statement of its own: `publish` waits until the value is no longer borrowed.
                 let newest = self.report.borrow().newest.clone();
                 self.publish(newest, false);
@@ -298,47 +316,54 @@ impl Task {
     }
 
     /// Answers a client.
-    fn serve(&mut self, wanted: Wanted) {
-        if wanted.fresh {
-            let copies = self.copies.clone();
-            self.running.spawn(async move {
-                copies.stream(wanted.found).await;
+    fn handle_request(&mut self, request: BackupRequest) {
+        if request.fresh {
+            let runner = self.runner.clone();
+            self.jobs.spawn(async move {
+                runner.stream_to_client(request.reply).await;
                 None
             });
             return;
         }
         let report = self.report.borrow().clone();
-        let status = self.copies.status();
-        let there = |note| plan::noted(&status, note).map(|node: IpAddr| Found::Elsewhere(node));
-        let own = report.newest.clone().zip(self.schedule.as_ref());
-        let elsewhere = match (report.is_fresh(), own.is_some()) {
-            (true, _) => None,
-            (false, true) => there(BackupNote::Fresh),
-            (false, false) => there(BackupNote::Fresh).or_else(|| there(BackupNote::Kept)),
+        let status = self.runner.status();
+        let peer_with = |note| {
+            plan::find_peer_with_note(&status, note)
+                .map(|node: IpAddr| BackupLookup::Redirect(node))
         };
-        let found = match (elsewhere, own) {
-            (Some(elsewhere), _) => elsewhere,
-            (None, Some((backup, schedule))) => self::open(schedule.store.clone(), backup),
-            (None, None) if report.every.is_some() => {
-                Found::Later("there is no backup yet: try again".to_owned())
+        let local_backup = report.newest.clone().zip(self.schedule.as_ref());
+        let elsewhere = match (report.is_fresh(), local_backup.is_some()) {
+            (true, _) => None,
+            (false, true) => peer_with(BackupFlag::Fresh),
+            (false, false) => {
+                peer_with(BackupFlag::Fresh).or_else(|| peer_with(BackupFlag::Exists))
             }
-            (None, None) => Found::Missing(
+        };
+        let response = match (elsewhere, local_backup) {
+            (Some(elsewhere), _) => elsewhere,
+            (None, Some((backup, schedule))) => {
+                self::start_download(schedule.store.clone(), backup)
+            }
+            (None, None) if report.interval.is_some() => {
+                BackupLookup::RetryLater("there is no backup yet: try again".to_owned())
+            }
+            (None, None) => BackupLookup::Missing(
                 "no node has a backup: set --backup-dir, or ask for a new copy with /backup?fresh"
                     .to_owned(),
             ),
         };
         // The client may have left.
-        let _ = wanted.found.send(found);
+        let _ = request.reply.send(response);
     }
 }
 
 /// Sends a file to a client.
-fn open(store: Store, backup: Backup) -> Found {
-    let (sender, parts) = mpsc::channel(PIECES);
+fn start_download(store: BackupStore, backup: BackupFile) -> BackupLookup {
+    let (sender, parts) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
     let (name, bytes) = (backup.name.clone(), Some(backup.bytes));
     // Without the end of the file the client notices an error.
     spawn_blocking(move || store.send(&backup, &sender));
-    Found::Here(Download { name, bytes, parts })
+    BackupLookup::Local(BackupDownload { name, bytes, parts })
 }
 
 #[cfg(test)]
@@ -347,13 +372,24 @@ mod tests {
 
     #[test]
     fn the_age_of_a_backup_counts_while_there_is_data() {
-        let backup = Backup { name: "backup".to_owned(), at: 7, bytes: 9 };
-        let every = Some(BACKUP_AGAIN);
-        let report = |newest| Report { newest, every, read: true, ..Report::default() };
-        let at = |report: Report, data| report.newest(data).and_then(|newest| newest.at);
+        let backup = BackupFile { name: "backup".to_owned(), started_at: 7, bytes: 9 };
+        let every = Some(BACKUP_RETRY_DELAY);
+        let report = |newest| BackupReport {
+            newest,
+            interval: every,
+            directory_read: true,
+            ..BackupReport::default()
+        };
+        let at = |report: BackupReport, has_data| {
+            report.metrics(has_data).and_then(|newest| newest.started_at)
+        };
         assert_eq!(at(report(Some(backup.clone())), true), Some(7));
         assert_eq!(at(report(None), true), Some(0));
         assert_eq!(at(report(Some(backup)), false), None, "an empty hive writes none");
-        assert_eq!(at(Report { read: false, ..report(None) }, true), None, "it has just started");
+        assert_eq!(
+            at(BackupReport { directory_read: false, ..report(None) }, true),
+            None,
+            "it has just started"
+        );
     }
 }

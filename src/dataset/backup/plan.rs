@@ -3,70 +3,78 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use hive_election::{BackupNote, NodeId, RedisAddr};
-use hive_status::{CopyState, RedisRole, RedisStatus, Role, Status};
+use hive_election::{BackupFlag, NodeId, RedisAddr};
+use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, Status};
 
 /// The Redis that a copy is read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Source {
+pub(super) struct BackupSource {
     /// `None`: the local one.
-    pub at: Option<RedisAddr>,
+    pub addr: Option<RedisAddr>,
     /// It is the master, because no replica is in sync.
-    pub master: bool,
+    pub is_master: bool,
     /// It has keys.
     pub has_data: bool,
 }
 
 /// A node that takes part, with its Redis.
-struct Node<'a> {
+struct BackupCandidate<'a> {
     addr: SocketAddr,
     redis: &'a RedisStatus,
-    own: bool,
-    able: bool,
+    is_local: bool,
+    can_write: bool,
 }
 
-impl Node<'_> {
-    fn in_sync(&self) -> bool {
+impl BackupCandidate<'_> {
+    fn is_in_sync(&self) -> bool {
         self.redis.up && self.redis.complete && self.redis.current
     }
 
     fn is_master(&self) -> bool {
-        self.redis.role == Some(RedisRole::Master)
+        self.redis.role == Some(ReportedRedisRole::Master)
     }
 }
 
-fn socket(node: NodeId) -> SocketAddr {
+fn node_socket_addr(node: NodeId) -> SocketAddr {
     SocketAddr::new(node.ip, node.port)
 }
 
-fn has(notes: &[String], note: BackupNote) -> bool {
-    notes.iter().any(|it| it == note.word())
+fn has_note(notes: &[String], note: BackupFlag) -> bool {
+    notes.iter().any(|it| it == note.as_str())
 }
 
 /// All nodes with a Redis that can be reached, by address.
-fn nodes(status: &Status, me: NodeId, able: bool) -> Vec<Node<'_>> {
-    let peers = status.peers.iter().filter(|it| it.reachable && it.role != Some(Role::Draining));
+fn backup_candidates(status: &Status, me: NodeId, can_write: bool) -> Vec<BackupCandidate<'_>> {
+    let peers =
+        status.peers.iter().filter(|it| it.reachable && it.role != Some(ReportedRole::Draining));
     let peers = peers.filter_map(|peer| {
-        let able = has(&peer.backups, BackupNote::Able);
-        Some(Node { addr: peer.addr, redis: peer.redis.as_ref()?, own: false, able })
+        let can_write = has_note(&peer.backups, BackupFlag::Capable);
+        Some(BackupCandidate {
+            addr: peer.addr,
+            redis: peer.redis.as_ref()?,
+            is_local: false,
+            can_write,
+        })
     });
-    let own = (status.role != Role::Draining && status.redis.role.is_some()).then_some(Node {
-        addr: socket(me),
-        redis: &status.redis,
-        own: true,
-        able,
-    });
-    let mut nodes: Vec<_> = peers.chain(own).collect();
+    let local = (status.role != ReportedRole::Draining && status.redis.role.is_some()).then_some(
+        BackupCandidate {
+            addr: node_socket_addr(me),
+            redis: &status.redis,
+            is_local: true,
+            can_write,
+        },
+    );
+    let mut nodes: Vec<_> = peers.chain(local).collect();
     nodes.sort_by_key(|node| node.addr);
     nodes
 }
 
 /// The node that writes the next backup: one whose own Redis is a replica in sync, else any that can.
 /// `able`: this node can.
-pub(super) fn writer(status: &Status, me: NodeId, able: bool) -> Option<NodeId> {
-    let nodes = nodes(status, me, able);
-    let able = nodes.iter().filter(|node| node.able);
-    let best = able.min_by_key(|node| (node.is_master() || !node.in_sync(), node.addr))?;
+pub(super) fn choose_writer(status: &Status, me: NodeId, can_write: bool) -> Option<NodeId> {
+    let nodes = backup_candidates(status, me, can_write);
+    let can_write = nodes.iter().filter(|node| node.can_write);
+    let best = can_write.min_by_key(|node| (node.is_master() || !node.is_in_sync(), node.addr))?;
     Some(NodeId::new(best.addr.ip(), best.addr.port()))
 }
 
@@ -76,19 +84,24 @@ pub(super) fn writer(status: &Status, me: NodeId, able: bool) -> Option<NodeId> 
 /// # Errors
 ///
 /// Why no copy may begin now, as a sentence.
-pub(super) fn source(status: &Status, me: NodeId) -> Result<Source, String> {
-    let nodes = nodes(status, me, false);
-    let usable = nodes.iter().filter(|node| node.in_sync());
-    let best = usable.min_by_key(|node| (node.is_master(), !node.own, node.addr));
+pub(super) fn choose_source(status: &Status, me: NodeId) -> Result<BackupSource, String> {
+    let nodes = backup_candidates(status, me, false);
+    let usable = nodes.iter().filter(|node| node.is_in_sync());
+    let best = usable.min_by_key(|node| (node.is_master(), !node.is_local, node.addr));
     let Some(best) = best else { return Err("no copy is in sync".to_owned()) };
-    let at =
-        if best.own { None } else { best.redis.addr.map(|it| RedisAddr::new(it.ip(), it.port())) };
-    let source = Source { at, master: best.is_master(), has_data: best.redis.keys > 0 };
-    let is_coming = |node: &&Node| node.redis.up && node.redis.state == Some(CopyState::Coming);
-    if let Some(copied) = nodes.iter().find(is_coming) {
-        return Err(format!("the Redis of {} receives its copy", copied.addr.ip()));
+    let addr = if best.is_local {
+        None
+    } else {
+        best.redis.addr.map(|it| RedisAddr::new(it.ip(), it.port()))
+    };
+    let source = BackupSource { addr, is_master: best.is_master(), has_data: best.redis.keys > 0 };
+    let is_loading = |node: &&BackupCandidate| {
+        node.redis.up && node.redis.state == Some(ReportedCopyState::Coming)
+    };
+    if let Some(loading) = nodes.iter().find(is_loading) {
+        return Err(format!("the Redis of {} receives its copy", loading.addr.ip()));
     }
-    may_continue(status, &source).map(|()| source)
+    check_may_continue(status, &source).map(|()| source)
 }
 
 /// Whether a copy from this Redis may continue. A master that is read for a backup lets a new replica
@@ -97,9 +110,9 @@ pub(super) fn source(status: &Status, me: NodeId) -> Result<Source, String> {
 /// # Errors
 ///
 /// Why not, as a sentence.
-pub(super) fn may_continue(status: &Status, source: &Source) -> Result<(), String> {
-    let mut all = status.servers_in_reach();
-    match all.find(|(_, redis)| source.master && redis.up && !redis.complete) {
+pub(super) fn check_may_continue(status: &Status, source: &BackupSource) -> Result<(), String> {
+    let mut servers = status.reachable_servers();
+    match servers.find(|(_, redis)| source.is_master && redis.up && !redis.complete) {
         None => Ok(()),
         Some((ip, _)) => Err(format!("the Redis of {ip} needs a copy from the master")),
     }
@@ -110,10 +123,15 @@ pub(super) fn may_continue(status: &Status, source: &Source) -> Result<(), Strin
 /// # Errors
 ///
 /// Which node does, as a sentence.
-pub(super) fn runs_elsewhere(status: &Status, before: Option<NodeId>) -> Result<(), String> {
+pub(super) fn check_no_other_backup(
+    status: &Status,
+    lower_than: Option<NodeId>,
+) -> Result<(), String> {
     let mut peers = status.peers.iter().filter(|peer| peer.reachable);
-    let first = |addr| before.is_none_or(|me| addr < socket(me));
-    match peers.find(|peer| has(&peer.backups, BackupNote::Running) && first(peer.addr)) {
+    let has_precedence = |addr| lower_than.is_none_or(|me| addr < node_socket_addr(me));
+    match peers
+        .find(|peer| has_note(&peer.backups, BackupFlag::Running) && has_precedence(peer.addr))
+    {
         None => Ok(()),
         Some(peer) => Err(format!("{} makes a backup", peer.addr.ip())),
     }
@@ -121,13 +139,13 @@ pub(super) fn runs_elsewhere(status: &Status, before: Option<NodeId>) -> Result<
 
 /// Whether another node has a backup that is younger than `--backup-every`.
 pub(super) fn is_fresh_elsewhere(status: &Status) -> bool {
-    noted(status, BackupNote::Fresh).is_some()
+    find_peer_with_note(status, BackupFlag::Fresh).is_some()
 }
 
 /// Another node with this note.
-pub(super) fn noted(status: &Status, note: BackupNote) -> Option<IpAddr> {
+pub(super) fn find_peer_with_note(status: &Status, note: BackupFlag) -> Option<IpAddr> {
     let mut peers = status.peers.iter().filter(|peer| peer.reachable);
-    peers.find(|peer| has(&peer.backups, note)).map(|peer| peer.addr.ip())
+    peers.find(|peer| has_note(&peer.backups, note)).map(|peer| peer.addr.ip())
 }
 
 #[cfg(test)]
@@ -135,7 +153,7 @@ mod tests {
     use super::*;
 
     /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
-    fn example() -> Status {
+    fn example_status() -> Status {
         let json = include_str!("../../../tests/support/status.json");
         let mut status: Status = serde_json::from_str(json).expect("the example is a status");
         status.redis.keys = 7;
@@ -150,83 +168,94 @@ mod tests {
         NodeId::new([10, 0, 0, host].into(), 6390)
     }
 
-    fn writer_of(bend: impl FnOnce(&mut Status)) -> Option<NodeId> {
-        let mut status = example();
-        bend(&mut status);
-        writer(&status, node(2), true)
+    fn writer_of(modify: impl FnOnce(&mut Status)) -> Option<NodeId> {
+        let mut status = example_status();
+        modify(&mut status);
+        choose_writer(&status, node(2), true)
     }
 
     #[test]
     fn the_replica_in_sync_with_the_lowest_address_writes() {
         assert_eq!(writer_of(|_| ()), Some(node(2)));
         assert_eq!(writer_of(|it| it.redis.current = false), Some(node(3)));
-        assert_eq!(writer_of(|it| it.role = Role::Draining), Some(node(3)));
-        assert_eq!(writer(&example(), node(2), false), Some(node(3)), "its disk is full");
+        assert_eq!(writer_of(|it| it.role = ReportedRole::Draining), Some(node(3)));
+        assert_eq!(
+            choose_writer(&example_status(), node(2), false),
+            Some(node(3)),
+            "its disk is full"
+        );
         let alone = writer_of(|it| {
             it.redis.current = false;
             it.peers[1].reachable = false;
         });
         assert_eq!(alone, Some(node(1)), "no replica is in sync");
-        let nobody = writer_of(|it| {
+        let no_writer = writer_of(|it| {
             it.peers.iter_mut().for_each(|peer| peer.backups.clear());
             it.redis.role = None;
         });
-        assert_eq!(nobody, None);
+        assert_eq!(no_writer, None);
     }
 
-    fn source_of(bend: impl FnOnce(&mut Status)) -> Result<Source, String> {
-        let mut status = example();
-        bend(&mut status);
-        source(&status, node(2))
+    fn source_of(modify: impl FnOnce(&mut Status)) -> Result<BackupSource, String> {
+        let mut status = example_status();
+        modify(&mut status);
+        choose_source(&status, node(2))
     }
 
     #[test]
     fn a_copy_is_read_from_a_replica_if_there_is_one() {
-        assert_eq!(source_of(|_| ()), Ok(Source { at: None, master: false, has_data: true }));
+        assert_eq!(
+            source_of(|_| ()),
+            Ok(BackupSource { addr: None, is_master: false, has_data: true })
+        );
         let third = Some(RedisAddr::new([10, 0, 0, 3].into(), 6379));
         assert_eq!(
             source_of(|it| it.redis.current = false),
-            Ok(Source { at: third, master: false, has_data: true })
+            Ok(BackupSource { addr: third, is_master: false, has_data: true })
         );
         let first = Some(RedisAddr::new([10, 0, 0, 1].into(), 6379));
         let master = source_of(|it| {
             it.redis.current = false;
             it.peers[1].reachable = false;
         });
-        assert_eq!(master, Ok(Source { at: first, master: true, has_data: true }));
+        assert_eq!(master, Ok(BackupSource { addr: first, is_master: true, has_data: true }));
     }
 
     #[test]
     fn a_copy_waits_for_replicas_and_for_data() {
         assert!(source_of(|it| it.redis.keys = 0).is_ok_and(|source| !source.has_data));
-        let coming = |it: &mut Status| {
+        let loading = |it: &mut Status| {
             let redis = it.peers[1].redis.as_mut().expect("a Redis");
-            (redis.state, redis.complete, redis.current) = (Some(CopyState::Coming), false, false);
+            (redis.state, redis.complete, redis.current) =
+                (Some(ReportedCopyState::Coming), false, false);
         };
-        assert!(source_of(coming).is_err_and(|why| why.contains("10.0.0.3 receives")));
-        let mut status = example();
+        assert!(source_of(loading).is_err_and(|reason| reason.contains("10.0.0.3 receives")));
+        let mut status = example_status();
         status.peers[1].redis.as_mut().expect("a Redis").complete = false;
-        let from = |master| Source { at: None, master, has_data: true };
-        assert!(may_continue(&status, &from(false)).is_ok());
-        assert!(may_continue(&status, &from(true)).is_err_and(|why| why.contains("10.0.0.3")));
+        let from = |master| BackupSource { addr: None, is_master: master, has_data: true };
+        assert!(check_may_continue(&status, &from(false)).is_ok());
+        assert!(
+            check_may_continue(&status, &from(true))
+                .is_err_and(|reason| reason.contains("10.0.0.3"))
+        );
     }
 
     #[test]
     fn of_two_nodes_that_begin_together_the_first_one_continues() {
-        let mut status = example();
-        assert_eq!(runs_elsewhere(&status, None), Ok(()));
+        let mut status = example_status();
+        assert_eq!(check_no_other_backup(&status, None), Ok(()));
         status.peers[1].backups = vec!["running".to_owned()];
-        assert_eq!(runs_elsewhere(&status, None), Err("10.0.0.3 makes a backup".to_owned()));
-        assert_eq!(runs_elsewhere(&status, Some(node(2))), Ok(()));
-        assert!(runs_elsewhere(&status, Some(node(4))).is_err());
+        assert_eq!(check_no_other_backup(&status, None), Err("10.0.0.3 makes a backup".to_owned()));
+        assert_eq!(check_no_other_backup(&status, Some(node(2))), Ok(()));
+        assert!(check_no_other_backup(&status, Some(node(4))).is_err());
     }
 
     #[test]
     fn backups_of_nodes_out_of_reach_do_not_count() {
-        let mut status = example();
+        let mut status = example_status();
         status.peers[1].backups = vec!["fresh".to_owned()];
         assert!(is_fresh_elsewhere(&status));
-        assert_eq!(noted(&status, BackupNote::Fresh), Some([10, 0, 0, 3].into()));
+        assert_eq!(find_peer_with_note(&status, BackupFlag::Fresh), Some([10, 0, 0, 3].into()));
         status.peers[1].reachable = false;
         assert!(!is_fresh_elsewhere(&status));
     }

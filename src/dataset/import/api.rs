@@ -8,8 +8,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_http::serve::Visit;
-use hive_http::{Answer, Served, asks, json, parameter};
+use hive_http::serve::HttpContext;
+use hive_http::{HttpResponse, RoutedReply, asks, json_response, query_parameter};
 use hive_status::requester::Requester;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
@@ -18,22 +18,22 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The path of the state, and of the request that begins an import.
-pub const PATH: &str = "/import";
+pub const IMPORT_PATH: &str = "/import";
 /// The path of the request that ends it with the data of the other server.
-pub const CUTOVER: &str = "/import/cutover";
+pub const CUTOVER_PATH: &str = "/import/cutover";
 /// The path of the request that ends it without.
-pub const ABORT: &str = "/import/abort";
+pub const ABORT_PATH: &str = "/import/abort";
 /// The path of the request with which an importing node asks another one to watch its cutover.
-pub const WATCH: &str = "/import/watch";
+pub const WATCH_PATH: &str = "/import/watch";
 /// The longest time for which the writers of the old server wait after the cutover.
-pub const HOLD_MAX: u64 = 60;
+pub const MAX_HOLD_SECONDS: u64 = 60;
 /// The largest body: a few certificates.
-const BODY_MAX: usize = 64 << 10;
+const MAX_IMPORT_BODY_BYTES: usize = 64 << 10;
 
 /// The body of `POST /import`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Begin {
+pub struct StartImport {
     /// The address of the server, without a password.
     pub from: String,
     /// Its password.
@@ -54,7 +54,7 @@ fn secret<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<SecretStri
     Ok(Option::<String>::deserialize(from)?.map(SecretString::from))
 }
 
-impl fmt::Debug for Begin {
+impl fmt::Debug for StartImport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Begin").field("from", &self.from).finish_non_exhaustive()
     }
@@ -63,9 +63,9 @@ impl fmt::Debug for Begin {
 /// The body of `POST /import/watch`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Watch {
+pub struct WatchCutover {
     /// The old server.
-    pub old: Begin,
+    pub old: StartImport,
     /// The Redis that imports its data.
     pub redis: SocketAddr,
     /// Its run id.
@@ -76,9 +76,9 @@ pub struct Watch {
 
 /// What the node has to do.
 #[derive(Debug)]
-pub enum Wish {
+pub enum ImportCommand {
     /// Begin to import.
-    Begin(Box<Begin>),
+    Start(Box<StartImport>),
     /// Make the data of the old server those of the hive.
     Cutover {
         /// How long the clients of that server wait with their writes, until they are disconnected.
@@ -89,24 +89,24 @@ pub enum Wish {
     /// End the import, and leave everything as it was.
     Abort,
     /// Watch the cutover of another node.
-    Watch(Box<Watch>),
+    Watch(Box<WatchCutover>),
 }
 
 /// A request for the node.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct ImportRequest {
     /// What.
-    pub wish: Wish,
+    pub command: ImportCommand,
     /// Who sent it.
     pub requester: Requester,
     /// The channel for the result. It is closed when the client no longer waits.
-    pub reply: oneshot::Sender<Served>,
+    pub reply: oneshot::Sender<RoutedReply>,
 }
 
 /// How far an import is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Phase {
+pub enum ImportPhase {
     /// This node has imported nothing since it started.
     #[default]
     None,
@@ -120,14 +120,14 @@ pub enum Phase {
     Done,
     /// It ended without a result, and the hive has its old data.
     Failed,
-    /// As [`Phase::Failed`], because somebody wanted that.
+    /// As [`ImportPhase::Failed`], because somebody wanted that.
     Aborted,
 }
 
-impl Phase {
+impl ImportPhase {
     /// Whether an import runs.
-    pub fn runs(self) -> bool {
-        matches!(self, Phase::Saving | Phase::Copying | Phase::Following)
+    pub fn is_running(self) -> bool {
+        matches!(self, ImportPhase::Saving | ImportPhase::Copying | ImportPhase::Following)
     }
 }
 
@@ -135,7 +135,7 @@ impl Phase {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportStatus {
     /// How far it is.
-    pub state: Phase,
+    pub state: ImportPhase,
     /// The address of the old server, without a password.
     pub from: String,
     /// The number of bytes that have arrived.
@@ -153,63 +153,75 @@ pub struct ImportStatus {
 
 /// Forwards requests to the node.
 #[derive(Clone, Debug)]
-pub struct Imports {
+pub struct ImportEndpoint {
     /// Receives the requests.
-    pub wanted: mpsc::Sender<Wanted>,
+    pub requests: mpsc::Sender<ImportRequest>,
     /// Has the state.
-    pub shown: watch::Receiver<ImportStatus>,
+    pub status: watch::Receiver<ImportStatus>,
 }
 
-impl Imports {
-    pub async fn answer(&self, visit: &Visit, request: Request<Incoming>) -> Answer {
+impl ImportEndpoint {
+    pub async fn handle(&self, context: &HttpContext, request: Request<Incoming>) -> HttpResponse {
         let path = request.uri().path().to_owned();
         if request.method() == Method::GET {
-            let shown = self.shown.borrow().clone();
-            return json(StatusCode::OK, &shown);
+            let status = self.status.borrow().clone();
+            return json_response(StatusCode::OK, &status);
         }
         let query = request.uri().query().map(str::to_owned);
-        let requester = asks::requester(query.as_deref(), visit.remote);
-        let wish = match wish(&path, query.as_deref(), request).await {
-            Ok(wish) => wish,
-            Err((code, why)) => return asks::refused(code, &why),
+        let requester = asks::requester(query.as_deref(), context.remote);
+        let command = match parse_import_command(&path, query.as_deref(), request).await {
+            Ok(command) => command,
+            Err((code, reason)) => return asks::refusal_response(code, &reason),
         };
-        let (reply, served) = oneshot::channel();
-        let wanted = Wanted { wish, requester, reply };
-        if self.wanted.try_send(wanted).is_err() {
-            let why = "this node is starting or stopping, or busy with another request: try again";
-            return asks::refused(StatusCode::SERVICE_UNAVAILABLE, why);
+        let (reply, reply_rx) = oneshot::channel();
+        let import_request = ImportRequest { command, requester, reply };
+        if self.requests.try_send(import_request).is_err() {
+            let reason =
+                "this node is starting or stopping, or busy with another request: try again";
+            return asks::refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason);
         }
-        let _waiting = visit.wait();
-        asks::served(served.await.ok(), visit, &format!("{path}?{}", query.unwrap_or_default()))
+        let _waiting = context.mark_waiting();
+        asks::routed_response(
+            reply_rx.await.ok(),
+            context,
+            &format!("{path}?{}", query.unwrap_or_default()),
+        )
     }
 }
 
-async fn wish(
+async fn parse_import_command(
     path: &str,
     query: Option<&str>,
     request: Request<Incoming>,
-) -> Result<Wish, (StatusCode, String)> {
-    let bad = |why: String| (StatusCode::BAD_REQUEST, why);
+) -> Result<ImportCommand, (StatusCode, String)> {
+    let bad_request = |reason: String| (StatusCode::BAD_REQUEST, reason);
     match path {
-        ABORT => Ok(Wish::Abort),
-        CUTOVER => {
-            let hold = parameter(query, "hold").map_or(Ok(0), |hold| hold.parse());
-            match hold.ok().filter(|hold| *hold <= HOLD_MAX) {
-                Some(hold) => Ok(Wish::Cutover {
+        ABORT_PATH => Ok(ImportCommand::Abort),
+        CUTOVER_PATH => {
+            let hold = query_parameter(query, "hold").map_or(Ok(0), |hold| hold.parse());
+            match hold.ok().filter(|hold| *hold <= MAX_HOLD_SECONDS) {
+                Some(hold) => Ok(ImportCommand::Cutover {
                     hold: Duration::from_secs(hold),
-                    force: parameter(query, "force").as_deref() == Some("1"),
+                    force: query_parameter(query, "force").as_deref() == Some("1"),
                 }),
-                None => Err(bad(format!("hold must be a number of seconds, at most {HOLD_MAX}"))),
+                None => Err(bad_request(format!(
+                    "hold must be a number of seconds, at most {MAX_HOLD_SECONDS}"
+                ))),
             }
         }
         _ => {
-            let body = asks::body(request, BODY_MAX).await?;
-            let wish = match path == WATCH {
-                true => serde_json::from_slice(&body).map(|watch| Wish::Watch(Box::new(watch))),
-                false => serde_json::from_slice(&body).map(|begin| Wish::Begin(Box::new(begin))),
-            };
+            let body = asks::read_body(request, MAX_IMPORT_BODY_BYTES).await?;
+            let command =
+                match path == WATCH_PATH {
+                    true => serde_json::from_slice(&body)
+                        .map(|watch| ImportCommand::Watch(Box::new(watch))),
+                    false => serde_json::from_slice(&body)
+                        .map(|start| ImportCommand::Start(Box::new(start))),
+                };
             // An error of the parser could quote a password.
-            wish.map_err(|_| bad("the body is not like {\"from\":\"redis://old:6379\"}".to_owned()))
+            command.map_err(|_| {
+                bad_request("the body is not like {\"from\":\"redis://old:6379\"}".to_owned())
+            })
         }
     }
 }
@@ -221,9 +233,9 @@ mod tests {
     #[test]
     fn a_request_is_never_logged_with_its_password() {
         let body = r#"{"from":"redis://old:6379","password":"sesame","replace":true}"#;
-        let begin: Begin = serde_json::from_str(body).expect("a request");
-        assert!(begin.password.is_some() && begin.replace && !begin.discard);
-        let shown = format!("{:?}", Wish::Begin(Box::new(begin)));
-        assert!(shown.contains("old:6379") && !shown.contains("sesame"), "{shown}");
+        let start: StartImport = serde_json::from_str(body).expect("a request");
+        assert!(start.password.is_some() && start.replace && !start.discard);
+        let debug = format!("{:?}", ImportCommand::Start(Box::new(start)));
+        assert!(debug.contains("old:6379") && !debug.contains("sesame"), "{debug}");
     }
 }

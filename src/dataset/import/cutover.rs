@@ -2,213 +2,235 @@
 
 use std::time::Duration;
 
-use hive_election::{Ask, Passport, Verdict};
-use hive_http::{Refusal, Served};
+use hive_election::{AdminRequest, AdminResult, ReplicationInfo};
+use hive_http::{AdminError, RoutedReply};
 use hive_status::Status;
 use hive_status::requester::Requester;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::source::{REOPEN, UNTIL_RESTART};
-use super::{Following, Import, Task};
-use crate::import::api::{Begin, Phase};
-use crate::replacing::{Change, master_keys, outcome};
-use crate::timing::COPY_KNOWN;
+use super::source::{REOPEN_COMMANDS, UNTIL_RESTART_NOTE};
+use super::{ActiveImport, ImportReplication, ImportTask};
+use crate::import::api::{ImportPhase, StartImport};
+use crate::replacing::{DataChange, flatten_reply, master_keys};
+use crate::timing::COPY_DETECTION_TIMEOUT;
 
 /// A request for a cutover.
-pub(super) struct Cutover {
+pub(super) struct CutoverRequest {
     /// How long the clients of the old server may wait afterwards.
     pub hold: Duration,
     /// The hive takes over what it has, even if the old server does not take part.
     pub force: bool,
-    pub by: Requester,
-    pub reply: oneshot::Sender<Served>,
+    pub requester: Requester,
+    pub reply: oneshot::Sender<RoutedReply>,
 }
 
 /// Why a cutover failed.
-pub(super) enum Failed {
+pub(super) enum CutoverError {
     /// The import continues.
-    Undone(Refusal),
+    Retryable(AdminError),
     /// The import has ended. After a cutover without `force` the old server accepts no writes any more.
-    Over(Refusal),
+    Fatal(AdminError),
 }
 
-impl From<Refusal> for Failed {
-    fn from(refusal: Refusal) -> Failed {
-        Failed::Undone(refusal)
+impl From<AdminError> for CutoverError {
+    fn from(refusal: AdminError) -> CutoverError {
+        CutoverError::Retryable(refusal)
     }
 }
 
 /// How the old server ended its writes.
-enum Closed {
+enum WriteStop {
     /// It refuses them. This is its state.
-    Yes(Passport),
+    Confirmed(ReplicationInfo),
     /// The hive does not wait for it, for this reason. This is the state of the local copy.
-    Forced(Passport, String),
+    Forced(ReplicationInfo, String),
 }
 
-impl Task {
+impl ImportTask {
     /// Ends the writes to the old server, and makes its data those of the hive. Returns the result as a sentence.
     pub(super) async fn cut_over(
         &self,
-        import: &mut Import,
-        following: &mut Following,
-        Cutover { hold, force, by, .. }: &Cutover,
-    ) -> Result<String, Failed> {
-        let (hold, by) = (*hold, by.clone());
-        self.look(import, following).await;
+        import: &mut ActiveImport,
+        replication: &mut ImportReplication,
+        CutoverRequest { hold, force, requester, .. }: &CutoverRequest,
+    ) -> Result<String, CutoverError> {
+        let (hold, requester) = (*hold, requester.clone());
+        self.update_progress(import, replication).await;
         // With `--force` the copy may be the last one, and `maxmemory` can be raised later.
         if !*force {
-            import.old.fits().map_err(|why| (Verdict::Conflict, why))?;
+            import
+                .old_server
+                .check_importable()
+                .map_err(|reason| (AdminResult::Conflict, reason))?;
         }
-        let before = self.hive.status.borrow().clone();
-        self.allows(master_keys(&before), &import.begin).map_err(|(verdict, why)| {
-            let cure = "Or delete these keys in the hive, and repeat the cutover. `redis-hive import abort`, which a new \
+        let status_before = self.replacer.status.borrow().clone();
+        self.check_replace_flags(master_keys(&status_before), &import.options).map_err(|(result, reason)| {
+            let advice = "Or delete these keys in the hive, and repeat the cutover. `redis-hive import abort`, which a new \
                         start needs, discards the copy: do not use it if the old server is lost";
-            (verdict, format!("{why}. {cure}"))
+            (result, format!("{reason}. {advice}"))
         })?;
-        let here = following.copy(import).await.ok_or_else(early)?;
-        self.hive.admits(Ask::Cutover { replid: here.replid, trial: true }, COPY_KNOWN).await?;
-        let began = Instant::now();
-        let closed = match self.close(import, &before, hold).await {
-            Ok(there) => Closed::Yes(there),
-            Err((_, why)) if *force => {
+        let local_info =
+            replication.complete_copy(import).await.ok_or_else(copy_incomplete_error)?;
+        self.replacer
+            .dry_run(
+                AdminRequest::Cutover { replid: local_info.replid, dry_run: true },
+                COPY_DETECTION_TIMEOUT,
+            )
+            .await?;
+        let started_at = Instant::now();
+        let write_stop = match self.stop_old_server_writes(import, &status_before, hold).await {
+            Ok(old_info) => WriteStop::Confirmed(old_info),
+            Err((_, reason)) if *force => {
                 // A server that returns now must not replace the copy.
-                following.alone.cancel();
-                let here = following.copy(import).await.ok_or_else(|| Failed::Over(early()))?;
-                Closed::Forced(here, why)
+                replication.stop_resync.cancel();
+                let local_info = replication
+                    .complete_copy(import)
+                    .await
+                    .ok_or_else(|| CutoverError::Fatal(copy_incomplete_error()))?;
+                WriteStop::Forced(local_info, reason)
             }
             Err(refusal) => return Err(refusal.into()),
         };
-        let (Closed::Yes(data) | Closed::Forced(data, _)) = &closed;
-        let asked = self.hive.ask(Ask::Cutover { replid: data.replid, trial: false }).await;
-        let refused = match asked {
+        let (WriteStop::Confirmed(info) | WriteStop::Forced(info, _)) = &write_stop;
+        let submitted = self
+            .replacer
+            .submit(AdminRequest::Cutover { replid: info.replid, dry_run: false })
+            .await;
+        let response_result = match submitted {
             Err(refusal) => Err(refusal),
             // Without an answer the election may have accepted it.
-            Ok(answer) => answer.await.unwrap_or_else(|_| Ok(String::new())),
+            Ok(response) => response.await.unwrap_or_else(|_| Ok(String::new())),
         };
-        match (refused, &closed) {
+        match (response_result, &write_stop) {
             (Ok(_), _) => {}
-            (Err((verdict, why)), Closed::Yes(_)) => {
-                return Err((verdict, import.old.undo(why).await).into());
+            (Err((result, reason)), WriteStop::Confirmed(_)) => {
+                return Err((result, import.old_server.roll_back(reason).await).into());
             }
-            (Err(refusal), Closed::Forced(..)) => return Err(Failed::Over(refusal)),
+            (Err(refusal), WriteStop::Forced(..)) => return Err(CutoverError::Fatal(refusal)),
         }
-        let forced = matches!(closed, Closed::Forced(..));
+        let forced = matches!(write_stop, WriteStop::Forced(..));
         // From now on the copy can win any election, so the old server must not accept writes again.
-        let over = |(verdict, why): Refusal| {
-            let at = &before.redis.addr.map_or_else(String::new, |addr| addr.to_string());
-            let (old, cure) = match forced {
+        let fatal = |(result, reason): AdminError| {
+            let local_addr =
+                &status_before.redis.addr.map_or_else(String::new, |addr| addr.to_string());
+            let (old_server_note, advice) = match forced {
                 true => ("", String::new()),
                 false => (
                     "The old server has all data, and refuses writes. ",
                     format!(
-                        "let it accept writes again (run {REOPEN} there, or `redis-hive resume --take-back` if it is a hive), and "
+                        "let it accept writes again (run {REOPEN_COMMANDS} there, or `redis-hive resume --take-back` if it is a hive), and "
                     ),
                 ),
             };
-            let why = format!(
-                "{why}. {old}If `redis-hive status` does not show the Redis at {at} as the master soon, {cure}import again"
+            let reason = format!(
+                "{reason}. {old_server_note}If `redis-hive status` does not show the Redis at {local_addr} as the master soon, {advice}import again"
             );
-            Failed::Over((verdict, why))
+            CutoverError::Fatal((result, reason))
         };
-        outcome((&mut following.reply).await).map_err(over)?;
-        import.old.promoted().await;
-        let took = began.elapsed().as_millis();
-        let end = match closed {
-            Closed::Forced(_, why) => {
+        flatten_reply((&mut replication.reply).await).map_err(fatal)?;
+        import.old_server.wait_for_promotion().await;
+        let took_ms = started_at.elapsed().as_millis();
+        let old_server_summary = match write_stop {
+            WriteStop::Forced(_, reason) => {
                 format!(
-                    "The old server took no part ({why}): stop it, because the hive does not get its writes"
+                    "The old server took no part ({reason}): stop it, because the hive does not get its writes"
                 )
             }
-            Closed::Yes(_) => {
+            WriteStop::Confirmed(_) => {
                 let until = match hold.is_zero() {
-                    true => import.old.release().await,
-                    false => UNTIL_RESTART,
+                    true => import.old_server.release_clients().await,
+                    false => UNTIL_RESTART_NOTE,
                 };
-                let waited = match import.old.lets_writers_wait() {
+                let waited = match import.old_server.supports_write_pause() {
                     true => "waited",
                     false => "were refused",
                 };
-                format!("Writes {waited} for {took} ms. The old server refuses them now{until}")
+                format!("Writes {waited} for {took_ms} ms. The old server refuses them now{until}")
             }
         };
-        let what = format!("{by} imported {}", import.from);
-        let change = Change { kind: "imported", what, by };
-        let saved = following.saved.as_deref();
-        let text = self.hive.taken_over(&before, change, saved).await.map_err(over)?;
-        Ok(format!("{text}. {end}"))
+        let description = format!("{requester} imported {}", import.from);
+        let change = DataChange { kind: "imported", description, requester };
+        let saved = replication.saved_file.as_deref();
+        let text =
+            self.replacer.wait_for_takeover(&status_before, change, saved).await.map_err(fatal)?;
+        Ok(format!("{text}. {old_server_summary}"))
     }
 
     /// Ends the writes to the old server. Returns its state, which the local copy has too.
-    async fn close(
+    async fn stop_old_server_writes(
         &self,
-        import: &mut Import,
-        before: &Status,
+        import: &mut ActiveImport,
+        status_before: &Status,
         hold: Duration,
-    ) -> Result<Passport, Refusal> {
-        let shown = self.shown.borrow().clone();
-        if let Some(since) = shown.away_since {
-            let why = format!(
+    ) -> Result<ReplicationInfo, AdminError> {
+        let import_status = self.status.borrow().clone();
+        if let Some(since) = import_status.away_since {
+            let reason = format!(
                 "the old server has been away since {since}: {}. If it does not return, stop it, and add --force: then the \
                  hive takes over what it has",
-                shown.text
+                import_status.text
             );
-            return Err((Verdict::Conflict, why));
+            return Err((AdminResult::Conflict, reason));
         }
-        if shown.state != Phase::Following {
-            return Err(early());
+        if import_status.state != ImportPhase::Following {
+            return Err(copy_incomplete_error());
         }
-        let failed = |why| (Verdict::Failed, why);
-        if import.old.has_sentinels().await.map_err(failed)? {
-            let why = "Sentinels watch the old server, and would make one of its replicas the master: run \
+        let failed = |reason| (AdminResult::Failed, reason);
+        if import.old_server.has_sentinels().await.map_err(failed)? {
+            let reason = "Sentinels watch the old server, and would make one of its replicas the master: run \
                        SENTINEL REMOVE with the name of the master at each of them first";
-            return Err((Verdict::Conflict, why.to_owned()));
+            return Err((AdminResult::Conflict, reason.to_owned()));
         }
-        if import.old.is_in_hive().await.map_err(failed)? {
+        if import.old_server.detect_hive().await.map_err(failed)? {
             if !hold.is_zero() {
-                let why = "the old server belongs to a hive, which refuses its clients at once: leave out --hold";
-                return Err((Verdict::Conflict, why.to_owned()));
+                let reason = "the old server belongs to a hive, which refuses its clients at once: leave out --hold";
+                return Err((AdminResult::Conflict, reason.to_owned()));
             }
-            return import.old.end_writes(false).await.map_err(failed);
+            return import.old_server.stop_writes(false).await.map_err(failed);
         }
-        if !hold.is_zero() && !import.old.lets_writers_wait() {
-            let why = "the old server is older than Redis 6.2, and cannot let its writers wait: leave out --hold";
-            return Err((Verdict::Conflict, why.to_owned()));
+        if !hold.is_zero() && !import.old_server.supports_write_pause() {
+            let reason = "the old server is older than Redis 6.2, and cannot let its writers wait: leave out --hold";
+            return Err((AdminResult::Conflict, reason.to_owned()));
         }
-        let old = import.old.address();
-        let watched = self.neighbours.ask_to_watch(before, &import.begin, &old, hold);
-        if let Err(why) = watched.await {
+        let old_address = import.old_server.address();
+        let watched =
+            self.peer_client.request_watcher(status_before, &import.options, &old_address, hold);
+        if let Err(reason) = watched.await {
             tracing::warn!(
                 event = "import_unwatched",
-                reason = why,
+                reason = reason,
                 "no other node watches the cutover"
             );
         }
-        import.old.end_writes(!hold.is_zero()).await.map_err(failed)
+        import.old_server.stop_writes(!hold.is_zero()).await.map_err(failed)
     }
 
     /// Data of the hive is only replaced on purpose. Names all flags that are missing for that.
-    pub(super) fn allows(&self, keys: u64, begin: &Begin) -> Result<(), Refusal> {
-        let saves = begin.discard || self.hive.loader.saves();
-        let flags = match (begin.replace, saves) {
+    pub(super) fn check_replace_flags(
+        &self,
+        keys: u64,
+        options: &StartImport,
+    ) -> Result<(), AdminError> {
+        let is_safe = options.discard || self.replacer.loader.has_rescue_dir();
+        let flags = match (options.replace, is_safe) {
             _ if keys == 0 => return Ok(()),
             (true, true) => return Ok(()),
             (true, false) => "--discard",
             (false, true) => "--replace",
             (false, false) => "--replace --discard",
         };
-        let mut why = format!(
+        let mut reason = format!(
             "the hive has {keys} keys, which would be replaced: start the import with {flags}"
         );
-        if !saves {
-            why += ". With --backup-dir or --rescue-dir on all nodes they are saved, and --discard is not needed";
+        if !is_safe {
+            reason += ". With --backup-dir or --rescue-dir on all nodes they are saved, and --discard is not needed";
         }
-        Err((Verdict::Conflict, why))
+        Err((AdminResult::Conflict, reason))
     }
 }
 
-pub(super) fn early() -> Refusal {
-    let why = "the copy is not complete yet: `redis-hive import status` shows the progress";
-    (Verdict::Conflict, why.to_owned())
+pub(super) fn copy_incomplete_error() -> AdminError {
+    let reason = "the copy is not complete yet: `redis-hive import status` shows the progress";
+    (AdminResult::Conflict, reason.to_owned())
 }

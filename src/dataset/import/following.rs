@@ -1,84 +1,94 @@
 //! What the local Redis has of the data of the old server.
 
-use hive_election::Passport;
-use hive_http::Reply;
-use hive_status::now;
+use hive_election::ReplicationInfo;
+use hive_http::AdminReply;
+use hive_status::timestamp_now;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::source::Sent;
-use super::{Import, Task};
-use crate::import::api::Phase;
+use super::source::RelayProgress;
+use super::{ActiveImport, ImportTask};
+use crate::import::api::ImportPhase;
 
 /// The local Redis follows the server.
-pub(super) struct Following {
+pub(super) struct ImportReplication {
     /// The file with the data from before.
-    pub saved: Option<String>,
+    pub saved_file: Option<String>,
     /// What the local Redis was sent.
-    pub sent: watch::Receiver<Sent>,
+    pub sent: watch::Receiver<RelayProgress>,
     /// The same at the moment when it was last known to have loaded the last copy.
-    pub loaded: Option<Sent>,
+    pub loaded: Option<RelayProgress>,
     /// Ends when the local Redis cannot follow any more.
     pub feed: AbortOnDropHandle<String>,
     /// Cancelled when nothing may replace the copy any more.
-    pub alone: CancellationToken,
+    pub stop_resync: CancellationToken,
     /// The reply of the election, which comes at the end.
-    pub reply: oneshot::Receiver<Reply>,
+    pub reply: oneshot::Receiver<AdminReply>,
 }
 
-impl Following {
+impl ImportReplication {
     /// Notes what the local Redis has loaded. `sent` was read before the state of that Redis.
-    fn note(&mut self, sent: &Sent, here: &Passport) {
+    fn record_loaded(&mut self, sent: &RelayProgress, local_info: &ReplicationInfo) {
         // There is no link if the server was lost while Redis loaded the copy.
-        let loaded = here.link_up || sent.is_loaded();
-        if loaded && !here.loading && here.replid == sent.replid {
+        let loaded = local_info.link_up || sent.is_loaded();
+        if loaded && !local_info.loading && local_info.replid == sent.replid {
             self.loaded = Some(sent.clone());
         }
     }
 
     /// The state of the local Redis, if it has a whole copy: the last one that it was sent, or the one before it. Redis keeps
     /// that until it loads the next one, and has no keys if the load fails.
-    pub async fn copy(&self, import: &mut Import) -> Option<Passport> {
+    pub async fn complete_copy(&self, import: &mut ActiveImport) -> Option<ReplicationInfo> {
         let sent = self.sent.borrow().clone();
-        let here = import.old.local().await.ok()?;
+        let local_info = import.old_server.query_local().await.ok()?;
         let loaded = self.loaded.as_ref()?;
-        let kept = !here.loading && here.replid == loaded.replid && here.keys > 0;
-        (kept || self.is_complete(&sent, &here)).then_some(here)
+        let has_previous_copy =
+            !local_info.loading && local_info.replid == loaded.replid && local_info.keys > 0;
+        (has_previous_copy || self.is_complete(&sent, &local_info)).then_some(local_info)
     }
 
     /// Whether the local Redis has the last copy that it was sent.
-    fn is_complete(&self, sent: &Sent, here: &Passport) -> bool {
-        let loaded = self.loaded.as_ref().is_some_and(|loaded| loaded.copies == sent.copies);
-        loaded && !here.loading && here.replid == sent.replid
+    fn is_complete(&self, sent: &RelayProgress, local_info: &ReplicationInfo) -> bool {
+        let loaded =
+            self.loaded.as_ref().is_some_and(|loaded| loaded.full_syncs == sent.full_syncs);
+        loaded && !local_info.loading && local_info.replid == sent.replid
     }
 }
 
-impl Task {
+impl ImportTask {
     /// Updates what `GET /import` shows.
-    pub(super) async fn look(&self, import: &mut Import, following: &mut Following) {
-        let sent = following.sent.borrow().clone();
-        let seen = import.old.follow().await;
-        let here = match &seen {
-            Ok((_, here)) => Ok(*here),
-            Err(_) => import.old.local().await,
+    pub(super) async fn update_progress(
+        &self,
+        import: &mut ActiveImport,
+        replication: &mut ImportReplication,
+    ) {
+        let sent = replication.sent.borrow().clone();
+        let infos = import.old_server.query_or_relocate().await;
+        let local_info = match &infos {
+            Ok((_, local_info)) => Ok(*local_info),
+            Err(_) => import.old_server.query_local().await,
         };
-        let complete = here.is_ok_and(|here| {
-            following.note(&sent, &here);
-            following.is_complete(&sent, &here)
+        let complete = local_info.is_ok_and(|local_info| {
+            replication.record_loaded(&sent, &local_info);
+            replication.is_complete(&sent, &local_info)
         });
-        let unfit = import.old.fits().err().map(|why| format!("no cutover is possible: {why}"));
-        self.shown.send_modify(|shown| {
-            shown.received_bytes = sent.bytes;
-            shown.state = if complete { Phase::Following } else { Phase::Copying };
-            if let Ok((there, here)) = &seen {
-                let lag = there.offset.saturating_sub(here.offset);
-                (shown.lag_bytes, shown.keys) = (complete.then_some(lag), there.keys);
+        let cutover_blocker = import
+            .old_server
+            .check_importable()
+            .err()
+            .map(|reason| format!("no cutover is possible: {reason}"));
+        self.status.send_modify(|status| {
+            status.received_bytes = sent.bytes;
+            status.state = if complete { ImportPhase::Following } else { ImportPhase::Copying };
+            if let Ok((old_info, local_info)) = &infos {
+                let lag = old_info.offset.saturating_sub(local_info.offset);
+                (status.lag_bytes, status.keys) = (complete.then_some(lag), old_info.keys);
             }
-            let why = seen.err().or(sent.broken);
-            let since = shown.away_since.take().unwrap_or_else(now);
-            shown.away_since = why.is_some().then_some(since);
-            shown.text = why.or(sent.refused).or(unfit).unwrap_or_default();
+            let reason = infos.err().or(sent.stream_error);
+            let since = status.away_since.take().unwrap_or_else(timestamp_now);
+            status.away_since = reason.is_some().then_some(since);
+            status.text = reason.or(sent.load_error).or(cutover_blocker).unwrap_or_default();
         });
     }
 }

@@ -11,80 +11,83 @@ mod watching;
 
 use std::time::Duration;
 
-use api::{Begin, ImportStatus, Phase, Wanted, Wish};
-use hive_election::{Ask, Verdict};
-use hive_http::{Refusal, Reply, Served};
+use api::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
+use hive_election::{AdminRequest, AdminResult};
+use hive_http::{AdminError, AdminReply, RoutedReply};
 use hive_status::problem::Problem;
 use hive_status::requester::Requester;
-use source::{OldAddress, OldServer};
+use source::{ExternalAddress, ExternalServer};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::replacing::{Replacing, SYNC_WAIT, outcome};
+use crate::replacing::{DataReplacer, IN_SYNC_TIMEOUT, flatten_reply};
 
 /// How often the progress is read.
-const LOOK: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-use cutover::{Cutover, Failed, early};
-use following::Following;
-pub use watching::Neighbours;
+use cutover::{CutoverError, CutoverRequest, copy_incomplete_error};
+use following::ImportReplication;
+pub use watching::PeerHttpClient;
 
 /// The imports of a node, one at a time.
-pub struct Imports {
+pub struct ImportService {
     problem: watch::Receiver<Option<Problem>>,
     _task: AbortOnDropHandle<()>,
 }
 
-struct Task {
-    hive: Replacing,
-    neighbours: Neighbours,
-    shown: watch::Sender<ImportStatus>,
+struct ImportTask {
+    replacer: DataReplacer,
+    peer_client: PeerHttpClient,
+    status: watch::Sender<ImportStatus>,
     /// The old server of another node's import refuses writes, and the hive does not have its data.
     problem: watch::Sender<Option<Problem>>,
 }
 
 /// An import that was accepted.
-struct Import {
-    old: OldServer,
+struct ActiveImport {
+    old_server: ExternalServer,
     /// The address of the server, for people.
     from: String,
-    by: Requester,
-    begin: Box<Begin>,
+    requester: Requester,
+    options: Box<StartImport>,
 }
 
-/// Why an import ended without a result: [`Phase::Failed`] or [`Phase::Aborted`], and the reason.
-type Stopped = (Phase, String);
+/// Why an import ended without a result: [`ImportPhase::Failed`] or [`ImportPhase::Aborted`], and the reason.
+type ImportAbort = (ImportPhase, String);
 
-impl Imports {
+impl ImportService {
     /// Starts the task. It gets its work through the returned channel, and shows its state in the other one. While no import
     /// runs, others may write there why.
     pub fn start(
-        hive: Replacing,
-        neighbours: Neighbours,
-    ) -> (Imports, mpsc::Sender<Wanted>, watch::Sender<ImportStatus>) {
+        replacer: DataReplacer,
+        peer_client: PeerHttpClient,
+    ) -> (ImportService, mpsc::Sender<ImportRequest>, watch::Sender<ImportStatus>) {
         // People send one request after the other.
-        let (to, mut wanted) = mpsc::channel(1);
-        let shown = watch::Sender::<ImportStatus>::default();
-        let status = shown.clone();
-        let (problem, found) = watch::channel(None);
-        let task = Task { hive, neighbours, shown, problem };
+        let (request_tx, mut requests) = mpsc::channel(1);
+        let status_tx = watch::Sender::<ImportStatus>::default();
+        let status = status_tx.clone();
+        let (problem, problem_rx) = watch::channel(None);
+        let task = ImportTask { replacer, peer_client, status: status_tx, problem };
         let run = async move {
-            let mut watching = None;
-            while let Some(next) = wanted.recv().await {
-                match next {
-                    Wanted { wish: Wish::Watch(watch), reply, .. } => {
+            let mut watcher = None;
+            while let Some(request) = requests.recv().await {
+                match request {
+                    ImportRequest { command: ImportCommand::Watch(watch), reply, .. } => {
                         // There is one import at a time, so an earlier one has ended.
-                        let begun = task.watch(*watch).await;
-                        answer(reply, begun.map(|(text, task)| (watching = Some(task), text).1));
+                        let started = task.start_watcher(*watch).await;
+                        send_reply(
+                            reply,
+                            started.map(|(text, task)| (watcher = Some(task), text).1),
+                        );
                     }
-                    next => task.serve(next, &mut wanted).await,
+                    request => task.handle_request(request, &mut requests).await,
                 }
             }
-            drop(watching);
+            drop(watcher);
         };
         let task = AbortOnDropHandle::new(tokio::spawn(run));
-        (Imports { problem: found, _task: task }, to, status)
+        (ImportService { problem: problem_rx, _task: task }, request_tx, status)
     }
 
     /// What is wrong after the import of another node.
@@ -93,103 +96,116 @@ impl Imports {
     }
 }
 
-impl Task {
+impl ImportTask {
     /// Serves a request while no import runs. One that begins an import returns at its end.
-    async fn serve(
+    async fn handle_request(
         &self,
-        Wanted { wish, requester, reply }: Wanted,
-        wanted: &mut mpsc::Receiver<Wanted>,
+        ImportRequest { command, requester, reply }: ImportRequest,
+        requests: &mut mpsc::Receiver<ImportRequest>,
     ) {
-        let Wish::Begin(begin) = wish else {
-            let why = "this node imports nothing: `redis-hive import status` shows whether another one does";
-            return answer(reply, Err((Verdict::Conflict, why.to_owned())));
+        let ImportCommand::Start(options) = command else {
+            let reason = "this node imports nothing: `redis-hive import status` shows whether another one does";
+            return send_reply(reply, Err((AdminResult::Conflict, reason.to_owned())));
         };
-        match self.hive.place().await {
+        match self.replacer.wait_for_replica().await {
             Ok(None) => {}
-            Ok(Some(elsewhere)) => {
+            Ok(Some(other_node)) => {
                 // The client may have left.
-                let _ = reply.send(Served::Elsewhere(elsewhere));
+                let _ = reply.send(RoutedReply::Redirect(other_node));
                 return;
             }
-            Err(refusal) => return answer(reply, Err(refusal)),
+            Err(refusal) => return send_reply(reply, Err(refusal)),
         }
-        match self.begin(begin, requester).await {
-            Err((verdict, why)) => {
-                answer(reply, Err((verdict, format!("nothing is imported: {why}"))))
+        match self.validate(options, requester).await {
+            Err((result, reason)) => {
+                send_reply(reply, Err((result, format!("nothing is imported: {reason}"))))
             }
             Ok(import) => {
                 let from = &import.from;
                 tracing::info!(
                     event = "import_began",
                     from,
-                    by = %import.by,
+                    by = %import.requester,
                     "importing from another server"
                 );
-                let what = format!("{} began to import {from}", import.by);
-                self.hive.record("import", what, import.by.clone());
-                let mut text = format!("importing {} keys from {from}", import.old.found().keys);
-                if import.old.locks_clients_out().await {
+                let description = format!("{} began to import {from}", import.requester);
+                self.replacer.record_request("import", description, import.requester.clone());
+                let mut text = format!(
+                    "importing {} keys from {from}",
+                    import.old_server.last_replication().keys
+                );
+                if import.old_server.would_lock_clients_out().await {
                     text += ". Its clients cannot log in at the hive yet: see \"Move the clients\" in docs/migrate.md";
                 }
-                answer(reply, Ok(text));
-                self.import(import, wanted).await;
+                send_reply(reply, Ok(text));
+                self.run_import(import, requests).await;
             }
         }
     }
 
     /// Checks the request, the server and the hive.
-    async fn begin(&self, begin: Box<Begin>, by: Requester) -> Result<Import, Refusal> {
-        let unfit = |why: String| (Verdict::Unfit, why);
-        let address = OldAddress::parse(&begin.from).map_err(unfit)?;
+    async fn validate(
+        &self,
+        options: Box<StartImport>,
+        requester: Requester,
+    ) -> Result<ActiveImport, AdminError> {
+        let unusable = |reason: String| (AdminResult::Ineligible, reason);
+        let address = ExternalAddress::parse(&options.from).map_err(unusable)?;
         // Refuses now what it would refuse later, when the old server has already begun to send its data.
-        self.hive.loader.open().await.map_err(unfit)?;
-        self.hive.admits(Ask::MayImport, SYNC_WAIT).await?;
-        let ca = begin.ca.as_deref().map(str::as_bytes);
-        let meeting = source::meet(&self.hive.loader, &address, begin.password.clone(), ca).await;
-        let mut old = meeting.map_err(unfit)?;
+        self.replacer.loader.listen().await.map_err(unusable)?;
+        self.replacer.dry_run(AdminRequest::CheckImport, IN_SYNC_TIMEOUT).await?;
+        let ca = options.ca.as_deref().map(str::as_bytes);
+        let connected =
+            source::connect_external(&self.replacer.loader, &address, options.password.clone(), ca)
+                .await;
+        let mut old_server = connected.map_err(unusable)?;
         // The status may not show yet what clients have just written.
-        let (_, here) = old.look().await.map_err(unfit)?;
-        old.fits().map_err(unfit)?;
-        self.allows(here.keys, &begin)?;
-        let status = self.hive.status.borrow().clone();
-        let run_id = old.found().run_id.to_string();
+        let (_, local_info) = old_server.query_both().await.map_err(unusable)?;
+        old_server.check_importable().map_err(unusable)?;
+        self.check_replace_flags(local_info.keys, &options)?;
+        let status = self.replacer.status.borrow().clone();
+        let run_id = old_server.last_replication().run_id.to_string();
         if status.servers().any(|redis| redis.run_id.as_ref() == Some(&run_id)) {
-            return Err(unfit("that server belongs to this hive".to_owned()));
+            return Err(unusable("that server belongs to this hive".to_owned()));
         }
         // A standby site needs the copy even if only `--force` can promote it.
         if status.standby.is_none() {
-            old.rehearse().await.map_err(unfit)?;
+            old_server.check_cutover_rights().await.map_err(unusable)?;
         }
-        Ok(Import { old, from: address.to_string(), by, begin })
+        Ok(ActiveImport { old_server, from: address.to_string(), requester, options })
     }
 
     /// Imports until the end, whatever it is.
-    async fn import(&self, mut import: Import, wanted: &mut mpsc::Receiver<Wanted>) {
-        let (from, keys) = (import.from.clone(), import.old.found().keys);
-        self.shown.send_replace(ImportStatus {
+    async fn run_import(
+        &self,
+        mut import: ActiveImport,
+        requests: &mut mpsc::Receiver<ImportRequest>,
+    ) {
+        let (from, keys) = (import.from.clone(), import.old_server.last_replication().keys);
+        self.status.send_replace(ImportStatus {
             from,
             keys,
-            state: Phase::Saving,
+            state: ImportPhase::Saving,
             ..ImportStatus::default()
         });
-        let ended = self.follow(&mut import, wanted).await;
+        let result = self.follow_until_cutover(&mut import, requests).await;
         // If the local Redis still follows the server, it returns to its master.
-        if let Ok(ended) = self.hive.ask(Ask::EndRestore).await {
-            let _ = ended.await;
+        if let Ok(result) = self.replacer.submit(AdminRequest::EndRestore).await {
+            let _ = result.await;
         }
-        let (from, by) = (&import.from, import.by.to_string());
-        let (state, text) = match ended {
+        let (from, requester) = (&import.from, import.requester.to_string());
+        let (state, text) = match result {
             Ok((text, hold)) => {
                 tracing::info!(
                     event = "imported",
                     reason = text,
                     "imported the data of another server"
                 );
-                self.show(Phase::Done, text);
+                self.set_status(ImportPhase::Done, text);
                 if !hold.is_zero() {
                     sleep(hold).await;
-                    import.old.release().await;
-                    if import.old.is_replaced() {
+                    import.old_server.release_clients().await;
+                    if import.old_server.is_replaced() {
                         tracing::warn!(
                             event = "old_writers_wait",
                             from,
@@ -200,14 +216,20 @@ impl Task {
                 }
                 return;
             }
-            Err(ended) => ended,
+            Err(result) => result,
         };
-        tracing::warn!(event = "import_failed", from, by, reason = text, "imported nothing");
-        self.show(state, text);
+        tracing::warn!(
+            event = "import_failed",
+            from,
+            by = requester,
+            reason = text,
+            "imported nothing"
+        );
+        self.set_status(state, text);
     }
 
-    fn show(&self, state: Phase, text: String) {
-        self.shown.send_modify(|shown| (shown.state, shown.text) = (state, text));
+    fn set_status(&self, state: ImportPhase, text: String) {
+        self.status.send_modify(|status| (status.state, status.text) = (state, text));
     }
 
     /// Follows the server until the cutover. Returns the result, and how long the clients of the server may wait.
@@ -215,109 +237,109 @@ impl Task {
     /// # Errors
     ///
     /// Why the import ended.
-    async fn follow(
+    async fn follow_until_cutover(
         &self,
-        import: &mut Import,
-        wanted: &mut mpsc::Receiver<Wanted>,
-    ) -> Result<(String, Duration), Stopped> {
-        let failed = |why: String| (Phase::Failed, why);
-        let mut following = {
+        import: &mut ActiveImport,
+        requests: &mut mpsc::Receiver<ImportRequest>,
+    ) -> Result<(String, Duration), ImportAbort> {
+        let failed = |reason: String| (ImportPhase::Failed, reason);
+        let mut replication = {
             let prepared = self.prepare(import);
             tokio::pin!(prepared);
             loop {
                 tokio::select! { biased;
-                    prepared = &mut prepared => break prepared.map_err(|(_, why)| failed(why))?,
-                    Some(next) = wanted.recv() => {
-                        if let Some(cutover) = self.meanwhile(next)? {
-                            answer(cutover.reply, Err(early()));
+                    prepared = &mut prepared => break prepared.map_err(|(_, reason)| failed(reason))?,
+                    Some(request) = requests.recv() => {
+                        if let Some(cutover) = self.handle_request_during_import(request)? {
+                            send_reply(cutover.reply, Err(copy_incomplete_error()));
                         }
                     }
                 }
             }
         };
-        let mut looks = interval(LOOK);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(PROGRESS_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! { biased;
-                reply = &mut following.reply => {
-                    let why = outcome(reply).err().map(|(_, why)| why);
-                    return Err(failed(why.unwrap_or_default()));
+                reply = &mut replication.reply => {
+                    let reason = flatten_reply(reply).err().map(|(_, reason)| reason);
+                    return Err(failed(reason.unwrap_or_default()));
                 }
-                why = &mut following.feed => {
-                    return Err(failed(why.unwrap_or_else(|_| "this node is stopping".to_owned())));
+                reason = &mut replication.feed => {
+                    return Err(failed(reason.unwrap_or_else(|_| "this node is stopping".to_owned())));
                 }
-                Some(next) = wanted.recv() => {
-                    let Some(cutover) = self.meanwhile(next)? else { continue };
-                    let done = self.cut_over(import, &mut following, &cutover).await;
-                    let Cutover { hold, reply, .. } = cutover;
-                    match done {
+                Some(request) = requests.recv() => {
+                    let Some(cutover) = self.handle_request_during_import(request)? else { continue };
+                    let result = self.cut_over(import, &mut replication, &cutover).await;
+                    let CutoverRequest { hold, reply, .. } = cutover;
+                    match result {
                         Ok(text) => {
-                            answer(reply, Ok(text.clone()));
+                            send_reply(reply, Ok(text.clone()));
                             return Ok((text, hold));
                         }
-                        Err(Failed::Undone((verdict, why))) => {
-                            answer(reply, Err((verdict, format!("the hive has not taken over: {why}"))));
+                        Err(CutoverError::Retryable((result, reason))) => {
+                            send_reply(reply, Err((result, format!("the hive has not taken over: {reason}"))));
                         }
-                        Err(Failed::Over((verdict, why))) => {
-                            answer(reply, Err((verdict, why.clone())));
-                            return Err(failed(why));
+                        Err(CutoverError::Fatal((result, reason))) => {
+                            send_reply(reply, Err((result, reason.clone())));
+                            return Err(failed(reason));
                         }
                     }
                 }
-                _ = looks.tick() => self.look(import, &mut following).await,
+                _ = ticker.tick() => self.update_progress(import, &mut replication).await,
             }
         }
     }
 
     /// Serves a request during an import. Returns one for a cutover; an error ends the import.
-    fn meanwhile(
+    fn handle_request_during_import(
         &self,
-        Wanted { wish, reply, requester }: Wanted,
-    ) -> Result<Option<Cutover>, Stopped> {
-        match wish {
-            Wish::Cutover { hold, force } => {
-                return Ok(Some(Cutover { hold, force, by: requester, reply }));
+        ImportRequest { command, reply, requester }: ImportRequest,
+    ) -> Result<Option<CutoverRequest>, ImportAbort> {
+        match command {
+            ImportCommand::Cutover { hold, force } => {
+                return Ok(Some(CutoverRequest { hold, force, requester, reply }));
             }
-            Wish::Begin(_) | Wish::Watch(_) => {
-                let why = format!(
+            ImportCommand::Start(_) | ImportCommand::Watch(_) => {
+                let reason = format!(
                     "this node imports from {} already: `redis-hive import status` shows the progress, and `redis-hive import \
                      abort` ends it",
-                    self.shown.borrow().from
+                    self.status.borrow().from
                 );
-                answer(reply, Err((Verdict::Conflict, why)));
+                send_reply(reply, Err((AdminResult::Conflict, reason)));
             }
-            Wish::Abort => {
+            ImportCommand::Abort => {
                 let text = "the import is aborted: the old server and the hive keep their data";
-                answer(reply, Ok(text.to_owned()));
-                let why = format!("{requester} aborted the import");
-                let what = format!("{why} of {}", self.shown.borrow().from);
-                self.hive.record("import-abort", what, requester);
-                return Err((Phase::Aborted, why));
+                send_reply(reply, Ok(text.to_owned()));
+                let reason = format!("{requester} aborted the import");
+                let description = format!("{reason} of {}", self.status.borrow().from);
+                self.replacer.record_request("import-abort", description, requester);
+                return Err((ImportPhase::Aborted, reason));
             }
         }
         Ok(None)
     }
 
     /// Saves the data of the hive, and lets the local Redis follow the server.
-    async fn prepare(&self, import: &mut Import) -> Result<Following, Refusal> {
-        let failed = |why: String| (Verdict::Failed, why);
-        let saved = match import.old.local().await.map_err(failed)?.keys {
+    async fn prepare(&self, import: &mut ActiveImport) -> Result<ImportReplication, AdminError> {
+        let failed = |reason: String| (AdminResult::Failed, reason);
+        let saved = match import.old_server.query_local().await.map_err(failed)?.keys {
             // A standby site would write such a file at every attempt.
             0 => None,
-            _ => self.hive.save(import.begin.discard).await?,
+            _ => self.replacer.save_existing_data(import.options.discard).await?,
         };
-        self.show(Phase::Copying, String::new());
-        let source = self.hive.loader.open().await.map_err(failed)?;
-        let feed = import.old.feed(source).await.map_err(failed)?;
+        self.set_status(ImportPhase::Copying, String::new());
+        let source = self.replacer.loader.listen().await.map_err(failed)?;
+        let feed = import.old_server.open_relay(source).await.map_err(failed)?;
         let from = feed.addr().map_err(failed)?;
-        let reply = self.hive.begin(Ask::Import { from }).await?;
-        let (sent, alone) = (feed.sent(), feed.alone());
+        let reply = self.replacer.start_loading(AdminRequest::Import { from }).await?;
+        let (sent, stop_resync) = (feed.progress(), feed.disconnect_token());
         let feed = AbortOnDropHandle::new(tokio::spawn(feed.run()));
-        Ok(Following { saved, sent, loaded: None, feed, alone, reply })
+        Ok(ImportReplication { saved_file: saved, sent, loaded: None, feed, stop_resync, reply })
     }
 }
 
-fn answer(to: oneshot::Sender<Served>, reply: Reply) {
+fn send_reply(reply_tx: oneshot::Sender<RoutedReply>, reply: AdminReply) {
     // The client may have left.
-    let _ = to.send(Served::Here(reply));
+    let _ = reply_tx.send(RoutedReply::Local(reply));
 }

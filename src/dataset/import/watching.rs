@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hive_election::Verdict;
-use hive_http::{Refusal, client};
+use hive_election::AdminResult;
+use hive_http::{AdminError, client};
 use hive_secrets::Keyring;
 use hive_status::Status;
 use hive_status::problem::{Code, Problem};
@@ -15,44 +15,44 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use super::source::{OldAddress, OldServer, REOPEN, Remains};
-use super::{Replacing, Task, source};
-use crate::import::api::{Begin, ImportStatus, Phase, WATCH, Watch};
+use super::source::{ExternalAddress, ExternalServer, ImportedCopyState, REOPEN_COMMANDS};
+use super::{DataReplacer, ImportTask, source};
+use crate::import::api::{ImportPhase, ImportStatus, StartImport, WATCH_PATH, WatchCutover};
 
 /// How long another node may take to connect to the old server. Nobody waits yet.
-const ANSWER: Duration = Duration::from_secs(3);
+const WATCH_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the watching node checks both servers.
-const LOOK: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// A cutover ends within this time, or the old server still accepts writes.
-const CUTOVER: Duration = Duration::from_secs(60);
+const CUTOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The hive has this time to elect the node with the imported data, or to lose it.
-const SETTLED: Duration = Duration::from_secs(3);
+const ELECTION_GRACE: Duration = Duration::from_secs(3);
 /// An old server that has not answered for this long was switched off.
-const GONE: Duration = Duration::from_secs(600);
+const OLD_SERVER_GONE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How a node sends requests to the others.
 #[derive(Clone)]
-pub struct Neighbours {
+pub struct PeerHttpClient {
     pub keyring: Keyring,
     /// All nodes use the same port.
     pub port: u16,
 }
 
-impl Neighbours {
+impl PeerHttpClient {
     /// Asks the leader, or else another node with a Redis, to watch the cutover of this one.
     ///
     /// # Errors
     ///
     /// Why no node does that.
-    pub async fn ask_to_watch(
+    pub async fn request_watcher(
         &self,
         status: &Status,
-        begin: &Begin,
-        old: &OldAddress,
+        options: &StartImport,
+        old_address: &ExternalAddress,
         hold: Duration,
     ) -> Result<IpAddr, String> {
-        let own = status.redis.addr.zip(status.redis.run_id.clone());
-        let (redis, run_id) = own.ok_or("the local Redis does not answer")?;
+        let local = status.redis.addr.zip(status.redis.run_id.clone());
+        let (redis, run_id) = local.ok_or("the local Redis does not answer")?;
         let mut peers: Vec<_> =
             status.peers.iter().filter(|peer| peer.reachable && peer.redis.is_some()).collect();
         peers.sort_by_key(|peer| Some(peer.addr.ip()) != status.leader);
@@ -60,9 +60,9 @@ impl Neighbours {
         let body = Zeroizing::new(
             serde_json::json!({
                 "old": {
-                    "from": old.with_user(),
-                    "password": begin.password.as_ref().map(ExposeSecret::expose_secret),
-                    "ca": begin.ca,
+                    "from": old_address.to_string_with_user(),
+                    "password": options.password.as_ref().map(ExposeSecret::expose_secret),
+                    "ca": options.ca,
                 },
                 "redis": redis,
                 "run_id": run_id,
@@ -73,9 +73,14 @@ impl Neighbours {
         let addr = SocketAddr::new(ip, self.port).to_string();
         let secrets = self.keyring.secrets();
         let secret = secrets.first().map(|secret| secret.text());
-        match timeout(ANSWER, client::ask(&addr, "POST", WATCH, &body, secret)).await {
-            Ok(Ok(Some(answer))) if answer.code == 200 => Ok(ip),
-            Ok(Ok(Some(answer))) => Err(format!("{ip} answers {}", answer.code)),
+        match timeout(
+            WATCH_REQUEST_TIMEOUT,
+            client::fetch(&addr, "POST", WATCH_PATH, &body, secret),
+        )
+        .await
+        {
+            Ok(Ok(Some(response))) if response.code == 200 => Ok(ip),
+            Ok(Ok(Some(response))) => Err(format!("{ip} answers {}", response.code)),
             Ok(Ok(None)) => Err(format!("{ip} is no node of redis-hive")),
             Ok(Err(error)) => Err(format!("{ip}: {error}")),
             Err(_) => Err(format!("{ip} does not answer")),
@@ -84,83 +89,100 @@ impl Neighbours {
 }
 
 /// The cutover of another node.
-pub(super) struct Watching {
-    hive: Replacing,
-    shown: watch::Sender<ImportStatus>,
+pub(super) struct CutoverWatcher {
+    replacer: DataReplacer,
+    status: watch::Sender<ImportStatus>,
     problem: watch::Sender<Option<Problem>>,
-    old: OldServer,
+    old_server: ExternalServer,
     from: String,
     /// The Redis that has the imported data.
     redis: SocketAddr,
     run_id: String,
     hold: Duration,
     /// How often the data of the hive was replaced before.
-    restores: u64,
+    restores_before: u64,
 }
 
-impl Task {
+impl ImportTask {
     /// Begins to watch the cutover of another node.
-    pub(super) async fn watch(
+    pub(super) async fn start_watcher(
         &self,
-        watch: Watch,
-    ) -> Result<(String, AbortOnDropHandle<()>), Refusal> {
-        let unfit = |why: String| (Verdict::Unfit, why);
-        let address = OldAddress::parse(&watch.old.from).map_err(unfit)?;
-        let ca = watch.old.ca.as_deref().map(str::as_bytes);
-        let meeting =
-            source::meet(&self.hive.loader, &address, watch.old.password.clone(), ca).await;
-        let watching = Watching {
-            hive: self.hive.clone(),
-            shown: self.shown.clone(),
+        request: WatchCutover,
+    ) -> Result<(String, AbortOnDropHandle<()>), AdminError> {
+        let unusable = |reason: String| (AdminResult::Ineligible, reason);
+        let address = ExternalAddress::parse(&request.old.from).map_err(unusable)?;
+        let ca = request.old.ca.as_deref().map(str::as_bytes);
+        let connected = source::connect_external(
+            &self.replacer.loader,
+            &address,
+            request.old.password.clone(),
+            ca,
+        )
+        .await;
+        let watcher = CutoverWatcher {
+            replacer: self.replacer.clone(),
+            status: self.status.clone(),
             problem: self.problem.clone(),
-            old: meeting.map_err(unfit)?,
+            old_server: connected.map_err(unusable)?,
             from: address.to_string(),
-            redis: watch.redis,
-            run_id: watch.run_id,
-            hold: Duration::from_secs(watch.hold),
-            restores: self.hive.status.borrow().master_server().map_or(0, |master| master.restores),
+            redis: request.redis,
+            run_id: request.run_id,
+            hold: Duration::from_secs(request.hold),
+            restores_before: self
+                .replacer
+                .status
+                .borrow()
+                .master_server()
+                .map_or(0, |master| master.restores),
         };
-        let task = AbortOnDropHandle::new(tokio::spawn(watching.run()));
-        Ok((format!("watching the cutover of {}", watch.redis.ip()), task))
+        let task = AbortOnDropHandle::new(tokio::spawn(watcher.run()));
+        Ok((format!("watching the cutover of {}", request.redis.ip()), task))
     }
 }
 
-impl Watching {
+impl CutoverWatcher {
     /// Watches until the hive has the data twice, or the import has ended otherwise.
     async fn run(mut self) {
-        let began = Instant::now();
-        let (mut closed_since, mut answered) = (None, Instant::now());
+        let started_at = Instant::now();
+        let (mut closed_since, mut answered_at) = (None, Instant::now());
         loop {
-            sleep(LOOK).await;
-            match self.taken_over() {
-                Some(true) => break self.release().await,
+            sleep(WATCH_INTERVAL).await;
+            match self.has_taken_over() {
+                Some(true) => break self.release_writers().await,
                 Some(false) => {}
                 None => {
                     closed_since = None;
                     continue;
                 }
             }
-            let left =
-                source::remains(&self.hive.loader, self.redis, &self.run_id, self.old.found())
-                    .await;
-            let is_closed = self.old.is_closed().await;
+            let remains = source::probe_imported_copy(
+                &self.replacer.loader,
+                self.redis,
+                &self.run_id,
+                self.old_server.last_replication(),
+            )
+            .await;
+            let is_closed = self.old_server.is_detached().await;
             if is_closed.is_ok() {
-                answered = Instant::now();
+                answered_at = Instant::now();
             }
             match is_closed {
                 // People may have switched it off.
-                Err(_) if answered.elapsed() >= GONE => {
+                Err(_) if answered_at.elapsed() >= OLD_SERVER_GONE_TIMEOUT => {
                     self.problem.send_replace(None);
                 }
                 Err(_) => {}
                 // The importing node may have failed to end the pause of the writers.
-                Ok(false) if left == Remains::Nothing || began.elapsed() >= CUTOVER => {
-                    break self.old.resume().await;
+                Ok(false)
+                    if remains == ImportedCopyState::Lost
+                        || started_at.elapsed() >= CUTOVER_TIMEOUT =>
+                {
+                    break self.old_server.resume_writes().await;
                 }
                 Ok(false) => closed_since = None,
                 Ok(true) => {
                     let since = *closed_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() >= SETTLED && self.judge(left).await {
+                    if since.elapsed() >= ELECTION_GRACE && self.try_undo_cutover(remains).await {
                         break;
                     }
                 }
@@ -170,17 +192,17 @@ impl Watching {
     }
 
     /// The importing node may have died while the clients of the old server waited.
-    async fn release(&mut self) {
+    async fn release_writers(&mut self) {
         if !self.hold.is_zero() {
-            sleep(self.hold + LOOK).await;
-            self.old.release().await;
+            sleep(self.hold + WATCH_INTERVAL).await;
+            self.old_server.release_clients().await;
         }
     }
 
     /// Whether the hive has the imported data, in two copies; `None`: that is not decided.
-    fn taken_over(&self) -> Option<bool> {
-        let status = self.hive.status.borrow();
-        if status.master_server()?.restores <= self.restores {
+    fn has_taken_over(&self) -> Option<bool> {
+        let status = self.replacer.status.borrow();
+        if status.master_server()?.restores <= self.restores_before {
             return Some(false);
         }
         let copies = status.servers().filter(|redis| redis.up && redis.current);
@@ -189,27 +211,27 @@ impl Watching {
 
     /// The old server refuses writes, and the hive does not have its data. Lets that server accept writes again if no node can
     /// have the data any more: even a node that was only stopped for a while. Returns whether that is done.
-    async fn judge(&mut self, left: Remains) -> bool {
+    async fn try_undo_cutover(&mut self, remains: ImportedCopyState) -> bool {
         let (node, from) = (self.redis.ip(), &self.from);
         let mut text = format!(
             "{node} was lost in the cutover, and the hive does not have the data of {from}"
         );
-        if left == Remains::Nothing {
-            text = self.old.undo(text).await;
-            if self.old.is_closed().await == Ok(false) {
+        if remains == ImportedCopyState::Lost {
+            text = self.old_server.roll_back(text).await;
+            if self.old_server.is_detached().await == Ok(false) {
                 text.push_str(". That server accepts writes again: import again");
                 tracing::warn!(
                     event = "import_undone",
                     reason = text,
                     "the old server accepts writes again"
                 );
-                self.show(text);
+                self.report_failure(text);
                 return true;
             }
         } else {
             let at = self.redis;
             text.push_str(&format!(
-                ". The Redis at {at} may still have it. If it is lost for good, run {REOPEN} at the old server, and import \
+                ". The Redis at {at} may still have it. If it is lost for good, run {REOPEN_COMMANDS} at the old server, and import \
                  again"
             ));
         }
@@ -221,15 +243,15 @@ impl Watching {
                 "the old server refuses writes"
             );
             self.problem.send_replace(Some(problem));
-            self.show(text);
+            self.report_failure(text);
         }
         false
     }
 
-    fn show(&self, text: String) {
+    fn report_failure(&self, text: String) {
         let from = self.from.clone();
-        self.shown.send_replace(ImportStatus {
-            state: Phase::Failed,
+        self.status.send_replace(ImportStatus {
+            state: ImportPhase::Failed,
             from,
             text,
             ..ImportStatus::default()

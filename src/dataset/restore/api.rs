@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_http::serve::Visit;
-use hive_http::{Answer, Served, asks, parameter};
-use hive_redis::rdb::Part;
+use hive_http::serve::HttpContext;
+use hive_http::{HttpResponse, RoutedReply, asks, query_parameter};
+use hive_redis::rdb::RdbChunk;
 use hive_status::requester::Requester;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -18,19 +18,19 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{interval, timeout};
 
 /// The path of the request.
-pub const PATH: &str = "/restore";
+pub const RESTORE_PATH: &str = "/restore";
 /// A client that sends nothing for this long has left.
-const STALL: Duration = Duration::from_secs(30);
+const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the connection is marked as used: more often than the server checks it.
-const SIGN: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of pieces of the file between the client and Redis.
-const PIECES: usize = 4;
+const UPLOAD_QUEUE_CHUNKS: usize = 4;
 /// The longest name of a file that is written to the log and the journal.
-const FILE_MAX: usize = 100;
+const MAX_FILE_NAME_CHARS: usize = 100;
 
 /// A file for the node.
 #[derive(Debug)]
-pub struct Upload {
+pub struct RestoreRequest {
     /// The hive for which it is meant.
     pub hive: String,
     /// Its name, for people.
@@ -40,76 +40,90 @@ pub struct Upload {
     /// The present data may be discarded without a copy.
     pub discard: bool,
     /// Takes the channel into which the content is written. Until then the client waits.
-    pub begin: oneshot::Sender<mpsc::Sender<Part>>,
+    pub start_upload: oneshot::Sender<mpsc::Sender<RdbChunk>>,
     /// The channel for the result. It is closed when the client no longer waits.
-    pub reply: oneshot::Sender<Served>,
+    pub reply: oneshot::Sender<RoutedReply>,
 }
 
 /// Forwards files to the node, one at a time.
 #[derive(Clone, Debug)]
-pub struct Restores {
-    wanted: mpsc::Sender<Upload>,
-    seat: Arc<Semaphore>,
+pub struct RestoreEndpoint {
+    requests: mpsc::Sender<RestoreRequest>,
+    permit: Arc<Semaphore>,
 }
 
-impl Restores {
+impl RestoreEndpoint {
     /// `wanted` receives the files.
-    pub fn new(wanted: mpsc::Sender<Upload>) -> Restores {
-        Restores { wanted, seat: Arc::new(Semaphore::new(1)) }
+    pub fn new(requests: mpsc::Sender<RestoreRequest>) -> RestoreEndpoint {
+        RestoreEndpoint { requests, permit: Arc::new(Semaphore::new(1)) }
     }
 
-    pub async fn answer(&self, visit: &Visit, request: Request<Incoming>) -> Answer {
+    pub async fn handle(&self, context: &HttpContext, request: Request<Incoming>) -> HttpResponse {
         let query = request.uri().query().map(str::to_owned);
         let query = query.as_deref();
-        let Some(hive) = parameter(query, "hive") else {
-            return asks::refused(StatusCode::BAD_REQUEST, "name the hive: /restore?hive=NAME");
+        let Some(hive) = query_parameter(query, "hive") else {
+            return asks::refusal_response(
+                StatusCode::BAD_REQUEST,
+                "name the hive: /restore?hive=NAME",
+            );
         };
-        let file = parameter(query, "file").unwrap_or("a file".into());
-        let file = file.chars().filter(|c| !c.is_control()).take(FILE_MAX).collect();
-        let seat = self.seat.try_acquire();
-        let requester = asks::requester(query, visit.remote);
-        let (begin, mut begun) = oneshot::channel();
-        let (reply, mut served) = oneshot::channel();
-        let discard = parameter(query, "discard").as_deref() == Some("yes");
-        let upload = Upload { hive: hive.into_owned(), file, requester, discard, begin, reply };
-        if seat.is_err() || self.wanted.try_send(upload).is_err() {
-            let why =
+        let file = query_parameter(query, "file").unwrap_or("a file".into());
+        let file = file.chars().filter(|c| !c.is_control()).take(MAX_FILE_NAME_CHARS).collect();
+        let permit = self.permit.try_acquire();
+        let requester = asks::requester(query, context.remote);
+        let (start_upload, mut start_rx) = oneshot::channel();
+        let (reply, mut result) = oneshot::channel();
+        let discard = query_parameter(query, "discard").as_deref() == Some("yes");
+        let restore_request = RestoreRequest {
+            hive: hive.into_owned(),
+            file,
+            requester,
+            discard,
+            start_upload,
+            reply,
+        };
+        if permit.is_err() || self.requests.try_send(restore_request).is_err() {
+            let reason =
                 "this node is starting or stopping, or restores another file: try again later";
-            return asks::refused(StatusCode::SERVICE_UNAVAILABLE, why);
+            return asks::refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason);
         }
-        let mut signs = interval(SIGN);
-        let pump = async {
-            if let Ok(to) = (&mut begun).await {
-                pass_on(request.into_body(), to).await;
+        let mut progress = interval(PROGRESS_INTERVAL);
+        let forwarding = async {
+            if let Ok(sender) = (&mut start_rx).await {
+                forward_body(request.into_body(), sender).await;
             }
             // The result comes by itself.
             std::future::pending::<()>().await;
         };
-        tokio::pin!(pump);
-        let served = loop {
+        tokio::pin!(forwarding);
+        let result = loop {
             tokio::select! { biased;
-                served = &mut served => break served,
-                () = &mut pump => {}
-                _ = signs.tick() => visit.download(),
+                result = &mut result => break result,
+                () = &mut forwarding => {}
+                _ = progress.tick() => context.mark_progress(),
             }
         };
-        asks::served(served.ok(), visit, &format!("{PATH}?{}", query.unwrap_or_default()))
+        asks::routed_response(
+            result.ok(),
+            context,
+            &format!("{RESTORE_PATH}?{}", query.unwrap_or_default()),
+        )
     }
 }
 
 /// Writes the body into the channel, and [`Part::End`] only behind the whole of it.
-async fn pass_on(mut body: Incoming, to: mpsc::Sender<Part>) {
+async fn forward_body(mut body: Incoming, sender: mpsc::Sender<RdbChunk>) {
     loop {
-        match timeout(STALL, body.frame()).await {
+        match timeout(UPLOAD_IDLE_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => {
                 let Ok(data) = frame.into_data() else { continue };
-                if to.send(Part::Bytes(data.into())).await.is_err() {
+                if sender.send(RdbChunk::Bytes(data.into())).await.is_err() {
                     return;
                 }
             }
             Ok(None) => {
                 // The node may have stopped reading.
-                let _ = to.send(Part::End).await;
+                let _ = sender.send(RdbChunk::End).await;
                 return;
             }
             // The client has left.
@@ -119,6 +133,6 @@ async fn pass_on(mut body: Incoming, to: mpsc::Sender<Part>) {
 }
 
 /// The queue for the content of a file.
-pub fn content() -> (mpsc::Sender<Part>, mpsc::Receiver<Part>) {
-    mpsc::channel(PIECES)
+pub fn upload_channel() -> (mpsc::Sender<RdbChunk>, mpsc::Receiver<RdbChunk>) {
+    mpsc::channel(UPLOAD_QUEUE_CHUNKS)
 }

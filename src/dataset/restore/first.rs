@@ -7,57 +7,70 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use hive_election::{Ask, FirstData, Verdict};
-use hive_http::{Reply, client};
-use hive_redis::rdb::{FACTS_MAX, Facts};
+use hive_election::{AdminRequest, AdminResult, InitialData};
+use hive_http::{AdminReply, client};
+use hive_redis::rdb::{MAX_METADATA_BYTES, RdbMetadata};
 use hive_status::problem::{Code, Problem};
 use hive_status::requester::Requester;
-use hive_status::{CopyState, FirstBackup, RedisStatus, Role, Status};
+use hive_status::{RedisStatus, ReportedCopyState, ReportedRole, RestoreFromStatus, Status};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Replacing, Task, outcome, start};
-use crate::backup::store::{Backup, Store};
-use crate::replacing::Change;
-use crate::restore::api::content;
+use super::{DataReplacer, RestoreTask, flatten_reply, read_file_head};
+use crate::backup::store::{BackupFile, BackupStore};
+use crate::replacing::DataChange;
+use crate::restore::api::upload_channel;
 
 /// How often the nodes are compared while the hive is empty.
-const LOOK: Duration = Duration::from_millis(500);
+const BACKUP_SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long another node may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after the first attempt to load a file that failed. It doubles with each further one, because Redis may have ended.
-const AGAIN: Duration = Duration::from_secs(2);
+const LOAD_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// It doubles this often.
-const DOUBLED: u32 = 4;
+const MAX_RETRY_DOUBLINGS: u32 = 4;
 
 /// The search for the first data of an empty hive. It lasts as long as the node, because all servers may restart empty.
-pub struct First {
-    shown: watch::Receiver<Option<FirstBackup>>,
+pub struct InitialRestore {
+    status: watch::Receiver<Option<RestoreFromStatus>>,
     problem: watch::Receiver<Option<Problem>>,
     _task: Option<AbortOnDropHandle<()>>,
 }
 
-impl First {
+impl InitialRestore {
     /// `dir`: `--restore-from`; `port`: where all nodes answer HTTP.
-    pub fn start(hive: Replacing, dir: Option<&Path>, name: &str, port: u16) -> First {
-        let (shown, seen) = watch::channel(dir.map(|_| FirstBackup::default()));
-        let (told, problem) = watch::channel(None);
+    pub fn start(
+        replacer: DataReplacer,
+        dir: Option<&Path>,
+        name: &str,
+        port: u16,
+    ) -> InitialRestore {
+        let (status_tx, status_rx) = watch::channel(dir.map(|_| RestoreFromStatus::default()));
+        let (problem_tx, problem) = watch::channel(None);
         let task = dir.map(|dir| {
-            let store = Store::new(dir.to_owned(), name, "", 1);
-            let (task, failures) = (Task(hive), BTreeMap::new());
-            let (had_one, said) = (false, String::new());
-            let search =
-                Search { task, store, port, shown, problem: told, failures, had_one, said };
+            let store = BackupStore::new(dir.to_owned(), name, "", 1);
+            let (task, failures) = (RestoreTask(replacer), BTreeMap::new());
+            let (had_backup, last_logged) = (false, String::new());
+            let search = InitialRestoreTask {
+                restorer: task,
+                store,
+                port,
+                status: status_tx,
+                problem: problem_tx,
+                failures,
+                had_backup,
+                last_logged,
+            };
             AbortOnDropHandle::new(tokio::spawn(search.run()))
         });
-        First { shown: seen, problem, _task: task }
+        InitialRestore { status: status_rx, problem, _task: task }
     }
 
     /// What this node reports to the others.
-    pub fn shown(&self) -> Option<FirstBackup> {
-        self.shown.borrow().clone()
+    pub fn status(&self) -> Option<RestoreFromStatus> {
+        self.status.borrow().clone()
     }
 
     /// Why the hive does not begin, if people have to decide.
@@ -66,63 +79,63 @@ impl First {
     }
 }
 
-struct Search {
-    task: Task,
-    store: Store,
+struct InitialRestoreTask {
+    restorer: RestoreTask,
+    store: BackupStore,
     port: u16,
-    shown: watch::Sender<Option<FirstBackup>>,
+    status: watch::Sender<Option<RestoreFromStatus>>,
     problem: watch::Sender<Option<Problem>>,
     /// The files that could not be loaded, by name and length: a damaged one may be replaced.
-    failures: BTreeMap<(String, u64), Failure>,
+    failures: BTreeMap<(String, u64), LoadFailure>,
     /// A node had a backup: without it the hive does not begin empty.
-    had_one: bool,
+    had_backup: bool,
     /// What was last logged.
-    said: String,
+    last_logged: String,
 }
 
 /// A file that could not be loaded.
-struct Failure {
+struct LoadFailure {
     /// The file is damaged, so the one before it is used. After any other failure that one would lack writes for a reason that
     /// people can remove, such as too little memory.
     damaged: bool,
     /// Number of attempts.
-    tries: u32,
-    why: String,
+    attempts: u32,
+    reason: String,
     /// When it is tried again.
-    again: Instant,
+    retry_at: Instant,
 }
 
 /// A Redis of an empty hive that has loaded data from its disk.
-struct Disk {
+struct DiskData {
     node: IpAddr,
     replid: Option<String>,
     offset: u64,
     keys: u64,
 }
 
-impl Search {
+impl InitialRestoreTask {
     async fn run(mut self) {
         loop {
-            sleep(LOOK).await;
-            let status = self.task.0.status.borrow().clone();
-            if status.master.is_some() || has_data(&status) {
-                self.had_one = false;
+            sleep(BACKUP_SEARCH_INTERVAL).await;
+            let status = self.restorer.0.status.borrow().clone();
+            if status.master.is_some() || hive_has_data(&status) {
+                self.had_backup = false;
                 self.failures.clear();
-                self.said.clear();
+                self.last_logged.clear();
                 self.problem.send_replace(None);
                 // If all data is lost later, the directory may have other files, and the others have to wait for a new look.
-                self.shown.send_replace(Some(FirstBackup::default()));
+                self.status.send_replace(Some(RestoreFromStatus::default()));
                 continue;
             }
-            if let Err(why) = self.turn(&status).await
-                && self.said != why
+            if let Err(reason) = self.try_bootstrap(&status).await
+                && self.last_logged != reason
             {
                 tracing::warn!(
                     event = "backup_awaited",
-                    reason = why,
+                    reason = reason,
                     "the hive is empty, and does not begin yet"
                 );
-                self.said = why;
+                self.last_logged = reason;
             }
         }
     }
@@ -132,31 +145,31 @@ impl Search {
     /// # Errors
     ///
     /// Why the hive does not begin yet.
-    async fn turn(&mut self, status: &Status) -> Result<(), String> {
-        let (own, others) = self.newest().await?;
-        let found = self.found(own.as_ref(), others);
-        self.shown.send_replace(Some(found.clone()));
-        let mut all = BTreeMap::from([(status.node, found)]);
-        let mut disks: Vec<Disk> = disk(status.node, &status.redis).into_iter().collect();
+    async fn try_bootstrap(&mut self, status: &Status) -> Result<(), String> {
+        let (local_backup, other_hives) = self.newest_usable_backup().await?;
+        let report = self.build_status(local_backup.as_ref(), other_hives);
+        self.status.send_replace(Some(report.clone()));
+        let mut reports = BTreeMap::from([(status.node, report)]);
+        let mut disks: Vec<DiskData> = disk_data(status.node, &status.redis).into_iter().collect();
         for peer in status.peers.iter().filter(|peer| peer.reachable) {
             let ip = peer.addr.ip();
-            let (found, disk) = self.ask(ip).await?;
-            all.insert(ip, found);
+            let (report, disk) = self.query_peer(ip).await?;
+            reports.insert(ip, report);
             disks.extend(disk);
         }
         // Nodes that share a directory take turns: the Redis of another one may be able to load the file.
-        let place = |(ip, found): (&IpAddr, &FirstBackup)| {
-            Some((found.at?, Reverse(found.tries), Reverse(*ip)))
+        let rank = |(ip, report): (&IpAddr, &RestoreFromStatus)| {
+            Some((report.at?, Reverse(report.tries), Reverse(*ip)))
         };
-        let newest = all.iter().filter_map(place).max();
-        self.had_one |= newest.is_some();
+        let newest = reports.iter().filter_map(rank).max();
+        self.had_backup |= newest.is_some();
         // What a Redis has loaded from its own disk is newer than any backup.
-        if let Some(node) = newest_disk(&disks) {
+        if let Some(node) = node_with_newest_disk(&disks) {
             self.problem.send_replace(None);
             if node != status.node {
                 return Err(format!("{node} has data from its disk"));
             }
-            self.begin(FirstData::Disk).await?;
+            self.bootstrap_without_backup(InitialData::Disk).await?;
             tracing::warn!(
                 event = "data_kept",
                 backups = newest.is_some(),
@@ -164,16 +177,16 @@ impl Search {
             );
             return Ok(());
         }
-        let problem = problem(&all, self.had_one);
+        let problem = bootstrap_problem(&reports, self.had_backup);
         self.problem.send_replace(problem.clone());
-        match (newest, own, problem) {
-            (Some((_, _, Reverse(node))), Some(own), _) if node == status.node => {
-                self.load(status, own).await
+        match (newest, local_backup, problem) {
+            (Some((_, _, Reverse(node))), Some(local_backup), _) if node == status.node => {
+                self.load_with_backoff(status, local_backup).await
             }
             (Some((_, _, Reverse(node))), ..) => Err(format!("{node} has the newest backup")),
             (None, _, Some(problem)) => Err(problem.into()),
             (None, _, None) => {
-                self.begin(FirstData::Nothing).await?;
+                self.bootstrap_without_backup(InitialData::Empty).await?;
                 tracing::info!(
                     event = "no_backup",
                     "no backup was found, so the hive begins empty"
@@ -184,152 +197,181 @@ impl Search {
     }
 
     /// What this node reports, with its newest usable file.
-    fn found(&self, own: Option<&Backup>, others: Vec<String>) -> FirstBackup {
-        let failed = match own {
-            Some(own) => self.failures.get_key_value(&key(own)),
+    fn build_status(
+        &self,
+        local_backup: Option<&BackupFile>,
+        other_hives: Vec<String>,
+    ) -> RestoreFromStatus {
+        let failed = match local_backup {
+            Some(local_backup) => self.failures.get_key_value(&failure_key(local_backup)),
             None => self.failures.last_key_value(),
         };
-        FirstBackup {
+        RestoreFromStatus {
             known: true,
-            at: own.map(|own| own.at),
-            others,
-            tries: failed.map_or(0, |(_, failure)| failure.tries),
+            at: local_backup.map(|local_backup| local_backup.started_at),
+            others: other_hives,
+            tries: failed.map_or(0, |(_, failure)| failure.attempts),
             failure: failed
-                .map_or_else(String::new, |((name, _), it)| format!("{name}: {}", it.why)),
+                .map_or_else(String::new, |((name, _), it)| format!("{name}: {}", it.reason)),
         }
     }
 
     /// Lets the hive begin without a backup.
-    async fn begin(&self, with: FirstData) -> Result<(), String> {
-        let asked = self.task.0.ask(Ask::Begin(with)).await;
-        let reply = asked.map_err(|(_, why)| why)?.await;
-        outcome(reply).map(drop).map_err(|(_, why)| why)
+    async fn bootstrap_without_backup(&self, first_data: InitialData) -> Result<(), String> {
+        let result = self.restorer.0.submit(AdminRequest::Bootstrap(first_data)).await;
+        let reply = result.map_err(|(_, reason)| reason)?.await;
+        flatten_reply(reply).map(drop).map_err(|(_, reason)| reason)
     }
 
     /// The newest file of this node that is not known to be damaged. If it has no file of this hive: the names of the
     /// hives that have some.
-    async fn newest(&mut self) -> Result<(Option<Backup>, Vec<String>), String> {
+    async fn newest_usable_backup(&mut self) -> Result<(Option<BackupFile>, Vec<String>), String> {
         let store = self.store.clone();
         let read = move || {
-            let all = store.all()?;
-            let others = if all.is_empty() { store.others()? } else { BTreeSet::new() };
-            Ok((all, others.into_iter().collect()))
+            let backups = store.list()?;
+            let other_hives =
+                if backups.is_empty() { store.other_hives()? } else { BTreeSet::new() };
+            Ok((backups, other_hives.into_iter().collect()))
         };
         let read = spawn_blocking(read).await.map_err(|error| error.to_string())?;
-        let (all, others) =
+        let (backups, other_hives) =
             read.map_err(|error: io::Error| format!("--restore-from cannot be read: {error}"))?;
-        self.failures.retain(|failed, _| all.iter().any(|backup| key(backup) == *failed));
-        let usable = |backup: &Backup| {
-            self.failures.get(&key(backup)).is_none_or(|failure| !failure.damaged)
+        self.failures
+            .retain(|failed, _| backups.iter().any(|backup| failure_key(backup) == *failed));
+        let usable = |backup: &BackupFile| {
+            self.failures.get(&failure_key(backup)).is_none_or(|failure| !failure.damaged)
         };
-        Ok((all.into_iter().rev().find(usable), others))
+        Ok((backups.into_iter().rev().find(usable), other_hives))
     }
 
     /// The backups of another node, and what its Redis has from its disk.
-    async fn ask(&self, ip: IpAddr) -> Result<(FirstBackup, Option<Disk>), String> {
+    async fn query_peer(
+        &self,
+        ip: IpAddr,
+    ) -> Result<(RestoreFromStatus, Option<DiskData>), String> {
         let addr = SocketAddr::new(ip, self.port).to_string();
-        let asked = timeout(ANSWER, client::ask(&addr, "GET", "/status", "", None)).await;
-        let Ok(Ok(Some(answer))) = asked else {
+        let result =
+            timeout(PEER_STATUS_TIMEOUT, client::fetch(&addr, "GET", "/status", "", None)).await;
+        let Ok(Ok(Some(response))) = result else {
             return Err(format!("{ip} does not say whether it has a backup"));
         };
         let status: Status =
-            serde_json::from_str(&answer.body).map_err(|error| format!("{ip}: {error}"))?;
-        let disk = disk(ip, &status.redis);
+            serde_json::from_str(&response.body).map_err(|error| format!("{ip}: {error}"))?;
+        let disk = disk_data(ip, &status.redis);
         match (status.restore_from, status.master) {
             (_, Some(master)) => Err(format!("{ip} has the master {master}")),
-            _ if status.role == Role::Starting => Err(format!("{ip} is starting")),
-            (Some(found), None) if !found.known => Err(format!("{ip} looks for backups")),
-            (Some(found), None) => Ok((found, disk)),
+            _ if status.role == ReportedRole::Starting => Err(format!("{ip} is starting")),
+            (Some(report), None) if !report.known => Err(format!("{ip} looks for backups")),
+            (Some(report), None) => Ok((report, disk)),
             // It runs without this setting.
-            (None, None) => Ok((FirstBackup::default(), disk)),
+            (None, None) => Ok((RestoreFromStatus::default(), disk)),
         }
     }
 
-    async fn load(&mut self, status: &Status, backup: Backup) -> Result<(), String> {
-        let key = key(&backup);
-        let failed = |why: &str| Err(format!("{} cannot be loaded: {why}", key.0));
-        let before = self.failures.get(&key);
-        if let Some(failure) = before.filter(|failure| Instant::now() < failure.again) {
-            return failed(&failure.why);
+    async fn load_with_backoff(
+        &mut self,
+        status: &Status,
+        backup: BackupFile,
+    ) -> Result<(), String> {
+        let key = failure_key(&backup);
+        let failed = |reason: &str| Err(format!("{} cannot be loaded: {reason}", key.0));
+        let previous_failure = self.failures.get(&key);
+        if let Some(failure) = previous_failure.filter(|failure| Instant::now() < failure.retry_at)
+        {
+            return failed(&failure.reason);
         }
-        let tries = before.map_or(0, |failure| failure.tries) + 1;
-        match self.begin_with(status, backup).await {
+        let attempts = previous_failure.map_or(0, |failure| failure.attempts) + 1;
+        match self.bootstrap_from_backup(status, backup).await {
             Ok(text) => {
                 tracing::info!(event = "restored", reason = text, "restored a file");
                 Ok(())
             }
             // The hive is not ready for it.
-            Err((Verdict::Conflict, why)) => Err(why),
-            Err((verdict, why)) => {
-                let told = failed(&why);
-                let again = Instant::now() + AGAIN * (1 << (tries - 1).min(DOUBLED));
-                let damaged = verdict == Verdict::Unfit;
-                self.failures.insert(key, Failure { damaged, tries, why, again });
-                told
+            Err((AdminResult::Conflict, reason)) => Err(reason),
+            Err((result, reason)) => {
+                let error = failed(&reason);
+                let retry_at = Instant::now()
+                    + LOAD_RETRY_DELAY * (1 << (attempts - 1).min(MAX_RETRY_DOUBLINGS));
+                let damaged = result == AdminResult::Ineligible;
+                self.failures.insert(key, LoadFailure { damaged, attempts, reason, retry_at });
+                error
             }
         }
     }
 
-    async fn begin_with(&self, status: &Status, backup: Backup) -> Reply {
-        if Store::age(&backup).is_none() {
-            let why = "its time is in the future: correct the clock, or write the right time into the name of the file";
-            return Err((Verdict::Failed, why.to_owned()));
+    async fn bootstrap_from_backup(&self, status: &Status, backup: BackupFile) -> AdminReply {
+        if BackupStore::age(&backup).is_none() {
+            let reason = "its time is in the future: correct the clock, or write the right time into the name of the file";
+            return Err((AdminResult::Failed, reason.to_owned()));
         }
-        let conflict = |why: String| (Verdict::Conflict, why);
-        let hive = &self.task.0;
-        let source = hive.loader.open().await.map_err(conflict)?;
-        let (to, mut parts) = content();
+        let conflict = |reason: String| (AdminResult::Conflict, reason);
+        let replacer = &self.restorer.0;
+        let source = replacer.loader.listen().await.map_err(conflict)?;
+        let (parts_tx, mut parts) = upload_channel();
         let (store, name) = (self.store.clone(), backup.name.clone());
-        let sent = spawn_blocking(move || store.send(&backup, &to));
-        let Some(start) = start(&mut parts).await else {
+        let sent = spawn_blocking(move || store.send(&backup, &parts_tx));
+        let Some(head) = read_file_head(&mut parts).await else {
             let error = sent.await.ok().and_then(Result::err);
-            let why = error.map_or_else(|| "no data".to_owned(), |error| error.to_string());
-            return Err((Verdict::Failed, format!("it cannot be read: {why}")));
+            let reason = error.map_or_else(|| "no data".to_owned(), |error| error.to_string());
+            return Err((AdminResult::Failed, format!("it cannot be read: {reason}")));
         };
-        let facts = Facts::read(start.bytes.get(..FACTS_MAX).unwrap_or(&start.bytes));
-        let facts = facts.map_err(|fault| (Verdict::Unfit, fault.to_string()))?;
-        hive.loader.fits(&facts, true).map_err(|why| (Verdict::Failed, why))?;
-        let begin = |from, replid| Ask::Begin(FirstData::Backup { from, replid });
-        self.task.load(source, start, parts, begin).await?;
-        let what = format!("{} loaded {name} into the empty hive (--restore-from)", status.node);
-        let change = Change { kind: "restored", what, by: Requester::default() };
-        hive.taken_over(status, change, None).await.map_err(|(_, why)| conflict(why))
+        let metadata =
+            RdbMetadata::parse(head.bytes.get(..MAX_METADATA_BYTES).unwrap_or(&head.bytes));
+        let metadata = metadata.map_err(|error| (AdminResult::Ineligible, error.to_string()))?;
+        replacer
+            .loader
+            .check_loadable(&metadata, true)
+            .map_err(|reason| (AdminResult::Failed, reason))?;
+        let make_request =
+            |from, replid| AdminRequest::Bootstrap(InitialData::Backup { from, replid });
+        self.restorer.load(source, head, parts, make_request).await?;
+        let description =
+            format!("{} loaded {name} into the empty hive (--restore-from)", status.node);
+        let change = DataChange { kind: "restored", description, requester: Requester::default() };
+        replacer
+            .wait_for_takeover(status, change, None)
+            .await
+            .map_err(|(_, reason)| conflict(reason))
     }
 }
 
-fn key(backup: &Backup) -> (String, u64) {
+fn failure_key(backup: &BackupFile) -> (String, u64) {
     (backup.name.clone(), backup.bytes)
 }
 
 /// Why the hive does not begin, if people have to decide. `had_one`: a node had a backup.
-fn problem(all: &BTreeMap<IpAddr, FirstBackup>, had_one: bool) -> Option<Problem> {
-    let newest = all.values().filter_map(|found| found.at).max();
-    let awaited = |why: &str| Problem::new(Code::BackupAwaited, &[&why]);
-    let failed = all.iter().find(|(_, found)| found.at == newest && !found.failure.is_empty());
-    if let Some((ip, found)) = failed {
-        return Some(awaited(&format!("{ip} cannot load {}", found.failure)));
+fn bootstrap_problem(
+    reports: &BTreeMap<IpAddr, RestoreFromStatus>,
+    had_backup: bool,
+) -> Option<Problem> {
+    let newest = reports.values().filter_map(|report| report.at).max();
+    let awaited = |reason: &str| Problem::new(Code::BackupAwaited, &[&reason]);
+    let failed =
+        reports.iter().find(|(_, report)| report.at == newest && !report.failure.is_empty());
+    if let Some((ip, report)) = failed {
+        return Some(awaited(&format!("{ip} cannot load {}", report.failure)));
     }
     if newest.is_some() {
         return None;
     }
-    match all.iter().find(|(_, found)| !found.others.is_empty()) {
-        Some((ip, found)) => {
-            Some(Problem::new(Code::OtherBackups, &[ip, &found.others.join(", ")]))
+    match reports.iter().find(|(_, report)| !report.others.is_empty()) {
+        Some((ip, report)) => {
+            Some(Problem::new(Code::OtherBackups, &[ip, &report.others.join(", ")]))
         }
-        None => had_one.then(|| awaited("a node had it, and no node has it now")),
+        None => had_backup.then(|| awaited("a node had it, and no node has it now")),
     }
 }
 
 /// The data of a Redis that has some. What it receives from outside of the hive is not complete.
-fn disk(node: IpAddr, redis: &RedisStatus) -> Option<Disk> {
+fn disk_data(node: IpAddr, redis: &RedisStatus) -> Option<DiskData> {
     let (replid, offset, keys) = (redis.replid.clone(), redis.offset, redis.keys);
-    (keys > 0 && !redis.imports).then_some(Disk { node, replid, offset, keys })
+    (keys > 0 && !redis.imports).then_some(DiskData { node, replid, offset, keys })
 }
 
 /// The node with the newest data. RDB files contain the replication id and the offset, so those of one stream can be compared.
 /// Otherwise, and with an append-only file, the number of keys decides.
-fn newest_disk(disks: &[Disk]) -> Option<IpAddr> {
-    let is_older = |disk: &Disk| {
+fn node_with_newest_disk(disks: &[DiskData]) -> Option<IpAddr> {
+    let is_older = |disk: &DiskData| {
         disks.iter().any(|other| other.replid == disk.replid && other.offset > disk.offset)
     };
     let newest = disks.iter().filter(|disk| !is_older(disk));
@@ -337,8 +379,8 @@ fn newest_disk(disks: &[Disk]) -> Option<IpAddr> {
 }
 
 /// Whether a Redis of the hive has data, or receives it. Then an election decides, without backups.
-fn has_data(status: &Status) -> bool {
-    status.servers().any(|redis| redis.state.is_some_and(|state| state != CopyState::Blank))
+fn hive_has_data(status: &Status) -> bool {
+    status.servers().any(|redis| redis.state.is_some_and(|state| state != ReportedCopyState::Blank))
 }
 
 #[cfg(test)]
@@ -351,40 +393,45 @@ mod tests {
 
     #[test]
     fn of_disks_with_one_history_the_newest_counts_and_not_the_largest() {
-        let disk = |host, replid: &str, offset, keys| Disk {
+        let disk = |host, replid: &str, offset, keys| DiskData {
             node: node(host),
             replid: Some(replid.to_owned()),
             offset,
             keys,
         };
         let [old, new] = [disk(1, "a", 100, 900), disk(2, "a", 200, 7)];
-        assert_eq!(newest_disk(&[old, new]), Some(node(2)));
+        assert_eq!(node_with_newest_disk(&[old, new]), Some(node(2)));
         let all = [disk(1, "a", 100, 900), disk(2, "a", 200, 7), disk(3, "b", 0, 8)];
-        assert_eq!(newest_disk(&all), Some(node(3)), "nothing else is known");
-        assert_eq!(newest_disk(&[disk(2, "a", 5, 7), disk(1, "a", 5, 7)]), Some(node(1)));
-        assert_eq!(newest_disk(&[]), None);
+        assert_eq!(node_with_newest_disk(&all), Some(node(3)), "nothing else is known");
+        assert_eq!(node_with_newest_disk(&[disk(2, "a", 5, 7), disk(1, "a", 5, 7)]), Some(node(1)));
+        assert_eq!(node_with_newest_disk(&[]), None);
     }
 
     #[test]
     fn a_hive_that_does_not_begin_names_the_reason() {
-        let found = |at, failure: &str| FirstBackup {
+        let report = |at, failure: &str| RestoreFromStatus {
             known: true,
             at,
             failure: failure.to_owned(),
-            ..FirstBackup::default()
+            ..RestoreFromStatus::default()
         };
-        let told = |all: [FirstBackup; 2], had_one| {
+        let problem_text = |all: [RestoreFromStatus; 2], had_backup| {
             let all = (1..).map(node).zip(all).collect();
-            problem(&all, had_one).map(|problem| problem.to_string())
+            bootstrap_problem(&all, had_backup).map(|problem| problem.to_string())
         };
-        assert_eq!(told([found(None, ""), found(None, "")], false), None, "it begins empty");
-        assert_eq!(told([found(Some(7), ""), found(None, "b: damaged")], true), None);
-        assert_eq!(told([found(Some(7), "a: memory"), found(Some(8), "")], true), None);
-        let ended = told([found(Some(7), ""), found(Some(8), "b: Redis has ended")], true);
+        assert_eq!(
+            problem_text([report(None, ""), report(None, "")], false),
+            None,
+            "it begins empty"
+        );
+        assert_eq!(problem_text([report(Some(7), ""), report(None, "b: damaged")], true), None);
+        assert_eq!(problem_text([report(Some(7), "a: memory"), report(Some(8), "")], true), None);
+        let ended =
+            problem_text([report(Some(7), ""), report(Some(8), "b: Redis has ended")], true);
         assert!(ended.is_some_and(|it| it.ends_with("10.0.0.2 cannot load b: Redis has ended")));
-        let damaged = told([found(None, "a: damaged"), found(None, "")], true);
+        let damaged = problem_text([report(None, "a: damaged"), report(None, "")], true);
         assert!(damaged.is_some_and(|it| it.ends_with("10.0.0.1 cannot load a: damaged")));
-        let gone = told([found(None, ""), found(None, "")], true);
+        let gone = problem_text([report(None, ""), report(None, "")], true);
         assert!(gone.is_some_and(|it| it.ends_with("no node has it now")));
     }
 }

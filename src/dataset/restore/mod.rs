@@ -6,192 +6,213 @@
 pub mod api;
 mod first;
 
-use api::{Upload, content};
-pub use first::First;
-use hive_election::{Ask, Id, RedisAddr, ReplId, Verdict};
-use hive_http::{Reply, Served};
-use hive_redis::Source;
-use hive_redis::rdb::{FACTS_MAX, Facts, Part, Stopped, pass_on};
+use api::{RestoreRequest, upload_channel};
+pub use first::InitialRestore;
+use hive_election::{AdminRequest, AdminResult, HexId, RedisAddr, ReplId};
+use hive_http::{AdminReply, RoutedReply};
+use hive_redis::FakeMaster;
+use hive_redis::rdb::{
+    ForwardRdbError, MAX_METADATA_BYTES, RdbChunk, RdbMetadata, forward_validated,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::replacing::{Change, Replacing, outcome};
+use crate::replacing::{DataChange, DataReplacer, flatten_reply};
 use crate::timing::RESTORE_GRACE;
 
 /// The restores of a node, one at a time.
-pub struct Restores {
+pub struct RestoreService {
     _task: AbortOnDropHandle<()>,
 }
 
-struct Task(Replacing);
+struct RestoreTask(DataReplacer);
 
-impl Restores {
+impl RestoreService {
     /// Starts the task. It gets its work through the returned channel.
-    pub fn start(replacing: Replacing) -> (Restores, mpsc::Sender<Upload>) {
+    pub fn start(replacer: DataReplacer) -> (RestoreService, mpsc::Sender<RestoreRequest>) {
         // The HTTP server sends one at a time.
-        let (wanted, mut uploads) = mpsc::channel::<Upload>(1);
-        let task = Task(replacing);
+        let (upload_tx, mut uploads) = mpsc::channel::<RestoreRequest>(1);
+        let task = RestoreTask(replacer);
         let run = async move {
             while let Some(upload) = uploads.recv().await {
-                task.serve(upload).await;
+                task.handle_upload(upload).await;
             }
         };
-        (Restores { _task: AbortOnDropHandle::new(tokio::spawn(run)) }, wanted)
+        (RestoreService { _task: AbortOnDropHandle::new(tokio::spawn(run)) }, upload_tx)
     }
 }
 
-impl Task {
-    async fn serve(&self, upload: Upload) {
-        let Upload { hive, file, requester, discard, begin, reply } = upload;
-        let who = requester.to_string();
+impl RestoreTask {
+    async fn handle_upload(&self, upload: RestoreRequest) {
+        let RestoreRequest { hive, file, requester, discard, start_upload: parts_sender_tx, reply } =
+            upload;
+        let requester_name = requester.to_string();
         let name = self.0.status.borrow().name.clone();
-        let place = if is_called(&name, &hive) {
-            self.0.place().await
+        let replica = if matches_hive_name(&name, &hive) {
+            self.0.wait_for_replica().await
         } else {
             let name = name.trim_end_matches('.');
-            let why = format!("this hive has the name '{name}', not '{hive}'");
-            Err((Verdict::Conflict, why))
+            let reason = format!("this hive has the name '{name}', not '{hive}'");
+            Err((AdminResult::Conflict, reason))
         };
-        let done = match place {
+        let result = match replica {
             Err(refusal) => Err(refusal),
-            Ok(Some(elsewhere)) => {
-                let _ = reply.send(Served::Elsewhere(elsewhere));
+            Ok(Some(other_node)) => {
+                let _ = reply.send(RoutedReply::Redirect(other_node));
                 return;
             }
             Ok(None) => {
-                tracing::info!(event = "restore_began", file, from = who, "restoring a file");
-                let what = format!("{who} restored {file}");
-                self.restore(begin, discard, Change { kind: "restored", what, by: requester }).await
+                tracing::info!(
+                    event = "restore_began",
+                    file,
+                    from = requester_name,
+                    "restoring a file"
+                );
+                let description = format!("{requester_name} restored {file}");
+                self.restore(
+                    parts_sender_tx,
+                    discard,
+                    DataChange { kind: "restored", description, requester },
+                )
+                .await
             }
         };
-        match &done {
+        match &result {
             Ok(text) => tracing::info!(event = "restored", reason = text, "restored a file"),
-            Err((_, why)) => tracing::warn!(
+            Err((_, reason)) => tracing::warn!(
                 event = "restore_failed",
                 file,
-                from = who,
-                reason = why,
+                from = requester_name,
+                reason = reason,
                 "restored nothing"
             ),
         }
-        let done = done.map_err(|(verdict, why)| (verdict, format!("nothing was restored: {why}")));
+        let result =
+            result.map_err(|(result, reason)| (result, format!("nothing was restored: {reason}")));
         // The client may have left.
-        let _ = reply.send(Served::Here(done));
+        let _ = reply.send(RoutedReply::Local(result));
     }
 
     /// Returns the result as a sentence.
     async fn restore(
         &self,
-        begin: oneshot::Sender<mpsc::Sender<Part>>,
+        parts_sender_tx: oneshot::Sender<mpsc::Sender<RdbChunk>>,
         discard: bool,
-        change: Change,
-    ) -> Reply {
-        let unfit = |why: String| (Verdict::Unfit, why);
-        let failed = |why: String| (Verdict::Failed, why);
-        let before = self.0.status.borrow().clone();
-        self.0.may_replace(discard)?;
-        let source = self.0.loader.open().await.map_err(unfit)?;
-        let (to, mut parts) = content();
-        let left = || failed("the client has left".to_owned());
-        begin.send(to).map_err(|_| left())?;
-        let start = start(&mut parts).await.ok_or_else(left)?;
-        let facts = Facts::read(&start.bytes).map_err(|fault| unfit(fault.to_string()))?;
-        self.0.loader.fits(&facts, false).map_err(unfit)?;
-        let saved = self.0.save(discard).await?;
-        self.load(source, start, parts, |from, replid| Ask::Restore { from, replid }).await?;
-        let taken = self.0.taken_over(&before, change, saved.as_deref()).await;
-        if taken.is_err() {
+        change: DataChange,
+    ) -> AdminReply {
+        let unusable = |reason: String| (AdminResult::Ineligible, reason);
+        let failed = |reason: String| (AdminResult::Failed, reason);
+        let status_before = self.0.status.borrow().clone();
+        self.0.check_may_replace(discard)?;
+        let source = self.0.loader.listen().await.map_err(unusable)?;
+        let (parts_tx, mut parts) = upload_channel();
+        let client_left = || failed("the client has left".to_owned());
+        parts_sender_tx.send(parts_tx).map_err(|_| client_left())?;
+        let head = read_file_head(&mut parts).await.ok_or_else(client_left)?;
+        let metadata =
+            RdbMetadata::parse(&head.bytes).map_err(|error| unusable(error.to_string()))?;
+        self.0.loader.check_loadable(&metadata, false).map_err(unusable)?;
+        let saved_file = self.0.save_existing_data(discard).await?;
+        self.load(source, head, parts, |from, replid| AdminRequest::Restore { from, replid })
+            .await?;
+        let takeover =
+            self.0.wait_for_takeover(&status_before, change, saved_file.as_deref()).await;
+        if takeover.is_err() {
             // Clients continue with the present data, which the file must not replace later.
-            let _ = self.0.ask(Ask::EndRestore).await?.await;
+            let _ = self.0.submit(AdminRequest::EndRestore).await?.await;
         }
-        taken
+        takeover
     }
 
     /// Lets Redis load the file. If that fails, Redis returns to its master.
     async fn load(
         &self,
-        source: Source,
-        start: Start,
-        mut parts: mpsc::Receiver<Part>,
-        ask: impl FnOnce(RedisAddr, ReplId) -> Ask,
-    ) -> Reply {
-        let failed = |why: String| (Verdict::Failed, why);
+        source: FakeMaster,
+        head: FileHead,
+        mut parts: mpsc::Receiver<RdbChunk>,
+        make_request: impl FnOnce(RedisAddr, ReplId) -> AdminRequest,
+    ) -> AdminReply {
+        let failed = |reason: String| (AdminResult::Failed, reason);
         let from = source.addr().map_err(|error| failed(error.to_string()))?;
         let replid = random_id();
-        let (to, unchecked) = content();
-        let (checked_to, checked) = content();
-        let check = spawn_blocking(move || pass_on(unchecked, &checked_to));
+        let (parts_tx, unchecked) = upload_channel();
+        let (checked_tx, checked) = upload_channel();
+        let check = spawn_blocking(move || forward_validated(unchecked, &checked_tx));
         let feed = async move {
-            let mut sent = to.send(Part::Bytes(start.bytes)).await.is_ok();
-            if start.whole {
-                sent = sent && to.send(Part::End).await.is_ok();
+            let mut sent = parts_tx.send(RdbChunk::Bytes(head.bytes)).await.is_ok();
+            if head.is_whole_file {
+                sent = sent && parts_tx.send(RdbChunk::End).await.is_ok();
             }
             while sent && let Some(part) = parts.recv().await {
-                sent = to.send(part).await.is_ok();
+                sent = parts_tx.send(part).await.is_ok();
             }
         };
         let feed = AbortOnDropHandle::new(tokio::spawn(feed));
-        let mut loaded = self.0.begin(ask(from, replid)).await?;
-        let ended = tokio::select! { biased;
-            reply = &mut loaded => return outcome(reply),
-            sent = source.send(replid, random_id(), checked) => sent,
+        let mut loaded = self.0.start_loading(make_request(from, replid)).await?;
+        let send_result = tokio::select! { biased;
+            reply = &mut loaded => return flatten_reply(reply),
+            sent = source.send_rdb(replid, random_id(), checked) => sent,
         };
         drop(feed);
-        if ended.is_ok()
+        if send_result.is_ok()
             && let Ok(reply) = timeout(RESTORE_GRACE, &mut loaded).await
         {
-            return outcome(reply);
+            return flatten_reply(reply);
         }
         // The connection is closed, so nothing of the file arrives any more.
-        let _ = self.0.ask(Ask::EndRestore).await?.await;
+        let _ = self.0.submit(AdminRequest::EndRestore).await?.await;
         if let Ok(Ok(Ok(text))) = timeout(RESTORE_GRACE, loaded).await {
             return Ok(text);
         }
-        let stopped = check.await.ok().and_then(Result::err);
-        Err(match (ended, stopped) {
+        let check_error = check.await.ok().and_then(Result::err);
+        Err(match (send_result, check_error) {
             (Ok(()), _) => failed("Redis could not load the file: see its log".to_owned()),
-            (Err(_), Some(Stopped::Damaged(fault))) => (Verdict::Unfit, fault.to_string()),
+            (Err(_), Some(ForwardRdbError::Damaged(error))) => {
+                (AdminResult::Ineligible, error.to_string())
+            }
             // The file may be good: it did not arrive, or Redis has left.
-            (Err(why), _) => failed(why),
+            (Err(reason), _) => failed(reason),
         })
     }
 }
 
 /// Whether this hive is meant. The final dot of its name does not count. Of a DNS name, Service and namespace are enough.
-fn is_called(name: &str, given: &str) -> bool {
-    let plain = |text: &str| text.trim().trim_end_matches('.').to_ascii_lowercase();
-    let (name, given) = (plain(name), plain(given));
-    let begins = || name.strip_prefix(&given).is_some_and(|rest| rest.starts_with('.'));
-    name == given || (given.contains('.') && begins())
+fn matches_hive_name(name: &str, input: &str) -> bool {
+    let normalize = |text: &str| text.trim().trim_end_matches('.').to_ascii_lowercase();
+    let (name, input) = (normalize(name), normalize(input));
+    let is_prefix = || name.strip_prefix(&input).is_some_and(|rest| rest.starts_with('.'));
+    name == input || (input.contains('.') && is_prefix())
 }
 
-fn random_id() -> Id {
-    let mut id = Id::NONE;
+fn random_id() -> HexId {
+    let mut id = HexId::NONE;
     for part in id.0.chunks_mut(size_of::<u64>()) {
-        part.iter_mut().zip(hive_net::random().to_be_bytes()).for_each(|(byte, new)| *byte = new);
+        part.iter_mut()
+            .zip(hive_net::random_u64().to_be_bytes())
+            .for_each(|(byte, random_byte)| *byte = random_byte);
     }
     id
 }
 
 /// The beginning of a file, with its facts.
-struct Start {
+struct FileHead {
     bytes: Vec<u8>,
     /// Nothing follows.
-    whole: bool,
+    is_whole_file: bool,
 }
 
 /// `None`: the client has left.
-async fn start(parts: &mut mpsc::Receiver<Part>) -> Option<Start> {
-    let mut start = Start { bytes: Vec::new(), whole: false };
-    while start.bytes.len() < FACTS_MAX && !start.whole {
+async fn read_file_head(parts: &mut mpsc::Receiver<RdbChunk>) -> Option<FileHead> {
+    let mut head = FileHead { bytes: Vec::new(), is_whole_file: false };
+    while head.bytes.len() < MAX_METADATA_BYTES && !head.is_whole_file {
         match parts.recv().await? {
-            Part::Bytes(bytes) => start.bytes.extend(bytes),
-            Part::End => start.whole = true,
+            RdbChunk::Bytes(bytes) => head.bytes.extend(bytes),
+            RdbChunk::End => head.is_whole_file = true,
         }
     }
-    Some(start)
+    Some(head)
 }
 
 #[cfg(test)]
@@ -201,14 +222,14 @@ mod tests {
     #[test]
     fn a_hive_is_meant_by_its_name_as_people_see_it() {
         let name = "redis-hive-peers.shop.svc.cluster.local.";
-        for given in [name, "redis-hive-peers.shop.svc.cluster.local", "Redis-Hive-Peers.shop"] {
-            assert!(is_called(name, given), "{given}");
+        for input in [name, "redis-hive-peers.shop.svc.cluster.local", "Redis-Hive-Peers.shop"] {
+            assert!(matches_hive_name(name, input), "{input}");
         }
         let others = ["", ".", "redis-hive-peers", "redis-hive-peers.sh", "peers.shop"];
         // A narrow terminal may show two hives by this name.
-        for given in others.into_iter().chain(["redis-hive-peers.sho…ter.local"]) {
-            assert!(!is_called(name, given), "{given}");
+        for input in others.into_iter().chain(["redis-hive-peers.sho…ter.local"]) {
+            assert!(!matches_hive_name(name, input), "{input}");
         }
-        assert!(is_called("drill", "drill") && !is_called("drill.a", "drill"));
+        assert!(matches_hive_name("drill", "drill") && !matches_hive_name("drill.a", "drill"));
     }
 }

@@ -4,160 +4,162 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_http::Served;
-use hive_redis::client::Passwords;
-use hive_secrets::reading::read_bytes;
-use hive_secrets::variable;
+use hive_http::RoutedReply;
+use hive_redis::client::PasswordList;
+use hive_secrets::reading::read_small_file;
+use hive_secrets::secret_from_env;
 use hive_status::requester::Requester;
-use hive_status::{CopyState, RedisRole, RedisStatus, StandbyStatus, Status};
+use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, StandbyStatus, Status};
 use secrecy::SecretString;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::import::api::{Begin, ImportStatus, Phase, Wanted, Wish};
-use crate::import::source::OldAddress;
+use crate::import::api::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
+use crate::import::source::ExternalAddress;
 
 /// How often a node checks whether it has to begin or to end the import. It also keeps attempts apart.
-const LOOK: Duration = Duration::from_secs(2);
+const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The longest pause after imports that copied nothing. Each of them may cost the master of the first site a fork and a whole
 /// transfer; when the reason is gone, the copy should still begin soon.
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+const MAX_IMPORT_BACKOFF: Duration = Duration::from_secs(300);
 /// The largest file with certificates.
-const CA_MAX: usize = 48 << 10;
+const MAX_CA_FILE_BYTES: usize = 48 << 10;
 
 /// What is missing if no node can import.
-const ALONE: &str =
+const NO_REPLICA_MESSAGE: &str =
     "nothing is imported until a replica is in sync, so this hive needs at least two nodes";
 
 /// The task that begins imports.
-pub struct Copying {
+pub struct StandbyImporter {
     /// The state of the import of this node.
-    import: watch::Receiver<ImportStatus>,
+    import_status: watch::Receiver<ImportStatus>,
     _task: Option<AbortOnDropHandle<()>>,
 }
 
-struct Task {
-    site: hive_config::Standby,
+struct StandbyImportTask {
+    config: hive_config::Standby,
     status: watch::Receiver<Arc<Status>>,
     /// While no import runs, this task writes there what it waits for.
-    import: watch::Sender<ImportStatus>,
-    wishes: mpsc::Sender<Wanted>,
+    import_status: watch::Sender<ImportStatus>,
+    import_requests: mpsc::Sender<ImportRequest>,
 }
 
 /// The node that has to import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
-    Own,
+enum ImportingNode {
+    Local,
     Other,
     /// There is no replica in sync.
-    Nobody,
+    NoReplica,
 }
 
-impl Copying {
+impl StandbyImporter {
     /// `wishes` and `import`: the requests to the importing task, and its state.
     ///
     /// # Errors
     ///
     /// The address of the first site is not valid.
     pub fn start(
-        site: Option<hive_config::Standby>,
+        config: Option<hive_config::Standby>,
         status: watch::Receiver<Arc<Status>>,
-        import: watch::Sender<ImportStatus>,
-        wishes: mpsc::Sender<Wanted>,
-    ) -> anyhow::Result<Copying> {
-        if let Some(site) = &site {
-            let read = OldAddress::parse(&site.of);
-            read.map_err(|why| anyhow::anyhow!("--standby-of: {why}"))?;
+        import_status: watch::Sender<ImportStatus>,
+        import_requests: mpsc::Sender<ImportRequest>,
+    ) -> anyhow::Result<StandbyImporter> {
+        if let Some(config) = &config {
+            let parsed = ExternalAddress::parse(&config.of);
+            parsed.map_err(|reason| anyhow::anyhow!("--standby-of: {reason}"))?;
         }
-        let shown = import.subscribe();
-        let task = site.map(|site| {
-            let task = Task { site, status, import, wishes };
+        let status_rx = import_status.subscribe();
+        let task = config.map(|config| {
+            let task = StandbyImportTask { config, status, import_status, import_requests };
             AbortOnDropHandle::new(tokio::spawn(task.run()))
         });
-        Ok(Copying { import: shown, _task: task })
+        Ok(StandbyImporter { import_status: status_rx, _task: task })
     }
 
     /// What this node has of the first site, whose address is `of`.
-    pub fn status(&self, of: &str) -> StandbyStatus {
-        let import = self.import.borrow();
-        let there = import.state == Phase::Following && import.away_since.is_none();
+    pub fn status(&self, primary_site: &str) -> StandbyStatus {
+        let import = self.import_status.borrow();
+        let is_following = import.state == ImportPhase::Following && import.away_since.is_none();
         StandbyStatus {
-            of: of.to_owned(),
-            copies: import.state.runs(),
-            lag_bytes: import.lag_bytes.filter(|_| there),
+            of: primary_site.to_owned(),
+            copies: import.state.is_running(),
+            lag_bytes: import.lag_bytes.filter(|_| is_following),
         }
     }
 
     /// Why the copy of this node is not current, or why it has none.
-    pub fn reason(&self) -> Option<String> {
-        let import = self.import.borrow();
-        let works = match import.state {
-            Phase::Done => true,
-            state => state.runs() && import.away_since.is_none(),
+    pub fn lag_reason(&self) -> Option<String> {
+        let import = self.import_status.borrow();
+        let is_healthy = match import.state {
+            ImportPhase::Done => true,
+            state => state.is_running() && import.away_since.is_none(),
         };
-        Some(import.text.clone()).filter(|why| !works && !why.is_empty())
+        Some(import.text.clone()).filter(|reason| !is_healthy && !reason.is_empty())
     }
 }
 
-impl Task {
+impl StandbyImportTask {
     async fn run(self) {
-        let mut begun = false;
+        let mut started = false;
         // How many imports in a row have copied nothing, and when the next one may begin.
-        let (mut failed, mut next_at) = (0, Instant::now());
+        let (mut failures, mut retry_at) = (0, Instant::now());
         loop {
-            sleep(LOOK).await;
+            sleep(STANDBY_CHECK_INTERVAL).await;
             let status = self.status.borrow().clone();
-            let state = self.import.borrow().state;
-            if state == Phase::Following {
-                failed = 0;
-            } else if state == Phase::Failed && begun {
-                failed += 1;
-                next_at = Instant::now() + pause(failed);
+            let state = self.import_status.borrow().state;
+            if state == ImportPhase::Following {
+                failures = 0;
+            } else if state == ImportPhase::Failed && started {
+                failures += 1;
+                retry_at = Instant::now() + import_backoff(failures);
             }
-            begun &= state.runs();
-            let may_begin = status.standby.is_some() && !state.runs() && Instant::now() >= next_at;
-            let missing = match if may_begin { next(&status) } else { Next::Other } {
-                Next::Own => {
-                    let done = self.begin().await;
-                    begun = done == Ok(true);
-                    done.err()
-                }
-                Next::Nobody => Some(ALONE.to_owned()),
-                Next::Other => None,
-            };
-            self.show(missing.unwrap_or_default());
-            if status.standby.is_none() && status.master.is_some() && begun {
+            started &= state.is_running();
+            let may_start =
+                status.standby.is_some() && !state.is_running() && Instant::now() >= retry_at;
+            let blocker =
+                match if may_start { choose_importer(&status) } else { ImportingNode::Other } {
+                    ImportingNode::Local => {
+                        let result = self.start_import().await;
+                        started = result == Ok(true);
+                        result.err()
+                    }
+                    ImportingNode::NoReplica => Some(NO_REPLICA_MESSAGE.to_owned()),
+                    ImportingNode::Other => None,
+                };
+            self.report_blocker(blocker.unwrap_or_default());
+            if status.standby.is_none() && status.master.is_some() && started {
                 // Another node was promoted, or a network partition has ended.
-                let _ = self.ask(Wish::Abort).await;
+                let _ = self.send_command(ImportCommand::Abort).await;
             }
         }
     }
 
     /// Shows what is missing for an import; empty: nothing at this node.
-    fn show(&self, missing: String) {
-        let shown = match &*missing {
+    fn report_blocker(&self, blocker: String) {
+        let new_status = match &*blocker {
             "" => ImportStatus::default(),
-            why => {
-                let (from, text) = (self.site.of.clone(), why.to_owned());
+            reason => {
+                let (from, text) = (self.config.of.clone(), reason.to_owned());
                 ImportStatus { from, text, ..ImportStatus::default() }
             }
         };
-        let is_news = self.import.send_if_modified(|import| {
-            let stays = match import.state {
-                Phase::None => *import == shown,
+        let changed = self.import_status.send_if_modified(|import| {
+            let unchanged = match import.state {
+                ImportPhase::None => *import == new_status,
                 // The result of an earlier import.
-                state => state.runs() || missing.is_empty(),
+                state => state.is_running() || blocker.is_empty(),
             };
-            if !stays {
-                *import = shown;
+            if !unchanged {
+                *import = new_status;
             }
-            !stays
+            !unchanged
         });
-        if is_news && !missing.is_empty() {
+        if changed && !blocker.is_empty() {
             tracing::warn!(
                 event = "standby_waits",
-                reason = missing,
+                reason = blocker,
                 "the first site is not copied"
             );
         }
@@ -168,59 +170,68 @@ impl Task {
     /// # Errors
     ///
     /// Why it does not, as a sentence.
-    async fn begin(&self) -> Result<bool, String> {
-        let ca = self.site.ca_file.as_deref().map(|file| read_bytes(file, CA_MAX)).transpose();
+    async fn start_import(&self) -> Result<bool, String> {
+        let ca = self
+            .config
+            .ca_file
+            .as_deref()
+            .map(|file| read_small_file(file, MAX_CA_FILE_BYTES))
+            .transpose();
         let ca = ca.map_err(|error| format!("--standby-ca-file: {error}"))?;
-        let begin = Begin {
-            from: self.site.of.clone(),
-            password: password(self.site.password_file.as_deref())?,
+        let options = StartImport {
+            from: self.config.of.clone(),
+            password: primary_site_password(self.config.password_file.as_deref())?,
             ca: ca.map(|ca| String::from_utf8_lossy(&ca).into_owned()),
             replace: false,
             discard: false,
         };
-        match self.ask(Wish::Begin(Box::new(begin))).await {
-            Some(Served::Here(reply)) => reply.map(|_| true).map_err(|(_, why)| why),
+        match self.send_command(ImportCommand::Start(Box::new(options))).await {
+            Some(RoutedReply::Local(reply)) => reply.map(|_| true).map_err(|(_, reason)| reason),
             // That node does it.
-            Some(Served::Elsewhere(_)) | None => Ok(false),
+            Some(RoutedReply::Redirect(_)) | None => Ok(false),
         }
     }
 
-    async fn ask(&self, wish: Wish) -> Option<Served> {
-        let (reply, served) = oneshot::channel();
+    async fn send_command(&self, command: ImportCommand) -> Option<RoutedReply> {
+        let (reply, response) = oneshot::channel();
         let requester = Requester { by: "--standby-of".to_owned(), ..Requester::default() };
-        self.wishes.send(Wanted { wish, requester, reply }).await.ok()?;
-        served.await.ok()
+        self.import_requests.send(ImportRequest { command, requester, reply }).await.ok()?;
+        response.await.ok()
     }
 }
 
 /// How long to wait after this number of imports in a row that copied nothing.
-fn pause(failed: u32) -> Duration {
-    LOOK.saturating_mul(2_u32.saturating_pow(failed)).min(PAUSE_MAX)
+fn import_backoff(failures: u32) -> Duration {
+    STANDBY_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_IMPORT_BACKOFF)
 }
 
 /// The password of the first site. The file is read for every import, because it may change.
-fn password(file: Option<&Path>) -> Result<Option<SecretString>, String> {
+fn primary_site_password(file: Option<&Path>) -> Result<Option<SecretString>, String> {
     let Some(file) = file else {
-        return variable("HIVE_IMPORT_PASSWORD").transpose().map_err(|error| error.to_string());
+        return secret_from_env("HIVE_IMPORT_PASSWORD")
+            .transpose()
+            .map_err(|error| error.to_string());
     };
-    let read = Passwords::read(file).map_err(|why| format!("--standby-password-file: {why}"))?;
-    Ok(read.all.into_iter().next())
+    let passwords =
+        PasswordList::read(file).map_err(|reason| format!("--standby-password-file: {reason}"))?;
+    Ok(passwords.passwords.into_iter().next())
 }
 
 /// Of the replicas in sync, the one with the lowest address has to import, unless a node imports already.
-fn next(status: &Status) -> Next {
-    let is = |redis: &RedisStatus, state| {
-        redis.up && redis.role == Some(RedisRole::Replica) && redis.state == Some(state)
+fn choose_importer(status: &Status) -> ImportingNode {
+    let is_replica_in = |redis: &RedisStatus, state| {
+        redis.up && redis.role == Some(ReportedRedisRole::Replica) && redis.state == Some(state)
     };
-    let in_sync = |redis: &RedisStatus| is(redis, CopyState::Complete) && redis.current;
-    let all: Vec<_> = status.servers_in_reach().collect();
-    if all.iter().any(|(_, redis)| is(redis, CopyState::Blank)) {
-        return Next::Other;
+    let in_sync =
+        |redis: &RedisStatus| is_replica_in(redis, ReportedCopyState::Complete) && redis.current;
+    let servers: Vec<_> = status.reachable_servers().collect();
+    if servers.iter().any(|(_, redis)| is_replica_in(redis, ReportedCopyState::Blank)) {
+        return ImportingNode::Other;
     }
-    match all.iter().filter(|(_, redis)| in_sync(redis)).map(|(ip, _)| *ip).min() {
-        Some(ip) if ip == status.node => Next::Own,
-        Some(_) => Next::Other,
-        None => Next::Nobody,
+    match servers.iter().filter(|(_, redis)| in_sync(redis)).map(|(ip, _)| *ip).min() {
+        Some(ip) if ip == status.node => ImportingNode::Local,
+        Some(_) => ImportingNode::Other,
+        None => ImportingNode::NoReplica,
     }
 }
 
@@ -229,8 +240,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn imports_that_fail_again_and_again_spare_the_first_site() {
-        assert_eq!([1, 2, 3].map(|failed| pause(failed).as_secs()), [4, 8, 16]);
-        assert_eq!([8, 40, u32::MAX].map(pause), [PAUSE_MAX; 3]);
+    fn failing_imports_back_off() {
+        assert_eq!([1, 2, 3].map(|failures| import_backoff(failures).as_secs()), [4, 8, 16]);
+        assert_eq!([8, 40, u32::MAX].map(import_backoff), [MAX_IMPORT_BACKOFF; 3]);
     }
 }

@@ -4,92 +4,95 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::Core;
-use crate::facts::copies::state_of;
-use crate::frame::State;
-use crate::io::{Dialled, RedisView};
-use crate::state::ADDRESSES_MAX;
+use crate::Election;
+use crate::facts::copies::copy_state;
+use crate::frame::Heartbeat;
+use crate::io::{DialResult, RedisState};
+use crate::state::MAX_ADDRESSES;
 use crate::types::{CopyState, NodeId, RedisAddr};
-use crate::waits::{Wait, WaitsFor};
+use crate::waits::{WaitKind, WaitReason};
 
 /// What is known of one listed address.
-enum Found {
+enum AddressFinding {
     /// Nothing there, or a blank Redis of ours.
-    Nothing,
+    NoData,
     /// Somebody is there and it is not clear what it holds: waited for as long as it takes.
     Unclear(String),
     /// It does not answer at all: waited for by the bootstrap timeout.
     Silent(String),
     /// A node may start there soon, with data from its disk: waited for by the bootstrap timeout.
-    Starting(String),
+    MayStart(String),
 }
 
-impl Core {
+impl Election {
     /// Whether this empty node may make the first master; otherwise the reason.
-    pub(crate) fn may_bootstrap(&self) -> Result<(), Wait> {
-        if self.set.ablation.blank_bootstraps_at_once {
+    pub(crate) fn require_bootstrap_allowed(&self) -> Result<(), WaitReason> {
+        if self.settings.ablation.empty_bootstraps_at_once {
             return Ok(());
         }
-        self.holds_nobody()?;
-        self.waits_for_backup()
+        self.require_no_data_anywhere()?;
+        self.require_backup_choice()
     }
 
     /// Whether no node and no Redis in reach has data, as far as it can be known; otherwise the reason.
-    pub(crate) fn holds_nobody(&self) -> Result<(), Wait> {
-        self.waits_for_file()?;
-        if !self.roster.is_answered() {
+    pub(crate) fn require_no_data_anywhere(&self) -> Result<(), WaitReason> {
+        self.require_no_restore()?;
+        if !self.addresses.has_dns_answered() {
             return Err(
-                WaitsFor::Dns.because("the local Redis is empty, and DNS has not answered yet")
+                WaitKind::Dns.with_text("the local Redis is empty, and DNS has not answered yet")
             );
         }
-        if !self.roster.lists_me() {
-            return Err(WaitsFor::Dns
-                .because("the local Redis is empty, and DNS does not list this node yet"));
+        if !self.addresses.lists_me() {
+            return Err(WaitKind::Dns
+                .with_text("the local Redis is empty, and DNS does not list this node yet"));
         }
-        if self.roster.overflows() {
-            return Err(WaitsFor::Dns.because(format!(
-                "its Redis is empty, and DNS lists more than {ADDRESSES_MAX} addresses: a node with data may be among the ones that are left out"
+        if self.addresses.overflows() {
+            return Err(WaitKind::Dns.with_text(format!(
+                "its Redis is empty, and DNS lists more than {MAX_ADDRESSES} addresses: a node with data may be among the ones that are left out"
             )));
         }
-        if self.is_closed() {
-            return Err(WaitsFor::Itself.because(format!(
+        if self.is_redis_port_closed() {
+            return Err(WaitKind::LocalNode.with_text(format!(
                 "its Redis is empty, and no client can connect to it at {}",
-                self.set.redis
+                self.settings.redis
             )));
         }
-        self.nobody_heard_holds()?;
-        self.no_redis_holds()?;
-        self.missing_member()?;
-        for (addr, _) in self.roster.listed() {
-            match self.found_at(addr) {
-                Found::Nothing => {}
-                Found::Unclear(what) => return Err(WaitsFor::Node.because(what)),
-                Found::Silent(what) | Found::Starting(what)
-                    if self.now().since(self.copies.known_at()) < self.set.bootstrap_timeout =>
+        self.require_no_peer_data()?;
+        self.require_no_redis_data()?;
+        self.require_all_members()?;
+        for (addr, _) in self.addresses.listed() {
+            match self.classify_address(addr) {
+                AddressFinding::NoData => {}
+                AddressFinding::Unclear(reason) => return Err(WaitKind::Node.with_text(reason)),
+                AddressFinding::Silent(reason) | AddressFinding::MayStart(reason)
+                    if self.now().since(self.remote_copies.copy_seen_at())
+                        < self.settings.bootstrap_timeout =>
                 {
-                    return Err(WaitsFor::Node.because(what));
+                    return Err(WaitKind::Node.with_text(reason));
                 }
-                Found::Silent(what) if self.wants_backup() => {
-                    return Err(WaitsFor::Node.because(format!(
-                        "{what}, and may have newer data. With --restore-from there is no limit for this: if that node is \
+                AddressFinding::Silent(reason) if self.needs_backup_choice() => {
+                    return Err(WaitKind::Node.with_text(format!(
+                        "{reason}, and may have newer data. With --restore-from there is no limit for this: if that node is \
                          gone for good, remove its address from DNS or --peer"
                     )));
                 }
-                Found::Silent(_) | Found::Starting(_) => {}
+                AddressFinding::Silent(_) | AddressFinding::MayStart(_) => {}
             }
         }
         Ok(())
     }
 
     /// Hearing one way is enough.
-    pub(crate) fn nobody_heard_holds(&self) -> Result<(), Wait> {
+    pub(crate) fn require_no_peer_data(&self) -> Result<(), WaitReason> {
         for (node, peer) in self.peers.all_heard(self.now()) {
-            let Some(state) = &peer.state else {
-                return Err(WaitsFor::Node.because(format!("{node} has not reported its copy yet")));
+            let Some(heartbeat) = &peer.heartbeat else {
+                return Err(
+                    WaitKind::Node.with_text(format!("{node} has not reported its copy yet"))
+                );
             };
-            if state.copy.is_some_and(|copy| copy.state != CopyState::Blank) {
-                return Err(WaitsFor::Node
-                    .because(format!("the local Redis is empty, and {node} has a copy")));
+            if heartbeat.copy.is_some_and(|copy| copy.state != CopyState::Empty) {
+                return Err(WaitKind::Node
+                    .with_text(format!("the local Redis is empty, and {node} has a copy")));
             }
         }
         Ok(())
@@ -97,14 +100,15 @@ impl Core {
 
     /// At an address that is no longer listed, only a Redis that is known to belong to this hive
     /// counts, because another program may use the address now (2.10).
-    fn no_redis_holds(&self) -> Result<(), Wait> {
-        let listed: Vec<_> = self.roster.listed().map(|(addr, _)| self.redis_at(addr)).collect();
-        for addr in self.targets().all {
-            if let Some(RedisView::Up(passport)) = self.redis_view(addr)
-                && state_of(&passport) != CopyState::Blank
-                && (listed.contains(&addr) || self.is_ours(addr, &passport))
+    fn require_no_redis_data(&self) -> Result<(), WaitReason> {
+        let listed: Vec<_> =
+            self.addresses.listed().map(|(addr, _)| self.redis_addr_of(addr)).collect();
+        for addr in self.probe_targets().all {
+            if let Some(RedisState::Up(info)) = self.probed_state(addr)
+                && copy_state(&info) != CopyState::Empty
+                && (listed.contains(&addr) || self.belongs_to_hive(addr, &info))
             {
-                return Err(WaitsFor::Node.because(format!(
+                return Err(WaitKind::Node.with_text(format!(
                     "the local Redis is empty, and the Redis at {addr} has a copy"
                 )));
             }
@@ -113,63 +117,68 @@ impl Core {
     }
 
     /// Whether the local Redis, which counts as empty, has data from its disk: then others may have some too.
-    fn has_file(&self) -> bool {
-        self.local.passport().is_some_and(|own| own.keys > 0 && !own.takes_file())
+    fn has_data_from_disk(&self) -> bool {
+        self.local.info().is_some_and(|own| own.keys > 0 && !own.is_loading_from_sidecar())
     }
 
-    fn redis_view(&self, addr: RedisAddr) -> Option<RedisView> {
-        self.look.at(addr, self.now()).map(|answer| answer.view)
+    fn probed_state(&self, addr: RedisAddr) -> Option<RedisState> {
+        self.probes.fresh(addr, self.now()).map(|probe| probe.state)
     }
 
-    fn found_at(&self, addr: NodeId) -> Found {
-        let node = self.roster.node_behind(addr);
-        let redis = self.redis_at(addr);
-        let view = self.redis_view(redis);
-        let blank = match view {
-            Some(RedisView::Up(passport)) => {
-                Some(passport).filter(|it| state_of(it) == CopyState::Blank)
+    fn classify_address(&self, addr: NodeId) -> AddressFinding {
+        let node = self.addresses.node_at(addr);
+        let redis = self.redis_addr_of(addr);
+        let state = self.probed_state(redis);
+        let empty = match state {
+            Some(RedisState::Up(info)) => {
+                Some(info).filter(|it| copy_state(it) == CopyState::Empty)
             }
             _ => None,
         };
         if let Some(peer) = self.peers.heard(node, self.now()) {
             // A Redis that was attached to a master may have got its copy since it was last read.
-            let known = |state: &State| {
-                state.witness || state.copy.is_some_and(|it| !it.passport.is_attached())
+            let knows_its_data = |heartbeat: &Heartbeat| {
+                heartbeat.witness || heartbeat.copy.is_some_and(|it| !it.info.is_attached())
             };
-            let stated = peer.state.as_ref().is_some_and(known);
-            if stated || blank.is_some() || view == Some(RedisView::Gone) {
-                return Found::Nothing;
+            let reported = peer.heartbeat.as_ref().is_some_and(knows_its_data);
+            if reported || empty.is_some() || state == Some(RedisState::Gone) {
+                return AddressFinding::NoData;
             }
             // A hung Redis may hold a copy; a dead one refuses connections.
-            return Found::Unclear(format!("{node} does not know yet which data its Redis has"));
+            return AddressFinding::Unclear(format!(
+                "{node} does not know yet which data its Redis has"
+            ));
         }
-        if let Some(there) = blank {
-            return match there.keys {
-                0 => Found::Nothing,
-                _ => Found::Starting(format!("the Redis at {redis} has data, and no node yet")),
+        if let Some(info) = empty {
+            return match info.keys {
+                0 => AddressFinding::NoData,
+                _ => AddressFinding::MayStart(format!(
+                    "the Redis at {redis} has data, and no node yet"
+                )),
             };
         }
-        let outcome = self.roster.outcome(addr);
-        match (outcome, view) {
+        let dial = self.addresses.last_dial(addr);
+        match (dial, state) {
             // After a power cut the servers return one by one.
-            (Some(Dialled::Refused), Some(RedisView::Gone)) if self.has_file() => {
-                Found::Starting(format!("{addr} may start later, with newer data"))
+            (Some(DialResult::Refused), Some(RedisState::Gone)) if self.has_data_from_disk() => {
+                AddressFinding::MayStart(format!("{addr} may start later, with newer data"))
             }
-            (Some(Dialled::Refused), Some(RedisView::Gone)) => Found::Nothing,
-            (Some(Dialled::Refused), None) => {
-                Found::Silent(format!("there was no answer from {redis} yet"))
+            (Some(DialResult::Refused), Some(RedisState::Gone)) => AddressFinding::NoData,
+            (Some(DialResult::Refused), None) => {
+                AddressFinding::Silent(format!("there was no answer from {redis} yet"))
             }
-            (Some(Dialled::Silent) | None, Some(RedisView::Silent | RedisView::Gone) | None) => {
-                Found::Silent(format!("the listed address {addr} is silent"))
+            (
+                Some(DialResult::Silent) | None,
+                Some(RedisState::Silent | RedisState::Gone) | None,
+            ) => AddressFinding::Silent(format!("the listed address {addr} is silent")),
+            (Some(DialResult::Node { .. }), _) if self.peers.dead_since(node).is_none() => {
+                AddressFinding::Unclear(format!("{node} accepts connections but sends nothing"))
             }
-            (Some(Dialled::Node { .. }), _) if self.peers.dead_since(node).is_none() => {
-                Found::Unclear(format!("{node} accepts connections but sends nothing"))
+            (Some(DialResult::Node { .. }), _) => {
+                AddressFinding::Silent(format!("{node} is gone, but DNS still lists its address"))
             }
-            (Some(Dialled::Node { .. }), _) => {
-                Found::Silent(format!("{node} is gone, but DNS still lists its address"))
-            }
-            (Some(Dialled::Myself), _) => Found::Nothing,
-            _ => Found::Unclear(format!(
+            (Some(DialResult::Myself), _) => AddressFinding::NoData,
+            _ => AddressFinding::Unclear(format!(
                 "the listed address {addr} accepts connections, but is not a node of this hive (another --name, secret or protocol?)"
             )),
         }

@@ -4,165 +4,188 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use crate::Core;
-use crate::candidate::succession::Claiming;
+use crate::Election;
+use crate::candidate::succession::Candidacy;
 use crate::events::{EventKind, Phase};
-use crate::frame::{Claim, Denial, DenialReason, Message, Withdrawal};
+use crate::frame::{Message, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal};
 use crate::io::Action;
-use crate::state::{Candidate, Veto};
-use crate::timing::PROMOTION_AGAIN;
+use crate::state::{CandidateState, Veto};
+use crate::timing::PROMOTION_RETRY_DELAY;
 use crate::types::{CopyState, Epoch, Leadership, NodeId, Time};
-use crate::waits::{Wait, WaitsFor};
+use crate::waits::{WaitKind, WaitReason};
 
-impl Core {
+impl Election {
     /// Whether this node can lead at all: as acting leader, with a complete copy, or with the first
     /// one (2.7).
-    pub(crate) fn may_claim(&self) -> Result<(), Wait> {
-        if let Some(why) = self.quorum_out_of_reach() {
-            return Err(WaitsFor::Quorum.because(why));
+    pub(crate) fn require_electable(&self) -> Result<(), WaitReason> {
+        if let Some(reason) = self.quorum_unreachable_reason() {
+            return Err(WaitKind::Quorum.with_text(reason));
         }
-        if let Some(why) = self.copies_out_of_reach() {
-            return Err(WaitsFor::Copies.because(why));
+        if let Some(reason) = self.copies_unreachable_reason() {
+            return Err(WaitKind::Copies.with_text(reason));
         }
-        if self.may_vote_at(self.set.me).is_some() {
-            return Err(WaitsFor::Itself.because("an earlier leader may still have a lease"));
+        if self.vote_blocked_until(self.settings.me).is_some() {
+            return Err(WaitKind::LocalNode.with_text("an earlier leader may still have a lease"));
         }
-        if self.living().is_some() {
+        if self.surviving_master().is_some() {
             return Ok(());
         }
-        if self.own_lease_runs() {
-            return Err(WaitsFor::Itself.because("the last lease of this node has not ended yet"));
+        if self.holds_lease() {
+            return Err(
+                WaitKind::LocalNode.with_text("the last lease of this node has not ended yet")
+            );
         }
-        if self.set.witness {
-            return Err(WaitsFor::Itself.because("no node with a copy is reachable"));
+        if self.settings.witness {
+            return Err(WaitKind::LocalNode.with_text("no node with a copy is reachable"));
         }
-        let failed = self.orders.promotion_failed_within(PROMOTION_AGAIN, self.now());
+        let failed = self.orders.promotion_failed_within(PROMOTION_RETRY_DELAY, self.now());
         if failed {
-            return Err(WaitsFor::Itself
-                .because("the local Redis could not be promoted in the last attempt"));
+            return Err(WaitKind::LocalNode
+                .with_text("the local Redis could not be promoted in the last attempt"));
         }
-        let Some(copy) = self.local.copy().filter(|_| self.local.answers()) else {
-            return Err(WaitsFor::Itself
-                .because("the local Redis does not answer, and no other node can lead"));
+        let Some(copy) = self.local.copy().filter(|_| self.local.is_responsive()) else {
+            return Err(WaitKind::LocalNode
+                .with_text("the local Redis does not answer, and no other node can lead"));
         };
         match copy.state {
             CopyState::Complete => Ok(()),
-            CopyState::Coming => {
-                Err(WaitsFor::Itself.because("the local Redis is loading its copy"))
+            CopyState::Loading => {
+                Err(WaitKind::LocalNode.with_text("the local Redis is loading its copy"))
             }
-            CopyState::Blank => self.may_bootstrap(),
+            CopyState::Empty => self.require_bootstrap_allowed(),
         }
     }
 
     /// 4.4: requests votes from all reachable nodes, for the highest known epoch + 1.
-    pub(crate) fn claim(&mut self) {
+    pub(crate) fn request_votes(&mut self) {
         let now = self.now();
-        let epoch = self.next_epoch(self.set.me);
+        let epoch = self.next_epoch(self.settings.me);
         if epoch >= Epoch::MAX {
-            return self.warn(WaitsFor::Epoch.because("no epoch is left"));
+            return self.report_wait_reason(WaitKind::Epoch.with_text("no epoch is left"));
         }
-        let (living, by_term) = (self.living(), self.ranks_by_term());
+        let (surviving, ranks_by_term) = (self.surviving_master(), self.ranks_by_term());
         let Some(candidate) = self.role.candidate_mut() else { return };
         let reachable = self.peers.reachable(now).map(|(node, _, _)| node);
-        let asked: BTreeSet<NodeId> =
-            reachable.filter(|node| !candidate.leaves_out(*node)).collect();
-        let (since, copy) = (candidate.since(), self.local.copy());
-        let claim = Claim { epoch, since, copy, living, by_term, term: None };
-        let sent = self.clock.boot();
-        candidate.begin(Claiming::new(claim, asked.clone(), now, sent));
+        let voters: BTreeSet<NodeId> =
+            reachable.filter(|node| !candidate.is_excluded(*node)).collect();
+        let (election_timestamp, copy) = (candidate.election_timestamp(), self.local.copy());
+        let request = VoteRequest {
+            epoch,
+            election_timestamp,
+            copy,
+            surviving_master: surviving,
+            ranks_by_term,
+            term: None,
+        };
+        let sent_at = self.clock.boot();
+        candidate.start_candidacy(Candidacy::new(request, voters.clone(), now, sent_at));
         self.epochs.join(epoch);
-        self.sync.counts_in(epoch);
-        let what = match living {
-            Some(living) => {
-                format!("asks for votes, to lead with the living master {}", living.master.addr)
+        self.sync.set_lost_until(epoch);
+        let description = match surviving {
+            Some(surviving) => {
+                format!("asks for votes, to lead with the living master {}", surviving.master.addr)
             }
             None => format!(
                 "asks {} nodes for votes, to lead with its own copy{}",
-                asked.len(),
-                self.version_note(self.set.me)
+                voters.len(),
+                self.describe_version_risk(self.settings.me)
             ),
         };
-        self.phase(Phase::Consent);
-        self.report(EventKind::VotesRequested { offers: self.offers() }, epoch, what);
-        for node in asked {
-            self.send(node, Message::Claim(claim));
+        self.report_phase(Phase::Vote);
+        self.report(
+            EventKind::VotesRequested { copies: self.copy_summaries() },
+            epoch,
+            description,
+        );
+        for node in voters {
+            self.send(node, Message::VoteRequest(request));
         }
-        self.pursue_claim();
+        self.advance_candidacy();
     }
 
     /// Takes the running claim back, if there is one.
-    pub(crate) fn withdraw(&mut self, in_favour: Option<NodeId>) {
-        let ended = self.role.candidate_mut().and_then(Candidate::end);
-        let Some(claiming) = ended else { return };
-        if claiming.may_have_fenced() {
-            self.out.push(Action::LiftFence);
+    pub(crate) fn withdraw_vote_request(&mut self, better_candidate: Option<NodeId>) {
+        let ended = self.role.candidate_mut().and_then(CandidateState::take_candidacy);
+        let Some(candidacy) = ended else { return };
+        if candidacy.may_have_fenced() {
+            self.actions.push(Action::LiftFence);
         }
-        let epoch = claiming.claim.epoch;
-        for node in claiming.asked {
-            self.send(node, Message::Withdrawal(Withdrawal { epoch, in_favour }));
+        let epoch = candidacy.request.epoch;
+        for node in candidacy.voters {
+            self.send(
+                node,
+                Message::VoteRequestWithdrawal(VoteRequestWithdrawal { epoch, better_candidate }),
+            );
         }
     }
 
     /// Takes the claim back for a reason, and tries again a little later.
-    pub(crate) fn give_up_claim(&mut self, reason: String, in_favour: Option<NodeId>) {
+    pub(crate) fn abandon_candidacy(&mut self, reason: String, better_candidate: Option<NodeId>) {
         let epoch = self.epochs.joined();
-        self.withdraw(in_favour);
-        self.report(EventKind::RequestWithdrawn, epoch, reason);
-        self.phase(Phase::Ask);
+        self.withdraw_vote_request(better_candidate);
+        self.report(EventKind::VoteRequestWithdrawn, epoch, reason);
+        self.report_phase(Phase::Campaign);
         // A node that waits for the end of an older lease is not asked every few milliseconds.
-        let wait = if self.needs_quorum() {
-            self.clock.random_wait() * 3
+        let backoff = if self.needs_quorum() {
+            self.clock.random_backoff() * 3
         } else {
-            self.clock.random_wait()
+            self.clock.random_backoff()
         };
         let now = self.now();
         if let Some(candidate) = self.role.candidate_mut() {
-            candidate.retry_at(now + wait);
-            candidate.wait_for(in_favour, now);
+            candidate.set_retry_at(now + backoff);
+            candidate.wait_for(better_candidate, now);
         }
     }
 
     /// A claim was refused.
-    pub(crate) fn record_denial(&mut self, from: NodeId, denial: Denial) {
-        match denial.reason {
-            DenialReason::Epoch(epoch) => self.epochs.mentioned(epoch),
-            DenialReason::HasLeader(leadership) => self.epochs.mentioned(leadership.epoch),
-            DenialReason::Living(living) => self.epochs.mentioned(living.epoch),
-            DenialReason::Promised(promise) => self.epochs.mentioned(promise.epoch),
-            DenialReason::Better(_) | DenialReason::NotReady => {}
+    pub(crate) fn record_vote_refusal(&mut self, from: NodeId, refusal: VoteRefusal) {
+        match refusal.reason {
+            VoteRefusalReason::StaleEpoch(epoch) => self.epochs.observe(epoch),
+            VoteRefusalReason::HasLeader(leadership) => self.epochs.observe(leadership.epoch),
+            VoteRefusalReason::SurvivingMaster(surviving) => self.epochs.observe(surviving.epoch),
+            VoteRefusalReason::AlreadyVoted(vote) => self.epochs.observe(vote.epoch),
+            VoteRefusalReason::BetterCandidate(_) | VoteRefusalReason::NotReady => {}
         }
-        let lost =
-            matches!(denial.reason, DenialReason::Epoch(epoch) if !self.epochs.believes(epoch));
+        let implausible = matches!(refusal.reason, VoteRefusalReason::StaleEpoch(epoch) if !self.epochs.is_plausible(epoch));
         if let Some(candidate) = self.role.candidate_mut()
-            && let Some(claiming) = candidate.claim_mut()
-            && claiming.claim.epoch == denial.epoch
-            && claiming.asked.contains(&from)
+            && let Some(candidacy) = candidate.candidacy_mut()
+            && candidacy.request.epoch == refusal.epoch
+            && candidacy.voters.contains(&from)
         {
-            if lost {
+            if implausible {
                 // This node would refuse every possible epoch, so the others decide.
-                claiming.asked.remove(&from);
-                candidate.leave_out(from, self.speech.number());
+                candidacy.voters.remove(&from);
+                candidate.exclude(from, self.heartbeats.seq());
                 return;
             }
-            claiming.denied = Some((from, denial.reason));
-            if let DenialReason::HasLeader(leadership) = denial.reason {
+            candidacy.refusal = Some((from, refusal.reason));
+            if let VoteRefusalReason::HasLeader(leadership) = refusal.reason {
                 let Leadership { leader, incarnation, .. } = leadership;
-                candidate.veto(Veto { by: from, leader, incarnation });
+                candidate.add_veto(Veto { peer: from, leader, incarnation });
             }
-            self.report_answer(from, self.set.me, denial.epoch, Some(denial.reason), None);
+            self.report_vote_answer(
+                from,
+                self.settings.me,
+                refusal.epoch,
+                Some(refusal.reason),
+                None,
+            );
         }
     }
 
     /// 4.2: whether a peer that refused a claim for its leader's sake still says that it has it.
-    pub(crate) fn vetoed(&mut self, now: Time) -> bool {
+    pub(crate) fn is_vetoed(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate_mut() else { return false };
         let peers = &self.peers;
         candidate.is_vetoed(|veto| {
-            let state = peers.state(veto.by, now);
-            let follows = state.filter(|_| peers.reaches(veto.by, now)).and_then(|s| s.follows);
-            follows.is_some_and(|follows| {
-                let led = follows.leadership;
-                led.leader == veto.leader && led.incarnation == veto.incarnation
+            let heartbeat = peers.heartbeat(veto.peer, now);
+            let following = heartbeat
+                .filter(|_| peers.is_reachable(veto.peer, now))
+                .and_then(|heartbeat| heartbeat.following);
+            following.is_some_and(|following| {
+                let leadership = following.leadership;
+                leadership.leader == veto.leader && leadership.incarnation == veto.incarnation
             })
         })
     }

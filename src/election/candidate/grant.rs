@@ -3,248 +3,297 @@
 use alloc::format;
 use core::cmp::Ordering;
 
-use crate::Core;
+use crate::Election;
 use crate::events::{EventKind, Phase};
-use crate::facts::standing::{Standing, rank};
-use crate::frame::{Claim, Denial, DenialReason, Grant, Living, Message, Promise, Withdrawal};
+use crate::facts::standing::{Rank, compare_ranks};
+use crate::frame::{
+    Message, SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest,
+    VoteRequestWithdrawal, VotedFor,
+};
 use crate::io::RedisOrder;
-use crate::state::{Vote, VoteStep};
-use crate::types::{Copy, CopyState, Leadership, NodeId, NodeRole, Passport, Route};
+use crate::state::{OwnVote, VoteStep};
+use crate::types::{CopyState, DataCopy, Leadership, NodeId, NodeRole, ReplicationInfo, Route};
 
-impl Core {
+impl Election {
     /// Answers vote requests that can be judged now.
-    pub(crate) fn answer_claims(&mut self) {
+    pub(crate) fn handle_vote_requests(&mut self) {
         let now = self.now();
-        for (from, claim, at) in self.inbox.take_claims() {
-            if now.since(at) >= self.set.vote_lives() {
+        for (from, request, received_at) in self.inbox.take_vote_requests() {
+            if now.since(received_at) >= self.settings.vote_timeout() {
                 continue;
             }
-            let undecided = !self.look_is_ready() && now.since(at) < self.set.election_timeout / 2;
-            if undecided && self.leadership().is_none() {
-                self.inbox.put_back((from, claim, at));
+            let probing = !self.are_probes_done()
+                && now.since(received_at) < self.settings.election_timeout / 2;
+            if probing && self.leadership().is_none() {
+                self.inbox.requeue_vote_request((from, request, received_at));
                 continue;
             }
-            match self.judge_claim(from, &claim) {
-                Ok(()) => self.promise(from, &claim),
+            match self.validate_vote_request(from, &request) {
+                Ok(()) => self.start_vote(from, &request),
                 Err(reason) => {
                     // While there is a leader, no election is under way.
                     if self.leadership().is_none() {
-                        self.report_answer(self.set.me, from, claim.epoch, Some(reason), None);
+                        self.report_vote_answer(
+                            self.settings.me,
+                            from,
+                            request.epoch,
+                            Some(reason),
+                            None,
+                        );
                     }
-                    let denial = Denial { epoch: claim.epoch, reason };
-                    self.send(from, Message::Denial(denial));
+                    let refusal = VoteRefusal { epoch: request.epoch, reason };
+                    self.send(from, Message::VoteRefusal(refusal));
                 }
             }
         }
     }
 
     /// 4.5: what stands against a claim.
-    fn judge_claim(&self, from: NodeId, claim: &Claim) -> Result<(), DenialReason> {
+    fn validate_vote_request(
+        &self,
+        from: NodeId,
+        request: &VoteRequest,
+    ) -> Result<(), VoteRefusalReason> {
         let now = self.now();
         if let Some(leadership) = self.leadership() {
-            return Err(DenialReason::HasLeader(leadership));
+            return Err(VoteRefusalReason::HasLeader(leadership));
         }
-        let heard = self.leaders().into_iter().filter(|heard| heard.leader != from);
+        let heard = self.followable_leaders().into_iter().filter(|heard| heard.leader != from);
         if let Some(leadership) = heard.max_by(Leadership::precedence) {
-            return Err(DenialReason::HasLeader(leadership));
+            return Err(VoteRefusalReason::HasLeader(leadership));
         }
-        let peer = self.peers.heard(from, now).filter(|peer| self.may_act_in(peer, claim.epoch));
-        let Some(state) = peer.and_then(|peer| peer.state.as_ref()) else {
-            return Err(DenialReason::NotReady);
+        let peer =
+            self.peers.heard(from, now).filter(|peer| self.is_epoch_credible(peer, request.epoch));
+        let Some(heartbeat) = peer.and_then(|peer| peer.heartbeat.as_ref()) else {
+            return Err(VoteRefusalReason::NotReady);
         };
         if let Some(successor) = self.awaited_successor(now).filter(|node| *node != from) {
-            return Err(DenialReason::Better(successor));
+            return Err(VoteRefusalReason::BetterCandidate(successor));
         }
         // 8: another node may still lead with the vote of this one.
-        if self.may_vote_at(from).is_some() {
-            return Err(DenialReason::NotReady);
+        if self.vote_blocked_until(from).is_some() {
+            return Err(VoteRefusalReason::NotReady);
         }
-        let stays = claim.living.is_some_and(|living| self.pause_allows(&living, state.redis));
-        if self.pause_bars_masters() && !stays {
-            return Err(DenialReason::NotReady);
+        let keeps_master = request
+            .surviving_master
+            .is_some_and(|surviving| self.pause_allows_master(&surviving, heartbeat.redis));
+        if self.pause_blocks_new_master() && !keeps_master {
+            return Err(VoteRefusalReason::NotReady);
         }
-        if let Some(promise) = self.role.vote()
-            && !self.set.ablation.grant_twice
+        if let Some(vote) = self.role.vote()
+            && !self.settings.ablation.vote_twice
         {
-            if promise.to == from && promise.epoch == claim.epoch {
+            if vote.candidate == from && vote.epoch == request.epoch {
                 return Ok(());
             }
-            if promise.to != from {
-                return Err(DenialReason::Promised(Promise {
-                    epoch: promise.epoch,
-                    to: promise.to,
+            if vote.candidate != from {
+                return Err(VoteRefusalReason::AlreadyVoted(VotedFor {
+                    epoch: vote.epoch,
+                    candidate: vote.candidate,
                 }));
             }
         }
-        if claim.epoch <= self.epochs.joined() && !self.set.ablation.grant_twice {
-            let own = self.own_claim().is_some_and(|own| own.epoch == claim.epoch);
+        if request.epoch <= self.epochs.joined() && !self.settings.ablation.vote_twice {
+            let own = self.own_vote_request().is_some_and(|own| own.epoch == request.epoch);
             if !own {
-                return Err(DenialReason::Epoch(self.epochs.highest()));
+                return Err(VoteRefusalReason::StaleEpoch(self.epochs.highest()));
             }
         }
-        if let Some(living) = self.living()
-            && claim.living.is_none_or(|named| named.epoch < living.epoch)
+        if let Some(surviving) = self.surviving_master()
+            && request.surviving_master.is_none_or(|proposed| proposed.epoch < surviving.epoch)
         {
-            return Err(DenialReason::Living(living));
+            return Err(VoteRefusalReason::SurvivingMaster(surviving));
         }
-        let by_term = claim.by_term && !self.set.ablation.no_terms;
-        if claim.living.is_some_and(|named| self.outranks(&named, by_term)) {
-            return Err(DenialReason::Better(self.set.me));
+        let ranks_by_term = request.ranks_by_term && !self.settings.ablation.no_terms;
+        if request
+            .surviving_master
+            .is_some_and(|proposed| self.outranks_surviving_master(&proposed, ranks_by_term))
+        {
+            return Err(VoteRefusalReason::BetterCandidate(self.settings.me));
         }
-        let claimer = Standing {
+        let candidate = Rank {
             node: from,
-            living: claim.living.is_some(),
-            last: state.failed_promotion,
-            stopping: state.stopping,
-            copy: claim.copy,
-            priority: state.priority,
-            since: claim.since,
+            sees_surviving_master: request.surviving_master.is_some(),
+            cannot_promote: heartbeat.failed_promotion,
+            stopping: heartbeat.stopping,
+            copy: request.copy,
+            priority: heartbeat.priority,
+            election_timestamp: request.election_timestamp,
         };
-        self.ranks_better(&claimer, by_term)
+        self.validate_candidate_rank(&candidate, ranks_by_term)
     }
 
     /// 4.3: whether the own complete copy ranks before that of a living master.
-    fn outranks(&self, named: &Living, by_term: bool) -> bool {
+    fn outranks_surviving_master(&self, proposed: &SurvivingMaster, ranks_by_term: bool) -> bool {
         let Some(own) = self.local.copy().filter(|own| own.state == CopyState::Complete) else {
             return false;
         };
         // What its replica has it has too: the claimer only looked earlier.
-        if own.passport.replid == named.master.replid {
+        if own.info.replid == proposed.master.replid {
             return false;
         }
-        let (reach, master) = (self.reach_by(by_term), self.copy_of_living(named));
-        let guarded = reach.is_kin(&own, &master) || !self.set.ablation.no_root_guard;
-        guarded && reach.by_data(&own, &master) == Ordering::Greater
+        let (ranking, master) =
+            (self.ranking_with(ranks_by_term), self.copy_of_surviving_master(proposed));
+        let comparable =
+            ranking.same_lineage(&own, &master) || !self.settings.ablation.no_lineage_guard;
+        comparable && ranking.compare(&own, &master) == Ordering::Greater
     }
 
     /// A node that ranks itself higher requests votes itself. A starting one only compares data.
     /// Both use the ranking of the claim.
-    fn ranks_better(&self, claimer: &Standing, by_term: bool) -> Result<(), DenialReason> {
-        let own = self.standing();
-        let reach = self.reach_by(by_term);
-        let better = match self.role.name() {
+    fn validate_candidate_rank(
+        &self,
+        candidate: &Rank,
+        ranks_by_term: bool,
+    ) -> Result<(), VoteRefusalReason> {
+        let own = self.own_rank();
+        let ranking = self.ranking_with(ranks_by_term);
+        let better = match self.role.kind() {
             NodeRole::Candidate => {
-                rank(&reach, &own, claimer, &self.set.ablation) == Ordering::Greater
+                compare_ranks(&ranking, &own, candidate, &self.settings.ablation)
+                    == Ordering::Greater
             }
-            _ => match (&own.copy, &claimer.copy) {
-                _ if own.last || claimer.living || self.set.ablation.ignore_passports => false,
-                (Some(own), Some(other)) => reach.by_data(own, other) == Ordering::Greater,
-                (Some(own), None) => own.state != CopyState::Blank,
+            _ => match (&own.copy, &candidate.copy) {
+                _ if own.cannot_promote
+                    || candidate.sees_surviving_master
+                    || self.settings.ablation.ignore_data_in_rank =>
+                {
+                    false
+                }
+                (Some(own), Some(other)) => ranking.compare(own, other) == Ordering::Greater,
+                (Some(own), None) => own.state != CopyState::Empty,
                 (None, _) => false,
             },
         };
-        let able = own.living
-            || own.copy.is_some_and(|copy| copy.state == CopyState::Complete && !own.last);
-        let coming = own.copy.is_some_and(|copy| copy.state == CopyState::Coming) && !own.last;
-        let bare = |copy: Option<Copy>| copy.is_none_or(|copy| copy.state == CopyState::Blank);
-        let equals = bare(own.copy) && bare(claimer.copy) && !claimer.living && !own.last;
-        if better && (able || coming || equals) && !self.pause_bars_claim() {
-            return Err(DenialReason::Better(self.set.me));
+        let can_lead = own.sees_surviving_master
+            || own
+                .copy
+                .is_some_and(|copy| copy.state == CopyState::Complete && !own.cannot_promote);
+        let loading =
+            own.copy.is_some_and(|copy| copy.state == CopyState::Loading) && !own.cannot_promote;
+        let is_empty =
+            |copy: Option<DataCopy>| copy.is_none_or(|copy| copy.state == CopyState::Empty);
+        let both_empty = is_empty(own.copy)
+            && is_empty(candidate.copy)
+            && !candidate.sees_surviving_master
+            && !own.cannot_promote;
+        if better && (can_lead || loading || both_empty) && !self.pause_blocks_own_candidacy() {
+            return Err(VoteRefusalReason::BetterCandidate(self.settings.me));
         }
         Ok(())
     }
 
     /// Grants a vote: withdraws its own request, closes the route, detaches Redis, and then
     /// answers.
-    fn promise(&mut self, to: NodeId, claim: &Claim) {
-        if let Some(vote) = self.role.vote().filter(|vote| vote.is_for(to, claim.epoch)) {
-            if vote.step == VoteStep::Given {
-                self.give();
+    fn start_vote(&mut self, candidate: NodeId, request: &VoteRequest) {
+        if let Some(vote) = self.role.vote().filter(|vote| vote.is_for(candidate, request.epoch)) {
+            if vote.step == VoteStep::Sent {
+                self.send_vote();
             }
             return;
         }
-        self.withdraw(Some(to));
-        let regent = claim.living.is_some();
-        self.epochs.join(claim.epoch);
-        self.sync.counts_in(claim.epoch);
-        let freeze = !regent && !self.set.ablation.no_park_before_grant;
-        self.role.give_vote(Vote {
-            epoch: claim.epoch,
-            to,
-            until: self.now() + self.set.vote_lives(),
-            step: if freeze { VoteStep::Cutting } else { VoteStep::Given },
+        self.withdraw_vote_request(Some(candidate));
+        let keeps_master = request.surviving_master.is_some();
+        self.epochs.join(request.epoch);
+        self.sync.set_lost_until(request.epoch);
+        let freeze = !keeps_master && !self.settings.ablation.no_detach_before_vote;
+        self.role.set_vote(OwnVote {
+            epoch: request.epoch,
+            candidate,
+            expires_at: self.now() + self.settings.vote_timeout(),
+            step: if freeze { VoteStep::ClosingRoute } else { VoteStep::Sent },
         });
-        self.phase(Phase::Consent);
-        let offers = self.offers();
-        self.report(EventKind::VoteGranted { offers }, claim.epoch, format!("votes for {to}"));
+        self.report_phase(Phase::Vote);
+        let copies = self.copy_summaries();
+        self.report(
+            EventKind::VoteGranted { copies },
+            request.epoch,
+            format!("votes for {candidate}"),
+        );
         if freeze {
             self.set_route(Route::Hold);
         } else {
-            self.give();
+            self.send_vote();
         }
     }
 
     /// Moves a consent on, and ends it when its time has come.
-    pub(crate) fn keep_promise(&mut self) {
+    pub(crate) fn advance_vote(&mut self) {
         let now = self.now();
-        let Some(promise) = self.role.vote() else { return };
-        let ended = now >= promise.until && !self.set.ablation.no_promise_expiry;
-        if ended || self.leadership().is_some() {
-            self.role.end_vote();
+        let Some(vote) = self.role.vote() else { return };
+        let expired = now >= vote.expires_at && !self.settings.ablation.no_vote_expiry;
+        if expired || self.leadership().is_some() {
+            self.role.clear_vote();
             // The election continues: this node asks again.
-            self.speech.answer_soon();
+            self.heartbeats.request_send();
             return;
         }
-        match promise.step {
-            VoteStep::Cutting if self.route.is_everywhere() => self.park_for_grant(),
-            VoteStep::Parking if self.orders.out().is_none() => self.frozen_or_again(),
-            VoteStep::Storing => self.give(),
-            VoteStep::Cutting | VoteStep::Parking | VoteStep::Given => {}
+        match vote.step {
+            VoteStep::ClosingRoute if self.routing.is_applied() => self.detach_for_vote(),
+            VoteStep::Detaching if self.orders.pending().is_none() => self.send_vote_if_detached(),
+            VoteStep::StoringEpoch => self.send_vote(),
+            VoteStep::ClosingRoute | VoteStep::Detaching | VoteStep::Sent => {}
         }
     }
 
     /// A Redis that is loading, hung or missing is detached when it answers, by `steer`.
-    fn park_for_grant(&mut self) {
+    fn detach_for_vote(&mut self) {
         // What is being saved keeps its content, because its writes are paused.
-        let saved = self.orders.out() == Some(RedisOrder::Rescue);
-        let open = |p: &Passport| !p.parked() && !p.loading && !p.takes_file();
-        let parkable = self.local.answers()
-            && !saved
-            && self.local.passport().is_some_and(|passport| open(&passport));
-        if parkable {
-            self.phase(Phase::Freeze);
-            self.order_redis(RedisOrder::Park);
-            self.role.vote_is(VoteStep::Parking);
+        let rescuing = self.orders.pending() == Some(RedisOrder::Rescue);
+        let needs_detach = |info: &ReplicationInfo| {
+            !info.is_detached() && !info.loading && !info.is_loading_from_sidecar()
+        };
+        let can_detach = self.local.is_responsive()
+            && !rescuing
+            && self.local.info().is_some_and(|info| needs_detach(&info));
+        if can_detach {
+            self.report_phase(Phase::Freeze);
+            self.send_local_order(RedisOrder::Detach);
+            self.role.set_vote_step(VoteStep::Detaching);
         } else {
-            self.give();
+            self.send_vote();
         }
     }
 
-    fn frozen_or_again(&mut self) {
-        let parked = self.local.passport().is_some_and(|passport| passport.parked());
-        let timeout = self.set.election_timeout;
-        let refused = self.orders.refused_within(RedisOrder::Park, timeout, self.now());
-        if parked || refused || !self.local.answers() {
-            self.give();
+    fn send_vote_if_detached(&mut self) {
+        let detached = self.local.info().is_some_and(|info| info.is_detached());
+        let timeout = self.settings.election_timeout;
+        let refused = self.orders.failed_within(RedisOrder::Detach, timeout, self.now());
+        if detached || refused || !self.local.is_responsive() {
+            self.send_vote();
         } else {
-            self.park_for_grant();
+            self.detach_for_vote();
         }
     }
 
-    fn give(&mut self) {
-        let Some(promise) = self.role.vote() else { return };
-        let (epoch, to) = (promise.epoch, promise.to);
-        if !self.has_stored(epoch) {
-            return self.role.vote_is(VoteStep::Storing);
+    fn send_vote(&mut self) {
+        let Some(vote) = self.role.vote() else { return };
+        let (epoch, candidate) = (vote.epoch, vote.candidate);
+        if !self.has_stored_epoch(epoch) {
+            return self.role.set_vote_step(VoteStep::StoringEpoch);
         }
-        self.role.vote_is(VoteStep::Given);
-        self.note_granted(to, epoch);
-        let copy = self.local.copy().filter(|_| self.local.answers());
-        self.report_answer(self.set.me, to, epoch, None, copy);
-        self.send(to, Message::Grant(Grant { epoch, copy, term: None }));
+        self.role.set_vote_step(VoteStep::Sent);
+        self.record_vote_lease(candidate, epoch);
+        let copy = self.local.copy().filter(|_| self.local.is_responsive());
+        self.report_vote_answer(self.settings.me, candidate, epoch, None, copy);
+        self.send(candidate, Message::Vote(Vote { epoch, copy, term: None }));
     }
 
     /// A withdrawal releases the vote. The node that it names may request votes at once.
-    pub(crate) fn record_withdrawal(&mut self, from: NodeId, withdrawal: Withdrawal) {
-        self.inbox.withdraw(from, withdrawal.epoch);
-        self.free_grant(from, withdrawal.epoch);
+    pub(crate) fn record_vote_withdrawal(
+        &mut self,
+        from: NodeId,
+        withdrawal: VoteRequestWithdrawal,
+    ) {
+        self.inbox.remove_vote_request(from, withdrawal.epoch);
+        self.release_vote_lease(from, withdrawal.epoch);
         if self.role.vote().is_some_and(|vote| vote.is_for(from, withdrawal.epoch)) {
-            self.role.end_vote();
+            self.role.clear_vote();
         }
     }
 
     /// The current vote request of this node.
-    pub(crate) fn own_claim(&self) -> Option<Claim> {
-        self.role.claiming().map(|claiming| claiming.claim)
+    pub(crate) fn own_vote_request(&self) -> Option<VoteRequest> {
+        self.role.candidacy().map(|candidacy| candidacy.request)
     }
 }

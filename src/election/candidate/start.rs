@@ -4,79 +4,91 @@
 use alloc::string::String;
 
 use crate::cause::Cause;
-use crate::frame::State;
-use crate::io::{Action, RedisView};
-use crate::state::{Because, Peer};
+use crate::frame::Heartbeat;
+use crate::io::{Action, RedisState};
+use crate::state::{KnownPeer, TransitionReason};
 use crate::types::{NodeRole, Route};
-use crate::waits::WaitsFor;
-use crate::{Core, Role};
+use crate::waits::WaitKind;
+use crate::{Election, Role};
 
-impl Core {
+impl Election {
     /// 4.9: a node that has just started does not change its Redis, and holds its clients, until it
     /// knows the other nodes.
-    pub(crate) fn starting_turn(&mut self) {
-        if self.follow_somebody() {
+    pub(crate) fn tick_starting(&mut self) {
+        if self.try_follow() {
             return;
         }
-        self.probe_all(self.clock.woke().max(self.now() - self.set.heartbeat * 2));
-        let (now, woke) = (self.now(), self.clock.woke());
-        let heard = |node| self.peers.heard(node, now).is_some_and(|peer| self.heard_awake(peer));
-        let timeout = self.set.peer_timeout;
-        let late = now.since(woke) >= timeout;
-        let told = self
-            .peers
-            .states(now)
-            .any(|(_, peer, state)| self.heard_awake(peer) && state.role != NodeRole::Starting);
+        self.probe_all(self.clock.woke_at().max(self.now() - self.settings.heartbeat_interval * 2));
+        let (now, woke_at) = (self.now(), self.clock.woke_at());
+        let heard =
+            |node| self.peers.heard(node, now).is_some_and(|peer| self.is_heard_since_wake(peer));
+        let timeout = self.settings.peer_timeout;
+        let late = now.since(woke_at) >= timeout;
+        let peer_is_up = self.peers.heartbeats(now).any(|(_, peer, heartbeat)| {
+            self.is_heard_since_wake(peer) && heartbeat.role != NodeRole::Starting
+        });
         // A node that was only stopped for a while knows its hive: it waits for DNS, but with a
         // limit.
         let slept = self.clock.has_slept() && late;
-        if !self.roster.is_answered() && !told && !slept {
-            return self.warn(WaitsFor::Dns.because("starting: DNS has not answered yet"));
+        if !self.addresses.has_dns_answered() && !peer_is_up && !slept {
+            return self
+                .report_wait_reason(WaitKind::Dns.with_text("starting: DNS has not answered yet"));
         }
-        let named = self.redis_names_are_settled();
-        let redis = self.local.passport().is_some() || self.local.is_gone() || self.set.witness;
-        if self.roster.settled(heard, timeout, now) && (named || late) && (redis || late) {
-            let (cause, why) = match self.clock.has_slept() {
-                true => (Cause::Slept, "this node was suspended for longer than --peer-timeout"),
+        let upstream_known = self.is_upstream_accounted_for();
+        let redis_known =
+            self.local.info().is_some() || self.local.is_gone() || self.settings.witness;
+        if self.addresses.all_accounted_for(heard, timeout, now)
+            && (upstream_known || late)
+            && (redis_known || late)
+        {
+            let (cause, reason) = match self.clock.has_slept() {
+                true => {
+                    (Cause::Suspended, "this node was suspended for longer than --peer-timeout")
+                }
                 false => (Cause::Started, "started"),
             };
-            self.become_candidate(Because::Settled, cause, String::from(why));
+            self.become_candidate(TransitionReason::StartupDone, cause, String::from(reason));
         }
     }
 
     /// Whether a peer was heard since the process continued. Messages that had piled up do not
     /// count, only an answer or a message that arrived later.
-    pub(crate) fn heard_awake(&self, peer: &Peer) -> bool {
-        let Some(state) = &peer.state else { return false };
-        let answers = self.peers.echo(state).is_some_and(|echo| echo >= self.speech.first_awake());
+    pub(crate) fn is_heard_since_wake(&self, peer: &KnownPeer) -> bool {
+        let Some(heartbeat) = &peer.heartbeat else { return false };
+        let has_acked = self
+            .peers
+            .acked_seq(heartbeat)
+            .is_some_and(|acked_seq| acked_seq >= self.heartbeats.first_seq_since_wake());
         let slept = self.clock.has_slept();
-        peer.received >= self.clock.woke()
-            && (!slept || answers || peer.received >= self.clock.woke() + self.set.heartbeat)
+        peer.heartbeat_at >= self.clock.woke_at()
+            && (!slept
+                || has_acked
+                || peer.heartbeat_at >= self.clock.woke_at() + self.settings.heartbeat_interval)
     }
 
     /// 3, 4.9: after a stop of more than the peer timeout, a node knows as little as after its
     /// start.
-    pub(crate) fn start_anew(&mut self) {
+    pub(crate) fn restart_after_suspend(&mut self) {
         self.clock.wake();
-        self.speech.wake();
-        self.roster.woke(self.clock.woke());
-        self.role.change(Role::Starting, Because::Slept, self.clock.woke());
+        self.heartbeats.wake();
+        self.addresses.reset_after_suspend(self.clock.woke_at());
+        self.role.transition(Role::Starting, TransitionReason::Suspended, self.clock.woke_at());
         // Orders from before that time are outdated.
-        self.inbox.take_orders();
-        self.outdate_restore();
+        self.inbox.take_transfers();
+        self.invalidate_restore();
         self.set_route(Route::Hold);
-        self.out.push(Action::Resolve);
+        self.actions.push(Action::Resolve);
     }
 
     /// 4.9: the addresses the own Redis names were heard, refused, or asked for long enough.
-    fn redis_names_are_settled(&self) -> bool {
-        let upstream = self.local.passport().and_then(|passport| passport.upstream);
-        let named = upstream.filter(|addr| addr.may_be_master());
-        named.is_none_or(|addr| {
+    fn is_upstream_accounted_for(&self) -> bool {
+        let upstream = self.local.info().and_then(|info| info.upstream);
+        let master = upstream.filter(|addr| addr.may_be_master());
+        master.is_none_or(|addr| {
             let now = self.now();
-            let heard = |s: &State| s.redis == Some(addr);
-            self.peers.states(now).any(|(_, _, state)| heard(state))
-                || self.look.at(addr, now).is_some_and(|answer| answer.view == RedisView::Gone)
+            let heard = |heartbeat: &Heartbeat| heartbeat.redis == Some(addr);
+            self.peers.heartbeats(now).any(|(_, _, heartbeat)| heard(heartbeat))
+                || self.probes.fresh(addr, now).is_some_and(|probe| probe.state == RedisState::Gone)
         })
     }
 }

@@ -3,39 +3,42 @@
 
 use core::cmp::Ordering;
 
-use crate::facts::copies::same_history;
-use crate::types::{Copy, CopyState, Passport};
+use crate::facts::copies::directly_related;
+use crate::types::{CopyState, DataCopy, ReplicationInfo};
 
 /// The weight of a history: MiB of data, then keys.
-type Weight = (u64, u64);
+type LegacyWeight = (u64, u64);
 
-fn weight_of(passport: &Passport) -> Weight {
-    (passport.dataset_bytes >> 20, passport.keys)
+fn legacy_weight(info: &ReplicationInfo) -> LegacyWeight {
+    (info.dataset_bytes >> 20, info.keys)
 }
 
 /// The weight of this copy's history, which is that of its furthest reachable copy.
-fn weight(copies: &[Copy], copy: &Copy) -> Weight {
+fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LegacyWeight {
     let furthest = copies
         .iter()
-        .filter(|other| other.state == CopyState::Complete && same_history(copy, other))
+        .filter(|other| other.state == CopyState::Complete && directly_related(copy, other))
         .max_by_key(|other| other.offset);
     match furthest {
-        Some(other) if other.offset > copy.offset => weight_of(&other.passport),
-        _ => weight_of(&copy.passport),
+        Some(other) if other.offset > copy.offset => legacy_weight(&other.info),
+        _ => legacy_weight(&copy.info),
     }
 }
 
 /// The greater copy ranks first. Copies of the same history are compared by offset, others by
 /// weight.
-pub(crate) fn by_data(copies: &[Copy], a: &Copy, b: &Copy) -> Ordering {
-    let unread = |copy: &Copy| copy.state == CopyState::Coming && copy.root.is_none();
-    if unread(a) || unread(b) {
-        return unread(a).cmp(&unread(b));
+pub(crate) fn compare_by_offset(copies: &[DataCopy], a: &DataCopy, b: &DataCopy) -> Ordering {
+    let is_loading_unknown =
+        |copy: &DataCopy| copy.state == CopyState::Loading && copy.lineage.is_none();
+    if is_loading_unknown(a) || is_loading_unknown(b) {
+        return is_loading_unknown(a).cmp(&is_loading_unknown(b));
     }
-    let holds = |copy: &Copy| copy.state != CopyState::Blank;
-    match (holds(a), holds(b)) {
-        (true, true) if same_history(a, b) => a.offset.cmp(&b.offset).then(a.state.cmp(&b.state)),
-        (true, true) => weight(copies, a).cmp(&weight(copies, b)),
+    let has_data = |copy: &DataCopy| copy.state != CopyState::Empty;
+    match (has_data(a), has_data(b)) {
+        (true, true) if directly_related(a, b) => {
+            a.offset.cmp(&b.offset).then(a.state.cmp(&b.state))
+        }
+        (true, true) => legacy_lineage_weight(copies, a).cmp(&legacy_lineage_weight(copies, b)),
         (a, b) => a.cmp(&b),
     }
 }

@@ -6,11 +6,11 @@
 
 use alloc::vec::Vec;
 
-use crate::facts::copies::{Reach, state_of};
-use crate::frame::{Message, State};
-use crate::timing::PARTNER_AWAITED;
-use crate::types::{Copy, CopyState, Epoch, Leadership, NodeId, NodeRole, RunId, Time};
-use crate::{Core, Role};
+use crate::facts::copies::{CopyRanking, copy_state};
+use crate::frame::{Heartbeat, Message};
+use crate::timing::NEW_REPLICA_TIMEOUT;
+use crate::types::{CopyState, DataCopy, Epoch, Leadership, NodeId, NodeRole, RunId, Time};
+use crate::{Election, Role};
 
 /// What ranks a copy before others of its lineage. Restored data ranks before everything that was there before, in
 /// whatever epochs that continues: so no election brings it back.
@@ -27,42 +27,47 @@ const EPOCH_BITS: u32 = Epoch::MAX.0.trailing_zeros();
 
 impl Term {
     /// Both in one number: the epoch itself, until something is restored.
-    pub fn number(self) -> u64 {
+    pub fn to_number(self) -> u64 {
         u64::from(self.restores) << EPOCH_BITS | self.epoch.0.min(Epoch::MAX.0 - 1)
     }
 
     /// The term with this number.
-    pub fn of(number: u64) -> Term {
+    pub fn from_number(number: u64) -> Term {
         // 16 bits are left.
         let restores = (number >> EPOCH_BITS) as u16;
         Term { restores, epoch: Epoch(number % Epoch::MAX.0) }
     }
 
     /// The same data, in sync with another copy in this epoch.
-    pub(crate) fn joined(self, epoch: Epoch) -> Term {
+    pub(crate) fn with_epoch(self, epoch: Epoch) -> Term {
         Term { epoch: self.epoch.max(epoch), ..self }
     }
 }
 
-impl Core {
+impl Election {
     /// Whether this node ranks copies by terms now. It does not while it, or a node that it hears,
     /// hears a node that reports no terms: with two rankings at the same time no node could win an
     /// election.
     pub(crate) fn ranks_by_term(&self) -> bool {
-        !self.set.ablation.no_terms
-            && self.peers.states(self.now()).all(|(_, _, state)| state.hears_terms)
+        !self.settings.ablation.no_terms
+            && self
+                .peers
+                .heartbeats(self.now())
+                .all(|(_, _, heartbeat)| heartbeat.peers_support_terms)
     }
 
     /// Whether all nodes that are heard report terms.
-    pub(crate) fn hears_terms(&self) -> bool {
-        let mut states = self.peers.states(self.now());
-        !self.set.ablation.no_terms && states.all(|(_, _, state)| state.states_terms)
+    pub(crate) fn peers_support_terms(&self) -> bool {
+        let mut heartbeats = self.peers.heartbeats(self.now());
+        !self.settings.ablation.no_terms
+            && heartbeats.all(|(_, _, heartbeat)| heartbeat.supports_terms)
     }
 
     /// All reachable copies, ranked by terms or not.
-    pub(crate) fn reach_by(&self, by_term: bool) -> Reach {
-        let others = self.peers.states(self.now()).filter_map(|(_, _, state)| state.copy);
-        Reach::new(others.chain(self.local.copy()).collect(), by_term)
+    pub(crate) fn ranking_with(&self, ranks_by_term: bool) -> CopyRanking {
+        let others =
+            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        CopyRanking::new(others.chain(self.local.copy()).collect(), ranks_by_term)
     }
 
     /// The known term of the copy in this Redis: as its node reports it, else as a leader reports
@@ -71,19 +76,19 @@ impl Core {
         if self.local.run_id() == Some(run_id) {
             return self.local.term();
         }
-        let mut heard = self.peers.states(self.now());
-        let stated = heard.find_map(|(_, _, state)| stated_term(state, run_id));
-        let led = || match self.role.now() {
+        let mut heard = self.peers.heartbeats(self.now());
+        let reported = heard.find_map(|(_, _, heartbeat)| reported_term(heartbeat, run_id));
+        let as_leader = || match self.role.current() {
             Role::Leading(leader) if leader.leadership.master.run_id == run_id => {
                 leader.master_term
             }
             _ => None,
         };
-        let ever = || {
-            let states = self.peers.every().filter_map(|(_, peer)| peer.state.as_ref());
-            states.filter_map(|state| stated_term(state, run_id)).max()
+        let last_reported = || {
+            let heartbeats = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
+            heartbeats.filter_map(|heartbeat| reported_term(heartbeat, run_id)).max()
         };
-        stated.or_else(led).or_else(ever)
+        reported.or_else(as_leader).or_else(last_reported)
     }
 
     /// The term of the copy of the master that this node leads.
@@ -96,162 +101,177 @@ impl Core {
     /// sync under that leader, and the replica once it has what its master had at that time. So no
     /// replica has a newer term than its master. An acting leader does this for its master.
     pub(crate) fn refresh_term(&mut self, now: Time) {
-        if self.set.ablation.no_terms {
+        if self.settings.ablation.no_terms {
             self.local.set_term(None);
             return;
         }
-        if let Some(passport) = self.local.passport()
+        if let Some(info) = self.local.info()
             && self.local.term().is_none()
-            && state_of(&passport) == CopyState::Complete
+            && copy_state(&info) == CopyState::Complete
         {
-            self.local.set_term(self.kept_copy(&passport).map(|copy| copy.term));
+            self.local.set_term(self.stored_copy(&info).map(|copy| copy.term));
         }
-        let Some(led) = self.leadership() else { return };
-        let of_master = self.term_of(led.master.run_id);
-        self.local.syncs_from(of_master);
-        let since = self.role.led_since(now);
-        let joined = |term: Option<Term>| Some(term.unwrap_or_default().joined(led.epoch));
-        if self.has_partner(&led, now) {
-            let is_read = self.local.read_at().is_some_and(|read| read > since);
-            if is_read && self.local.run_id() == Some(led.master.run_id) {
-                self.local.set_term(joined(self.local.term()));
+        let Some(leadership) = self.leadership() else { return };
+        let master_term = self.term_of(leadership.master.run_id);
+        self.local.fill_origin_term(master_term);
+        let since = self.role.update_epoch_since(now);
+        let with_epoch =
+            |term: Option<Term>| Some(term.unwrap_or_default().with_epoch(leadership.epoch));
+        if self.has_in_sync_replica(&leadership, now) {
+            let read_in_epoch = self.local.read_at().is_some_and(|read_at| read_at > since);
+            if read_in_epoch && self.local.run_id() == Some(leadership.master.run_id) {
+                self.local.set_term(with_epoch(self.local.term()));
             }
             if let Some(leader) = self.role.leader_mut() {
-                leader.master_term = joined(leader.master_term);
+                leader.master_term = with_epoch(leader.master_term);
             }
         }
-        if self.local.replicates(led.master.addr)
-            && let Some(term) = self.term_of(led.master.run_id)
-            && term.epoch == led.epoch
-            && let Some((offset, at)) = self.stated_offset()
+        if self.local.is_replica_of(leadership.master.addr)
+            && let Some(term) = self.term_of(leadership.master.run_id)
+            && term.epoch == leadership.epoch
+            && let Some((offset, at)) = self.reported_master_offset()
             && at > since
         {
-            self.local.stated_in(term, offset, at);
+            self.local.record_term_offset(term, offset, at);
         }
     }
 
     /// Whether a replica is in sync under this leader.
-    fn has_partner(&self, led: &Leadership, now: Time) -> bool {
-        let mine = self.local.copy().filter(|_| self.local.answers());
-        mine.is_some_and(|copy| is_replica(&copy, led) && copy.current)
-            || self.peers.reachable(now).any(|(_, _, state)| {
+    fn has_in_sync_replica(&self, leadership: &Leadership, now: Time) -> bool {
+        let local = self.local.copy().filter(|_| self.local.is_responsive());
+        local.is_some_and(|copy| is_complete_replica(&copy, leadership) && copy.in_sync)
+            || self.peers.reachable(now).any(|(_, _, heartbeat)| {
                 // A node whose Redis does not answer still reports that it was in sync with an
                 // earlier master.
-                let current = |copy: Copy| is_replica(&copy, led) && copy.current;
-                follows(state, led) && state.redis_answers && state.copy.is_some_and(current)
+                let in_sync =
+                    |copy: DataCopy| is_complete_replica(&copy, leadership) && copy.in_sync;
+                follows_leadership(heartbeat, leadership)
+                    && heartbeat.redis_responsive
+                    && heartbeat.copy.is_some_and(in_sync)
             })
     }
 
     /// 4.8: whether a follower will soon take part in the epoch of this leader. Until then the copy
     /// of the master has an older term, and is not compared with others.
-    pub(crate) fn awaits_partner(&self) -> bool {
+    pub(crate) fn is_awaiting_replica(&self) -> bool {
         let Some(leader) = self.role.leader() else { return false };
-        let (now, led) = (self.now(), leader.leadership);
-        let fresh = now.since(self.role.known_since()) < PARTNER_AWAITED && self.ranks_by_term();
+        let (now, leadership) = (self.now(), leader.leadership);
+        let fresh =
+            now.since(self.role.epoch_since()) < NEW_REPLICA_TIMEOUT && self.ranks_by_term();
         fresh
-            && self.master_term().is_none_or(|term| term.epoch != led.epoch)
-            && self.peers.reachable(now).any(|(_, _, state)| {
-                let attached = |copy: Copy| is_replica(&copy, &led) && copy.passport.link_up;
-                follows(state, &led) && state.copy.is_some_and(attached)
+            && self.master_term().is_none_or(|term| term.epoch != leadership.epoch)
+            && self.peers.reachable(now).any(|(_, _, heartbeat)| {
+                let attached =
+                    |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
+                follows_leadership(heartbeat, &leadership) && heartbeat.copy.is_some_and(attached)
             })
     }
 
     /// A node that took part in this epoch and is no longer heard. It may lead alone and accept
     /// writes, so later writes here need a later epoch.
-    pub(crate) fn lost_partner(&mut self) -> Option<NodeId> {
+    pub(crate) fn find_lost_replica(&mut self) -> Option<NodeId> {
         let now = self.now();
         let leader = self.role.leader()?;
-        let led = leader.leadership;
-        let here = self.peers.states(now).filter(|(_, _, state)| is_partner(state, &led));
-        let here: Vec<NodeId> = here.map(|(node, _, _)| node).collect();
-        let lost = leader.partners.iter().copied().find(|node| self.is_silent(*node, now));
+        let leadership = leader.leadership;
+        let replicas = self
+            .peers
+            .heartbeats(now)
+            .filter(|(_, _, heartbeat)| may_share_term(heartbeat, &leadership));
+        let replicas: Vec<NodeId> = replicas.map(|(node, _, _)| node).collect();
+        let lost =
+            leader.epoch_replicas.iter().copied().find(|node| self.is_unheard_by_all(*node, now));
         if let Some(leader) = self.role.leader_mut() {
-            leader.partners.extend(here);
+            leader.epoch_replicas.extend(replicas);
         }
         lost
     }
 
     /// Whether no reachable node has heard this node for `--peer-timeout`. A sidecar that only
     /// restarts is back earlier.
-    fn is_silent(&self, node: NodeId, now: Time) -> bool {
-        let peer = self.peers.every().find(|(other, _)| *other == node).map(|(_, peer)| peer);
+    fn is_unheard_by_all(&self, node: NodeId, now: Time) -> bool {
+        let peer = self.peers.iter().find(|(other, _)| *other == node).map(|(_, peer)| peer);
         let mut others = self.peers.reachable(now).filter(|(other, _, _)| *other != node);
-        peer.is_none_or(|peer| now.since(peer.heard) >= self.set.peer_timeout)
-            && !others.any(|(_, _, state)| state.hears.iter().any(|heard| heard.node == node))
+        peer.is_none_or(|peer| now.since(peer.heard_at) >= self.settings.peer_timeout)
+            && !others.any(|(_, _, heartbeat)| {
+                heartbeat.heard_peers.iter().any(|heard| heard.node == node)
+            })
     }
 }
 
 /// The term that a node reports for the copy in this Redis: its own or its master's.
-fn stated_term(state: &State, run_id: RunId) -> Option<Term> {
-    let own = state.copy.filter(|copy| copy.passport.run_id == run_id);
-    let leads = state.follows.filter(|_| state.role == NodeRole::Leader);
-    let led = leads.filter(|follows| follows.leadership.master.run_id == run_id);
-    own.and_then(|copy| copy.term).or(led.and(state.master_term))
+fn reported_term(heartbeat: &Heartbeat, run_id: RunId) -> Option<Term> {
+    let own = heartbeat.copy.filter(|copy| copy.info.run_id == run_id);
+    let leading = heartbeat.following.filter(|_| heartbeat.role == NodeRole::Leader);
+    let as_leader = leading.filter(|following| following.leadership.master.run_id == run_id);
+    own.and_then(|copy| copy.term).or(as_leader.and(heartbeat.master_term))
 }
 
-impl Copy {
+impl DataCopy {
     /// Whether it was in sync with another copy in this epoch, and in no later one.
-    pub fn takes_part(&self, epoch: Epoch) -> bool {
+    pub fn has_term_epoch(&self, epoch: Epoch) -> bool {
         self.term.is_some_and(|term| term.epoch == epoch)
     }
 }
 
 /// Whether this is a complete copy that replicates from the master of this leader.
-fn is_replica(copy: &Copy, led: &Leadership) -> bool {
-    copy.state == CopyState::Complete && copy.passport.upstream == Some(led.master.addr)
+fn is_complete_replica(copy: &DataCopy, leadership: &Leadership) -> bool {
+    copy.state == CopyState::Complete && copy.info.upstream == Some(leadership.master.addr)
 }
 
 /// Whether the copy of this node takes part in the epoch of this leader, or may do so before the next message.
-fn is_partner(state: &State, led: &Leadership) -> bool {
-    let may_take_part = |copy: Copy| {
-        copy.passport.run_id != led.master.run_id
-            && (copy.takes_part(led.epoch) || copy.passport.upstream == Some(led.master.addr))
+fn may_share_term(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
+    let may_share = |copy: DataCopy| {
+        copy.info.run_id != leadership.master.run_id
+            && (copy.has_term_epoch(leadership.epoch)
+                || copy.info.upstream == Some(leadership.master.addr))
     };
-    follows(state, led) && state.copy.is_some_and(may_take_part)
+    follows_leadership(heartbeat, leadership) && heartbeat.copy.is_some_and(may_share)
 }
 
-fn follows(state: &State, led: &Leadership) -> bool {
-    state.follows.is_some_and(|follows| {
-        follows.leadership.leader == led.leader && follows.leadership.epoch == led.epoch
+fn follows_leadership(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
+    heartbeat.following.is_some_and(|following| {
+        following.leadership.leader == leadership.leader
+            && following.leadership.epoch == leadership.epoch
     })
 }
 
 impl Message {
     /// Terms are sent after all fields that older nodes read, not within the copies to which they
     /// belong.
-    pub(crate) fn part_terms(&mut self) {
+    pub(crate) fn extract_terms(&mut self) {
         match self {
-            Message::State(state) => {
-                state.term = state.copy.as_mut().and_then(|copy| copy.term.take());
-                state.sheet_terms =
-                    state.sheets.iter_mut().map(|sheet| sheet.term.take()).collect();
+            Message::Heartbeat(heartbeat) => {
+                heartbeat.term = heartbeat.copy.as_mut().and_then(|copy| copy.term.take());
+                heartbeat.summary_terms =
+                    heartbeat.summaries.iter_mut().map(|summary| summary.term.take()).collect();
             }
-            Message::Claim(claim) => {
-                claim.term = claim.copy.as_mut().and_then(|copy| copy.term.take());
+            Message::VoteRequest(request) => {
+                request.term = request.copy.as_mut().and_then(|copy| copy.term.take());
             }
-            Message::Grant(grant) => {
-                grant.term = grant.copy.as_mut().and_then(|copy| copy.term.take());
+            Message::Vote(vote) => {
+                vote.term = vote.copy.as_mut().and_then(|copy| copy.term.take());
             }
             _ => {}
         }
     }
 
     /// Puts received terms back into their copies.
-    pub(crate) fn join_terms(&mut self) {
-        let join = |copy: &mut Option<Copy>, term| {
+    pub(crate) fn merge_terms(&mut self) {
+        let set_term = |copy: &mut Option<DataCopy>, term| {
             if let Some(copy) = copy {
                 copy.term = term;
             }
         };
         match self {
-            Message::State(state) => {
-                join(&mut state.copy, state.term);
-                for (sheet, term) in state.sheets.iter_mut().zip(&state.sheet_terms) {
-                    sheet.term = *term;
+            Message::Heartbeat(heartbeat) => {
+                set_term(&mut heartbeat.copy, heartbeat.term);
+                for (summary, term) in heartbeat.summaries.iter_mut().zip(&heartbeat.summary_terms)
+                {
+                    summary.term = *term;
                 }
             }
-            Message::Claim(claim) => join(&mut claim.copy, claim.term),
-            Message::Grant(grant) => join(&mut grant.copy, grant.term),
+            Message::VoteRequest(request) => set_term(&mut request.copy, request.term),
+            Message::Vote(vote) => set_term(&mut vote.copy, vote.term),
             _ => {}
         }
     }

@@ -5,189 +5,204 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::Core;
+use crate::Election;
 use crate::cause::Cause;
 use crate::events::EventKind;
-use crate::frame::{State, Verdict};
-use crate::io::RedisView;
-use crate::switchover::change::Asker;
+use crate::frame::{AdminResult, Heartbeat};
+use crate::io::RedisState;
+use crate::switchover::change::SwitchoverInitiator;
 use crate::timing::{
-    FED_LATELY, IN_SYNC_LATELY, PORT_USABLE, PORTS_EVERY, REACH_AHEAD, REACH_SELDOM,
+    IN_SYNC_WINDOW, PEER_PROBE_INTERVAL, PEER_PROBE_VALIDITY, REACH_SWITCHOVER_COOLDOWN,
+    REACH_SWITCHOVER_DELAY, RECEIVING_WINDOW,
 };
-use crate::types::{Copy, CopyState, NodeId, RedisAddr, Time};
+use crate::types::{CopyState, DataCopy, NodeId, RedisAddr, Time};
 
 /// Redis servers that are tried at one time, or this part of them, whichever is more.
-const AT_ONCE: usize = 8;
+const MIN_PEER_PROBE_BATCH: usize = 8;
 
 /// What is remembered for it.
 #[derive(Debug, Default)]
-pub(crate) struct ReachTimer {
+pub(crate) struct ReachTracker {
     /// The follower that is ahead of this leader, and since when.
-    ahead: Option<(NodeId, Time)>,
+    best_follower: Option<(NodeId, Time)>,
     /// The offset of that one's copy, and since when it has not grown.
-    received: (u64, Time),
+    follower_progress: (u64, Time),
     /// When the leadership last moved for this reason.
-    moved: Option<Time>,
-    tried: Option<Time>,
+    last_switchover_at: Option<Time>,
+    last_probe_at: Option<Time>,
     /// Where the next round of tries begins.
-    next: usize,
+    next_probe_index: usize,
 }
 
-impl Core {
+impl Election {
     /// Tries, now and then, whether the Redis ports of the others can be used.
-    pub(crate) fn try_ports(&mut self) {
+    pub(crate) fn probe_peer_redis(&mut self) {
         let now = self.now();
-        let settled = self.leadership().is_some();
-        let since = self.reach_timer.tried.map_or(PORTS_EVERY, |tried| now.since(tried));
-        if !settled || since < PORTS_EVERY && !(since >= self.set.heartbeat && self.has_newcomer())
+        let has_leader = self.leadership().is_some();
+        let elapsed =
+            self.reach.last_probe_at.map_or(PEER_PROBE_INTERVAL, |probed_at| now.since(probed_at));
+        if !has_leader
+            || elapsed < PEER_PROBE_INTERVAL
+                && !(elapsed >= self.settings.heartbeat_interval && self.has_unprobed_new_peer())
         {
             return;
         }
-        self.reach_timer.tried = Some(now);
-        let targets = self.targets();
-        self.look.keep(&targets);
+        self.reach.last_probe_at = Some(now);
+        let targets = self.probe_targets();
+        self.probes.retain(&targets);
         let all: Vec<RedisAddr> =
-            self.peers.reachable(now).filter_map(|(_, _, s)| s.redis).collect();
+            self.peers.reachable(now).filter_map(|(_, _, heartbeat)| heartbeat.redis).collect();
         if all.is_empty() {
             return;
         }
-        let (first, some) = (self.reach_timer.next % all.len(), at_once(all.len()));
-        for addr in all.iter().cycle().skip(first).take(some.min(all.len())) {
+        let (first, batch) = (self.reach.next_probe_index % all.len(), probe_batch_size(all.len()));
+        for addr in all.iter().cycle().skip(first).take(batch.min(all.len())) {
             // The watched master is asked often enough.
-            if self.copies.watched().is_none_or(|watched| watched.master.addr != *addr) {
-                self.look.want(*addr, now, now, None, &mut self.out);
+            if self.remote_copies.watched().is_none_or(|watched| watched.master.addr != *addr) {
+                self.probes.request(*addr, now, now, None, &mut self.actions);
             }
         }
-        self.reach_timer.next = first + some;
+        self.reach.next_probe_index = first + batch;
     }
 
     /// Whether a new node waits until another one has used its Redis, because it is not ready
     /// before that.
-    fn has_newcomer(&self) -> bool {
+    fn has_unprobed_new_peer(&self) -> bool {
         let now = self.now();
-        self.peers.reachable(now).any(|(_, peer, state)| {
-            let unused = |addr| !matches!(self.look.last(addr), Some(RedisView::Up(_)));
-            now.since(peer.first) < PORT_USABLE
-                && state.redis_answers
-                && state.redis.is_some_and(unused)
+        self.peers.reachable(now).any(|(_, peer, heartbeat)| {
+            let unused = |addr| !matches!(self.probes.last_state(addr), Some(RedisState::Up(_)));
+            now.since(peer.first_heard_at) < PEER_PROBE_VALIDITY
+                && heartbeat.redis_responsive
+                && heartbeat.redis.is_some_and(unused)
         })
     }
 
     /// The nodes whose Redis this one can use, including itself.
-    pub(crate) fn usable(&self) -> Vec<NodeId> {
+    pub(crate) fn usable_peers(&self) -> Vec<NodeId> {
         let now = self.now();
         let all = self.peers.reachable(now).count();
-        let rounds = u32::try_from(all.div_ceil(at_once(all))).unwrap_or(u32::MAX);
-        let valid = PORT_USABLE + PORTS_EVERY * rounds;
-        let usable = |addr: RedisAddr| match self.copies.watched() {
+        let rounds = u32::try_from(all.div_ceil(probe_batch_size(all))).unwrap_or(u32::MAX);
+        let max_age = PEER_PROBE_VALIDITY + PEER_PROBE_INTERVAL * rounds;
+        let usable = |addr: RedisAddr| match self.remote_copies.watched() {
             Some(watched) if watched.master.addr == addr => {
-                let heard = watched.heard.is_some_and(|at| now.since(at) < self.set.heartbeat * 4);
+                let heard = watched
+                    .heard_at
+                    .is_some_and(|at| now.since(at) < self.settings.heartbeat_interval * 4);
                 heard && !watched.gone
             }
             _ => self
-                .look
-                .heard(addr, now, valid)
-                .is_some_and(|view| matches!(view, RedisView::Up(_) | RedisView::Busy)),
+                .probes
+                .state_within(addr, now, max_age)
+                .is_some_and(|state| matches!(state, RedisState::Up(_) | RedisState::Busy)),
         };
         let others = self
             .peers
-            .states(now)
-            .filter_map(|(node, _, state)| state.redis.is_some_and(usable).then_some(node));
+            .heartbeats(now)
+            .filter_map(|(node, _, heartbeat)| heartbeat.redis.is_some_and(usable).then_some(node));
         // A busy Redis counts as usable.
-        let there = self.local.passport().is_some() && self.local.silent_since().is_none();
-        let there = there && !self.is_shut() && !self.outside.refuses_replicas;
-        let own = there.then_some(self.set.me);
+        let local_usable = self.local.info().is_some() && self.local.silent_since().is_none();
+        let local_usable =
+            local_usable && !self.is_redis_unreachable() && !self.reachability.refuses_replicas;
+        let own = local_usable.then_some(self.settings.me);
         own.into_iter().chain(others).collect()
     }
 
     /// 4.11: hands over to a follower that has been in reach of more for a while.
-    pub(crate) fn mind_reach(&mut self) {
+    pub(crate) fn switch_over_for_reach(&mut self) {
         let now = self.now();
-        if self.paused() || self.stop.is_asked() || self.change().is_some() {
+        if self.is_paused() || self.shutdown.is_requested() || self.switchover().is_some() {
             return;
         }
         // A master that does not answer is judged by --redis-timeout, not by its reach.
-        let ahead = if self.master_answers() { self.follower_ahead() } else { None };
-        let Some((node, why)) = ahead else {
-            self.reach_timer.ahead = None;
+        let ahead =
+            if self.is_master_responsive() { self.find_better_connected_follower() } else { None };
+        let Some((node, reason)) = ahead else {
+            self.reach.best_follower = None;
             return;
         };
-        let known = self.reach_timer.ahead.filter(|(known, _)| *known == node);
-        let offset = self.copy_of(node).map_or(0, |copy| copy.passport.offset);
-        if known.is_none() || offset > self.reach_timer.received.0 {
-            self.reach_timer.received = (offset, now);
+        let known = self.reach.best_follower.filter(|(known, _)| *known == node);
+        let offset = self.peer_copy(node).map_or(0, |copy| copy.info.offset);
+        if known.is_none() || offset > self.reach.follower_progress.0 {
+            self.reach.follower_progress = (offset, now);
         }
-        let (_, since) = *self.reach_timer.ahead.insert(known.unwrap_or((node, now)));
+        let (_, since) = *self.reach.best_follower.insert(known.unwrap_or((node, now)));
         // After a try that was undone, a slow follower gets time. One that receives nothing any more will not catch up.
-        let rests = self.reach_timer.moved.is_some_and(|moved| now.since(moved) < REACH_SELDOM)
-            && (self.is_fed(node) || self.sync.is_on());
-        if now.since(since) < REACH_AHEAD || rests || self.change_waits() {
+        let cooling_down = self
+            .reach
+            .last_switchover_at
+            .is_some_and(|switched_at| now.since(switched_at) < REACH_SWITCHOVER_COOLDOWN)
+            && (self.is_receiving_data(node) || self.sync.is_enabled());
+        if now.since(since) < REACH_SWITCHOVER_DELAY
+            || cooling_down
+            || self.is_auto_switchover_blocked()
+        {
             return;
         }
-        self.reach_timer.moved = Some(now);
-        let text = format!("{node} {why}");
+        self.reach.last_switchover_at = Some(now);
+        let text = format!("{node} {reason}");
         self.report(EventKind::SwitchoverStep, self.epochs.joined(), text.clone());
-        match self.begin_change(Some(node), Asker::Reach) {
+        match self.start_switchover(Some(node), SwitchoverInitiator::BetterReach) {
             Ok(()) => {}
-            Err((Verdict::Conflict, _)) => self.reach_timer.moved = None,
-            Err((_, refused)) => self.resign_for_reach(node, format!("{text}; {refused}")),
+            Err((AdminResult::Conflict, _)) => self.reach.last_switchover_at = None,
+            Err((_, refusal)) => self.step_down_for_reach(node, format!("{text}; {refusal}")),
         }
     }
 
     /// Whether the follower that is or was ahead has lately received bytes of this master. That its
     /// copy is current says less: a link whose packets are lost looks well for a while.
-    pub(crate) fn is_fed(&self, node: NodeId) -> bool {
-        let (_, grew) = self.reach_timer.received;
-        self.copy_of(node).is_some_and(|copy| copy.current) && self.now().since(grew) < FED_LATELY
+    pub(crate) fn is_receiving_data(&self, node: NodeId) -> bool {
+        let (_, progress_at) = self.reach.follower_progress;
+        self.peer_copy(node).is_some_and(|copy| copy.in_sync)
+            && self.now().since(progress_at) < RECEIVING_WINDOW
     }
 
-    fn copy_of(&self, node: NodeId) -> Option<Copy> {
-        self.peers.state(node, self.now())?.copy
+    fn peer_copy(&self, node: NodeId) -> Option<DataCopy> {
+        self.peers.heartbeat(node, self.now())?.copy
     }
 
     /// If other nodes cannot reach a Redis, they cannot replicate from it. So a copy that they can
     /// reach is preferred, and this node does not stand for election for a while, even if it has
     /// more bytes.
-    pub(crate) fn resign_for_reach(&mut self, to: NodeId, why: String) {
+    pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
         // 8.3: what this copy has and no other one may have been acknowledged.
-        if self.sync.is_on() {
+        if self.sync.is_enabled() {
             return;
         }
-        self.orders.promotion_failed(self.now());
-        let why = format!("in favour of {to}: {why}");
-        self.step_down(Cause::Reach, why, to);
+        self.orders.record_promotion_failure(self.now());
+        let reason = format!("in favour of {successor}: {reason}");
+        self.step_down_and_detach(Cause::BetterReach, reason, successor);
     }
 
     /// A fit follower that is ahead by one measure and not behind by the other. The one that was ahead
     /// before comes first: each change would begin the wait anew.
-    fn follower_ahead(&self) -> Option<(NodeId, &'static str)> {
+    fn find_better_connected_follower(&self) -> Option<(NodeId, &'static str)> {
         let leader = self.role.leader()?;
-        let own = leader.leadership.master.addr == self.set.redis;
+        let own = leader.leadership.master.addr == self.settings.redis;
         if !own {
             return None;
         }
         let now = self.now();
-        let mine = (self.own_reach(), self.users_of(self.set.me));
-        let known = self.reach_timer.ahead.map(|(node, _)| node);
-        let all = self.peers.reachable(now).filter_map(|(node, peer, state)| {
-            let lately = peer.current.is_some_and(|at| now.since(at) < IN_SYNC_LATELY);
-            let complete = state.copy.is_some_and(|copy| copy.state == CopyState::Complete);
-            let fit = state.priority > 0
-                && !state.witness
-                && !state.stopping
-                && !state.failed_promotion
-                && state.redis_answers
+        let ours = (self.own_reach(), self.redis_user_count(self.settings.me));
+        let known = self.reach.best_follower.map(|(node, _)| node);
+        let all = self.peers.reachable(now).filter_map(|(node, peer, heartbeat)| {
+            let recently_in_sync = peer.in_sync_at.is_some_and(|at| now.since(at) < IN_SYNC_WINDOW);
+            let complete = heartbeat.copy.is_some_and(|copy| copy.state == CopyState::Complete);
+            let eligible = heartbeat.priority > 0
+                && !heartbeat.witness
+                && !heartbeat.stopping
+                && !heartbeat.failed_promotion
+                && heartbeat.redis_responsive
                 && complete
-                && lately;
-            if fit && self.is_shut() {
+                && recently_in_sync;
+            if eligible && self.is_redis_unreachable() {
                 return Some((node, "has a Redis that others can use"));
             }
-            let theirs = (usize::from(state.reach), self.users_of(node));
-            let behind = theirs.0 < mine.0 || theirs.1 < mine.1;
-            if !fit || behind {
+            let theirs = (usize::from(heartbeat.reach), self.redis_user_count(node));
+            let behind = theirs.0 < ours.0 || theirs.1 < ours.1;
+            if !eligible || behind {
                 return None;
             }
-            match (theirs.0 > mine.0, theirs.1 > mine.1) {
+            match (theirs.0 > ours.0, theirs.1 > ours.1) {
                 (true, _) => Some((node, "reaches more nodes")),
                 (_, true) => Some((node, "has a Redis that more nodes can use")),
                 _ => None,
@@ -202,8 +217,9 @@ impl Core {
         let now = self.now();
         let mut all: Vec<NodeId> = self.peers.reachable(now).map(|(node, ..)| node).collect();
         // They are in order, and most nodes hear the same ones.
-        for heard in self.peers.reachable(now).flat_map(|(_, _, state)| &state.hears) {
-            if heard.node != self.set.me
+        for heard in self.peers.reachable(now).flat_map(|(_, _, heartbeat)| &heartbeat.heard_peers)
+        {
+            if heard.node != self.settings.me
                 && let Err(at) = all.binary_search(&heard.node)
             {
                 all.insert(at, heard.node);
@@ -213,21 +229,22 @@ impl Core {
     }
 
     /// Number of nodes that can use the Redis of this one.
-    fn users_of(&self, node: NodeId) -> usize {
-        let uses = |state: &State| state.usable.contains(&node);
-        let others = self.peers.states(self.now()).filter(|(_, _, state)| uses(state)).count();
-        others + usize::from(self.usable().contains(&node))
+    fn redis_user_count(&self, node: NodeId) -> usize {
+        let uses = |heartbeat: &Heartbeat| heartbeat.usable_peers.contains(&node);
+        let others =
+            self.peers.heartbeats(self.now()).filter(|(_, _, heartbeat)| uses(heartbeat)).count();
+        others + usize::from(self.usable_peers().contains(&node))
     }
 
     /// When a follower will have been ahead for long enough.
-    pub(crate) fn next_of_reach(&self) -> Option<Time> {
-        let ahead = self.reach_timer.ahead.map(|(_, since)| since + REACH_AHEAD);
+    pub(crate) fn reach_deadline(&self) -> Option<Time> {
+        let ahead = self.reach.best_follower.map(|(_, since)| since + REACH_SWITCHOVER_DELAY);
         ahead.filter(|at| *at > self.now())
     }
 }
 
 /// Number of servers that are probed at the same time, so that each one is probed within eight
 /// rounds.
-fn at_once(all: usize) -> usize {
-    AT_ONCE.max(all.div_ceil(8))
+fn probe_batch_size(all: usize) -> usize {
+    MIN_PEER_PROBE_BATCH.max(all.div_ceil(8))
 }

@@ -5,58 +5,64 @@
 //! old master reported in answer to a later question is an upper bound, and the new master reports
 //! the offset up to which it continues that stream.
 
-use crate::Core;
-use crate::timing::SESSIONS_KNOWN;
-use crate::types::{Id, Keep, Passport, RedisRole, Route, Time};
+use crate::Election;
+use crate::timing::HELD_OFFSET_TIMEOUT;
+use crate::types::{HexId, MovePolicy, RedisRole, ReplicationInfo, Route, Time};
 
-impl Core {
+impl Election {
     /// Which of the present sessions live on under this route, which is about to be set.
-    pub(crate) fn keep_under(&mut self, route: &Route) -> Keep {
-        let keep = match (route, route.run_id()) {
-            (Route::Refuse { .. }, _) => Keep::None,
-            (_, None) => self.sessions.kept(None, &self.clock),
-            (_, next) if next == self.sessions.master() => Keep::Planned { before: Time(u64::MAX) },
-            (_, Some(next)) => match self.passport_of_master(next) {
-                Some(passport) => self.sessions.kept(Some(&passport), &self.clock),
-                None => Keep::None,
+    pub(crate) fn move_policy_for(&mut self, route: &Route) -> MovePolicy {
+        let policy = match (route, route.run_id()) {
+            (Route::Refuse { .. }, _) => MovePolicy::None,
+            (_, None) => self.sessions.move_policy(None, &self.clock),
+            (_, next) if next == self.sessions.master() => {
+                MovePolicy::Switchover { replied_before: Time(u64::MAX) }
+            }
+            (_, Some(next)) => match self.master_info(next) {
+                Some(info) => self.sessions.move_policy(Some(&info), &self.clock),
+                None => MovePolicy::None,
             },
         };
-        self.sessions.route(route);
-        keep
+        self.sessions.record_route(route);
+        policy
     }
 
     /// The copy state of the run that is master, as far as it is known.
-    fn passport_of_master(&self, run: Id) -> Option<Passport> {
-        let own = self.local.passport();
-        let watched = self.copies.watched_passport();
-        let told = self.peers.states(self.now()).filter_map(|(_, _, state)| state.copy);
+    fn master_info(&self, run_id: HexId) -> Option<ReplicationInfo> {
+        let own = self.local.info();
+        let watched = self.remote_copies.watched_info();
+        let reported =
+            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
         own.into_iter()
-            .chain(watched.map(|(passport, _)| passport))
-            .chain(told.map(|copy| copy.passport))
-            .find(|passport| passport.run_id == run && passport.role == RedisRole::Master)
+            .chain(watched.map(|(info, _)| info))
+            .chain(reported.map(|copy| copy.info))
+            .find(|info| info.run_id == run_id && info.role == RedisRole::Master)
     }
 
     /// All threads hold the clients: what the master states from now on is all they will have seen.
-    pub(crate) fn sessions_settled(&mut self) {
-        if self.route.held().is_some() {
+    pub(crate) fn mark_sessions_held(&mut self) {
+        if self.routing.held_master().is_some() {
             let now = self.now();
-            self.sessions.settle(now);
+            self.sessions.mark_held(now);
         }
     }
 
-    /// As [`Core::sessions_settled`], and asks the master; `true` when it has answered or had its time.
-    pub(crate) fn sessions_are_known(&mut self) -> bool {
-        self.sessions_settled();
-        let (Some(master), Some(settled)) = (self.route.held(), self.sessions.settled()) else {
+    /// As [`Election::mark_sessions_held`], and asks the master; `true` when it has answered or had its time.
+    pub(crate) fn poll_held_offset(&mut self) -> bool {
+        self.mark_sessions_held();
+        let (Some(master), Some(held_since)) =
+            (self.routing.held_master(), self.sessions.held_since())
+        else {
             return true;
         };
         let now = self.now();
-        self.look.want(master, settled, now, None, &mut self.out);
-        self.look.answered(master, settled) || now.since(settled) >= SESSIONS_KNOWN
+        self.probes.request(master, held_since, now, None, &mut self.actions);
+        self.probes.has_outcome_since(master, held_since)
+            || now.since(held_since) >= HELD_OFFSET_TIMEOUT
     }
 
     /// When the master is not waited for any longer.
-    pub(crate) fn next_of_sessions(&self) -> Option<Time> {
-        self.sessions.settled().map(|settled| settled + SESSIONS_KNOWN)
+    pub(crate) fn held_offset_deadline(&self) -> Option<Time> {
+        self.sessions.held_since().map(|held_since| held_since + HELD_OFFSET_TIMEOUT)
     }
 }

@@ -3,106 +3,111 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use crate::Core;
+use crate::Election;
 use crate::cause::Cause;
-use crate::events::{Event, EventKind, NewLeader, Offer, Phase};
-use crate::frame::DenialReason;
-use crate::state::Candidate;
-use crate::types::{Copy, Epoch, Leadership, NodeId, RedisRole};
-use crate::waits::Wait;
+use crate::events::{CopySummary, Event, EventKind, NewLeader, Phase};
+use crate::frame::VoteRefusalReason;
+use crate::state::CandidateState;
+use crate::types::{DataCopy, Epoch, Leadership, NodeId, RedisRole};
+use crate::waits::WaitReason;
 
-impl Core {
-    /// The events since the last call, oldest first. To be called after [`Core::handle`].
+impl Election {
+    /// The events since the last call, oldest first. To be called after [`Election::handle`].
     pub fn take_events(&mut self) -> Vec<Event> {
-        self.story.take()
+        self.event_log.take()
     }
 
     /// Adds an event.
     pub(crate) fn report(&mut self, kind: EventKind, epoch: Epoch, reason: impl Into<String>) {
-        self.story.add(Event { at: self.clock.wall(), epoch, kind, reason: reason.into() });
+        self.event_log.push(Event { at: self.clock.wall(), epoch, kind, reason: reason.into() });
     }
 
     /// A phase of a change begins.
-    pub(crate) fn phase(&mut self, phase: Phase) {
+    pub(crate) fn report_phase(&mut self, phase: Phase) {
         self.report(EventKind::Phase(phase), self.epochs.highest(), "");
     }
 
     /// Warns once per reason.
-    pub(crate) fn warn(&mut self, reason: Wait) {
+    pub(crate) fn report_wait_reason(&mut self, reason: WaitReason) {
         let text = reason.text.clone();
-        if self.speech.wait_for(reason) && !text.is_empty() {
-            let waits = self.leadership().is_none() && !self.stop.is_asked();
-            let kind = if waits { EventKind::Waiting } else { EventKind::Warning };
+        if self.heartbeats.set_wait_reason(reason) && !text.is_empty() {
+            let is_waiting = self.leadership().is_none() && !self.shutdown.is_requested();
+            let kind = if is_waiting { EventKind::Waiting } else { EventKind::Warning };
             self.report(kind, self.epochs.highest(), text);
         }
     }
 
     /// Reports a new leadership, before the role changes. The last leadership may have ended unnoticed, while this
     /// process was stopped.
-    pub(crate) fn report_leader(
+    pub(crate) fn report_new_leader(
         &mut self,
         kind: fn(NewLeader) -> EventKind,
         leadership: Leadership,
         cause: Option<Cause>,
         reason: String,
     ) {
-        let before = self.role.last().map(|last| last.master);
-        let cause = cause.or(self.story.cause());
-        let planned = match self.role.candidate().and_then(Candidate::successor) {
+        let previous_master = self.role.last_leadership().map(|last| last.master);
+        let cause = cause.or(self.event_log.cause());
+        let planned = match self.role.candidate().and_then(CandidateState::successor) {
             Some(successor) => successor == leadership.leader,
-            None if leadership.leader == self.set.me => cause == Some(Cause::Planned),
+            None if leadership.leader == self.settings.me => cause == Some(Cause::Planned),
             // The request to hold clients was late, and the leader did not wait for this node.
-            None => self.story.was_ordered(&leadership),
+            None => self.event_log.was_transferred(&leadership),
         };
         let cause = match cause {
             // Other nodes only heard that the leader stepped down.
             _ if planned => Cause::Planned,
             Some(cause) => cause,
-            None if before.is_some() => Cause::Slept,
+            None if previous_master.is_some() => Cause::Suspended,
             None => Cause::Started,
         };
-        let took = self.role.leaderless_for(self.now());
-        let leader = NewLeader { leadership, before, planned, cause, took };
+        let duration = self.role.leaderless_for(self.now());
+        let leader = NewLeader { leadership, previous_master, planned, cause, duration };
         self.report(kind(leader), leadership.epoch, reason);
-        self.story.has_leader();
+        self.event_log.record_leader_found();
     }
 
     /// Reports the answer to a vote request.
-    pub(crate) fn report_answer(
+    pub(crate) fn report_vote_answer(
         &mut self,
-        by: NodeId,
-        to: NodeId,
+        voter: NodeId,
+        candidate: NodeId,
         epoch: Epoch,
-        refusal: Option<DenialReason>,
-        copy: Option<Copy>,
+        refusal: Option<VoteRefusalReason>,
+        copy: Option<DataCopy>,
     ) {
-        let priority = self.peers.state(by, self.now());
-        let priority = priority.map_or(self.set.priority, |state| state.priority);
-        let offer = copy.map(|copy| Offer::new(by, Some(copy), priority));
+        let priority = self.peers.heartbeat(voter, self.now());
+        let priority = priority.map_or(self.settings.priority, |heartbeat| heartbeat.priority);
+        let summary = copy.map(|copy| CopySummary::new(voter, Some(copy), priority));
         let refusal = refusal.map(|reason| reason.to_string());
-        self.report(EventKind::Answered { by, to, refusal, offer }, epoch, "");
+        self.report(
+            EventKind::VoteAnswered { voter, candidate, refusal, copy: summary },
+            epoch,
+            "",
+        );
     }
 
     /// What all candidates bring into the election, this node first.
-    pub(crate) fn offers(&self) -> Vec<Offer> {
-        let own = Offer::new(self.set.me, self.local.copy(), self.set.priority);
+    pub(crate) fn copy_summaries(&self) -> Vec<CopySummary> {
+        let own = CopySummary::new(self.settings.me, self.local.copy(), self.settings.priority);
         let others = self.peers.reachable(self.now());
-        let others = others.map(|(node, _, state)| Offer::new(node, state.copy, state.priority));
+        let others = others
+            .map(|(node, _, heartbeat)| CopySummary::new(node, heartbeat.copy, heartbeat.priority));
         [own].into_iter().chain(others).collect()
     }
 
     /// Notes what the master reports about its data. If it is a new one, reports what it lacks.
-    pub(crate) fn report_loss(&mut self) {
-        let Some(last) = self.role.last() else { return };
-        let told = self.peers.state(last.leader, self.now()).and_then(|leader| leader.copy);
-        let told = told.map(|copy| copy.passport);
-        let watched = self.copies.watched_passport().map(|(passport, _)| passport);
-        let known = [self.local.passport(), watched, told].into_iter().flatten();
+    pub(crate) fn report_lost_bytes(&mut self) {
+        let Some(last) = self.role.last_leadership() else { return };
+        let reported = self.peers.heartbeat(last.leader, self.now()).and_then(|leader| leader.copy);
+        let reported = reported.map(|copy| copy.info);
+        let watched = self.remote_copies.watched_info().map(|(info, _)| info);
+        let known = [self.local.info(), watched, reported].into_iter().flatten();
         let restores = self.term_of(last.master.run_id).unwrap_or_default().restores;
-        for passport in known.filter(|passport| {
-            passport.run_id == last.master.run_id && passport.role == RedisRole::Master
-        }) {
-            if let Some(bytes) = self.story.read(passport, restores) {
+        for info in
+            known.filter(|info| info.run_id == last.master.run_id && info.role == RedisRole::Master)
+        {
+            if let Some(bytes) = self.event_log.record_master_info(info, restores) {
                 self.report(EventKind::BytesLost { bytes }, last.epoch, "");
             }
         }
@@ -110,11 +115,13 @@ impl Core {
 
     /// Reports that there is no leader, if that lasts.
     pub(crate) fn report_leaderless(&mut self) {
-        let (now, since) = (self.now(), self.role.lost_at());
-        let starts = self.role.last().is_none();
-        if self.leadership().is_none() && self.story.is_leaderless(since, starts, now) {
-            let (since, why) = (now.since(since), self.speech.waits_for().text.clone());
-            self.report(EventKind::Leaderless { since }, self.epochs.highest(), why);
+        let (now, since) = (self.now(), self.role.leader_lost_at());
+        let is_starting = self.role.last_leadership().is_none();
+        if self.leadership().is_none()
+            && self.event_log.should_report_leaderless(since, is_starting, now)
+        {
+            let (since, reason) = (now.since(since), self.heartbeats.wait_reason().text.clone());
+            self.report(EventKind::Leaderless { duration: since }, self.epochs.highest(), reason);
         }
     }
 }

@@ -9,13 +9,13 @@
 use crate::types::{Epoch, NodeId};
 
 /// Nobody counts to the middle of the numbers: that is 25 elections a second for 178,000 years.
-const MIDDLE: u64 = 1 << 47;
+const ALWAYS_PLAUSIBLE_BELOW: u64 = 1 << 47;
 /// Beyond it nodes that were apart differ by less than this.
-const STEP: u64 = 1 << 32;
+const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
 
 /// Whether a number that was only mentioned is one that nodes can have counted to.
-pub fn believable(mentioned: u64, known: u64) -> bool {
-    mentioned < known.max(MIDDLE).saturating_add(STEP)
+pub fn is_plausible(observed: u64, known: u64) -> bool {
+    observed < known.max(ALWAYS_PLAUSIBLE_BELOW).saturating_add(MAX_PLAUSIBLE_JUMP)
 }
 
 /// The epochs that this node knows.
@@ -24,14 +24,14 @@ pub struct Epochs {
     highest: Epoch,
     joined: Epoch,
     /// The epoch that is being prepared, and the node that will lead it (8.3).
-    next: Option<(Epoch, NodeId)>,
-    believes_all: bool,
+    prepared: Option<(Epoch, NodeId)>,
+    accepts_any: bool,
 }
 
 impl Epochs {
     /// Before any frame. With `believes_all`, which only tests set, every epoch is believed.
-    pub fn new(believes_all: bool) -> Epochs {
-        Epochs { highest: Epoch(0), joined: Epoch(0), next: None, believes_all }
+    pub fn new(accepts_any: bool) -> Epochs {
+        Epochs { highest: Epoch(0), joined: Epoch(0), prepared: None, accepts_any }
     }
 
     /// The highest epoch seen anywhere.
@@ -45,27 +45,27 @@ impl Epochs {
     }
 
     /// Counts on from an epoch that was mentioned, if it is believable.
-    pub fn mentioned(&mut self, epoch: Epoch) {
-        if self.believes(epoch) {
+    pub fn observe(&mut self, epoch: Epoch) {
+        if self.is_plausible(epoch) {
             self.highest = self.highest.max(epoch);
         }
     }
 
     /// Counts on from an epoch that this node prepares for a leader, and does not take part in yet (8.3).
     pub fn prepare_for(&mut self, epoch: Epoch, leader: NodeId) {
-        self.next = Some((epoch, leader));
+        self.prepared = Some((epoch, leader));
         self.highest = self.highest.max(epoch.min(Epoch::MAX));
     }
 
     /// The epoch that is being prepared for this leader, unless another one came first.
     pub fn prepared_for(&self, leader: NodeId) -> Option<Epoch> {
-        let (epoch, to) = self.next?;
-        (to == leader && epoch >= self.highest && epoch > self.joined).then_some(epoch)
+        let (epoch, prepared_for) = self.prepared?;
+        (prepared_for == leader && epoch >= self.highest && epoch > self.joined).then_some(epoch)
     }
 
     /// No epoch is being prepared.
-    pub fn abandon(&mut self) {
-        self.next = None;
+    pub fn cancel_prepared(&mut self) {
+        self.prepared = None;
     }
 
     /// Counts on from the epoch of a leadership that there is, or that a node asks for.
@@ -75,12 +75,12 @@ impl Epochs {
     }
 
     /// Whether nodes can have counted to this epoch.
-    pub fn believes(&self, epoch: Epoch) -> bool {
-        self.believes_all || believable(epoch.0, self.highest.0)
+    pub fn is_plausible(&self, epoch: Epoch) -> bool {
+        self.accepts_any || is_plausible(epoch.0, self.highest.0)
     }
 
     /// INV-1: no epoch led, followed or voted for is above the highest seen, nor above the limit.
-    pub fn check(&self) {
+    pub fn check_invariants(&self) {
         let Epochs { highest, joined, .. } = self;
         assert!(joined <= highest, "INV-1: joined {joined}, above {highest}");
         assert!(*highest <= Epoch::MAX, "INV-1: epoch {highest} above the limit");
@@ -90,28 +90,31 @@ impl Epochs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::examples::{ONE, TWO};
+    use crate::state::examples::{NODE_1, NODE_2};
 
     #[test]
-    fn what_is_mentioned_is_believed_as_far_as_nodes_can_count() {
+    fn an_observed_epoch_counts_only_if_plausible() {
         let mut epochs = Epochs::new(false);
-        epochs.mentioned(Epoch(7));
-        epochs.mentioned(Epoch(3));
+        epochs.observe(Epoch(7));
+        epochs.observe(Epoch(3));
         assert_eq!((epochs.highest(), epochs.joined()), (Epoch(7), Epoch(0)));
-        epochs.mentioned(Epoch::MAX);
+        epochs.observe(Epoch::MAX);
         assert_eq!(epochs.highest(), Epoch(7), "nobody counted to the last number");
     }
 
     #[test]
-    fn what_a_node_does_counts_at_any_height() {
+    fn a_joined_epoch_counts_at_any_height() {
         let mut epochs = Epochs::new(false);
-        epochs.prepare_for(Epoch(9), TWO);
+        epochs.prepare_for(Epoch(9), NODE_2);
         assert_eq!((epochs.highest(), epochs.joined()), (Epoch(9), Epoch(0)));
-        assert_eq!((epochs.prepared_for(TWO), epochs.prepared_for(ONE)), (Some(Epoch(9)), None));
+        assert_eq!(
+            (epochs.prepared_for(NODE_2), epochs.prepared_for(NODE_1)),
+            (Some(Epoch(9)), None)
+        );
         epochs.join(Epoch(u64::MAX));
         assert_eq!((epochs.highest(), epochs.joined()), (Epoch::MAX, Epoch::MAX));
         epochs.join(Epoch(1));
-        epochs.check();
+        epochs.check_invariants();
         assert_eq!(epochs.joined(), Epoch::MAX, "they only grow");
     }
 }

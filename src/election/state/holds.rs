@@ -1,120 +1,126 @@
 //! How long this node holds its clients for a switchover (ELECTION 6.2), and when the next one may begin.
 
-use crate::timing::{HOLD_LONGEST, SWITCHOVER_AGAIN};
+use crate::timing::{MAX_HOLD, SWITCHOVER_RETRY_DELAY};
 use crate::types::{Epoch, Incarnation, Leadership, NodeId, Time};
 
 /// A hold at a leader's word.
 #[derive(Clone, Copy, Debug)]
-struct Hold {
+struct ActiveHold {
     leader: NodeId,
     incarnation: Incarnation,
     epoch: Epoch,
     until: Time,
     /// The leader has not received the confirmation yet.
-    owes_answer: bool,
+    ack_pending: bool,
 }
 
-impl Hold {
-    fn new(led: &Leadership, until: Time, owes_answer: bool) -> Hold {
-        let Leadership { leader, incarnation, epoch, .. } = *led;
-        Hold { leader, incarnation, epoch, until, owes_answer }
+impl ActiveHold {
+    fn new(leadership: &Leadership, until: Time, ack_pending: bool) -> ActiveHold {
+        let Leadership { leader, incarnation, epoch, .. } = *leadership;
+        ActiveHold { leader, incarnation, epoch, until, ack_pending }
     }
 }
 
 /// The hold of this node's clients, and the wait after a switchover that failed.
 #[derive(Debug, Default)]
-pub struct Holds {
-    hold: Option<Hold>,
-    retry: Option<Time>,
+pub struct HoldState {
+    active: Option<ActiveHold>,
+    retry_at: Option<Time>,
 }
 
-impl Holds {
+impl HoldState {
     /// The leader asks for a hold, and for an answer.
-    pub fn begin(&mut self, led: &Leadership, now: Time) {
-        self.hold = Some(Hold::new(led, now + HOLD_LONGEST, true));
+    pub fn start(&mut self, leadership: &Leadership, now: Time) {
+        self.active = Some(ActiveHold::new(leadership, now + MAX_HOLD, true));
     }
 
     /// The switchover of this node was ordered: its own hold, which began then, ends like any other.
-    pub fn go_on(&mut self, led: &Leadership, since: Time) {
-        self.hold = Some(Hold::new(led, since + HOLD_LONGEST, false));
+    pub fn continue_after_transfer(&mut self, leadership: &Leadership, since: Time) {
+        self.active = Some(ActiveHold::new(leadership, since + MAX_HOLD, false));
     }
 
     /// Ends the hold. Returns `false` if there is none.
     pub fn end(&mut self) -> bool {
-        self.hold.take().is_some()
+        self.active.take().is_some()
     }
 
     /// Whether there is a hold, over or not.
-    pub fn is_on(&self) -> bool {
-        self.hold.is_some()
+    pub fn is_active(&self) -> bool {
+        self.active.is_some()
     }
 
     /// When the hold ends by itself.
     pub fn until(&self) -> Option<Time> {
-        self.hold.map(|hold| hold.until)
+        self.active.map(|hold| hold.until)
     }
 
     /// Whether clients of this leadership are held.
-    pub fn are_for(&self, led: &Leadership, now: Time) -> bool {
-        self.hold.is_some_and(|hold| {
-            hold.leader == led.leader
-                && hold.incarnation == led.incarnation
-                && hold.epoch == led.epoch
+    pub fn applies_to(&self, leadership: &Leadership, now: Time) -> bool {
+        self.active.is_some_and(|hold| {
+            hold.leader == leadership.leader
+                && hold.incarnation == leadership.incarnation
+                && hold.epoch == leadership.epoch
                 && now < hold.until
         })
     }
 
     /// The leader that waits for an answer, and its epoch.
-    pub fn asker(&self) -> Option<(NodeId, Epoch)> {
-        self.hold.filter(|hold| hold.owes_answer).map(|hold| (hold.leader, hold.epoch))
+    pub fn pending_ack(&self) -> Option<(NodeId, Epoch)> {
+        self.active.filter(|hold| hold.ack_pending).map(|hold| (hold.leader, hold.epoch))
     }
 
     /// The leader has its answer.
-    pub fn answered(&mut self) {
-        if let Some(hold) = &mut self.hold {
-            hold.owes_answer = false;
+    pub fn mark_acked(&mut self) {
+        if let Some(hold) = &mut self.active {
+            hold.ack_pending = false;
         }
     }
 
     /// A switchover was undone, or could not begin.
-    pub fn failed(&mut self, now: Time) {
-        self.retry = Some(now + SWITCHOVER_AGAIN);
+    pub fn record_failure(&mut self, now: Time) {
+        self.retry_at = Some(now + SWITCHOVER_RETRY_DELAY);
     }
 
     /// Until when no switchover begins by itself.
-    pub fn retry(&self) -> Option<Time> {
-        self.retry
+    pub fn retry_at(&self) -> Option<Time> {
+        self.retry_at
     }
 
     /// This node begins to lead: nothing of the last leadership is left.
-    pub fn forget(&mut self) {
-        *self = Holds::default();
+    pub fn reset(&mut self) {
+        *self = HoldState::default();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::examples::{LED, ONE};
+    use crate::state::examples::{LEADERSHIP, NODE_1};
 
     #[test]
     fn a_hold_is_for_one_leadership_and_ends_by_itself() {
-        let mut holds = Holds::default();
-        holds.begin(&LED, Time(0));
-        assert_eq!(holds.asker(), Some((ONE, LED.epoch)));
-        holds.answered();
-        assert_eq!(holds.asker(), None);
-        assert!(holds.are_for(&LED, Time(0)) && !holds.are_for(&LED, Time(0) + HOLD_LONGEST));
-        assert!(!holds.are_for(&Leadership { epoch: LED.epoch.next(), ..LED }, Time(0)));
-        assert!(holds.end() && !holds.end());
+        let mut state = HoldState::default();
+        state.start(&LEADERSHIP, Time(0));
+        assert_eq!(state.pending_ack(), Some((NODE_1, LEADERSHIP.epoch)));
+        state.mark_acked();
+        assert_eq!(state.pending_ack(), None);
+        assert!(
+            state.applies_to(&LEADERSHIP, Time(0))
+                && !state.applies_to(&LEADERSHIP, Time(0) + MAX_HOLD)
+        );
+        assert!(
+            !state
+                .applies_to(&Leadership { epoch: LEADERSHIP.epoch.next(), ..LEADERSHIP }, Time(0))
+        );
+        assert!(state.end() && !state.end());
     }
 
     #[test]
     fn a_new_leader_may_begin_a_switchover_at_once() {
-        let mut holds = Holds::default();
-        holds.failed(Time(0));
-        assert_eq!(holds.retry(), Some(Time(0) + SWITCHOVER_AGAIN));
-        holds.forget();
-        assert_eq!(holds.retry(), None);
+        let mut state = HoldState::default();
+        state.record_failure(Time(0));
+        assert_eq!(state.retry_at(), Some(Time(0) + SWITCHOVER_RETRY_DELAY));
+        state.reset();
+        assert_eq!(state.retry_at(), None);
     }
 }

@@ -1,145 +1,150 @@
 //! ELECTION 2.1 to 2.4: the local Redis and its copy.
 
-use crate::facts::copies::state_of;
-use crate::timing::FED_WITHIN;
-use crate::types::{Copy, CopyState, Passport, RedisAddr, RedisRole, Root, RunId, Term, Time};
+use crate::facts::copies::copy_state;
+use crate::timing::FIRST_DATA_DELAY;
+use crate::types::{
+    CopyState, DataCopy, LineageId, RedisAddr, RedisRole, ReplicationInfo, RunId, Term, Time,
+};
 
 /// Whether a replica continued its stream, so that it receives data at once. After loading a copy
 /// it does not.
-fn continues(before: &Passport, now: &Passport) -> bool {
-    let same = before.replid == now.replid && before.replid2 == now.replid2;
-    let complete = state_of(before) == CopyState::Complete && !before.syncing;
-    complete && before.offset <= now.offset && (same || before.replid == now.replid2)
+fn is_partial_resync(before: &ReplicationInfo, after: &ReplicationInfo) -> bool {
+    let same = before.replid == after.replid && before.replid2 == after.replid2;
+    let complete = copy_state(before) == CopyState::Complete && !before.syncing;
+    complete && before.offset <= after.offset && (same || before.replid == after.replid2)
 }
 
 /// The master's copy from which a sync starts.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin {
-    pub root: Root,
+pub struct SyncOrigin {
+    pub lineage: LineageId,
     pub offset: u64,
     pub term: Option<Term>,
 }
 
 /// What a node knows of its local Redis.
 #[derive(Debug, Default)]
-pub struct Local {
+pub struct LocalRedis {
     /// The latest copy state of the current Redis process, and when it was read.
-    passport: Option<(Passport, Time)>,
+    info: Option<(ReplicationInfo, Time)>,
     /// When the reading before that one arrived. The latest one was requested afterwards.
-    read_before: Option<Time>,
+    previous_read_at: Option<Time>,
     /// It answers orders now.
-    answers: bool,
+    responsive: bool,
     /// Since when it has answered, or when it last began to.
-    answers_since: Time,
+    responsive_since: Time,
     /// Since when it has accepted connections without answering.
     silent_since: Option<Time>,
     /// It refuses connections or cannot be used.
     gone: bool,
-    root: Option<Root>,
-    provisional: bool,
+    lineage: Option<LineageId>,
+    provisional_lineage: bool,
     /// When the link to the current master came up.
-    link_since: Option<Time>,
+    link_up_since: Option<Time>,
     /// The first offset that its master reported after that (2.3).
-    bar: Option<u64>,
+    sync_target_offset: Option<u64>,
     /// The offset of the full copy that it has loaded, until its master sends it data.
-    loaded: Option<u64>,
+    loaded_offset: Option<u64>,
     /// What the leader had reported when the sync began (2.2).
-    sync_from: Option<Origin>,
+    sync_origin: Option<SyncOrigin>,
     /// The term of its copy, if known (2.6).
     term: Option<Term>,
     /// The term and the offset that the master of an epoch had. A copy that has reached it takes part in
     /// that epoch.
-    term_bar: Option<(Term, u64)>,
+    term_target: Option<(Term, u64)>,
     /// When a load last made progress.
-    moved: Time,
+    load_progress_at: Time,
     /// When the previous reading showed the same offset from the same master.
-    unmoved: Option<Time>,
+    offset_unchanged_since: Option<Time>,
     /// It is the master of the last known leadership. Any other master is not in sync.
-    leads: bool,
+    is_hive_master: bool,
     /// The master whose copy may replace this one, because the two were compared or it already
     /// replicates from it.
-    yields_to: Option<RunId>,
+    replaceable_by: Option<RunId>,
     /// It is a master that lost against another one.
-    overruled: bool,
+    deposed: bool,
 }
 
-impl Local {
+impl LocalRedis {
     /// A copy state was read.
-    pub fn see(&mut self, passport: Passport, now: Time) {
-        let before = self.passport.map(|(passport, _)| passport);
-        if before.is_none_or(|before| before.run_id != passport.run_id) {
-            *self = Local { moved: now, ..Local::default() };
+    pub fn record_info(&mut self, info: ReplicationInfo, now: Time) {
+        let before = self.info.map(|(info, _)| info);
+        if before.is_none_or(|before| before.run_id != info.run_id) {
+            *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
         }
-        self.overruled &= passport.role == RedisRole::Master;
-        let same = |b: &Passport| b.upstream == passport.upstream && b.offset == passport.offset;
-        let still = self.passport.filter(|(before, _)| same(before));
-        self.unmoved = still.map(|(_, at)| at);
-        let same_link = before.is_some_and(|before| before.upstream == passport.upstream);
-        if !passport.link_up || !same_link {
-            (self.link_since, self.bar) = (None, None);
-        }
-        if passport.link_up && self.link_since.is_none() {
-            self.link_since = Some(now);
-            let continued = before.is_some_and(|before| continues(&before, &passport));
-            self.loaded = (!continued).then_some(passport.offset);
-        }
-        let fed = |loaded| {
-            let waited = self.link_since.is_some_and(|since| now.since(since) >= FED_WITHIN);
-            passport.offset > loaded || waited
+        self.deposed &= info.role == RedisRole::Master;
+        let is_unchanged = |previous: &ReplicationInfo| {
+            previous.upstream == info.upstream && previous.offset == info.offset
         };
-        if self.loaded.is_some_and(fed) {
-            self.loaded = None;
+        let unchanged = self.info.filter(|(before, _)| is_unchanged(before));
+        self.offset_unchanged_since = unchanged.map(|(_, at)| at);
+        let same_link = before.is_some_and(|before| before.upstream == info.upstream);
+        if !info.link_up || !same_link {
+            (self.link_up_since, self.sync_target_offset) = (None, None);
         }
-        let load = |p: &Passport| (p.loading, p.loaded_bytes);
-        if before.is_none_or(|before| load(&before) != load(&passport)) {
-            self.moved = now;
+        if info.link_up && self.link_up_since.is_none() {
+            self.link_up_since = Some(now);
+            let continued = before.is_some_and(|before| is_partial_resync(&before, &info));
+            self.loaded_offset = (!continued).then_some(info.offset);
+        }
+        let has_received_data = |loaded| {
+            let waited =
+                self.link_up_since.is_some_and(|since| now.since(since) >= FIRST_DATA_DELAY);
+            info.offset > loaded || waited
+        };
+        if self.loaded_offset.is_some_and(has_received_data) {
+            self.loaded_offset = None;
+        }
+        let load = |info: &ReplicationInfo| (info.loading, info.loaded_bytes);
+        if before.is_none_or(|before| load(&before) != load(&info)) {
+            self.load_progress_at = now;
         }
         // Loading replaces the copy, so the lineage of the old one does not apply any longer.
-        let other = before.is_some_and(|before| !before.shares_history(&passport));
-        self.renew_term(before, &passport, other);
-        let attached = same_link || passport.parked();
-        if passport.role == RedisRole::Master || !attached || other {
-            self.term_bar = None;
+        let replid_changed = before.is_some_and(|before| !before.shares_replid(&info));
+        self.reset_term_for_new_copy(before, &info, replid_changed);
+        let attached = same_link || info.is_detached();
+        if info.role == RedisRole::Master || !attached || replid_changed {
+            self.term_target = None;
         }
-        if state_of(&passport) != CopyState::Complete || other {
-            (self.root, self.provisional) = (None, false);
+        if copy_state(&info) != CopyState::Complete || replid_changed {
+            (self.lineage, self.provisional_lineage) = (None, false);
         }
-        let loaded = before.is_some_and(|before| before.loading) && !passport.loading;
-        if loaded && state_of(&passport) == CopyState::Complete {
-            self.root = self.sync_from.map(|origin| origin.root);
+        let loaded = before.is_some_and(|before| before.loading) && !info.loading;
+        if loaded && copy_state(&info) == CopyState::Complete {
+            self.lineage = self.sync_origin.map(|origin| origin.lineage);
         }
-        self.read_before = self.read_at();
-        self.passport = Some((passport, now));
-        if !self.answers {
-            self.answers_since = now;
+        self.previous_read_at = self.read_at();
+        self.info = Some((info, now));
+        if !self.responsive {
+            self.responsive_since = now;
         }
-        (self.answers, self.silent_since, self.gone) = (true, None, false);
-        self.take_part();
+        (self.responsive, self.silent_since, self.gone) = (true, None, false);
+        self.adopt_term_if_caught_up();
     }
 
     /// The latest copy state of the current Redis process.
-    pub fn passport(&self) -> Option<Passport> {
-        self.passport.map(|(passport, _)| passport)
+    pub fn info(&self) -> Option<ReplicationInfo> {
+        self.info.map(|(info, _)| info)
     }
 
     /// When that was read.
     pub fn read_at(&self) -> Option<Time> {
-        self.passport.map(|(_, at)| at)
+        self.info.map(|(_, at)| at)
     }
 
     /// The same, unless that reading may have been requested before this time.
     pub fn read_since(&self, since: Time) -> Option<Time> {
-        self.read_at().filter(|at| self.read_before.unwrap_or(*at) >= since)
+        self.read_at().filter(|at| self.previous_read_at.unwrap_or(*at) >= since)
     }
 
     /// Whether it answers orders now.
-    pub fn answers(&self) -> bool {
-        self.answers
+    pub fn is_responsive(&self) -> bool {
+        self.responsive
     }
 
     /// Since when it has answered, or when it last began to.
-    pub fn answers_since(&self) -> Time {
-        self.answers_since
+    pub fn responsive_since(&self) -> Time {
+        self.responsive_since
     }
 
     /// Since when it has accepted connections without answering.
@@ -168,68 +173,74 @@ impl Local {
     }
 
     /// Whether it is the master of the last known leadership.
-    pub fn set_leads(&mut self, leads: bool) {
-        self.leads = leads;
+    pub fn set_hive_master(&mut self, is_hive_master: bool) {
+        self.is_hive_master = is_hive_master;
     }
 
     /// The master whose copy may replace this one.
-    pub fn yields_to(&self) -> Option<RunId> {
-        self.yields_to
+    pub fn replaceable_by(&self) -> Option<RunId> {
+        self.replaceable_by
     }
 
     /// The copy of this master may replace this one from now on.
-    pub fn yield_to(&mut self, master: Option<RunId>) {
-        self.yields_to = master;
+    pub fn set_replaceable_by(&mut self, master: Option<RunId>) {
+        self.replaceable_by = master;
     }
 
     /// Whether it is a master that lost against another one: no node may treat it as a living master.
-    pub fn is_overruled(&self) -> bool {
-        self.overruled
+    pub fn is_deposed(&self) -> bool {
+        self.deposed
     }
 
     /// It lost as a master against another one, or leads again.
-    pub fn overrule(&mut self, overruled: bool) {
-        self.overruled = overruled;
+    pub fn set_deposed(&mut self, deposed: bool) {
+        self.deposed = deposed;
     }
 
     /// 2.6: the offset that the master with this term had at this time, if the link was already up.
-    pub fn stated_in(&mut self, term: Term, offset: u64, at: Time) {
-        let linked = self.link_since.is_some_and(|since| at > since);
-        if linked && self.term_bar.is_none_or(|(known, _)| known != term) {
-            self.term_bar = Some((term, offset));
-            self.take_part();
+    pub fn record_term_offset(&mut self, term: Term, offset: u64, at: Time) {
+        let link_was_up = self.link_up_since.is_some_and(|since| at > since);
+        if link_was_up && self.term_target.is_none_or(|(known, _)| known != term) {
+            self.term_target = Some((term, offset));
+            self.adopt_term_if_caught_up();
         }
     }
 
     /// A copy that was detached in the meantime took part if it had reached that offset.
-    fn take_part(&mut self) {
-        let Some((passport, _)) = self.passport else { return };
-        let in_sync = state_of(&passport) == CopyState::Complete && self.loaded.is_none();
-        if let Some((term, offset)) = self.term_bar
+    fn adopt_term_if_caught_up(&mut self) {
+        let Some((info, _)) = self.info else { return };
+        let in_sync = copy_state(&info) == CopyState::Complete && self.loaded_offset.is_none();
+        if let Some((term, offset)) = self.term_target
             && in_sync
-            && passport.offset >= offset
+            && info.offset >= offset
         {
             self.term = self.term.max(Some(term));
         }
     }
 
     /// The term of a new copy: a first one has none, a synced one has that of its master.
-    fn renew_term(&mut self, before: Option<Passport>, passport: &Passport, other: bool) {
-        let was = before.map(|before| state_of(&before));
-        let replica = passport.role == RedisRole::Replica;
-        let came = was != Some(CopyState::Complete) || (other && replica);
-        if came && state_of(passport) == CopyState::Complete {
-            self.term = match was {
+    fn reset_term_for_new_copy(
+        &mut self,
+        before: Option<ReplicationInfo>,
+        info: &ReplicationInfo,
+        replid_changed: bool,
+    ) {
+        let previous_state = before.map(|before| copy_state(&before));
+        let replica = info.role == RedisRole::Replica;
+        let is_new_copy =
+            previous_state != Some(CopyState::Complete) || (replid_changed && replica);
+        if is_new_copy && copy_state(info) == CopyState::Complete {
+            self.term = match previous_state {
                 None => None,
-                Some(_) if replica => self.sync_from.and_then(|origin| origin.term),
+                Some(_) if replica => self.sync_origin.and_then(|origin| origin.term),
                 Some(_) => Some(Term::default()),
             };
         }
     }
 
     /// It does not answer, or refuses commands, but is alive: the last copy state remains valid.
-    pub fn unanswered(&mut self, silent: bool, now: Time) {
-        self.answers = false;
+    pub fn record_unresponsive(&mut self, silent: bool, now: Time) {
+        self.responsive = false;
         self.gone = false;
         if silent {
             self.silent_since.get_or_insert(now);
@@ -239,137 +250,142 @@ impl Local {
     }
 
     /// It has ended, and its data is gone.
-    pub fn lost(&mut self) {
-        *self = Local { gone: true, ..Local::default() };
+    pub fn record_gone(&mut self) {
+        *self = LocalRedis { gone: true, ..LocalRedis::default() };
     }
 
     /// The sync that begins now starts from the copy that this leader reports.
-    pub fn sync_begins(&mut self, origin: Origin) {
-        self.sync_from = Some(origin);
+    pub fn set_sync_origin(&mut self, origin: SyncOrigin) {
+        self.sync_origin = Some(origin);
     }
 
     /// The term of the leader's copy, which may arrive after the sync has begun.
-    pub fn syncs_from(&mut self, term: Option<Term>) {
-        if let Some(origin) = &mut self.sync_from {
+    pub fn fill_origin_term(&mut self, term: Option<Term>) {
+        if let Some(origin) = &mut self.sync_origin {
             origin.term = origin.term.or(term);
         }
     }
 
     /// Whether it loads a copy without knowing what its master had when the sync began.
-    pub fn loads_unknown(&self) -> bool {
-        self.sync_from.is_none() && self.passport.is_some_and(|(passport, _)| passport.loading)
+    pub fn is_loading_unknown_origin(&self) -> bool {
+        self.sync_origin.is_none() && self.info.is_some_and(|(info, _)| info.loading)
     }
 
     /// Its master reported this offset at this time (2.3).
-    pub fn stated(&mut self, offset: u64, at: Time) {
-        if self.bar.is_none() && self.link_since.is_some_and(|since| at > since) {
-            self.bar = Some(offset);
+    pub fn record_master_offset(&mut self, offset: u64, at: Time) {
+        if self.sync_target_offset.is_none() && self.link_up_since.is_some_and(|since| at > since) {
+            self.sync_target_offset = Some(offset);
         }
     }
 
     /// 2.4: sets a lineage that is certain.
-    pub fn take_root(&mut self, root: Root) {
-        (self.root, self.provisional) = (Some(root), false);
+    pub fn set_lineage(&mut self, lineage: LineageId) {
+        (self.lineage, self.provisional_lineage) = (Some(lineage), false);
     }
 
     /// Its lineage, if that is certain.
-    pub fn certain_root(&self) -> Option<Root> {
-        self.root.filter(|_| !self.provisional)
+    pub fn certain_lineage(&self) -> Option<LineageId> {
+        self.lineage.filter(|_| !self.provisional_lineage)
     }
 
     /// Whether its lineage is still unknown.
-    pub fn unsure_of_root(&self) -> bool {
-        self.passport.is_some_and(|(p, _)| state_of(&p) == CopyState::Complete)
-            && (self.root.is_none() || self.provisional)
+    pub fn is_lineage_uncertain(&self) -> bool {
+        self.info.is_some_and(|(info, _)| copy_state(&info) == CopyState::Complete)
+            && (self.lineage.is_none() || self.provisional_lineage)
     }
 
     /// 2.4: no node knows the lineage, so the replication id takes its place until one does.
-    pub fn assume_root(&mut self) {
-        if let (None, Some((passport, _))) = (self.root, &self.passport) {
-            (self.root, self.provisional) = (Some(passport.replid), true);
+    pub fn assume_lineage(&mut self) {
+        if let (None, Some((info, _))) = (self.lineage, &self.info) {
+            (self.lineage, self.provisional_lineage) = (Some(info.replid), true);
         }
     }
 
     /// The copy as it is reported to other nodes.
-    pub fn copy(&self) -> Option<Copy> {
-        let (passport, _) = self.passport?;
-        let state = state_of(&passport);
-        let (root, offset, term) = match (state, self.sync_from) {
-            (CopyState::Blank, _) => (None, passport.offset, None),
-            (CopyState::Coming, Some(from)) => (Some(from.root), from.offset, from.term),
-            (CopyState::Coming, None) => (self.root, 0, None),
-            (CopyState::Complete, _) => (self.root, passport.offset, self.term),
+    pub fn copy(&self) -> Option<DataCopy> {
+        let (info, _) = self.info?;
+        let state = copy_state(&info);
+        let (lineage, offset, term) = match (state, self.sync_origin) {
+            (CopyState::Empty, _) => (None, info.offset, None),
+            (CopyState::Loading, Some(origin)) => {
+                (Some(origin.lineage), origin.offset, origin.term)
+            }
+            (CopyState::Loading, None) => (self.lineage, 0, None),
+            (CopyState::Complete, _) => (self.lineage, info.offset, self.term),
         };
-        let reached = self.bar.is_some_and(|bar| passport.offset >= bar);
-        let current = state == CopyState::Complete
-            && match passport.role {
-                RedisRole::Master => self.leads,
-                RedisRole::Replica => passport.link_up && reached && self.loaded.is_none(),
+        let reached =
+            self.sync_target_offset.is_some_and(|target_offset| info.offset >= target_offset);
+        let in_sync = state == CopyState::Complete
+            && match info.role {
+                RedisRole::Master => self.is_hive_master,
+                RedisRole::Replica => info.link_up && reached && self.loaded_offset.is_none(),
             };
-        let provisional = self.provisional;
-        Some(Copy { passport, state, root, provisional, offset, current, term })
+        let provisional_lineage = self.provisional_lineage;
+        Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term })
     }
 
     /// Whether it was read twice after this time with the same offset: everything that its master
     /// had sent is in the copy.
     pub fn drained_since(&self, at: Time) -> bool {
-        self.unmoved.is_some_and(|before| before > at)
+        self.offset_unchanged_since.is_some_and(|before| before > at)
     }
 
     /// When a load last made progress. A load without progress is not waited for.
-    pub fn load_moved(&self) -> Time {
-        self.moved
+    pub fn load_progress_at(&self) -> Time {
+        self.load_progress_at
     }
 
     /// The run id of this Redis.
     pub fn run_id(&self) -> Option<RunId> {
-        self.passport.map(|(passport, _)| passport.run_id)
+        self.info.map(|(info, _)| info.run_id)
     }
 
     /// Whether it replicates from this address.
-    pub fn replicates(&self, master: RedisAddr) -> bool {
-        self.passport
-            .is_some_and(|(p, _)| p.role == RedisRole::Replica && p.upstream == Some(master))
+    pub fn is_replica_of(&self, master: RedisAddr) -> bool {
+        self.info.is_some_and(|(info, _)| {
+            info.role == RedisRole::Replica && info.upstream == Some(master)
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::examples::{MASTER, PASSPORT};
+    use crate::state::examples::{INFO, MASTER};
 
-    fn replica(offset: u64, link_up: bool) -> Passport {
+    fn replica(offset: u64, link_up: bool) -> ReplicationInfo {
         let (role, upstream) = (RedisRole::Replica, Some(MASTER.addr));
-        Passport { role, upstream, link_up, offset, ..PASSPORT }
+        ReplicationInfo { role, upstream, link_up, offset, ..INFO }
     }
 
-    fn is_current(local: &Local) -> bool {
-        local.copy().is_some_and(|copy| copy.current)
+    fn is_in_sync(local: &LocalRedis) -> bool {
+        local.copy().is_some_and(|copy| copy.in_sync)
     }
 
     #[test]
     fn a_replica_is_in_sync_when_it_has_what_its_master_had_after_the_link_came_up() {
-        let mut local = Local::default();
-        local.see(replica(50, false), Time(1));
-        local.see(replica(50, true), Time(2));
-        local.stated(40, Time(2));
-        assert!(!is_current(&local), "this was said before the link came up");
-        local.stated(60, Time(3));
-        local.see(replica(59, true), Time(4));
-        assert!(!is_current(&local));
-        local.see(replica(60, true), Time(5));
-        assert!(is_current(&local));
+        let mut local = LocalRedis::default();
+        local.record_info(replica(50, false), Time(1));
+        local.record_info(replica(50, true), Time(2));
+        local.record_master_offset(40, Time(2));
+        assert!(!is_in_sync(&local), "this was said before the link came up");
+        local.record_master_offset(60, Time(3));
+        local.record_info(replica(59, true), Time(4));
+        assert!(!is_in_sync(&local));
+        local.record_info(replica(60, true), Time(5));
+        assert!(is_in_sync(&local));
     }
 
     #[test]
     fn a_restart_forgets_all_that_was_known_of_the_copy() {
-        let mut local = Local::default();
-        local.see(PASSPORT, Time(1));
-        local.raise_term(Some(Term::of(3)));
-        local.overrule(true);
-        local.see(Passport { run_id: crate::types::Id([7; 20]), ..PASSPORT }, Time(2));
-        assert_eq!((local.term(), local.is_overruled()), (None, false));
-        local.lost();
-        assert!(local.is_gone() && local.copy().is_none() && !local.answers());
+        let mut local = LocalRedis::default();
+        local.record_info(INFO, Time(1));
+        local.raise_term(Some(Term::from_number(3)));
+        local.set_deposed(true);
+        local
+            .record_info(ReplicationInfo { run_id: crate::types::HexId([7; 20]), ..INFO }, Time(2));
+        assert_eq!((local.term(), local.is_deposed()), (None, false));
+        local.record_gone();
+        assert!(local.is_gone() && local.copy().is_none() && !local.is_responsive());
     }
 }

@@ -6,15 +6,15 @@ use crate::members::Membership;
 
 /// The own settings, and settings of other nodes that outvote them.
 #[derive(Debug)]
-pub struct Members {
+pub struct MembershipState {
     own: Arc<Membership>,
     outvoted_by: Option<Arc<Membership>>,
 }
 
-impl Members {
+impl MembershipState {
     /// With these settings.
-    pub fn new(own: Membership) -> Members {
-        Members { own: Arc::new(own), outvoted_by: None }
+    pub fn new(own: Membership) -> MembershipState {
+        MembershipState { own: Arc::new(own), outvoted_by: None }
     }
 
     /// The own settings.
@@ -28,7 +28,7 @@ impl Members {
     }
 
     /// Replaces them.
-    pub fn outvote(&mut self, theirs: Option<Arc<Membership>>) {
+    pub fn set_outvoted_by(&mut self, theirs: Option<Arc<Membership>>) {
         self.outvoted_by = theirs;
     }
 }

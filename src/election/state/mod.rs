@@ -28,32 +28,32 @@ mod story;
 mod syncing;
 mod vote;
 
-pub use candidate::{Candidate, Veto};
-pub use clock::Clock;
-pub use confirms::Confirms;
-pub use copies::Copies;
-pub use epochs::{Epochs, believable};
-pub use holds::Holds;
+pub use candidate::{CandidateState, Veto};
+pub use clock::ElectionClock;
+pub use confirms::MarkerAcks;
+pub use copies::RemoteCopies;
+pub use epochs::{Epochs, is_plausible};
+pub use holds::HoldState;
 pub use inbox::Inbox;
-pub use local::{Local, Origin};
-pub use look::{Look, Targets};
-pub use members::Members;
-pub use orders::Orders;
-pub use pause::{PauseEnd, Pausing};
-pub use peers::{Peer, Peers};
-pub use requests::Requests;
-pub use resignations::Resignations;
-pub use rivals::{Rivals, is_against};
-pub use role::{Because, Role, RoleState};
-pub use roster::{ADDRESSES_MAX, Roster};
-pub use route::Routing;
-pub use sessions::Sessions;
-pub use speech::Speech;
-pub use stopping::Stopping;
-pub use stored::Stored;
-pub use story::Story;
-pub use syncing::Syncing;
-pub use vote::{Vote, VoteStep};
+pub use local::{LocalRedis, SyncOrigin};
+pub use look::{ProbeCache, ProbeTargets};
+pub use members::MembershipState;
+pub use orders::OrderTracker;
+pub use pause::{PauseEnd, PauseState};
+pub use peers::{KnownPeer, KnownPeers};
+pub use requests::PendingSwitchovers;
+pub use resignations::StepDownLog;
+pub use rivals::{RivalLeaders, is_summary_for};
+pub use role::{Role, RoleState, TransitionReason};
+pub use roster::{MAX_ADDRESSES, PeerAddresses};
+pub use route::RoutingState;
+pub use sessions::SessionTracker;
+pub use speech::HeartbeatTracker;
+pub use stopping::StopState;
+pub use stored::MetadataCache;
+pub use story::EventLog;
+pub use syncing::SyncTracker;
+pub use vote::{OwnVote, VoteStep};
 
 /// What the tests of the parts have in common.
 #[cfg(test)]
@@ -62,29 +62,29 @@ mod examples {
 
     use crate::types::*;
 
-    pub const ONE: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
-    pub const TWO: NodeId = NodeId { port: 2, ..ONE };
+    pub const NODE_1: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
+    pub const NODE_2: NodeId = NodeId { port: 2, ..NODE_1 };
     pub const MASTER: Master = Master {
-        addr: RedisAddr::PARKED,
-        run_id: Id([3; 20]),
-        replid: Id([4; 20]),
-        root: Id::NONE,
+        addr: RedisAddr::DETACHED,
+        run_id: HexId([3; 20]),
+        replid: HexId([4; 20]),
+        lineage: HexId::NONE,
     };
-    pub const LED: Leadership =
-        Leadership { epoch: Epoch(4), leader: ONE, incarnation: Incarnation(2), master: MASTER };
+    pub const LEADERSHIP: Leadership =
+        Leadership { epoch: Epoch(4), leader: NODE_1, incarnation: Incarnation(2), master: MASTER };
     /// A complete copy on that master.
-    pub const PASSPORT: Passport = Passport {
+    pub const INFO: ReplicationInfo = ReplicationInfo {
         run_id: MASTER.run_id,
         version: Version { major: 7, minor: 2, patch: 0 },
         role: RedisRole::Master,
         loading: false,
         loaded_bytes: 0,
-        backlog: true,
+        has_backlog: true,
         offset: 100,
         keys: 1,
         dataset_bytes: 1,
         replid: MASTER.replid,
-        replid2: Id::NONE,
+        replid2: HexId::NONE,
         second_offset: 0,
         upstream: None,
         link_up: false,

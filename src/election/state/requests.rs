@@ -4,45 +4,63 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::frame::Verdict;
-use crate::timing::REQUEST_LIMIT;
+use crate::frame::AdminResult;
+use crate::timing::ADMIN_REQUEST_TIMEOUT;
 use crate::types::{Epoch, Leadership, NodeId, Time};
 
 /// More people are not served at once.
-const REQUESTS_MAX: usize = 64;
+const MAX_PENDING_SWITCHOVERS: usize = 64;
 
 /// A request that waits for a change of the master.
 #[derive(Debug)]
-struct Waiting {
+struct PendingSwitchover {
     token: u64,
     /// The leadership when it was asked for.
-    from: Leadership,
-    to: Option<NodeId>,
-    since: Time,
-    outcome: Option<(Verdict, String)>,
+    leadership: Leadership,
+    successor: Option<NodeId>,
+    requested_at: Time,
+    outcome: Option<(AdminResult, String)>,
 }
 
 /// The requests that wait for a result.
 #[derive(Debug, Default)]
-pub struct Requests(Vec<Waiting>);
+pub struct PendingSwitchovers(Vec<PendingSwitchover>);
 
-impl Requests {
+impl PendingSwitchovers {
     /// Whether no other one is taken in.
-    pub fn are_full(&self) -> bool {
-        self.0.len() >= REQUESTS_MAX
+    pub fn is_full(&self) -> bool {
+        self.0.len() >= MAX_PENDING_SWITCHOVERS
     }
 
     /// A request to end this leadership, in favour of this node or the best one.
-    pub fn add(&mut self, token: u64, from: Leadership, to: Option<NodeId>, since: Time) {
-        self.0.push(Waiting { token, from, to, since, outcome: None });
+    pub fn add(
+        &mut self,
+        token: u64,
+        leadership: Leadership,
+        successor: Option<NodeId>,
+        requested_at: Time,
+    ) {
+        self.0.push(PendingSwitchover {
+            token,
+            leadership,
+            successor,
+            requested_at,
+            outcome: None,
+        });
     }
 
     /// This leader reports the result of the requests to it. With `epoch`, only of requests that were sent in it.
-    pub fn ended(&mut self, leader: NodeId, epoch: Option<Epoch>, verdict: Verdict, why: &str) {
-        for waiting in &mut self.0 {
-            let from = waiting.from;
-            if from.leader == leader && epoch.is_none_or(|epoch| from.epoch == epoch) {
-                waiting.outcome.get_or_insert((verdict, String::from(why)));
+    pub fn record_result(
+        &mut self,
+        leader: NodeId,
+        epoch: Option<Epoch>,
+        result: AdminResult,
+        reason: &str,
+    ) {
+        for pending in &mut self.0 {
+            let leadership = pending.leadership;
+            if leadership.leader == leader && epoch.is_none_or(|epoch| leadership.epoch == epoch) {
+                pending.outcome.get_or_insert((result, String::from(reason)));
             }
         }
     }
@@ -50,88 +68,106 @@ impl Requests {
     /// The results that are known now, by the leadership there is, with the tokens of their requests.
     pub fn take_results(
         &mut self,
-        led: Option<Leadership>,
+        leadership: Option<Leadership>,
         now: Time,
-    ) -> Vec<(u64, Verdict, String)> {
+    ) -> Vec<(u64, AdminResult, String)> {
         let mut results = Vec::new();
-        self.0.retain_mut(|person| {
-            let outcome = person.outcome.take().or_else(|| person.judge(led, now));
-            let Some((verdict, text)) = outcome else { return true };
-            results.push((person.token, verdict, text));
+        self.0.retain_mut(|pending| {
+            let outcome = pending.outcome.take().or_else(|| pending.infer_result(leadership, now));
+            let Some((result, text)) = outcome else { return true };
+            results.push((pending.token, result, text));
             false
         });
         results
     }
 
     /// When the next one times out.
-    pub fn next_limit(&self) -> Option<Time> {
-        self.0.iter().map(|waiting| waiting.since + REQUEST_LIMIT).min()
+    pub fn deadline(&self) -> Option<Time> {
+        self.0.iter().map(|pending| pending.requested_at + ADMIN_REQUEST_TIMEOUT).min()
     }
 }
 
-impl Waiting {
+impl PendingSwitchover {
     /// What has become of the request, by the leadership there is now.
-    fn judge(&self, led: Option<Leadership>, now: Time) -> Option<(Verdict, String)> {
-        let changed = led.filter(|led| {
-            led.epoch > self.from.epoch && led.master.run_id != self.from.master.run_id
+    fn infer_result(
+        &self,
+        leadership: Option<Leadership>,
+        now: Time,
+    ) -> Option<(AdminResult, String)> {
+        let changed = leadership.filter(|leadership| {
+            leadership.epoch > self.leadership.epoch
+                && leadership.master.run_id != self.leadership.master.run_id
         });
-        if let Some(led) = changed {
-            let took = now.since(self.since).as_millis();
-            let told = format!("{} leads since epoch {}, after {took} ms", led.leader, led.epoch);
-            return Some(match self.to {
-                Some(to) if to != led.leader => {
-                    (Verdict::Conflict, format!("another change came first: {told}"))
+        if let Some(leadership) = changed {
+            let elapsed_ms = now.since(self.requested_at).as_millis();
+            let message = format!(
+                "{} leads since epoch {}, after {elapsed_ms} ms",
+                leadership.leader, leadership.epoch
+            );
+            return Some(match self.successor {
+                Some(successor) if successor != leadership.leader => {
+                    (AdminResult::Conflict, format!("another change came first: {message}"))
                 }
-                _ => (Verdict::Done, told),
+                _ => (AdminResult::Done, message),
             });
         }
-        let same = led.filter(|led| led.epoch > self.from.epoch);
-        if let Some(led) = same {
-            let told = format!(
+        let renewed = leadership.filter(|leadership| leadership.epoch > self.leadership.epoch);
+        if let Some(leadership) = renewed {
+            let message = format!(
                 "the master did not move: {} leads with it since epoch {}",
-                led.leader, led.epoch
+                leadership.leader, leadership.epoch
             );
-            return Some((Verdict::Failed, told));
+            return Some((AdminResult::Failed, message));
         }
-        (now.since(self.since) >= REQUEST_LIMIT)
-            .then(|| (Verdict::Failed, String::from("there was no answer to the request in time")))
+        (now.since(self.requested_at) >= ADMIN_REQUEST_TIMEOUT).then(|| {
+            (AdminResult::Failed, String::from("there was no answer to the request in time"))
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::examples::{LED, MASTER, ONE, TWO};
+    use crate::state::examples::{LEADERSHIP, MASTER, NODE_1, NODE_2};
 
-    fn results(requests: &mut Requests, led: Leadership, now: Time) -> Vec<(u64, Verdict)> {
-        let results = requests.take_results(Some(led), now);
-        results.into_iter().map(|(token, verdict, _)| (token, verdict)).collect()
+    fn results(
+        requests: &mut PendingSwitchovers,
+        leadership: Leadership,
+        now: Time,
+    ) -> Vec<(u64, AdminResult)> {
+        let results = requests.take_results(Some(leadership), now);
+        results.into_iter().map(|(token, result, _)| (token, result)).collect()
     }
 
     #[test]
     fn the_new_leadership_or_the_leader_answers() {
-        let mut requests = Requests::default();
-        requests.add(1, LED, Some(TWO), Time(0));
-        requests.add(2, LED, Some(ONE), Time(0));
-        assert_eq!(results(&mut requests, LED, Time(1)), []);
-        let run_id = crate::types::Id([9; 20]);
-        let (epoch, master) = (LED.epoch.next(), crate::types::Master { run_id, ..MASTER });
-        let next = Leadership { epoch, leader: TWO, master, ..LED };
-        let expected = [(1, Verdict::Done), (2, Verdict::Conflict)];
+        let mut requests = PendingSwitchovers::default();
+        requests.add(1, LEADERSHIP, Some(NODE_2), Time(0));
+        requests.add(2, LEADERSHIP, Some(NODE_1), Time(0));
+        assert_eq!(results(&mut requests, LEADERSHIP, Time(1)), []);
+        let run_id = crate::types::HexId([9; 20]);
+        let (epoch, master) = (LEADERSHIP.epoch.next(), crate::types::Master { run_id, ..MASTER });
+        let next = Leadership { epoch, leader: NODE_2, master, ..LEADERSHIP };
+        let expected = [(1, AdminResult::Done), (2, AdminResult::Conflict)];
         assert_eq!(results(&mut requests, next, Time(1)), expected);
-        requests.add(3, LED, None, Time(0));
-        requests.ended(ONE, Some(Epoch(99)), Verdict::Unfit, "of another epoch");
-        assert_eq!(results(&mut requests, LED, Time(1)), []);
-        requests.ended(ONE, None, Verdict::Unfit, "nobody is fit");
-        assert_eq!(results(&mut requests, LED, Time(1)), [(3, Verdict::Unfit)]);
+        requests.add(3, LEADERSHIP, None, Time(0));
+        requests.record_result(
+            NODE_1,
+            Some(Epoch(99)),
+            AdminResult::Ineligible,
+            "of another epoch",
+        );
+        assert_eq!(results(&mut requests, LEADERSHIP, Time(1)), []);
+        requests.record_result(NODE_1, None, AdminResult::Ineligible, "nobody is fit");
+        assert_eq!(results(&mut requests, LEADERSHIP, Time(1)), [(3, AdminResult::Ineligible)]);
     }
 
     #[test]
-    fn nobody_waits_for_ever() {
-        let mut requests = Requests::default();
-        requests.add(1, LED, None, Time(0));
-        let limit = requests.next_limit().expect("one waits");
-        assert_eq!(results(&mut requests, LED, limit), [(1, Verdict::Failed)]);
-        assert_eq!(requests.next_limit(), None);
+    fn a_request_times_out() {
+        let mut requests = PendingSwitchovers::default();
+        requests.add(1, LEADERSHIP, None, Time(0));
+        let deadline = requests.deadline().expect("one waits");
+        assert_eq!(results(&mut requests, LEADERSHIP, deadline), [(1, AdminResult::Failed)]);
+        assert_eq!(requests.deadline(), None);
     }
 }

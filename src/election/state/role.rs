@@ -3,11 +3,11 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
-use super::candidate::Candidate;
-use super::vote::{Vote, VoteStep};
-use crate::candidate::succession::Claiming;
-use crate::leader::lead::Leader;
-use crate::types::{Epoch, Leadership, NodeRole, Time, Wall};
+use super::candidate::CandidateState;
+use super::vote::{OwnVote, VoteStep};
+use crate::candidate::succession::Candidacy;
+use crate::leader::lead::LeaderState;
+use crate::types::{Epoch, Leadership, NodeRole, Time, WallTime};
 
 /// The role of a node, with its timers: leaving the role drops them.
 #[derive(Debug)]
@@ -15,52 +15,52 @@ pub enum Role {
     /// 4.9. Since its start.
     Starting,
     /// Without a leader.
-    Candidate(Box<Candidate>),
+    Candidate(Box<CandidateState>),
     /// Has this leader.
     Following(Leadership),
     /// Leads.
-    Leading(Box<Leader>),
+    Leading(Box<LeaderState>),
 }
 
 /// Why a node changes its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Because {
+pub enum TransitionReason {
     /// It has heard the other nodes since its start, or waited long enough.
-    Settled,
+    StartupDone,
     /// Its process was stopped for longer than `--peer-timeout`.
-    Slept,
+    Suspended,
     /// It hears a leader, or its own leader continues in another epoch.
-    HearsLeader,
+    LeaderHeard,
     /// Its leader is silent, restarted, or has stepped down.
     LeaderLost,
     /// Its leader orders it to promote its copy.
-    Ordered,
+    PromotionOrdered,
     /// Its leader hands over to it, and its Redis is the master already.
-    HandedOver,
+    LeadershipTransferred,
     /// It has all the votes that it needs, or has promoted its copy as ordered.
     Elected,
     /// It steps down.
-    StepsDown,
+    SteppedDown,
 }
 
 /// Every change of the role that there is: from, to, why, and the rule in docs/election-rules.md.
-pub const CHANGES: [(NodeRole, NodeRole, Because, &str); 14] = {
+pub const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14] = {
     use NodeRole::{Candidate, Follower, Leader, Starting};
     [
-        (Starting, Candidate, Because::Settled, "4.9"),
-        (Starting, Candidate, Because::Ordered, "6.4"),
-        (Starting, Follower, Because::HearsLeader, "4.7"),
-        (Starting, Leader, Because::HandedOver, "4.3"),
-        (Candidate, Starting, Because::Slept, "3"),
-        (Candidate, Follower, Because::HearsLeader, "4.7"),
-        (Candidate, Leader, Because::Elected, "4.6"),
-        (Candidate, Leader, Because::HandedOver, "4.3"),
-        (Follower, Starting, Because::Slept, "3"),
-        (Follower, Candidate, Because::LeaderLost, "4.1"),
-        (Follower, Candidate, Because::Ordered, "6.4"),
-        (Follower, Follower, Because::HearsLeader, "4.7"),
-        (Follower, Leader, Because::HandedOver, "4.3"),
-        (Leader, Candidate, Because::StepsDown, "4.8"),
+        (Starting, Candidate, TransitionReason::StartupDone, "4.9"),
+        (Starting, Candidate, TransitionReason::PromotionOrdered, "6.4"),
+        (Starting, Follower, TransitionReason::LeaderHeard, "4.7"),
+        (Starting, Leader, TransitionReason::LeadershipTransferred, "4.3"),
+        (Candidate, Starting, TransitionReason::Suspended, "3"),
+        (Candidate, Follower, TransitionReason::LeaderHeard, "4.7"),
+        (Candidate, Leader, TransitionReason::Elected, "4.6"),
+        (Candidate, Leader, TransitionReason::LeadershipTransferred, "4.3"),
+        (Follower, Starting, TransitionReason::Suspended, "3"),
+        (Follower, Candidate, TransitionReason::LeaderLost, "4.1"),
+        (Follower, Candidate, TransitionReason::PromotionOrdered, "6.4"),
+        (Follower, Follower, TransitionReason::LeaderHeard, "4.7"),
+        (Follower, Leader, TransitionReason::LeadershipTransferred, "4.3"),
+        (Leader, Candidate, TransitionReason::SteppedDown, "4.8"),
     ]
 };
 
@@ -68,29 +68,36 @@ pub const CHANGES: [(NodeRole, NodeRole, Because, &str); 14] = {
 #[derive(Debug)]
 pub struct RoleState {
     role: Role,
-    last: Option<Leadership>,
-    vote: Option<Vote>,
-    lost_at: Time,
-    leaderless_since: Wall,
+    last_leadership: Option<Leadership>,
+    vote: Option<OwnVote>,
+    leader_lost_at: Time,
+    leaderless_since: WallTime,
     /// Since when the present leadership is known, and its epoch.
-    led_since: (Epoch, Time),
+    epoch_since: (Epoch, Time),
 }
 
 impl RoleState {
     /// A node that starts now.
-    pub fn new(now: Time, wall: Wall) -> RoleState {
+    pub fn new(now: Time, wall: WallTime) -> RoleState {
         let role = Role::Starting;
-        let led_since = (Epoch(0), now);
-        RoleState { role, last: None, vote: None, lost_at: now, leaderless_since: wall, led_since }
+        let epoch_since = (Epoch(0), now);
+        RoleState {
+            role,
+            last_leadership: None,
+            vote: None,
+            leader_lost_at: now,
+            leaderless_since: wall,
+            epoch_since,
+        }
     }
 
     /// The role with its timers.
-    pub fn now(&self) -> &Role {
+    pub fn current(&self) -> &Role {
         &self.role
     }
 
     /// The role as it is stated to others.
-    pub fn name(&self) -> NodeRole {
+    pub fn kind(&self) -> NodeRole {
         match self.role {
             Role::Starting => NodeRole::Starting,
             Role::Candidate(_) => NodeRole::Candidate,
@@ -101,25 +108,27 @@ impl RoleState {
 
     /// The only place where the role changes. A node that has a leader gives no vote, so entering these roles takes
     /// a vote back.
-    pub fn change(&mut self, to: Role, why: Because, now: Time) {
-        let from = self.name();
+    pub fn transition(&mut self, to: Role, reason: TransitionReason, now: Time) {
+        let from = self.kind();
         self.role = to;
-        let to = self.name();
+        let to = self.kind();
         debug_assert!(
-            CHANGES.iter().any(|change| (change.0, change.1, change.2) == (from, to, why)),
-            "INV-5: from {from:?} to {to:?} because of {why:?}"
+            TRANSITIONS
+                .iter()
+                .any(|transition| (transition.0, transition.1, transition.2) == (from, to, reason)),
+            "INV-5: from {from:?} to {to:?} because of {reason:?}"
         );
         if let Role::Candidate(candidate) = &self.role {
-            self.leaderless_since = candidate.since();
+            self.leaderless_since = candidate.election_timestamp();
         }
         match self.leadership() {
-            Some(leadership) => (self.last, self.vote) = (Some(leadership), None),
-            None => self.lost_at = now,
+            Some(leadership) => (self.last_leadership, self.vote) = (Some(leadership), None),
+            None => self.leader_lost_at = now,
         }
     }
 
     /// What a node without a leader remembers.
-    pub fn candidate(&self) -> Option<&Candidate> {
+    pub fn candidate(&self) -> Option<&CandidateState> {
         match &self.role {
             Role::Candidate(candidate) => Some(candidate),
             _ => None,
@@ -127,7 +136,7 @@ impl RoleState {
     }
 
     /// The same, to change it.
-    pub fn candidate_mut(&mut self) -> Option<&mut Candidate> {
+    pub fn candidate_mut(&mut self) -> Option<&mut CandidateState> {
         match &mut self.role {
             Role::Candidate(candidate) => Some(candidate),
             _ => None,
@@ -135,17 +144,17 @@ impl RoleState {
     }
 
     /// The vote request that is out.
-    pub fn claiming(&self) -> Option<&Claiming> {
-        self.candidate()?.claim()
+    pub fn candidacy(&self) -> Option<&Candidacy> {
+        self.candidate()?.candidacy()
     }
 
     /// The same, to change it.
-    pub fn claiming_mut(&mut self) -> Option<&mut Claiming> {
-        self.candidate_mut()?.claim_mut()
+    pub fn candidacy_mut(&mut self) -> Option<&mut Candidacy> {
+        self.candidate_mut()?.candidacy_mut()
     }
 
     /// What a leader remembers.
-    pub fn leader(&self) -> Option<&Leader> {
+    pub fn leader(&self) -> Option<&LeaderState> {
         match &self.role {
             Role::Leading(leader) => Some(leader),
             _ => None,
@@ -153,7 +162,7 @@ impl RoleState {
     }
 
     /// The same, to change it.
-    pub fn leader_mut(&mut self) -> Option<&mut Leader> {
+    pub fn leader_mut(&mut self) -> Option<&mut LeaderState> {
         match &mut self.role {
             Role::Leading(leader) => Some(leader),
             _ => None,
@@ -161,12 +170,12 @@ impl RoleState {
     }
 
     /// Whether it leads.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leading(_))
     }
 
     /// Whether it follows a leader.
-    pub fn follows(&self) -> bool {
+    pub fn is_follower(&self) -> bool {
         matches!(self.role, Role::Following(_))
     }
 
@@ -180,82 +189,82 @@ impl RoleState {
     }
 
     /// The leadership that it last followed or led, until now.
-    pub fn last(&self) -> Option<Leadership> {
-        self.last
+    pub fn last_leadership(&self) -> Option<Leadership> {
+        self.last_leadership
     }
 
     /// This leader continues in a new epoch, or the stream of its master has another id.
-    pub fn lead_on(&mut self, leadership: Leadership) {
+    pub fn update_leadership(&mut self, leadership: Leadership) {
         if let Role::Leading(leader) = &mut self.role {
             leader.leadership = leadership;
-            self.last = Some(leadership);
+            self.last_leadership = Some(leadership);
         }
     }
 
     /// Notes since when the epoch of the present leadership is known, and returns that.
-    pub fn led_since(&mut self, now: Time) -> Time {
-        if let Some(led) = self.leadership()
-            && led.epoch != self.led_since.0
+    pub fn update_epoch_since(&mut self, now: Time) -> Time {
+        if let Some(leadership) = self.leadership()
+            && leadership.epoch != self.epoch_since.0
         {
-            self.led_since = (led.epoch, now);
+            self.epoch_since = (leadership.epoch, now);
         }
-        self.led_since.1
+        self.epoch_since.1
     }
 
     /// As [`RoleState::led_since`], as it was last noted.
-    pub fn known_since(&self) -> Time {
-        self.led_since.1
+    pub fn epoch_since(&self) -> Time {
+        self.epoch_since.1
     }
 
     /// When this node last lost its leader, started, or woke.
-    pub fn lost_at(&self) -> Time {
-        self.lost_at
+    pub fn leader_lost_at(&self) -> Time {
+        self.leader_lost_at
     }
 
     /// The same on the wall clock.
-    pub fn leaderless_since(&self) -> Wall {
+    pub fn leaderless_since(&self) -> WallTime {
         self.leaderless_since
     }
 
     /// How long it has had no leader; zero while it has one.
     pub fn leaderless_for(&self, now: Time) -> Duration {
-        if self.leadership().is_some() { Duration::ZERO } else { now.since(self.lost_at) }
+        if self.leadership().is_some() { Duration::ZERO } else { now.since(self.leader_lost_at) }
     }
 
     /// The vote that it gives, or has given.
-    pub fn vote(&self) -> Option<&Vote> {
+    pub fn vote(&self) -> Option<&OwnVote> {
         self.vote.as_ref()
     }
 
     /// Gives a vote, in place of an earlier one.
-    pub fn give_vote(&mut self, vote: Vote) {
+    pub fn set_vote(&mut self, vote: OwnVote) {
         self.vote = Some(vote);
     }
 
     /// The vote has come this far.
-    pub fn vote_is(&mut self, step: VoteStep) {
+    pub fn set_vote_step(&mut self, step: VoteStep) {
         if let Some(vote) = &mut self.vote {
             vote.step = step;
         }
     }
 
     /// The vote binds this node no longer.
-    pub fn end_vote(&mut self) {
+    pub fn clear_vote(&mut self) {
         self.vote = None;
     }
 
     /// INV-3: a node with a leader, or with a vote request of its own, has no vote out.
-    pub fn check(&self) {
-        let (claims, bound) = (self.claiming().is_some(), self.vote.is_some());
-        assert!(!(bound && self.leadership().is_some()), "INV-3: has a leader and a vote out");
-        assert!(!(bound && claims), "INV-3: asks for votes with a vote out");
+    pub fn check_invariants(&self) {
+        let (requests_votes, has_voted) = (self.candidacy().is_some(), self.vote.is_some());
+        assert!(!(has_voted && self.leadership().is_some()), "INV-3: has a leader and a vote out");
+        assert!(!(has_voted && requests_votes), "INV-3: asks for votes with a vote out");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::examples::LED;
+    use crate::state::examples::LEADERSHIP;
 
     /// The table of the manual has the same rows.
     #[test]
@@ -263,7 +272,7 @@ mod tests {
         let manual = include_str!("../../../docs/election-rules.md");
         let rows = manual.lines().skip_while(|line| !line.starts_with("| from | to |")).skip(2);
         let mut rows = rows.take_while(|line| line.starts_with('|'));
-        for (from, to, _, rule) in CHANGES {
+        for (from, to, _, rule) in TRANSITIONS {
             let row = rows.next().expect("docs/election-rules.md lists fewer changes of the role");
             let cells: alloc::vec::Vec<&str> = row.split('|').map(str::trim).collect();
             let role = |role| match role {
@@ -279,21 +288,28 @@ mod tests {
 
     #[test]
     fn a_leader_ends_the_vote_and_is_remembered() {
-        let mut role = RoleState::new(Time(5), Wall(1));
-        let (epoch, to) = (LED.epoch, LED.leader);
-        role.give_vote(Vote { epoch, to, until: Time(9), step: VoteStep::Given });
-        role.change(Role::Following(LED), Because::HearsLeader, Time(7));
-        role.check();
-        assert!(role.vote().is_none() && role.last() == Some(LED));
-        assert_eq!((role.lost_at(), role.leaderless_for(Time(9))), (Time(5), Duration::ZERO));
-        role.change(Role::Starting, Because::Slept, Time(8));
-        assert_eq!((role.leadership(), role.last()), (None, Some(LED)));
+        let mut role = RoleState::new(Time(5), WallTime(1));
+        let (epoch, to) = (LEADERSHIP.epoch, LEADERSHIP.leader);
+        role.set_vote(OwnVote { epoch, candidate: to, expires_at: Time(9), step: VoteStep::Sent });
+        role.transition(Role::Following(LEADERSHIP), TransitionReason::LeaderHeard, Time(7));
+        role.check_invariants();
+        assert!(role.vote().is_none() && role.last_leadership() == Some(LEADERSHIP));
+        assert_eq!(
+            (role.leader_lost_at(), role.leaderless_for(Time(9))),
+            (Time(5), Duration::ZERO)
+        );
+        role.transition(Role::Starting, TransitionReason::Suspended, Time(8));
+        assert_eq!((role.leadership(), role.last_leadership()), (None, Some(LEADERSHIP)));
         assert_eq!(role.leaderless_for(Time(9)), Time(9).since(Time(8)));
     }
 
     #[test]
     #[should_panic(expected = "INV-5")]
     fn a_change_that_is_not_in_the_table_is_a_bug() {
-        RoleState::new(Time(0), Wall(0)).change(Role::Starting, Because::StepsDown, Time(0));
+        RoleState::new(Time(0), WallTime(0)).transition(
+            Role::Starting,
+            TransitionReason::SteppedDown,
+            Time(0),
+        );
     }
 }

@@ -2,25 +2,25 @@
 
 use core::time::Duration;
 
-use crate::timing::REPLICAS_AWAITED;
+use crate::timing::REPLICA_ATTACH_TIMEOUT;
 use crate::types::{Epoch, RedisAddr, Route, RunId, Time};
 
 /// The route of the proxies, and how many of its changes all their threads have.
 #[derive(Debug)]
-pub struct Routing {
+pub struct RoutingState {
     route: Route,
     /// Grows with every route. 0: none was set yet.
-    number: u64,
-    confirmed: u64,
-    forwarded: Epoch,
-    clients: Clients,
+    id: u64,
+    confirmed_id: u64,
+    forwarded_epoch: Epoch,
+    clients: ClientFlow,
     /// The newest master, and since when clients wait for its replicas; `None`: they do not, or no longer.
-    replicas: Option<(RunId, Option<Time>)>,
+    replica_wait: Option<(RunId, Option<Time>)>,
 }
 
 /// What the clients of this node experience.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Clients {
+enum ClientFlow {
     /// This node has just started, and they wait for the first master.
     New,
     Served,
@@ -28,21 +28,21 @@ enum Clients {
     Held(Time),
 }
 
-impl Routing {
+impl RoutingState {
     /// At the start clients are held.
-    pub fn new() -> Routing {
-        let clients = Clients::New;
-        let (route, forwarded) = (Route::Hold, Epoch(0));
-        Routing { route, number: 0, confirmed: 0, forwarded, clients, replicas: None }
+    pub fn new() -> RoutingState {
+        let clients = ClientFlow::New;
+        let (route, forwarded_epoch) = (Route::Hold, Epoch(0));
+        RoutingState { route, id: 0, confirmed_id: 0, forwarded_epoch, clients, replica_wait: None }
     }
 
     /// The newest route.
-    pub fn now(&self) -> &Route {
+    pub fn current(&self) -> &Route {
         &self.route
     }
 
     /// The master whose clients are held where they are, if the newest route says so.
-    pub fn held(&self) -> Option<RedisAddr> {
+    pub fn held_master(&self) -> Option<RedisAddr> {
         match self.route {
             Route::Held { master, .. } => Some(master),
             _ => None,
@@ -55,127 +55,127 @@ impl Routing {
     }
 
     /// Whether the proxies do not have this route yet.
-    pub fn is_news(&self, route: &Route) -> bool {
-        self.route != *route || self.number == 0
+    pub fn is_new(&self, route: &Route) -> bool {
+        self.route != *route || self.id == 0
     }
 
     /// Whether clients that were served wait as soon as this route is set.
-    pub fn begins_hold(&mut self, route: &Route, now: Time) -> bool {
-        let begins = self.clients == Clients::Served && !matches!(route, Route::Forward { .. });
-        if begins {
-            self.clients = Clients::Held(now);
+    pub fn record_hold_start(&mut self, route: &Route, now: Time) -> bool {
+        let starts = self.clients == ClientFlow::Served && !matches!(route, Route::Forward { .. });
+        if starts {
+            self.clients = ClientFlow::Held(now);
         }
-        begins
+        starts
     }
 
     /// Sets a route, and returns its number.
     pub fn set(&mut self, route: Route) -> u64 {
         self.route = route;
-        self.number += 1;
-        self.number
+        self.id += 1;
+        self.id
     }
 
     /// Every thread has the route with this number, and so none older.
-    pub fn confirm(&mut self, number: u64) {
-        self.confirmed = self.confirmed.max(number);
+    pub fn confirm(&mut self, id: u64) {
+        self.confirmed_id = self.confirmed_id.max(id);
     }
 
     /// Clients are served from now on. Returns how long they were held.
-    pub fn serves(&mut self, now: Time) -> Option<Duration> {
-        match core::mem::replace(&mut self.clients, Clients::Served) {
-            Clients::Held(since) => Some(now.since(since)),
-            Clients::New | Clients::Served => None,
+    pub fn record_served(&mut self, now: Time) -> Option<Duration> {
+        match core::mem::replace(&mut self.clients, ClientFlow::Served) {
+            ClientFlow::Held(since) => Some(now.since(since)),
+            ClientFlow::New | ClientFlow::Served => None,
         }
     }
 
     /// Whether every thread has the route with this number.
-    pub fn is_confirmed(&self, number: u64) -> bool {
-        self.confirmed >= number
+    pub fn is_confirmed(&self, id: u64) -> bool {
+        self.confirmed_id >= id
     }
 
     /// Whether every thread has the newest route.
-    pub fn is_everywhere(&self) -> bool {
-        self.is_confirmed(self.number)
+    pub fn is_applied(&self) -> bool {
+        self.is_confirmed(self.id)
     }
 
     /// Whether clients still wait for replicas of this master. They do so only once for each: a route that was open
     /// stays open.
-    pub fn waits_for_replicas(&mut self, of: RunId, are_missing: bool, now: Time) -> bool {
-        let known = self.replicas.filter(|(master, _)| *master == of);
+    pub fn update_replica_wait(&mut self, run_id: RunId, are_missing: bool, now: Time) -> bool {
+        let known = self.replica_wait.filter(|(master, _)| *master == run_id);
         let since = known.map_or(Some(now), |(_, since)| since);
-        let since = since.filter(|since| are_missing && now.since(*since) < REPLICAS_AWAITED);
-        self.replicas = Some((of, since));
+        let since = since.filter(|since| are_missing && now.since(*since) < REPLICA_ATTACH_TIMEOUT);
+        self.replica_wait = Some((run_id, since));
         since.is_some()
     }
 
     /// When they have waited for long enough.
-    pub fn next_of_replicas(&self) -> Option<Time> {
-        self.replicas.and_then(|(_, since)| since).map(|since| since + REPLICAS_AWAITED)
+    pub fn replica_wait_deadline(&self) -> Option<Time> {
+        self.replica_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
     }
 
     /// Whether clients may be sent on in this epoch. From then on they may not be in an older one.
-    pub fn may_forward(&mut self, epoch: Epoch) -> bool {
-        let may = epoch >= self.forwarded;
-        self.forwarded = self.forwarded.max(epoch);
-        may
+    pub fn try_advance_epoch(&mut self, epoch: Epoch) -> bool {
+        let allowed = epoch >= self.forwarded_epoch;
+        self.forwarded_epoch = self.forwarded_epoch.max(epoch);
+        allowed
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Id;
+    use crate::types::HexId;
 
     #[test]
-    fn the_first_route_is_news_even_if_it_holds() {
-        let mut route = Routing::new();
-        assert!(route.is_news(&Route::Hold));
+    fn the_first_route_is_new_even_if_it_holds() {
+        let mut route = RoutingState::new();
+        assert!(route.is_new(&Route::Hold));
         route.set(Route::Hold);
-        assert!(!route.is_news(&Route::Hold));
+        assert!(!route.is_new(&Route::Hold));
     }
 
     #[test]
-    fn a_late_confirmation_does_not_count_back() {
-        let mut route = Routing::new();
+    fn a_late_confirmation_is_ignored() {
+        let mut route = RoutingState::new();
         let (first, second) = (route.set(Route::Hold), route.set(Route::Hold));
         route.confirm(first);
-        assert!(!route.is_everywhere());
+        assert!(!route.is_applied());
         route.confirm(second);
         route.confirm(first);
-        assert!(route.is_everywhere() && route.is_confirmed(second));
+        assert!(route.is_applied() && route.is_confirmed(second));
     }
 
     #[test]
     fn clients_are_held_until_a_route_forwards_them_again() {
-        let mut route = Routing::new();
-        let (master, run_id) = (RedisAddr::PARKED, RunId::NONE);
+        let mut route = RoutingState::new();
+        let (master, run_id) = (RedisAddr::DETACHED, RunId::NONE);
         let forward = Route::Forward { epoch: Epoch(1), master, run_id };
-        assert!(!route.begins_hold(&Route::Hold, Time(1)), "the first master is awaited");
-        assert_eq!(route.serves(Time(2)), None);
-        assert!(!route.begins_hold(&forward, Time(3)));
-        assert!(route.begins_hold(&Route::Hold, Time(4)));
-        assert!(!route.begins_hold(&Route::Hold, Time(5)), "they wait already");
-        assert_eq!(route.serves(Time(7)), Some(Duration::from_micros(3)));
+        assert!(!route.record_hold_start(&Route::Hold, Time(1)), "the first master is awaited");
+        assert_eq!(route.record_served(Time(2)), None);
+        assert!(!route.record_hold_start(&forward, Time(3)));
+        assert!(route.record_hold_start(&Route::Hold, Time(4)));
+        assert!(!route.record_hold_start(&Route::Hold, Time(5)), "they wait already");
+        assert_eq!(route.record_served(Time(7)), Some(Duration::from_micros(3)));
     }
 
     #[test]
     fn clients_wait_for_the_replicas_of_each_master_once_and_not_for_long() {
-        let mut route = Routing::new();
-        let (one, two) = (Id([1; 20]), Id([2; 20]));
-        assert!(route.waits_for_replicas(one, true, Time(5)));
-        assert_eq!(route.next_of_replicas(), Some(Time(5) + REPLICAS_AWAITED));
-        assert!(!route.waits_for_replicas(one, false, Time(6)));
-        assert!(!route.waits_for_replicas(one, true, Time(7)), "the route was open");
-        assert_eq!(route.next_of_replicas(), None);
-        assert!(route.waits_for_replicas(two, true, Time(8)));
-        assert!(!route.waits_for_replicas(two, true, Time(8) + REPLICAS_AWAITED));
+        let mut route = RoutingState::new();
+        let (one, two) = (HexId([1; 20]), HexId([2; 20]));
+        assert!(route.update_replica_wait(one, true, Time(5)));
+        assert_eq!(route.replica_wait_deadline(), Some(Time(5) + REPLICA_ATTACH_TIMEOUT));
+        assert!(!route.update_replica_wait(one, false, Time(6)));
+        assert!(!route.update_replica_wait(one, true, Time(7)), "the route was open");
+        assert_eq!(route.replica_wait_deadline(), None);
+        assert!(route.update_replica_wait(two, true, Time(8)));
+        assert!(!route.update_replica_wait(two, true, Time(8) + REPLICA_ATTACH_TIMEOUT));
     }
 
     #[test]
     fn clients_never_go_back_to_an_older_epoch() {
-        let mut route = Routing::new();
-        assert!(route.may_forward(Epoch(4)) && route.may_forward(Epoch(4)));
-        assert!(!route.may_forward(Epoch(3)));
-        assert!(route.may_forward(Epoch(5)) && !route.may_forward(Epoch(4)));
+        let mut route = RoutingState::new();
+        assert!(route.try_advance_epoch(Epoch(4)) && route.try_advance_epoch(Epoch(4)));
+        assert!(!route.try_advance_epoch(Epoch(3)));
+        assert!(route.try_advance_epoch(Epoch(5)) && !route.try_advance_epoch(Epoch(4)));
     }
 }

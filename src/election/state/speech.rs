@@ -2,141 +2,143 @@
 
 use core::time::Duration;
 
-use crate::frame::State;
-use crate::trouble::Troubles;
+use crate::frame::Heartbeat;
+use crate::trouble::NodeProblems;
 use crate::types::Time;
-use crate::waits::Wait;
+use crate::waits::WaitReason;
 
 /// What was said, when, and what is due.
 #[derive(Debug)]
-pub struct Speech {
+pub struct HeartbeatTracker {
     /// The number of the newest frame.
-    number: u64,
+    seq: u64,
     /// The newest state message, without what changes all the time.
-    said: Option<State>,
-    said_at: Time,
-    answer_due: bool,
+    last_sent: Option<Heartbeat>,
+    last_sent_at: Time,
+    send_requested: bool,
     /// The first frame after the start, or after the last long sleep.
-    first_awake: u64,
-    waits_for: Wait,
-    troubles: Troubles,
+    first_seq_since_wake: u64,
+    wait_reason: WaitReason,
+    problems: NodeProblems,
 }
 
-impl Speech {
+impl HeartbeatTracker {
     /// A node that starts now has everything to say.
-    pub fn new(now: Time) -> Speech {
-        Speech {
-            number: 0,
-            said: None,
-            said_at: now,
-            answer_due: true,
-            first_awake: 1,
-            waits_for: Wait::default(),
-            troubles: Troubles::default(),
+    pub fn new(now: Time) -> HeartbeatTracker {
+        HeartbeatTracker {
+            seq: 0,
+            last_sent: None,
+            last_sent_at: now,
+            send_requested: true,
+            first_seq_since_wake: 1,
+            wait_reason: WaitReason::default(),
+            problems: NodeProblems::default(),
         }
     }
 
     /// The number for a new frame.
-    pub fn count(&mut self) -> u64 {
-        self.number += 1;
-        self.number
+    pub fn allocate_seq(&mut self) -> u64 {
+        self.seq += 1;
+        self.seq
     }
 
     /// The number of the newest frame.
-    pub fn number(&self) -> u64 {
-        self.number
+    pub fn seq(&self) -> u64 {
+        self.seq
     }
 
     /// The number of the next frame. What answers it has heard what this node knows now.
-    pub fn next_number(&self) -> u64 {
-        self.number + 1
+    pub fn next_seq(&self) -> u64 {
+        self.seq + 1
     }
 
     /// The state is to be sent at the end of this turn, changed or not.
-    pub fn answer_soon(&mut self) {
-        self.answer_due = true;
+    pub fn request_send(&mut self) {
+        self.send_requested = true;
     }
 
     /// Whether a state message is due: somebody waits for it, this one is news, or a heartbeat has passed.
-    pub fn is_due(&self, steady: &State, heartbeat: Duration, now: Time) -> bool {
-        self.answer_due || self.is_silent_for(heartbeat, now) || self.said.as_ref() != Some(steady)
+    pub fn is_due(&self, stable: &Heartbeat, interval: Duration, now: Time) -> bool {
+        self.send_requested
+            || self.is_silent_for(interval, now)
+            || self.last_sent.as_ref() != Some(stable)
     }
 
     /// A state message was sent. `steady` is the part of it that would be news if it changed.
-    pub fn said(&mut self, steady: State, now: Time) {
-        (self.said, self.said_at, self.answer_due) = (Some(steady), now, false);
+    pub fn record_sent(&mut self, stable: Heartbeat, now: Time) {
+        (self.last_sent, self.last_sent_at, self.send_requested) = (Some(stable), now, false);
     }
 
     /// The newest state message, without what changes all the time.
-    pub fn last(&self) -> Option<&State> {
-        self.said.as_ref()
+    pub fn last_sent(&self) -> Option<&Heartbeat> {
+        self.last_sent.as_ref()
     }
 
     /// Whether no state message was sent for this long.
-    pub fn is_silent_for(&self, span: Duration, now: Time) -> bool {
-        now.since(self.said_at) >= span
+    pub fn is_silent_for(&self, duration: Duration, now: Time) -> bool {
+        now.since(self.last_sent_at) >= duration
     }
 
     /// When the next heartbeat is due.
-    pub fn next_beat(&self, heartbeat: Duration) -> Time {
-        self.said_at + heartbeat
+    pub fn deadline(&self, interval: Duration) -> Time {
+        self.last_sent_at + interval
     }
 
     /// A long sleep has ended: answers to earlier frames say nothing about now.
     pub fn wake(&mut self) {
-        self.first_awake = self.next_number();
-        self.answer_due = true;
+        self.first_seq_since_wake = self.next_seq();
+        self.send_requested = true;
     }
 
     /// The first frame after the start, or after the last long sleep.
-    pub fn first_awake(&self) -> u64 {
-        self.first_awake
+    pub fn first_seq_since_wake(&self) -> u64 {
+        self.first_seq_since_wake
     }
 
     /// What this node waits for, as it was last reported.
-    pub fn waits_for(&self) -> &Wait {
-        &self.waits_for
+    pub fn wait_reason(&self) -> &WaitReason {
+        &self.wait_reason
     }
 
     /// Notes what this node waits for. Returns `true` if that is news.
-    pub fn wait_for(&mut self, what: Wait) -> bool {
-        let news = self.waits_for != what;
-        self.waits_for = what;
-        news
+    pub fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
+        let changed = self.wait_reason != reason;
+        self.wait_reason = reason;
+        changed
     }
 
     /// The problems of this node, which the others show.
-    pub fn troubles(&self) -> Troubles {
-        self.troubles
+    pub fn problems(&self) -> NodeProblems {
+        self.problems
     }
 
     /// Replaces the problems of this node.
-    pub fn set_troubles(&mut self, troubles: Troubles) {
-        self.troubles = troubles;
+    pub fn set_problems(&mut self, problems: NodeProblems) {
+        self.problems = problems;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::waits::WaitsFor;
+    use crate::waits::WaitKind;
 
     #[test]
     fn after_a_sleep_only_new_frames_count() {
-        let mut speech = Speech::new(Time(0));
-        assert_eq!((speech.first_awake(), speech.next_number()), (1, 1));
-        speech.count();
-        speech.count();
-        speech.wake();
-        assert_eq!((speech.first_awake(), speech.number()), (3, 2));
+        let mut tracker = HeartbeatTracker::new(Time(0));
+        assert_eq!((tracker.first_seq_since_wake(), tracker.next_seq()), (1, 1));
+        tracker.allocate_seq();
+        tracker.allocate_seq();
+        tracker.wake();
+        assert_eq!((tracker.first_seq_since_wake(), tracker.seq()), (3, 2));
     }
 
     #[test]
-    fn a_reason_to_wait_is_news_once() {
-        let mut speech = Speech::new(Time(0));
-        assert!(!speech.wait_for(Wait::default()));
-        assert!(speech.wait_for(WaitsFor::Dns.because("no answer")));
-        assert!(!speech.wait_for(WaitsFor::Dns.because("no answer")));
-        assert_eq!(speech.waits_for().what, WaitsFor::Dns);
+    fn a_wait_reason_is_new_only_once() {
+        let mut tracker = HeartbeatTracker::new(Time(0));
+        assert!(!tracker.set_wait_reason(WaitReason::default()));
+        assert!(tracker.set_wait_reason(WaitKind::Dns.with_text("no answer")));
+        assert!(!tracker.set_wait_reason(WaitKind::Dns.with_text("no answer")));
+        assert_eq!(tracker.wait_reason().kind, WaitKind::Dns);
     }
 }

@@ -4,13 +4,13 @@ use crate::types::{Epoch, NodeId, Time};
 
 /// A vote. It is given once an epoch, with the own copy frozen first (4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Vote {
+pub struct OwnVote {
     /// For leading in this epoch.
     pub epoch: Epoch,
     /// The node that asked for it.
-    pub to: NodeId,
+    pub candidate: NodeId,
     /// It ends by itself then.
-    pub until: Time,
+    pub expires_at: Time,
     /// How far it is.
     pub step: VoteStep,
 }
@@ -19,18 +19,18 @@ pub struct Vote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteStep {
     /// The route is being closed.
-    Cutting,
+    ClosingRoute,
     /// The own Redis is being detached.
-    Parking,
+    Detaching,
     /// 8.3: its Redis stores the epoch first.
-    Storing,
+    StoringEpoch,
     /// The other node has the answer.
-    Given,
+    Sent,
 }
 
-impl Vote {
+impl OwnVote {
     /// Whether it is the vote for this node in this epoch.
     pub fn is_for(&self, node: NodeId, epoch: Epoch) -> bool {
-        self.to == node && self.epoch == epoch
+        self.candidate == node && self.epoch == epoch
     }
 }

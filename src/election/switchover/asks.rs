@@ -4,101 +4,124 @@ use alloc::format;
 use alloc::string::String;
 use core::net::IpAddr;
 
-use crate::Core;
-use crate::frame::{Answer, Message, Request, Verdict};
-use crate::io::{Action, Ask};
-use crate::switchover::change::Asker;
+use crate::Election;
+use crate::frame::{AdminResult, Message, SwitchoverRequest, SwitchoverResponse};
+use crate::io::{Action, AdminRequest};
+use crate::switchover::change::SwitchoverInitiator;
 use crate::types::NodeId;
 
-impl Core {
+impl Election {
     /// Processes requests, and reports their results.
-    pub(crate) fn serve_asks(&mut self) {
-        for (token, ask) in self.inbox.take_asks() {
-            match ask {
-                Ask::Pause { lasting: Some(_) } | Ask::Resume if self.pause.is_handed_over() => {
-                    self.keep_pause(token);
+    pub(crate) fn handle_admin_requests(&mut self) {
+        for (token, request) in self.inbox.take_admin_requests() {
+            match request {
+                AdminRequest::Pause { duration: Some(_) } | AdminRequest::Resume
+                    if self.pause.is_handed_over() =>
+                {
+                    self.refuse_resume(token);
                 }
-                Ask::Pause { lasting } => self.begin_pause(token, lasting),
-                Ask::Resume | Ask::TakeBack => self.end_pause(token),
-                Ask::Restore { from, replid } => self.begin_restore(token, from, Some(replid)),
-                Ask::Import { from } => self.begin_restore(token, from, None),
-                Ask::MayImport => self.answer_import(token),
-                Ask::Cutover { replid, trial } => self.cut_over(token, replid, trial),
-                Ask::Begin(first) => self.begin_first(token, first),
-                Ask::EndRestore => self.end_restore(token),
-                Ask::Switchover { to } => {
-                    if let Err((verdict, text)) = self.ask_change(token, to) {
-                        self.out.push(Action::Answer { token, verdict, text });
+                AdminRequest::Pause { duration } => self.handle_pause(token, duration),
+                AdminRequest::Resume | AdminRequest::ForceResume => self.handle_resume(token),
+                AdminRequest::Restore { from, replid } => {
+                    self.start_restore(token, from, Some(replid))
+                }
+                AdminRequest::Import { from } => self.start_restore(token, from, None),
+                AdminRequest::CheckImport => self.handle_check_import(token),
+                AdminRequest::Cutover { replid, dry_run } => {
+                    self.handle_cutover(token, replid, dry_run)
+                }
+                AdminRequest::Bootstrap(data) => self.handle_bootstrap(token, data),
+                AdminRequest::EndRestore => self.handle_end_restore(token),
+                AdminRequest::Switchover { to } => {
+                    if let Err((result, message)) = self.request_switchover(token, to) {
+                        self.actions.push(Action::AdminResponse { token, result, message });
                     }
                 }
             }
         }
-        for (from, request) in self.inbox.take_requests() {
-            self.serve_request(from, request);
+        for (from, request) in self.inbox.take_switchover_requests() {
+            self.handle_switchover_request(from, request);
         }
-        self.answer_people();
+        self.send_switchover_results();
     }
 
-    fn ask_change(&mut self, token: u64, to: Option<IpAddr>) -> Result<(), (Verdict, String)> {
-        let conflict = |text: &str| (Verdict::Conflict, String::from(text));
-        if self.paused() {
+    fn request_switchover(
+        &mut self,
+        token: u64,
+        to: Option<IpAddr>,
+    ) -> Result<(), (AdminResult, String)> {
+        let conflict = |message: &str| (AdminResult::Conflict, String::from(message));
+        if self.is_paused() {
             return Err(conflict("failovers are paused: run `redis-hive resume` first"));
         }
-        let from = self.leadership().ok_or_else(|| conflict("there is no leader now"))?;
-        let to = to.map(|ip| self.node_at(ip)).transpose()?;
-        if to == Some(from.leader) && from.master.addr.ip == from.leader.ip {
-            return Err((Verdict::Done, format!("{} is already the leader", from.leader)));
+        let leadership = self.leadership().ok_or_else(|| conflict("there is no leader now"))?;
+        let to = to.map(|ip| self.node_with_ip(ip)).transpose()?;
+        if to == Some(leadership.leader) && leadership.master.addr.ip == leadership.leader.ip {
+            return Err((
+                AdminResult::Done,
+                format!("{} is already the leader", leadership.leader),
+            ));
         }
-        if self.requests.are_full() {
+        if self.pending_switchovers.is_full() {
             return Err(conflict("too many requests are waiting"));
         }
-        if from.leader == self.set.me {
-            self.begin_change(to, Asker::Person)?;
+        if leadership.leader == self.settings.me {
+            self.start_switchover(to, SwitchoverInitiator::Admin)?;
         } else {
-            let request = Request { epoch: from.epoch, to };
-            self.send(from.leader, Message::Request(request));
+            let request = SwitchoverRequest { epoch: leadership.epoch, successor: to };
+            self.send(leadership.leader, Message::SwitchoverRequest(request));
         }
-        let since = self.now();
-        self.requests.add(token, from, to, since);
+        let requested_at = self.now();
+        self.pending_switchovers.add(token, leadership, to, requested_at);
         Ok(())
     }
 
-    fn node_at(&self, ip: IpAddr) -> Result<NodeId, (Verdict, String)> {
+    fn node_with_ip(&self, ip: IpAddr) -> Result<NodeId, (AdminResult, String)> {
         let ip = ip.to_canonical();
-        let all = self.peers.states(self.now()).map(|(node, _, _)| node).chain([self.set.me]);
+        let all =
+            self.peers.heartbeats(self.now()).map(|(node, _, _)| node).chain([self.settings.me]);
         all.into_iter().find(|node| node.ip == ip).ok_or_else(|| {
-            (Verdict::Unfit, format!("{ip} is not a known node: see `redis-hive status`"))
+            (AdminResult::Ineligible, format!("{ip} is not a known node: see `redis-hive status`"))
         })
     }
 
     /// A peer passes a request on.
-    fn serve_request(&mut self, from: NodeId, request: Request) {
-        let led = self.leadership().filter(|led| led.leader == self.set.me);
-        let begun = match led {
-            None => Err((Verdict::Conflict, format!("{} is no longer the leader", self.set.me))),
-            Some(led) if led.epoch != request.epoch => Err((
-                Verdict::Conflict,
+    fn handle_switchover_request(&mut self, from: NodeId, request: SwitchoverRequest) {
+        let leadership =
+            self.leadership().filter(|leadership| leadership.leader == self.settings.me);
+        let started = match leadership {
+            None => Err((
+                AdminResult::Conflict,
+                format!("{} is no longer the leader", self.settings.me),
+            )),
+            Some(leadership) if leadership.epoch != request.epoch => Err((
+                AdminResult::Conflict,
                 format!(
                     "the epoch is {}, not {}: another change came first",
-                    led.epoch, request.epoch
+                    leadership.epoch, request.epoch
                 ),
             )),
-            Some(_) => self.begin_change(request.to, Asker::Peer(from, request.epoch)),
+            Some(_) => self.start_switchover(
+                request.successor,
+                SwitchoverInitiator::Peer(from, request.epoch),
+            ),
         };
-        if let Err((verdict, reason)) = begun {
-            let answer = Answer { epoch: request.epoch, verdict, reason };
-            self.send(from, Message::Answer(answer));
+        if let Err((result, reason)) = started {
+            let response = SwitchoverResponse { epoch: request.epoch, result, reason };
+            self.send(from, Message::SwitchoverResponse(response));
         }
     }
 
     /// Reports the result of the switchover that people requested from this node.
-    pub(crate) fn settle_asks(&mut self, verdict: Verdict, reason: &str) {
-        self.requests.ended(self.set.me, None, verdict, reason);
+    pub(crate) fn record_switchover_result(&mut self, result: AdminResult, reason: &str) {
+        self.pending_switchovers.record_result(self.settings.me, None, result, reason);
     }
 
-    fn answer_people(&mut self) {
-        for (token, verdict, text) in self.requests.take_results(self.leadership(), self.now()) {
-            self.out.push(Action::Answer { token, verdict, text });
+    fn send_switchover_results(&mut self) {
+        for (token, result, message) in
+            self.pending_switchovers.take_results(self.leadership(), self.now())
+        {
+            self.actions.push(Action::AdminResponse { token, result, message });
         }
     }
 }

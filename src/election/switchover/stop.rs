@@ -4,108 +4,114 @@ use alloc::format;
 use alloc::string::String;
 use core::cmp::Ordering;
 
-use crate::Core;
+use crate::Election;
 use crate::events::EventKind;
 use crate::io::Action;
-use crate::switchover::change::Asker;
-use crate::timing::COPY_GIVEN_UP;
-use crate::types::{Copy, CopyState, NodeRole, Time};
+use crate::switchover::change::SwitchoverInitiator;
+use crate::timing::COPY_RETIRE_TIMEOUT;
+use crate::types::{CopyState, DataCopy, NodeRole, Time};
 
-impl Core {
+impl Election {
     /// One turn of a stopping node.
-    pub(crate) fn stop(&mut self) {
+    pub(crate) fn tick_shutdown(&mut self) {
         let now = self.now();
-        if self.stop.begin(now) {
-            self.speech.answer_soon();
+        if self.shutdown.start(now) {
+            self.heartbeats.request_send();
             self.report(EventKind::SwitchoverStep, self.epochs.highest(), "is stopping");
         }
-        self.note_progress(now);
-        if self.role.leads()
-            && !self.change_waits()
-            && let Err((_, why)) = self.begin_change(None, Asker::Nobody)
+        self.record_copy_progress(now);
+        if self.role.is_leader()
+            && !self.is_auto_switchover_blocked()
+            && let Err((_, message)) = self.start_switchover(None, SwitchoverInitiator::Automatic)
         {
-            self.stop.explain(why);
-            self.holds.failed(now);
+            self.shutdown.set_blocked_reason(message);
+            self.hold.record_failure(now);
         }
         // 8.3: clients would wait for this copy until the others know that it no longer counts.
-        let told = self.stop.since().unwrap_or(now);
-        if !self.stop.may_end() && self.has_to_give_up() && now.since(told) < COPY_GIVEN_UP {
+        let started_at = self.shutdown.started_at().unwrap_or(now);
+        if !self.shutdown.may_exit()
+            && self.must_announce_retired_copy()
+            && now.since(started_at) < COPY_RETIRE_TIMEOUT
+        {
             return;
         }
         // Judged in every turn until the process has ended: the node that had another copy may die before that.
-        let reason = self.reason_to_stay();
-        self.stop.note_need(reason.is_some(), now);
+        let reason = self.exit_block_reason();
+        self.shutdown.set_needed(reason.is_some(), now);
         match reason {
-            Some(why) if self.stays(now) => self.stay(why),
-            reason => self.leave(reason.unwrap_or_default()),
+            Some(message) if self.is_within_last_copy_timeout(now) => self.block_exit(message),
+            reason => self.allow_exit(reason.unwrap_or_default()),
         }
     }
 
     /// The process must not end now.
-    fn stay(&mut self, why: String) {
-        self.stop.explain(why);
-        if self.stop.let_end(false) {
-            self.out.push(Action::Stay);
+    fn block_exit(&mut self, reason: String) {
+        self.shutdown.set_blocked_reason(reason);
+        if self.shutdown.set_may_exit(false) {
+            self.actions.push(Action::CancelExit);
         }
     }
 
     /// The process may end as soon as its clients are gone, unless this node is needed again before that.
-    fn leave(&mut self, why: String) {
-        if !self.stop.let_end(true) {
+    fn allow_exit(&mut self, reason: String) {
+        if !self.shutdown.set_may_exit(true) {
             return;
         }
-        self.speech.answer_soon();
-        if !why.is_empty() {
-            let text = format!("stopping without a successor: {why}");
+        self.heartbeats.request_send();
+        if !reason.is_empty() {
+            let text = format!("stopping without a successor: {reason}");
             self.report(EventKind::Warning, self.epochs.highest(), text);
         }
-        self.out.push(Action::Exit);
+        self.actions.push(Action::Exit);
     }
 
     /// Whether the process may end now, after [`Action::Exit`]. To be asked when its clients are gone, and again until it
     /// may: a node with another copy has to be heard once more, because it may have died together with the last clients.
-    pub fn may_end(&mut self) -> bool {
+    pub fn confirm_exit(&mut self) -> bool {
         let now = self.now();
-        let since = self.stop.end_asked_since(now);
-        self.stop.may_end() && (self.needed(since).is_none() || !self.stays(now))
+        let since = self.shutdown.request_exit(now);
+        self.shutdown.may_exit()
+            && (self.copy_needed_reason(since).is_none() || !self.is_within_last_copy_timeout(now))
     }
 
     /// Why this node has to stay, if it has to.
-    fn reason_to_stay(&self) -> Option<String> {
-        if self.change().is_some() {
+    fn exit_block_reason(&self) -> Option<String> {
+        if self.switchover().is_some() {
             return Some(String::new());
         }
-        let since = self.stop.since()?;
+        let since = self.shutdown.started_at()?;
         // If a switchover was undone, it is tried again first, as long as another node may take over.
-        let hopes = self.role.leads() && !self.paused() && self.holder_elsewhere(since);
-        self.needed(since).or_else(|| hopes.then(|| String::from(self.stop.why())))
+        let may_switch_over =
+            self.role.is_leader() && !self.is_paused() && self.has_other_in_sync_copy(since);
+        self.copy_needed_reason(since)
+            .or_else(|| may_switch_over.then(|| String::from(self.shutdown.blocked_reason())))
     }
 
     /// Why the other nodes need the copy of this one, if they do, by what was heard after this time.
-    fn needed(&self, since: Time) -> Option<String> {
+    fn copy_needed_reason(&self, since: Time) -> Option<String> {
         let own = self.local.copy()?;
-        let loads = will_be_complete(&own);
-        if own.state != CopyState::Complete && !loads {
+        let is_loading = is_loading_from_master(&own);
+        if own.state != CopyState::Complete && !is_loading {
             return None;
         }
         // The last copy state does not include writes of the last moment. A hung Redis keeps its
         // copy.
-        let read = self.local.read_at();
-        if self.local.answers() && read <= Some(since) {
+        let read_at = self.local.read_at();
+        if self.local.is_responsive() && read_at <= Some(since) {
             return Some(String::new());
         }
-        if self.local.answers() && own.passport.keys == 0 && !loads {
+        if self.local.is_responsive() && own.info.keys == 0 && !is_loading {
             return None;
         }
-        let follows = self.leadership().filter(|_| !self.role.leads());
-        let master = follows.map(|led| led.master.run_id);
-        if master == Some(own.passport.run_id) {
+        let following = self.leadership().filter(|_| !self.role.is_leader());
+        let master = following.map(|leadership| leadership.master.run_id);
+        if master == Some(own.info.run_id) {
             return Some(String::from("the Redis here is still the master of another leader"));
         }
-        if self.holder_elsewhere(since) {
+        if self.has_other_in_sync_copy(since) {
             return None;
         }
-        Some(String::from(match loads {
+        Some(String::from(match is_loading {
             true => "the Redis here still loads the only copy: this node keeps running",
             false => "no other node has a copy in sync yet: this one keeps running",
         }))
@@ -113,43 +119,46 @@ impl Core {
 
     /// Whether another reachable node holds a copy in sync. If several nodes stop at the same time, the leader stays: for
     /// it, only nodes count that are not stopping.
-    fn holder_elsewhere(&self, since: Time) -> bool {
-        let leads = self.role.leads();
+    fn has_other_in_sync_copy(&self, since: Time) -> bool {
+        let is_leader = self.role.is_leader();
         // Without a leader, a node that was suspended may still say that its old copy is in sync.
         let own = self.local.copy().filter(|_| self.leadership().is_none());
-        let reach = own.map(|own| (self.reach(), own));
-        let has_all = |copy: &Copy| {
-            reach.as_ref().is_none_or(|(reach, own)| reach.by_data(copy, own) != Ordering::Less)
+        let ranking = own.map(|own| (self.ranking(), own));
+        let has_all = |copy: &DataCopy| {
+            ranking
+                .as_ref()
+                .is_none_or(|(ranking, own)| ranking.compare(copy, own) != Ordering::Less)
         };
-        self.peers.reachable(self.now()).any(|(_, peer, state)| {
+        self.peers.reachable(self.now()).any(|(_, peer, heartbeat)| {
             // A node that has been silent since then, or while this process slept, may be gone.
-            let heard = peer.received > since && self.heard_awake(peer);
-            let current = state.copy.is_some_and(|copy| copy.current && has_all(&copy));
-            let stays = !state.stopping || (!leads && state.role == NodeRole::Leader);
-            heard && current && stays && state.redis_answers
+            let heard = peer.heartbeat_at > since && self.is_heard_since_wake(peer);
+            let in_sync = heartbeat.copy.is_some_and(|copy| copy.in_sync && has_all(&copy));
+            let is_staying =
+                !heartbeat.stopping || (!is_leader && heartbeat.role == NodeRole::Leader);
+            heard && in_sync && is_staying && heartbeat.redis_responsive
         })
     }
 
     /// Whether to keep waiting: a copy may start, or is making progress.
-    fn stays(&self, now: Time) -> bool {
-        let last = self.stop.waits_since().unwrap_or(now);
-        now.since(last) < self.set.last_copy_timeout
+    fn is_within_last_copy_timeout(&self, now: Time) -> bool {
+        let waiting_since = self.shutdown.waiting_since().unwrap_or(now);
+        now.since(waiting_since) < self.settings.last_copy_timeout
     }
 
-    fn note_progress(&mut self, now: Time) {
-        let others = self.peers.states(now).filter_map(|(_, _, state)| {
-            let copy = state.copy.filter(|copy| !copy.current && !state.stopping)?;
-            (copy.passport.syncing || copy.passport.loading).then_some(copy)
+    fn record_copy_progress(&mut self, now: Time) {
+        let others = self.peers.heartbeats(now).filter_map(|(_, _, heartbeat)| {
+            let copy = heartbeat.copy.filter(|copy| !copy.in_sync && !heartbeat.stopping)?;
+            (copy.info.syncing || copy.info.loading).then_some(copy)
         });
         // This node may stay because of a copy that its own Redis loads.
-        let coming = others.chain(self.local.copy().filter(will_be_complete));
-        let sizes = coming.map(|copy| copy.passport.loaded_bytes.max(1));
-        let sum = sizes.fold(0u64, u64::saturating_add);
-        self.stop.copies_amount_to(sum, now);
+        let loading = others.chain(self.local.copy().filter(is_loading_from_master));
+        let sizes = loading.map(|copy| copy.info.loaded_bytes.max(1));
+        let bytes = sizes.fold(0u64, u64::saturating_add);
+        self.shutdown.record_transferred_bytes(bytes, now);
     }
 }
 
 /// 2.2: whether Redis loads a copy of its master, which it has received completely. A file from its own disk is no copy.
-fn will_be_complete(copy: &Copy) -> bool {
-    copy.state == CopyState::Coming && !copy.passport.parked()
+fn is_loading_from_master(copy: &DataCopy) -> bool {
+    copy.state == CopyState::Loading && !copy.info.is_detached()
 }

@@ -5,24 +5,24 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use crate::Core;
-use crate::facts::outside::says_shut;
-use crate::frame::State;
-use crate::switchover::change::Asker;
+use crate::Election;
+use crate::facts::outside::reports_unreachable;
+use crate::frame::Heartbeat;
+use crate::switchover::change::SwitchoverInitiator;
 use crate::types::{CopyState, NodeId, Version};
 
 /// A node that could take over.
-struct Fit {
+struct EligibleSuccessor {
     node: NodeId,
     /// It is attached to the master, which does not feed it yet: the change waits for that.
-    early: bool,
+    awaiting_sync: bool,
     version: Version,
-    caretaker: bool,
+    low_priority: bool,
     start_age_ms: u64,
     priority: u32,
 }
 
-impl Core {
+impl Election {
     /// The successor: the requested node. Otherwise, among the nodes with the oldest Redis version
     /// (from which all others can replicate), the one that started last, then by priority and
     /// address.
@@ -30,120 +30,147 @@ impl Core {
     /// # Errors
     ///
     /// Why no node, or not the requested one, can take over.
-    pub(crate) fn successor(&self, to: Option<NodeId>, asker: Asker) -> Result<NodeId, String> {
+    pub(crate) fn choose_successor(
+        &self,
+        to: Option<NodeId>,
+        initiator: SwitchoverInitiator,
+    ) -> Result<NodeId, String> {
         if let Some(to) = to {
-            return self.fitness(to).map(|fit| (fit.node, fit.caretaker)).and_then(
-                |(node, caretaker)| {
+            return self
+                .check_eligibility(to)
+                .map(|eligible| (eligible.node, eligible.low_priority))
+                .and_then(|(node, low_priority)| {
                     // An own reason has weighed the priority already.
-                    if caretaker && matches!(asker, Asker::Person | Asker::Peer(..)) {
+                    if low_priority
+                        && matches!(
+                            initiator,
+                            SwitchoverInitiator::Admin | SwitchoverInitiator::Peer(..)
+                        )
+                    {
                         return Err(format!("{node} is a standby (priority 0)"));
                     }
                     Ok(node)
-                },
-            );
+                });
         }
         let now = self.now();
-        let mut why = Vec::new();
-        let mut fit = Vec::new();
-        let me = [self.set.me];
-        let others = self.peers.states(now).map(|(node, _, _)| node);
-        for node in others.chain(me.into_iter().filter(|_| self.is_regent())) {
-            match self.fitness(node) {
-                Ok(found) if found.caretaker && !self.stop.is_asked() => {
-                    why.push(format!("{node} is a standby (priority 0)"));
+        let mut reasons = Vec::new();
+        let mut eligible = Vec::new();
+        let me = [self.settings.me];
+        let others = self.peers.heartbeats(now).map(|(node, _, _)| node);
+        for node in others.chain(me.into_iter().filter(|_| self.is_acting_leader())) {
+            match self.check_eligibility(node) {
+                Ok(candidate) if candidate.low_priority && !self.shutdown.is_requested() => {
+                    reasons.push(format!("{node} is a standby (priority 0)"));
                 }
-                Ok(found) => fit.push(found),
-                Err(reason) => why.push(reason),
+                Ok(candidate) => eligible.push(candidate),
+                Err(reason) => reasons.push(reason),
             }
         }
-        let key = |fit: &Fit| {
-            let rank = (fit.version, fit.start_age_ms, fit.priority, Reverse(fit.node));
-            (fit.caretaker, fit.early, rank)
+        let key = |eligible: &EligibleSuccessor| {
+            let rank = (
+                eligible.version,
+                eligible.start_age_ms,
+                eligible.priority,
+                Reverse(eligible.node),
+            );
+            (eligible.low_priority, eligible.awaiting_sync, rank)
         };
-        match fit.iter().min_by_key(|fit| key(fit)) {
+        match eligible.iter().min_by_key(|eligible| key(eligible)) {
             Some(best) => Ok(best.node),
-            None if why.is_empty() => Err(String::from("no other node is reachable")),
-            None => Err(format!("no node can take over: {}", why.join("; "))),
+            None if reasons.is_empty() => Err(String::from("no other node is reachable")),
+            None => Err(format!("no node can take over: {}", reasons.join("; "))),
         }
     }
 
     /// The qualities of a node as successor.
-    fn fitness(&self, node: NodeId) -> Result<Fit, String> {
-        if node == self.set.me {
-            return self.own_fitness();
+    fn check_eligibility(&self, node: NodeId) -> Result<EligibleSuccessor, String> {
+        if node == self.settings.me {
+            return self.check_own_eligibility();
         }
         let now = self.now();
-        let Some(state) = self.peers.state(node, now) else {
+        let Some(heartbeat) = self.peers.heartbeat(node, now) else {
             return Err(format!("{node} is not heard"));
         };
-        if let Some(why) = self.bars(node, state) {
-            return Err(why);
+        if let Some(reason) = self.successor_objection(node, heartbeat) {
+            return Err(reason);
         }
         let master = self.leadership().map(|leadership| leadership.master.addr);
-        let Some(copy) = state.copy.filter(|copy| copy.state == CopyState::Complete) else {
+        let Some(copy) = heartbeat.copy.filter(|copy| copy.state == CopyState::Complete) else {
             return Err(format!("{node} has no complete copy"));
         };
-        let attached = copy.passport.link_up && copy.passport.upstream == master;
-        if !(copy.current || attached) {
+        let attached = copy.info.link_up && copy.info.upstream == master;
+        if !(copy.in_sync || attached) {
             return Err(format!("the copy of {node} is not in sync"));
         }
-        Ok(Fit {
+        Ok(EligibleSuccessor {
             node,
-            early: !copy.current,
-            version: copy.passport.version,
-            caretaker: state.priority == 0,
-            start_age_ms: state.start_age_ms,
-            priority: state.priority,
+            awaiting_sync: !copy.in_sync,
+            version: copy.info.version,
+            low_priority: heartbeat.priority == 0,
+            start_age_ms: heartbeat.start_age_ms,
+            priority: heartbeat.priority,
         })
     }
 
     /// Why a node cannot take over, whatever its copy is.
-    pub(crate) fn bars(&self, node: NodeId, state: &State) -> Option<String> {
-        if !self.peers.reaches(node, self.now()) {
+    pub(crate) fn successor_objection(
+        &self,
+        node: NodeId,
+        heartbeat: &Heartbeat,
+    ) -> Option<String> {
+        if !self.peers.is_reachable(node, self.now()) {
             return Some(format!("{node} does not hear this node"));
         }
         // A node whose Redis refuses replicas calls itself unfit only while another node is fit.
-        if says_shut(node, state) && state.failed_promotion {
+        if reports_unreachable(node, heartbeat) && heartbeat.failed_promotion {
             return Some(format!("other nodes cannot use the Redis of {node}"));
         }
-        if self.sync.is_on() && state.sync.lost.is_some() {
+        if self.sync.is_enabled() && heartbeat.sync.lost_until.is_some() {
             return Some(format!("the copy of {node} does not count yet"));
         }
-        if self.conflicts(state) {
+        if self.has_conflicting_members(heartbeat) {
             return Some(format!(
                 "{node} has --members or a --quorum that conflict with this node's"
             ));
         }
-        if let Some(why) = unfit(state) {
-            return Some(format!("{node} {why}"));
+        if let Some(reason) = ineligibility_reason(heartbeat) {
+            return Some(format!("{node} {reason}"));
         }
         let master = self.leadership().map(|leadership| leadership.master.addr);
-        if state.redis.is_some() && state.redis == master {
+        if heartbeat.redis.is_some() && heartbeat.redis == master {
             return Some(format!("the Redis of {node} is already the master"));
         }
-        let led = self.leadership().map(|leadership| (leadership.leader, leadership.epoch));
-        if state.follows.map(|f| (f.leadership.leader, f.leadership.epoch)) != led {
+        let own_leader = self.leadership().map(|leadership| (leadership.leader, leadership.epoch));
+        if heartbeat
+            .following
+            .map(|following| (following.leadership.leader, following.leadership.epoch))
+            != own_leader
+        {
             return Some(format!("{node} does not follow this leader"));
         }
         None
     }
 
     /// An acting leader may move the master to its own Redis.
-    fn own_fitness(&self) -> Result<Fit, String> {
-        let me = self.set.me;
-        if !self.is_regent() {
+    fn check_own_eligibility(&self) -> Result<EligibleSuccessor, String> {
+        let me = self.settings.me;
+        if !self.is_acting_leader() {
             return Err(format!("{me} is already the leader"));
         }
-        let copy = self.local.copy().filter(|copy| copy.current && self.local.answers());
+        let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.is_responsive());
         match copy {
-            Some(copy) if !self.set.witness && !self.stop.is_asked() && !self.is_unfit() => {
-                Ok(Fit {
+            Some(copy)
+                if !self.settings.witness
+                    && !self.shutdown.is_requested()
+                    && !self.should_avoid_promotion() =>
+            {
+                Ok(EligibleSuccessor {
                     node: me,
-                    early: false,
-                    version: copy.passport.version,
-                    caretaker: self.set.priority == 0,
-                    start_age_ms: self.now().since(self.clock.started()).as_millis() as u64,
-                    priority: self.set.priority,
+                    awaiting_sync: false,
+                    version: copy.info.version,
+                    low_priority: self.settings.priority == 0,
+                    start_age_ms: self.now().since(self.clock.started_at()).as_millis() as u64,
+                    priority: self.settings.priority,
                 })
             }
             _ => Err(format!("the copy of {me} is not in sync")),
@@ -151,18 +178,18 @@ impl Core {
     }
 
     /// What is to be said of the version of a master that is chosen; nothing where all are the same.
-    pub(crate) fn version_note(&self, chosen: NodeId) -> String {
-        let own = self.local.copy().map(|copy| (self.set.me, copy));
-        let states = self.peers.states(self.now());
-        let told = states.filter_map(|(node, _, state)| Some((node, state.copy?)));
-        let copies: Vec<_> = own.into_iter().chain(told).collect();
+    pub(crate) fn describe_version_risk(&self, chosen: NodeId) -> String {
+        let own = self.local.copy().map(|copy| (self.settings.me, copy));
+        let heartbeats = self.peers.heartbeats(self.now());
+        let reported = heartbeats.filter_map(|(node, _, heartbeat)| Some((node, heartbeat.copy?)));
+        let copies: Vec<_> = own.into_iter().chain(reported).collect();
         let version = |node| {
-            let of_node = copies.iter().find(|(other, _)| *other == node);
-            of_node.map(|(_, copy)| copy.passport.version)
+            let entry = copies.iter().find(|(other, _)| *other == node);
+            entry.map(|(_, copy)| copy.info.version)
         };
         let Some(version) = version(chosen) else { return String::new() };
         let complete = copies.iter().filter(|(_, copy)| copy.state == CopyState::Complete);
-        let mut others = complete.map(|(_, copy)| copy.passport.version);
+        let mut others = complete.map(|(_, copy)| copy.info.version);
         match others.clone().min() {
             Some(oldest) if oldest < version => {
                 format!("; Redis {oldest} may not be able to replicate from its {version}")
@@ -175,41 +202,45 @@ impl Core {
     }
 
     /// Whether this node is an acting leader.
-    pub(crate) fn is_regent(&self) -> bool {
-        self.role.leader().is_some_and(|leader| leader.leadership.master.addr != self.set.redis)
+    pub(crate) fn is_acting_leader(&self) -> bool {
+        self.role
+            .leader()
+            .is_some_and(|leader| leader.leadership.master.addr != self.settings.redis)
     }
 
     /// 2.6: a standby that leads hands over as soon as another fit one is current.
-    pub(crate) fn relieve_caretaker(&mut self) {
-        let own = self.leadership().is_some_and(|led| led.master.addr == self.set.redis);
-        if self.set.priority != 0 || !own || self.change_waits() {
+    pub(crate) fn switch_over_if_low_priority(&mut self) {
+        let own = self
+            .leadership()
+            .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
+        if self.settings.priority != 0 || !own || self.is_auto_switchover_blocked() {
             return;
         }
-        if let Ok(to) = self.successor(None, Asker::Nobody)
-            && self.begin_change(Some(to), Asker::Nobody).is_err()
+        if let Ok(to) = self.choose_successor(None, SwitchoverInitiator::Automatic)
+            && self.start_switchover(Some(to), SwitchoverInitiator::Automatic).is_err()
         {
-            self.holds.failed(self.now());
+            self.hold.record_failure(self.now());
         }
     }
 
     /// Whether an automatic switchover has to wait because the last one was undone.
-    pub(crate) fn change_waits(&self) -> bool {
-        self.paused()
-            || self.change().is_some()
-            || self.holds.retry().is_some_and(|at| self.now() < at)
+    pub(crate) fn is_auto_switchover_blocked(&self) -> bool {
+        self.is_paused()
+            || self.switchover().is_some()
+            || self.hold.retry_at().is_some_and(|at| self.now() < at)
     }
 }
 
 /// What stands against a peer, whatever its copy is.
-fn unfit(state: &State) -> Option<&'static str> {
-    if state.witness {
+fn ineligibility_reason(heartbeat: &Heartbeat) -> Option<&'static str> {
+    if heartbeat.witness {
         return Some("is a witness");
     }
-    if state.stopping {
+    if heartbeat.stopping {
         return Some("is stopping");
     }
-    if state.failed_promotion {
+    if heartbeat.failed_promotion {
         return Some("could not be promoted recently");
     }
-    (!state.redis_answers).then_some("has a Redis that does not answer")
+    (!heartbeat.redis_responsive).then_some("has a Redis that does not answer")
 }

@@ -4,7 +4,7 @@ use super::{RedisAddr, RedisRole, ReplId, RunId, Version};
 
 /// What one `INFO` of a Redis said (ELECTION 2.1). Read on one connection, never put together from two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Passport {
+pub struct ReplicationInfo {
     /// `run_id`
     pub run_id: RunId,
     /// `redis_version` (`valkey_version` where that is stated)
@@ -17,7 +17,7 @@ pub struct Passport {
     /// loading, otherwise 0. Only used to detect whether it moves.
     pub loaded_bytes: u64,
     /// `repl_backlog_active:1`
-    pub backlog: bool,
+    pub has_backlog: bool,
     /// `master_repl_offset`, bytes, and nothing else.
     pub offset: u64,
     /// Keys in all databases.
@@ -26,7 +26,7 @@ pub struct Passport {
     pub dataset_bytes: u64,
     /// `master_replid`
     pub replid: ReplId,
-    /// `master_replid2`; [`Id::NONE`](super::Id::NONE) where there is none.
+    /// `master_replid2`; [`HexId::NONE`](super::Id::NONE) where there is none.
     pub replid2: ReplId,
     /// `second_repl_offset`; 0 where there is none (Redis prints -1).
     pub second_offset: u64,
@@ -40,30 +40,30 @@ pub struct Passport {
     pub replicas: u32,
 }
 
-impl Passport {
+impl ReplicationInfo {
     /// Whether this Redis is detached: it has no master, and no replica can copy from it.
-    pub fn parked(&self) -> bool {
-        matches!(self.upstream, Some(RedisAddr::PARKED | RedisAddr::HANDED_OVER))
+    pub fn is_detached(&self) -> bool {
+        matches!(self.upstream, Some(RedisAddr::DETACHED | RedisAddr::HANDED_OVER))
     }
 
     /// Whether this Redis is a replica of a master, even if the link is down.
     pub fn is_attached(&self) -> bool {
-        self.upstream.is_some() && !self.parked() && !self.takes_file()
+        self.upstream.is_some() && !self.is_detached() && !self.is_loading_from_sidecar()
     }
 
     /// Whether the two have a replication id in common, so that one is a continuation of the other.
-    pub fn shares_history(&self, other: &Passport) -> bool {
-        let mine = [self.replid, self.replid2];
-        mine.iter().any(|id| !id.is_none() && (*id == other.replid || *id == other.replid2))
+    pub fn shares_replid(&self, other: &ReplicationInfo) -> bool {
+        let own_ids = [self.replid, self.replid2];
+        own_ids.iter().any(|id| !id.is_none() && (*id == other.replid || *id == other.replid2))
     }
 
     /// Whether this Redis receives a file, or was left with a part of one.
-    pub fn takes_file(&self) -> bool {
-        self.upstream.is_some_and(|from| from.ip == RedisAddr::FILE)
+    pub fn is_loading_from_sidecar(&self) -> bool {
+        self.upstream.is_some_and(|upstream| upstream.ip == RedisAddr::LOADER_IP)
     }
 
     /// Whether another hive has taken over the data while this Redis was the master (2.14).
-    pub fn handed_over(&self) -> bool {
+    pub fn is_handed_over(&self) -> bool {
         self.upstream == Some(RedisAddr::HANDED_OVER)
     }
 }

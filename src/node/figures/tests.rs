@@ -1,48 +1,52 @@
-use hive_redis::Syncs;
-use hive_status::metrics::text_of;
-use hive_status::{Diagnosis, StandbyStatus, Status, SyncStatus};
+use hive_redis::SyncCounters;
+use hive_status::metrics::render_metrics;
+use hive_status::{Diagnosis, StandbyStatus, Status, SyncReplicasStatus};
 use hive_test_support::metrics as documented;
 
 use super::*;
 
-fn second(count: u64) -> Option<Duration> {
+fn seconds(count: u64) -> Option<Duration> {
     Some(Duration::from_secs(count))
 }
 
 /// Something in every family, so that every label shows.
-fn measurements() -> Measurements {
-    let mut elections = Counts::default();
-    elections.changed("failover", hive_election::Cause::Redis);
+fn snapshot() -> MetricsSnapshot {
+    let mut elections = ElectionCounters::default();
+    elections.count_change("failover", hive_election::Cause::RedisLost);
     elections.failovers.observe(Duration::from_millis(80));
     let acknowledged = vec![("10.0.0.3:6379".to_owned(), Duration::from_secs(2))];
-    let mut write = Counters { answered_total: 6, time_micros: 500_000, ..Counters::default() };
-    (write.times[0], write.errors[0], write.cut[0]) = (3, 4, 7);
-    Measurements {
+    let mut write = ProxyCounters {
+        answered_total: 6,
+        latency_sum_micros: 500_000,
+        ..ProxyCounters::default()
+    };
+    (write.latency_buckets[0], write.errors[0], write.cut_by_reason[0]) = (3, 4, 7);
+    MetricsSnapshot {
         started_at: 1.0,
         elections,
-        links: PeerCounts::default(),
-        redis: Arc::new(Facts {
-            boot_fence: BootFence::Present,
-            syncs: Some(Syncs::default()),
-            master_silent: second(1),
-            acknowledged,
-            ..Facts::default()
+        peers: PeerCounts::default(),
+        redis: Arc::new(LocalRedisStatus {
+            boot_fence: BootFenceState::Present,
+            syncs: Some(SyncCounters::default()),
+            master_silence: seconds(1),
+            replica_ack_ages: acknowledged,
+            ..LocalRedisStatus::default()
         }),
-        dns: Rounds::default(),
-        copies: 3,
+        dns: LookupCounts::default(),
+        backup_copies: 3,
         write,
-        read: Some(Counters::default()),
-        secrets: [second(5), None],
-        access: AccessAges {
-            in_force: None,
-            read: Some(Duration::from_millis(1500)),
+        read: Some(ProxyCounters::default()),
+        secret_ages: [seconds(5), None],
+        access_ages: CredentialMetrics {
+            since_change: None,
+            since_read: Some(Duration::from_millis(1500)),
             refused: true,
-            certificates: vec![("client", 1_900_000_000)],
+            certificate_expiries: vec![("client", 1_900_000_000)],
         },
-        backup: Some(Newest {
-            at: Some(1_790_000_000),
+        backup: Some(BackupMetrics {
+            started_at: Some(1_790_000_000),
             bytes: Some(4096),
-            every: Duration::from_secs(3600),
+            interval: Duration::from_secs(3600),
         }),
     }
 }
@@ -51,8 +55,11 @@ fn status() -> Status {
     let json = include_str!("../../../tests/support/status.json");
     let mut status: Status = serde_json::from_str(json).expect("a status");
     status.lease_ms = Some(1500);
-    status.sync =
-        Some(SyncStatus { confirming: 2, confirm_us: Some(700), ..SyncStatus::default() });
+    status.sync = Some(SyncReplicasStatus {
+        confirming: 2,
+        confirm_us: Some(700),
+        ..SyncReplicasStatus::default()
+    });
     status.standby =
         Some(StandbyStatus { copies: true, lag_bytes: Some(70), ..Default::default() });
     status.diagnosis = vec![Diagnosis {
@@ -69,11 +76,13 @@ fn status() -> Status {
 
 #[test]
 fn every_metric_is_documented_and_the_other_way_round() {
-    let page = text_of(status(), measurements());
+    let page = render_metrics(status(), snapshot());
     documented::assert_as_documented(&page);
-    let without: Vec<_> =
-        documented::served(&page).into_iter().filter(|(_, it)| it.labels.is_none()).collect();
-    assert!(without.is_empty(), "no sample of {without:?}");
+    let without_sample: Vec<_> = documented::parse_metrics(&page)
+        .into_iter()
+        .filter(|(_, it)| it.labels.is_none())
+        .collect();
+    assert!(without_sample.is_empty(), "no sample of {without_sample:?}");
     for line in [
         "redis_hive_problem{code=\"paused\",level=\"risk\"} 1",
         "redis_hive_role{role=\"follower\"} 1",
@@ -109,7 +118,7 @@ fn every_metric_is_documented_and_the_other_way_round() {
 /// Prometheus would count all syncs of a Redis again after each start of its sidecar.
 #[test]
 fn syncs_that_are_not_known_yet_are_not_0() {
-    let page = text_of(status(), Measurements { redis: Arc::default(), ..measurements() });
+    let page = render_metrics(status(), MetricsSnapshot { redis: Arc::default(), ..snapshot() });
     assert!(!page.contains("redis_hive_resyncs_total{"), "{page}");
 }
 
@@ -117,23 +126,27 @@ fn syncs_that_are_not_known_yet_are_not_0() {
 #[test]
 fn replicas_have_one_series_each_and_at_most_64() {
     let page = |acknowledged| {
-        let redis = Arc::new(Facts { acknowledged, ..Facts::default() });
-        text_of(status(), Measurements { redis, ..measurements() })
+        let redis = Arc::new(LocalRedisStatus {
+            replica_ack_ages: acknowledged,
+            ..LocalRedisStatus::default()
+        });
+        render_metrics(status(), MetricsSnapshot { redis, ..snapshot() })
     };
     let ages = [("10.0.0.3:6379", 9), ("10.0.0.3:6379", 2), ("\"} 7\nredis_hive_epoch 8\\", 1)];
-    let page_of_few =
+    let small_page =
         page(ages.map(|(name, age)| (name.to_owned(), Duration::from_secs(age))).into());
     let lines =
-        page_of_few.lines().filter(|it| it.starts_with("redis_hive_replica_ack_age_seconds{"));
+        small_page.lines().filter(|it| it.starts_with("redis_hive_replica_ack_age_seconds{"));
     let expected = [
         r#"redis_hive_replica_ack_age_seconds{replica="\"} 7\nredis_hive_epoch 8\\"} 1.0"#,
         r#"redis_hive_replica_ack_age_seconds{replica="10.0.0.3:6379"} 2.0"#,
     ];
-    assert_eq!(lines.collect::<Vec<_>>(), expected, "{page_of_few}");
-    let samples = page_of_few.lines().filter(|it| !it.starts_with('#'));
+    assert_eq!(lines.collect::<Vec<_>>(), expected, "{small_page}");
+    let samples = small_page.lines().filter(|it| !it.starts_with('#'));
     let series: Vec<_> = samples.filter_map(|it| it.rsplit_once(' ')).map(|it| it.0).collect();
-    let different: std::collections::BTreeSet<_> = series.iter().collect();
-    assert_eq!(different.len(), series.len(), "{page_of_few}");
-    let many = page((0..500).map(|port| (format!("10.1.0.1:{port}"), Duration::ZERO)).collect());
-    assert_eq!(many.matches("redis_hive_replica_ack_age_seconds{").count(), 64);
+    let distinct: std::collections::BTreeSet<_> = series.iter().collect();
+    assert_eq!(distinct.len(), series.len(), "{small_page}");
+    let large_page =
+        page((0..500).map(|port| (format!("10.1.0.1:{port}"), Duration::ZERO)).collect());
+    assert_eq!(large_page.matches("redis_hive_replica_ack_age_seconds{").count(), 64);
 }

@@ -3,50 +3,55 @@
 use std::time::Duration;
 
 use hive_election::Cause;
-use hive_status::metrics::{About, Buckets, Page, by, labelled, one};
+use hive_status::metrics::{
+    HistogramBuckets, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
+};
 
-use super::KINDS;
+use super::CHANGE_KINDS;
 
 /// The phases of a change, in order: `prepare` to `handover` belong to a switchover, `ask` to
 /// `promote` to an election, `open` to both.
 pub const PHASE_NAMES: [&str; 8] =
     ["prepare", "hold", "handover", "ask", "consent", "freeze", "promote", "open"];
 /// Upper bounds of the buckets of every histogram, in seconds.
-const BUCKETS: [f64; 14] =
+const DURATION_BUCKETS: [f64; 14] =
     [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
 
 /// The counters since the start of the sidecar.
 #[derive(Clone, Debug)]
-pub struct Counts {
-    /// Changes of the leader, by kind ([`KINDS`]) and cause, including combinations that never
+pub struct ElectionCounters {
+    /// Changes of the leader, by kind ([`CHANGE_KINDS`]) and cause, including combinations that never
     /// occurred.
     pub(super) changes: Vec<(&'static str, Cause, u64)>,
     /// Unplanned changes of the master: time from the loss of the leader to the next one.
-    pub failovers: Histogram,
+    pub failovers: DurationHistogram,
     /// The same for switchovers.
-    pub switchovers: Histogram,
+    pub switchovers: DurationHistogram,
     /// How long clients of this node were held or refused during a change.
-    pub holds: Histogram,
+    pub holds: DurationHistogram,
     /// The phases of all changes, in the order of [`PHASE_NAMES`].
-    pub phases: [Histogram; PHASE_NAMES.len()],
+    pub phases: [DurationHistogram; PHASE_NAMES.len()],
     /// Writes that old masters had reported and new masters lack, in bytes.
-    pub given_up: u64,
+    pub lost_bytes: u64,
 }
 
-/// The number of durations in each of [`BUCKETS`].
+/// The number of durations in each of [`DURATION_BUCKETS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Histogram {
+pub struct DurationHistogram {
     /// Not cumulative. The last number counts longer durations.
-    counts: [u64; BUCKETS.len() + 1],
+    counts: [u64; DURATION_BUCKETS.len() + 1],
     /// Sum of all durations, in seconds.
     sum: f64,
 }
 
-impl Histogram {
+impl DurationHistogram {
     /// Adds a duration.
-    pub fn observe(&mut self, span: Duration) {
-        let seconds = span.as_secs_f64();
-        let bucket = BUCKETS.iter().position(|bound| seconds <= *bound).unwrap_or(BUCKETS.len());
+    pub fn observe(&mut self, duration: Duration) {
+        let seconds = duration.as_secs_f64();
+        let bucket = DURATION_BUCKETS
+            .iter()
+            .position(|bound| seconds <= *bound)
+            .unwrap_or(DURATION_BUCKETS.len());
         self.counts[bucket] += 1;
         self.sum += seconds;
     }
@@ -57,29 +62,30 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
-    fn buckets(&self) -> Buckets {
-        let bounds = BUCKETS.into_iter().chain([f64::INFINITY]);
-        Buckets { counts: bounds.zip(self.counts).collect(), sum: self.sum }
+    fn buckets(&self) -> HistogramBuckets {
+        let bounds = DURATION_BUCKETS.into_iter().chain([f64::INFINITY]);
+        HistogramBuckets { counts: bounds.zip(self.counts).collect(), sum: self.sum }
     }
 }
 
-impl Default for Counts {
-    fn default() -> Counts {
-        let changes = KINDS.into_iter().flat_map(|kind| Cause::ALL.map(|cause| (kind, cause, 0)));
-        Counts {
+impl Default for ElectionCounters {
+    fn default() -> ElectionCounters {
+        let changes =
+            CHANGE_KINDS.into_iter().flat_map(|kind| Cause::ALL.map(|cause| (kind, cause, 0)));
+        ElectionCounters {
             changes: changes.collect(),
-            failovers: Histogram::default(),
-            switchovers: Histogram::default(),
-            holds: Histogram::default(),
+            failovers: DurationHistogram::default(),
+            switchovers: DurationHistogram::default(),
+            holds: DurationHistogram::default(),
             phases: Default::default(),
-            given_up: 0,
+            lost_bytes: 0,
         }
     }
 }
 
-impl Counts {
+impl ElectionCounters {
     /// Counts a change of the leader.
-    pub fn changed(&mut self, kind: &str, cause: Cause) {
+    pub fn count_change(&mut self, kind: &str, cause: Cause) {
         let mut changes = self.changes.iter_mut();
         if let Some((.., count)) = changes.find(|it| it.0 == kind && it.1 == cause) {
             *count += 1;
@@ -87,12 +93,12 @@ impl Counts {
     }
 
     /// Writes the metrics.
-    pub fn write(&self, page: &mut Page) {
+    pub fn write_metrics(&self, page: &mut MetricsPage) {
         let changes = self.changes.iter().map(|(kind, cause, count)| {
-            (labelled([("kind", *kind), ("reason", cause.word())]), *count)
+            (to_labels([("kind", *kind), ("reason", cause.as_str())]), *count)
         });
-        page.counter(About::of("leader_changes", "Changes of the leader"), changes);
-        for (name, help, spans) in [
+        page.counter(MetricFamily::new("leader_changes", "Changes of the leader"), changes);
+        for (name, help, histogram) in [
             (
                 "failover_duration",
                 "Unplanned changes: from the loss of the leader to the new master",
@@ -105,12 +111,19 @@ impl Counts {
                 self.holds,
             ),
         ] {
-            page.histogram(About::seconds(name, help), one(Some(spans.buckets())));
+            page.histogram(
+                MetricFamily::seconds(name, help),
+                unlabelled(Some(histogram.buckets())),
+            );
         }
-        let phases = PHASE_NAMES.into_iter().zip(self.phases.iter().map(Histogram::buckets));
+        let phases =
+            PHASE_NAMES.into_iter().zip(self.phases.iter().map(DurationHistogram::buckets));
         let help = "Phases of planned and unplanned changes";
-        page.histogram(About::seconds("election_phase_duration", help), by("phase", phases));
+        page.histogram(
+            MetricFamily::seconds("election_phase_duration", help),
+            by_label("phase", phases),
+        );
         let help = "Writes that old masters had reported and new masters lack";
-        page.counter(About::bytes("given_up", help), one(Some(self.given_up)))
+        page.counter(MetricFamily::bytes("given_up", help), unlabelled(Some(self.lost_bytes)))
     }
 }

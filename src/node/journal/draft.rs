@@ -3,115 +3,129 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hive_election::events::{Offer as Brought, Phase as Step};
+use hive_election::events::{CopySummary as Brought, Phase as Step};
 use hive_election::{Epoch, Time};
-use hive_status::journal::{Offer, Phase, Vote};
+use hive_status::journal::{CandidateCopy, TransitionPhase, VoteRecord};
 
-use super::counts::{Histogram, PHASE_NAMES};
+use super::counts::{DurationHistogram, PHASE_NAMES};
 
 /// Maximum number of candidates and votes that are recorded: a real hive has a few dozen nodes at most.
-const KEPT: usize = 64;
+const MAX_RECORDED: usize = 64;
 
 /// A change that has not ended.
 #[derive(Default)]
-pub(super) struct Draft {
+pub(super) struct PendingChange {
     /// Why the last leadership ended, as a sentence.
-    pub why: String,
-    pub offers: Vec<Offer>,
-    pub votes: Vec<Vote>,
-    running: Option<(Step, Time)>,
+    pub reason: String,
+    pub offers: Vec<CandidateCopy>,
+    pub votes: Vec<VoteRecord>,
+    current_phase: Option<(Step, Time)>,
     /// The duration of each phase, in the order of [`PHASE_NAMES`].
-    spent: [Duration; PHASE_NAMES.len()],
+    durations: [Duration; PHASE_NAMES.len()],
 }
 
-impl Draft {
+impl PendingChange {
     /// Begins a phase, and ends the one before it.
-    pub fn enter(&mut self, step: Step, now: Time) {
-        self.forget_opening();
-        self.spend(now);
-        self.running = Some((step, now));
+    pub fn enter_phase(&mut self, phase: Step, now: Time) {
+        self.reset_if_opening();
+        self.end_phase(now);
+        self.current_phase = Some((phase, now));
     }
 
     /// The leader is lost.
-    pub fn lost(&mut self, why: String) {
-        self.forget_opening();
-        self.why = why;
+    pub fn record_leader_lost(&mut self, reason: String) {
+        self.reset_if_opening();
+        self.reason = reason;
     }
 
     /// Whether only clients are waited for.
-    pub fn opens(&self) -> bool {
-        matches!(self.running, Some((Step::Open, _)))
+    pub fn is_opening(&self) -> bool {
+        matches!(self.current_phase, Some((Step::Open, _)))
     }
 
     /// The next change begins before clients are served after the last one.
-    fn forget_opening(&mut self) {
-        if self.opens() {
-            *self = Draft::default();
+    fn reset_if_opening(&mut self) {
+        if self.is_opening() {
+            *self = PendingChange::default();
         }
     }
 
     /// Ends the last phase.
-    pub fn end(mut self, now: Time) -> Draft {
-        self.spend(now);
+    pub fn finish(mut self, now: Time) -> PendingChange {
+        self.end_phase(now);
         self
     }
 
-    fn spend(&mut self, now: Time) {
-        if let Some((step, since)) = self.running.take() {
-            self.spent[step as usize] += now.since(since);
+    fn end_phase(&mut self, now: Time) {
+        if let Some((phase, since)) = self.current_phase.take() {
+            self.durations[phase as usize] += now.since(since);
         }
     }
 
     /// This node compares these copies. The last comparison counts.
-    pub fn chose(&mut self, offers: &[Brought]) {
+    pub fn set_offers(&mut self, offers: &[Brought]) {
         self.offers.clear();
-        offers.iter().for_each(|offer| self.offered(offer));
+        offers.iter().for_each(|offer| self.record_offer(offer));
     }
 
     /// A copy as a node offers it now.
-    pub fn offered(&mut self, offer: &Brought) {
+    pub fn record_offer(&mut self, offer: &Brought) {
         let Brought { node, state, offset, keys, priority } = *offer;
-        let state = state.map(|state| state.word().to_owned());
-        let offer = Offer { node: node.ip, state, offset, keys, priority };
-        put(&mut self.offers, offer, |known| known.node == node.ip);
+        let state = state.map(|state| state.as_str().to_owned());
+        let offer = CandidateCopy { node: node.ip, state, offset, keys, priority };
+        upsert(&mut self.offers, offer, |existing| existing.node == node.ip);
     }
 
     /// The answer to a vote request.
-    pub fn answered(&mut self, by: IpAddr, to: IpAddr, epoch: Epoch, refusal: Option<String>) {
+    pub fn record_vote(
+        &mut self,
+        voter: IpAddr,
+        candidate: IpAddr,
+        epoch: Epoch,
+        refusal: Option<String>,
+    ) {
         let granted = refusal.is_none();
-        let vote = Vote { by, to, epoch: epoch.0, granted, why: refusal.unwrap_or_default() };
-        let key = (by, to, epoch.0);
-        put(&mut self.votes, vote, |known| (known.by, known.to, known.epoch) == key);
+        let vote = VoteRecord {
+            by: voter,
+            to: candidate,
+            epoch: epoch.0,
+            granted,
+            why: refusal.unwrap_or_default(),
+        };
+        let key = (voter, candidate, epoch.0);
+        upsert(&mut self.votes, vote, |existing| (existing.by, existing.to, existing.epoch) == key);
     }
 
     /// The phases that occurred, in order.
-    pub fn phases(&self) -> Vec<Phase> {
-        let us = |spent: Duration| u64::try_from(spent.as_micros()).unwrap_or(u64::MAX);
-        let phase =
-            |(step, spent): (usize, _)| Phase { name: PHASE_NAMES[step].to_owned(), us: us(spent) };
-        self.spent().map(phase).collect()
+    pub fn phases(&self) -> Vec<TransitionPhase> {
+        let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        let phase = |(index, duration): (usize, _)| TransitionPhase {
+            name: PHASE_NAMES[index].to_owned(),
+            us: micros(duration),
+        };
+        self.phase_durations().map(phase).collect()
     }
 
     /// The duration of all phases.
-    pub fn whole(&self) -> Duration {
-        self.spent.iter().sum()
+    pub fn total_duration(&self) -> Duration {
+        self.durations.iter().sum()
     }
 
     /// Adds each phase to its histogram.
-    pub fn count(&self, phases: &mut [Histogram; PHASE_NAMES.len()]) {
-        self.spent().for_each(|(step, spent)| phases[step].observe(spent));
+    pub fn observe_phases(&self, histograms: &mut [DurationHistogram; PHASE_NAMES.len()]) {
+        self.phase_durations().for_each(|(index, duration)| histograms[index].observe(duration));
     }
 
-    fn spent(&self) -> impl Iterator<Item = (usize, Duration)> {
-        self.spent.into_iter().enumerate().filter(|(_, spent)| !spent.is_zero())
+    fn phase_durations(&self) -> impl Iterator<Item = (usize, Duration)> {
+        self.durations.into_iter().enumerate().filter(|(_, duration)| !duration.is_zero())
     }
 }
 
 /// Replaces an equal element, or adds the new one if there is room.
-fn put<T>(all: &mut Vec<T>, new: T, same: impl Fn(&T) -> bool) {
-    match all.iter().position(same) {
-        Some(at) => all[at] = new,
-        None if all.len() < KEPT => all.push(new),
+fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
+    match items.iter().position(is_same) {
+        Some(index) => items[index] = item,
+        None if items.len() < MAX_RECORDED => items.push(item),
         None => {}
     }
 }

@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use hive_election::Cause;
 use hive_election::events::{Event, EventKind};
-use hive_status::names::Directory;
+use hive_status::names::NodeDirectory;
 
-use super::kind;
+use super::change_kind;
 
 /// Writes the lines.
 #[derive(Default)]
-pub(super) struct Lines {
+pub(super) struct EventLogger {
     /// There was a leader since this node started.
     had_leader: bool,
     /// Clients were served since then.
     has_served: bool,
 }
 
-impl Lines {
+impl EventLogger {
     /// Logs an event, if people should hear of it.
-    pub fn log(&mut self, event: &Event, names: &Directory<'_>) {
+    pub fn log(&mut self, event: &Event, names: &NodeDirectory<'_>) {
         let (epoch, reason) = (event.epoch.0, event.reason.as_str());
         match &event.kind {
-            EventKind::SwitchoverStep | EventKind::SwitchoverUndone if !reason.is_empty() => {
+            EventKind::SwitchoverStep | EventKind::SwitchoverRolledBack if !reason.is_empty() => {
                 tracing::info!(
                     event = "switchover_step",
                     epoch,
@@ -40,21 +40,21 @@ impl Lines {
             EventKind::LeaderLost { cause } => tracing::info!(
                 event = "leader_lost",
                 epoch,
-                cause = cause.word(),
+                cause = cause.as_str(),
                 reason,
                 "leader lost, election started"
             ),
             EventKind::SteppedDown { cause, .. } => tracing::info!(
                 event = "stepped_down",
                 epoch,
-                cause = cause.word(),
+                cause = cause.as_str(),
                 reason,
                 "stepped down as leader"
             ),
             EventKind::VotesRequested { .. } => {
                 tracing::info!(event = "vote_requested", epoch, reason, "requesting votes");
             }
-            EventKind::RequestWithdrawn => tracing::info!(
+            EventKind::VoteRequestWithdrawn => tracing::info!(
                 event = "vote_request_withdrawn",
                 epoch,
                 reason,
@@ -63,32 +63,37 @@ impl Lines {
             EventKind::VoteGranted { .. } => {
                 tracing::info!(event = "vote_granted", epoch, reason, "vote granted");
             }
-            EventKind::Promoted { took } => tracing::info!(
+            EventKind::Promoted { duration: took } => tracing::info!(
                 event = "redis_promoted",
                 took_ms = millis(*took),
                 "Redis promoted to master"
             ),
-            EventKind::Leads(new) => {
-                let (kind, cause) = (kind(event, new), new.cause.word());
-                let (master, took_ms) = (new.leadership.master.addr, millis(new.took));
+            EventKind::BecameLeader(new_leader) => {
+                let (kind, cause) = (change_kind(event, new_leader), new_leader.cause.as_str());
+                let (master, took_ms) =
+                    (new_leader.leadership.master.addr, millis(new_leader.duration));
                 tracing::info!(
                     event = "leads", epoch, kind, cause, %master, took_ms, reason,
                     "this node is the leader"
                 );
                 self.had_leader = true;
             }
-            EventKind::LeadsOn(new) => tracing::info!(
+            EventKind::EpochRenewed(new_leader) => tracing::info!(
                 event = "leads_in_new_epoch",
                 epoch,
-                cause = new.cause.word(),
+                cause = new_leader.cause.as_str(),
                 reason,
                 "still the leader, in a new epoch"
             ),
-            EventKind::Follows(new) => {
-                let (kind, cause, leader) =
-                    (kind(event, new), new.cause.word(), new.leadership.leader);
+            EventKind::FollowedLeader(new_leader) => {
+                let (kind, cause, leader) = (
+                    change_kind(event, new_leader),
+                    new_leader.cause.as_str(),
+                    new_leader.leadership.leader,
+                );
                 let leader_name = names.name(leader.ip).unwrap_or_default();
-                let (master, took_ms) = (new.leadership.master.addr, millis(new.took));
+                let (master, took_ms) =
+                    (new_leader.leadership.master.addr, millis(new_leader.duration));
                 tracing::info!(
                     event = "follows", epoch, kind, cause, %leader, leader_name, %master, took_ms,
                     "following a leader"
@@ -111,20 +116,22 @@ impl Lines {
                     "bytes lost with the old master"
                 );
             }
-            EventKind::ClientsServed { master, held } if held.is_some() || !self.has_served => {
+            EventKind::ClientsServed { master, held_for: held }
+                if held.is_some() || !self.has_served =>
+            {
                 tracing::info!(
                     event = "clients_served", epoch, %master,
                     held_ms = millis(held.unwrap_or_default()), "clients are served"
                 );
                 self.has_served = true;
             }
-            EventKind::Paused { on } => {
-                tracing::info!(event = "pause_changed", epoch, paused = *on, "pause changed");
+            EventKind::Paused { on: paused } => {
+                tracing::info!(event = "pause_changed", epoch, paused = *paused, "pause changed");
             }
             // At the start every node has a reason to wait.
             EventKind::Waiting if !self.had_leader => tracing::debug!(epoch, reason, "waiting"),
             EventKind::Waiting => tracing::info!(event = "waiting", epoch, reason, "waiting"),
-            EventKind::Leaderless { since } => tracing::warn!(
+            EventKind::Leaderless { duration: since } => tracing::warn!(
                 event = "no_leader",
                 seconds = since.as_secs(),
                 reason,
@@ -135,36 +142,36 @@ impl Lines {
             }
             EventKind::Phase(_)
             | EventKind::SwitchoverStep
-            | EventKind::SwitchoverUndone
-            | EventKind::Answered { .. }
+            | EventKind::SwitchoverRolledBack
+            | EventKind::VoteAnswered { .. }
             | EventKind::ClientsServed { .. } => {}
         }
     }
 }
 
-fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    use hive_election::examples::redis;
+    use hive_election::examples::redis_addr;
     use tracing::field::{Field, Visit};
     use tracing_subscriber::layer::{Context, Layer};
     use tracing_subscriber::prelude::*;
 
-    use super::super::tests::{event, new};
+    use super::super::tests::{event, new_leader};
     use super::*;
 
     /// Keeps lines at `info` and above: the level and the message.
     #[derive(Clone, Default)]
-    struct Paper(Arc<Mutex<Vec<String>>>);
+    struct CapturedLogs(Arc<Mutex<Vec<String>>>);
 
-    struct Line(String);
+    struct CapturedLine(String);
 
-    impl Visit for Line {
+    impl Visit for CapturedLine {
         fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
             if field.name() == "message" {
                 self.0.push_str(&format!(" {value:?}"));
@@ -172,11 +179,11 @@ mod tests {
         }
     }
 
-    impl<S: tracing::Subscriber> Layer<S> for Paper {
+    impl<S: tracing::Subscriber> Layer<S> for CapturedLogs {
         fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
             let level = *event.metadata().level();
             if level <= tracing::Level::INFO {
-                let mut line = Line(level.to_string());
+                let mut line = CapturedLine(level.to_string());
                 event.record(&mut line);
                 self.0.lock().expect("no panic").push(line.0);
             }
@@ -184,31 +191,31 @@ mod tests {
     }
 
     /// The lines about these events.
-    fn written(events: impl IntoIterator<Item = EventKind>) -> Vec<String> {
-        let paper = Paper::default();
-        let log = tracing_subscriber::registry().with(paper.clone());
-        tracing::subscriber::with_default(log, || {
-            let mut lines = Lines::default();
+    fn logged(events: impl IntoIterator<Item = EventKind>) -> Vec<String> {
+        let captured = CapturedLogs::default();
+        let subscriber = tracing_subscriber::registry().with(captured.clone());
+        tracing::subscriber::with_default(subscriber, || {
+            let mut logger = EventLogger::default();
             for kind in events {
-                lines.log(&event(kind, "so"), &Directory::default());
+                logger.log(&event(kind, "so"), &NodeDirectory::default());
             }
         });
-        paper.0.lock().expect("no panic").clone()
+        captured.0.lock().expect("no panic").clone()
     }
 
     #[test]
-    fn a_start_is_no_reason_to_worry() {
+    fn a_start_logs_no_lost_leader() {
         let lost = |cause| EventKind::LeaderLost { cause };
-        let told = written([
+        let lines = logged([
             EventKind::Waiting,
             lost(Cause::Started),
-            EventKind::Leads(new(1, None)),
-            lost(Cause::Silent),
+            EventKind::BecameLeader(new_leader(1, None)),
+            lost(Cause::LeaderSilent),
             EventKind::Waiting,
             EventKind::Warning,
         ]);
         assert_eq!(
-            told,
+            lines,
             [
                 "INFO this node is the leader",
                 "INFO leader lost, election started",
@@ -220,17 +227,17 @@ mod tests {
 
     #[test]
     fn lost_bytes_are_a_warning() {
-        let told = written([0, 7].map(|bytes| EventKind::BytesLost { bytes }));
+        let lines = logged([0, 7].map(|bytes| EventKind::BytesLost { bytes }));
         assert_eq!(
-            told,
+            lines,
             ["INFO bytes lost with the old master", "WARN bytes lost with the old master"]
         );
     }
 
     #[test]
-    fn a_new_route_is_news_if_clients_waited_for_it() {
-        let served = |held| EventKind::ClientsServed { master: redis(1), held };
-        let told = written([None, None, Some(Duration::ZERO)].map(served));
-        assert_eq!(told, ["INFO clients are served"; 2]);
+    fn a_new_route_is_logged_if_clients_waited_for_it() {
+        let served = |held| EventKind::ClientsServed { master: redis_addr(1), held_for: held };
+        let lines = logged([None, None, Some(Duration::ZERO)].map(served));
+        assert_eq!(lines, ["INFO clients are served"; 2]);
     }
 }

@@ -3,118 +3,138 @@
 
 use std::time::Duration;
 
-use hive_election::{NodeId, PeerView, View};
+use hive_election::{ElectionStatus, NodeId, PeerState};
 
-use super::copies::missing;
+use super::copies::missing_peers;
 
 /// With fewer copies in sync a silent node is always reported.
-const COPIES: usize = 3;
+const MIN_COPIES_IN_SYNC: usize = 3;
 
 /// The settings that say which nodes a hive needs.
 #[derive(Clone, Copy)]
-pub(in crate::node) struct Needed {
+pub(in crate::node) struct HiveRequirements {
     pub quorum: u32,
     /// The number of `--members`.
     pub members: usize,
 }
 
 /// The listed addresses that are silent, and that the hive does not need any more.
-pub(super) fn replaced(view: &View, needed: Needed) -> Vec<NodeId> {
-    let unheard = view.unheard.iter().map(|(node, _)| *node);
-    if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == needed.members) {
-        return silent(view).map(|peer| peer.node).chain(unheard).collect();
+pub(super) fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
+    let unheard = view.unheard_addresses.iter().map(|(node, _)| *node);
+    if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == requirements.members) {
+        return silent_peers(view).map(|peer| peer.node).chain(unheard).collect();
     }
-    let mut found = seen_replaced(view, needed);
+    let mut replaced = locally_seen_replaced(view, requirements);
     // The replacement itself has never heard the dead node.
-    let confirmed = view.peers.iter().any(|peer| peer.reachable && peer.troubles.all_replaced());
-    found.extend(unheard.filter(|_| confirmed));
-    found
+    let confirmed = view.peers.iter().any(|peer| peer.reachable && peer.problems.all_replaced());
+    replaced.extend(unheard.filter(|_| confirmed));
+    replaced
 }
 
 /// Whether there are silent addresses, and this node has seen the replacement of each.
-pub(in crate::node) fn has_seen_all_replaced(view: &View, needed: Needed) -> bool {
-    let seen = seen_replaced(view, needed).len();
-    seen > 0 && seen == missing(view).count() + view.unheard.len()
+pub(in crate::node) fn has_seen_all_replaced(
+    view: &ElectionStatus,
+    requirements: HiveRequirements,
+) -> bool {
+    let replaced_count = locally_seen_replaced(view, requirements).len();
+    replaced_count > 0
+        && replaced_count == missing_peers(view).count() + view.unheard_addresses.len()
 }
 
-fn silent(view: &View) -> impl Iterator<Item = &PeerView> {
-    missing(view).filter(|peer| !peer.heard)
+fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
+    missing_peers(view).filter(|peer| !peer.heard)
 }
 
 /// Without members, a replacement is a node with a copy in sync that DNS began to list after the other one fell silent.
-fn seen_replaced(view: &View, needed: Needed) -> Vec<NodeId> {
-    let is_in_sync = |peer: &&PeerView| {
-        let runs = peer.reachable && peer.redis_answers && !peer.stopping;
-        runs && peer.copy.is_some_and(|copy| copy.current)
+fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
+    let is_in_sync = |peer: &&PeerState| {
+        let is_running = peer.reachable && peer.redis_responsive && !peer.stopping;
+        is_running && peer.copy.is_some_and(|copy| copy.in_sync)
     };
     let in_sync = || view.peers.iter().filter(is_in_sync);
-    let own = view.redis_answers && view.copy.is_some_and(|copy| copy.current);
+    let local_in_sync = view.redis_responsive && view.copy.is_some_and(|copy| copy.in_sync);
     // A quorum counts the silent address, or misses the member.
-    if needed.quorum > 1 || in_sync().count() + usize::from(own) < COPIES {
+    if requirements.quorum > 1
+        || in_sync().count() + usize::from(local_in_sync) < MIN_COPIES_IN_SYNC
+    {
         return Vec::new();
     }
-    let mut new: Vec<Duration> = in_sync().filter_map(|peer| peer.in_dns_for).collect();
-    new.sort_unstable();
-    let mut dead: Vec<&PeerView> =
-        silent(view).filter(|peer| !peer.witness && peer.in_dns_for.is_some()).collect();
+    let mut newcomer_ages: Vec<Duration> = in_sync().filter_map(|peer| peer.in_dns_for).collect();
+    newcomer_ages.sort_unstable();
+    let mut dead: Vec<&PeerState> =
+        silent_peers(view).filter(|peer| !peer.witness && peer.in_dns_for.is_some()).collect();
     dead.sort_by_key(|peer| peer.silent_for);
     // Each new node replaces one dead node.
-    let mut new = new.into_iter().peekable();
-    dead.retain(|peer| new.next_if(|age| *age < peer.silent_for).is_some());
+    let mut newcomer_ages = newcomer_ages.into_iter().peekable();
+    dead.retain(|peer| newcomer_ages.next_if(|age| *age < peer.silent_for).is_some());
     dead.into_iter().map(|peer| peer.node).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use hive_election::examples::{copy, id_of, peer, view};
-    use hive_election::{MembersView, Troubles};
+    use hive_election::examples::{copy, election_status, node_id, peer};
+    use hive_election::{MembershipStatus, NodeProblems};
 
     use super::*;
 
-    const FREE: Needed = Needed { quorum: 1, members: 0 };
+    const NO_QUORUM: HiveRequirements = HiveRequirements { quorum: 1, members: 0 };
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// 10.0.0.3 has been silent for ten minutes, and 10.0.0.4 came five minutes ago.
-    fn after_a_death() -> View {
-        let listed = |peer, minutes| PeerView { in_dns_for: Some(MINUTE * minutes), ..peer };
-        let dead = PeerView { reachable: false, heard: false, ..peer(3, Some(2)) };
-        let dead = PeerView { silent_for: MINUTE * 10, ..dead };
+    fn after_a_death() -> ElectionStatus {
+        let listed = |peer, minutes| PeerState { in_dns_for: Some(MINUTE * minutes), ..peer };
+        let dead = PeerState { reachable: false, heard: false, ..peer(3, Some(2)) };
+        let dead = PeerState { silent_for: MINUTE * 10, ..dead };
         let peers = vec![listed(peer(2, None), 60), listed(dead, 60), listed(peer(4, Some(2)), 5)];
-        View { copy: Some(copy(1, Some(2))), redis_answers: true, peers, ..view(2, 2) }
+        ElectionStatus {
+            copy: Some(copy(1, Some(2))),
+            redis_responsive: true,
+            peers,
+            ..election_status(2, 2)
+        }
     }
 
     #[test]
     fn only_a_later_node_with_a_copy_replaces_a_silent_one() {
-        let found = |bend: fn(&mut View)| {
+        let replaced = |modify: fn(&mut ElectionStatus)| {
             let mut view = after_a_death();
-            bend(&mut view);
-            (replaced(&view, FREE), has_seen_all_replaced(&view, FREE))
+            modify(&mut view);
+            (replaced_nodes(&view, NO_QUORUM), has_seen_all_replaced(&view, NO_QUORUM))
         };
-        assert_eq!(found(|_| {}), (vec![id_of(3)], true));
+        assert_eq!(replaced(|_| {}), (vec![node_id(3)], true));
         let none = (Vec::new(), false);
-        assert_eq!(found(|it| it.peers[2].in_dns_for = Some(MINUTE * 60)), none, "a hive of four");
-        assert_eq!(found(|it| it.peers[2].copy = None), none);
-        assert_eq!(found(|it| it.redis_answers = false), none, "two copies");
-        assert_eq!(found(|it| it.peers[1].in_dns_for = None), none, "--peer names it");
-        assert_eq!(found(|it| it.peers[1].heard = true), none, "it runs");
-        let second =
-            |it: &mut View| it.peers.push(PeerView { node: id_of(5), ..it.peers[1].clone() });
-        assert_eq!(found(second), (vec![id_of(3)], false), "two are silent");
-        assert_eq!(replaced(&after_a_death(), Needed { quorum: 2, members: 0 }), []);
+        assert_eq!(
+            replaced(|it| it.peers[2].in_dns_for = Some(MINUTE * 60)),
+            none,
+            "a hive of four"
+        );
+        assert_eq!(replaced(|it| it.peers[2].copy = None), none);
+        assert_eq!(replaced(|it| it.redis_responsive = false), none, "two copies");
+        assert_eq!(replaced(|it| it.peers[1].in_dns_for = None), none, "--peer names it");
+        assert_eq!(replaced(|it| it.peers[1].heard = true), none, "it runs");
+        let second = |it: &mut ElectionStatus| {
+            it.peers.push(PeerState { node: node_id(5), ..it.peers[1].clone() })
+        };
+        assert_eq!(replaced(second), (vec![node_id(3)], false), "two are silent");
+        assert_eq!(
+            replaced_nodes(&after_a_death(), HiveRequirements { quorum: 2, members: 0 }),
+            []
+        );
     }
 
     #[test]
-    fn an_address_that_was_never_heard_needs_the_word_of_a_peer_or_all_members() {
+    fn an_address_that_was_never_heard_is_replaced_if_a_peer_or_all_members_confirm() {
         let mut view = after_a_death();
         view.peers.remove(1);
-        view.unheard = vec![(id_of(3), MINUTE)];
-        assert_eq!(replaced(&view, FREE), []);
-        view.members = Some(MembersView { in_force: true, counted: 3, ..MembersView::default() });
-        assert_eq!(replaced(&view, Needed { quorum: 2, members: 3 }), [id_of(3)]);
-        assert_eq!(replaced(&view, Needed { quorum: 3, members: 4 }), []);
+        view.unheard_addresses = vec![(node_id(3), MINUTE)];
+        assert_eq!(replaced_nodes(&view, NO_QUORUM), []);
+        view.members =
+            Some(MembershipStatus { in_force: true, counted: 3, ..MembershipStatus::default() });
+        assert_eq!(replaced_nodes(&view, HiveRequirements { quorum: 2, members: 3 }), [node_id(3)]);
+        assert_eq!(replaced_nodes(&view, HiveRequirements { quorum: 3, members: 4 }), []);
         view.members = None;
-        view.peers[0].troubles = Troubles::default().with_all_replaced(true);
-        assert_eq!(replaced(&view, FREE), [id_of(3)]);
-        assert!(!has_seen_all_replaced(&view, FREE), "the word of a peer is not passed on");
+        view.peers[0].problems = NodeProblems::default().with_all_replaced(true);
+        assert_eq!(replaced_nodes(&view, NO_QUORUM), [node_id(3)]);
+        assert!(!has_seen_all_replaced(&view, NO_QUORUM), "the word of a peer is not passed on");
     }
 }

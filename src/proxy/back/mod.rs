@@ -1,6 +1,6 @@
 //! The back half: connections to the master.
 //!
-//! The front half asks a [`Master`] for a [`Connection`], which is the session's own or a place on the shared ones
+//! The front half asks a [`UpstreamMaster`] for a [`Upstream`], which is the session's own or a place on the shared ones
 //! (`--pool-mode shared`). This half knows a client only by its session state, and as a guest of a shared connection.
 //!
 //! ```text
@@ -19,34 +19,34 @@ mod talk;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hive_election::{RedisAddr, Time, words};
-pub(super) use scripts::Scripts;
-pub(super) use shared::Share;
-pub(super) use supply::{follow_successors, report_scripts};
+use hive_election::{RedisAddr, Time, string_enum};
+pub(super) use scripts::ScriptCache;
+pub(super) use shared::PoolHandle;
+pub(super) use supply::{refresh_successors, report_scripts};
 use tokio::net::TcpStream;
 
-use crate::ledger::{Ledger, Why};
+use crate::ledger::{CloseReason, SessionState};
 use crate::worker::Worker;
 
 /// How the requests of a session reach the master.
-pub(super) enum Connection {
+pub(super) enum Upstream {
     /// On a connection that only this session uses. Large values move to and from it by `splice(2)`.
-    Own(TcpStream),
+    Dedicated(TcpStream),
     /// On the shared connections.
-    Shared(Share),
+    Shared(PoolHandle),
 }
 
-impl Connection {
+impl Upstream {
     /// A place on the shared connections. The session keeps its own connection, if it has one.
-    pub(super) fn shared(own: Option<TcpStream>) -> Connection {
-        Connection::Shared(Share::new(own))
+    pub(super) fn shared(dedicated: Option<TcpStream>) -> Upstream {
+        Upstream::Shared(PoolHandle::new(dedicated))
     }
 }
 
-words! {
+string_enum! {
     /// Why a session has its own connection.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum Own {
+    pub enum DedicatedReason {
         /// `--pool-mode session`, or the read endpoint.
         Mode = "own",
         /// A request that cannot share a connection.
@@ -64,16 +64,16 @@ words! {
     }
 }
 
-impl Own {
+impl DedicatedReason {
     /// Whether the session uses only its own connection from now on. Otherwise its ordinary requests can share again.
-    pub(super) fn is_final(self) -> bool {
-        !matches!(self, Own::Command | Own::Moved)
+    pub(super) fn is_permanent(self) -> bool {
+        !matches!(self, DedicatedReason::Command | DedicatedReason::Moved)
     }
 }
 
 /// Why a connection could not be prepared.
 #[derive(Clone, Copy)]
-pub(super) enum Failed {
+pub(super) enum UpstreamError {
     /// The master may no longer be asked: the route has changed, or the gate is closed.
     Outdated,
     /// The master closed without an answer.
@@ -83,48 +83,48 @@ pub(super) enum Failed {
     /// The master refuses the login, or the user lacks a right.
     Denied,
     /// The session cannot continue.
-    Cut(Why),
+    Cut(CloseReason),
 }
 
 /// The state of this half in one worker.
 #[derive(Default)]
-pub(super) struct Back {
-    connecting: own::Connecting,
-    probes: probe::Probes,
-    supply: supply::Supply,
-    pool: shared::Pool,
+pub(super) struct UpstreamState {
+    connect_limit: own::ConnectLimit,
+    probes: probe::MasterProbes,
+    preloader: supply::ScriptPreloader,
+    pool: shared::ConnectionPool,
 }
 
-impl Back {
+impl UpstreamState {
     /// Whether clients are using the shared connections.
-    pub(super) fn is_busy(&self, now: Time) -> bool {
+    pub(super) fn is_pool_busy(&self, now: Time) -> bool {
         self.pool.is_busy(now)
     }
 
     /// The master has changed: closes the shared connections to the old one.
-    pub(super) fn outdated(&self) {
-        self.pool.outdated();
+    pub(super) fn handle_master_change(&self) {
+        self.pool.handle_master_change();
     }
 }
 
 /// The master of one generation, as one worker reaches it.
 #[derive(Clone, Copy)]
-pub(super) struct Master<'a> {
+pub(super) struct UpstreamMaster<'a> {
     worker: &'a Rc<Worker>,
     generation: u64,
 }
 
-impl Master<'_> {
-    pub(super) fn new(worker: &Rc<Worker>, generation: u64) -> Master<'_> {
-        Master { worker, generation }
+impl UpstreamMaster<'_> {
+    pub(super) fn new(worker: &Rc<Worker>, generation: u64) -> UpstreamMaster<'_> {
+        UpstreamMaster { worker, generation }
     }
 
     /// A connection for a session, shared if the session `shares`. `None`: the route or the state of the master has changed.
-    pub(super) async fn connect(self, addr: RedisAddr, shares: bool) -> Option<Connection> {
-        if shares {
-            return Some(Connection::shared(None));
+    pub(super) async fn connect(self, addr: RedisAddr, use_pool: bool) -> Option<Upstream> {
+        if use_pool {
+            return Some(Upstream::shared(None));
         }
-        own::connect(self, addr).await.map(Connection::Own)
+        own::connect_dedicated(self, addr).await.map(Upstream::Dedicated)
     }
 
     /// Prepares a new connection for a session that has used another one, within this time. Afterwards requests may be
@@ -132,34 +132,34 @@ impl Master<'_> {
     ///
     /// # Errors
     ///
-    /// [`Failed`]. After [`Failed::Closed`] clients wait until the master accepts connections.
+    /// [`UpstreamError`]. After [`UpstreamError::Closed`] clients wait until the master accepts connections.
     pub(super) async fn prepare(
         self,
-        connection: Connection,
-        ledger: &Ledger,
+        upstream: Upstream,
+        state: &SessionState,
         moved: bool,
-        limit: Duration,
-    ) -> Result<Connection, Failed> {
+        timeout: Duration,
+    ) -> Result<Upstream, UpstreamError> {
         // Shared connections are prepared when they are opened.
-        let Connection::Own(stream) = connection else { return Ok(connection) };
+        let Upstream::Dedicated(stream) = upstream else { return Ok(upstream) };
         let prepare = async {
-            match own::prepare(self, stream, ledger, moved).await {
-                Err(failed) if !moved => shared::take_over(self, ledger, failed).await,
+            match own::prepare_dedicated(self, stream, state, moved).await {
+                Err(error) if !moved => shared::take_logged_in_connection(self, state, error).await,
                 prepared => prepared,
             }
         };
-        let prepared = self.unless_outdated(tokio::time::timeout(limit, prepare)).await?;
-        if !self.may_ask() {
-            return Err(Failed::Outdated);
+        let prepared = self.unless_replaced(tokio::time::timeout(timeout, prepare)).await?;
+        if !self.may_send() {
+            return Err(UpstreamError::Outdated);
         }
-        if let Ok(Err(Failed::Closed)) = prepared {
-            self.is_silent();
+        if let Ok(Err(UpstreamError::Closed)) = prepared {
+            self.mark_unreachable();
         }
-        prepared.unwrap_or(Err(Failed::Cut(Why::Refused))).map(Connection::Own)
+        prepared.unwrap_or(Err(UpstreamError::Cut(CloseReason::Refused))).map(Upstream::Dedicated)
     }
 
     /// Whether new requests may go to this master now. The rest of a started request may always follow.
-    fn may_ask(self) -> bool {
+    fn may_send(self) -> bool {
         self.is_routed() && self.worker.shared().gate.is_open()
     }
 
@@ -175,16 +175,17 @@ impl Master<'_> {
     }
 
     /// Returns when this worker has read a route with another master, or shuts down.
-    async fn replaced(self) {
-        let _ = self.worker.view().wait_for(|it| it.current.generation != self.generation).await;
+    async fn wait_until_replaced(self) {
+        let _ =
+            self.worker.watch_route().wait_for(|it| it.active.generation != self.generation).await;
     }
 
     /// Stops waiting when the master changes: it may never answer.
-    async fn unless_outdated<T>(self, asked: impl Future<Output = T>) -> Result<T, Failed> {
+    async fn unless_replaced<T>(self, future: impl Future<Output = T>) -> Result<T, UpstreamError> {
         tokio::select! {
             biased;
-            () = self.replaced() => Err(Failed::Outdated),
-            answer = asked => Ok(answer),
+            () = self.wait_until_replaced() => Err(UpstreamError::Outdated),
+            output = future => Ok(output),
         }
     }
 }

@@ -8,83 +8,89 @@ use std::time::Duration;
 use hive_election::{RedisAddr, Route};
 use tokio::sync::OnceCell;
 
-use super::Master;
+use super::UpstreamMaster;
 use crate::socket;
 use crate::worker::Worker;
 
 /// First and longest pause between two probes.
-const PROBE_FIRST: Duration = Duration::from_millis(50);
-const PROBE_LONGEST: Duration = Duration::from_millis(500);
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a master that closed a connection may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+const ALIVE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The probes of a worker.
 #[derive(Default)]
-pub(super) struct Probes {
+pub(super) struct MasterProbes {
     /// Number of past probes.
     count: Cell<u32>,
     /// The last question to a master that closed a connection, and its generation.
-    last: RefCell<Option<(u64, Question)>>,
+    last_check: RefCell<Option<(u64, AliveCheck)>>,
 }
 
 /// One answer for all sessions that ask at the same time.
-type Question = Rc<OnceCell<bool>>;
+type AliveCheck = Rc<OnceCell<bool>>;
 
-impl Probes {
-    fn question(&self, generation: u64) -> Question {
-        let mut last = self.last.borrow_mut();
+impl MasterProbes {
+    fn alive_check(&self, generation: u64) -> AliveCheck {
+        let mut last = self.last_check.borrow_mut();
         match &*last {
-            Some((of, question)) if *of == generation && !question.initialized() => {
-                question.clone()
+            Some((check_generation, check))
+                if *check_generation == generation && !check.initialized() =>
+            {
+                check.clone()
             }
-            _ => last.insert((generation, Question::default())).1.clone(),
+            _ => last.insert((generation, AliveCheck::default())).1.clone(),
         }
     }
 }
 
-impl Master<'_> {
+impl UpstreamMaster<'_> {
     /// This master did not accept a connection: all clients wait for one probe instead of each trying alone.
-    pub(super) fn is_silent(self) {
-        let view = self.worker.view.borrow().clone();
-        if let Route::Forward { master, .. } | Route::Held { master, .. } = view.current.route
-            && view.current.generation == self.generation
-            && view.probe == 0
+    pub(super) fn mark_unreachable(self) {
+        let view = self.worker.route_tx.borrow().clone();
+        if let Route::Forward { master, .. } | Route::Held { master, .. } = view.active.route
+            && view.active.generation == self.generation
+            && view.probe_id == 0
         {
-            let count = &self.worker.back.probes.count;
+            let count = &self.worker.upstream.probes.count;
             count.set(count.get().checked_add(1).unwrap_or(1));
-            self.worker.view.send_modify(|view| view.probe = count.get());
-            tokio::task::spawn_local(probe(self.worker.clone(), count.get(), master));
+            self.worker.route_tx.send_modify(|view| view.probe_id = count.get());
+            tokio::task::spawn_local(probe_until_reachable(
+                self.worker.clone(),
+                count.get(),
+                master,
+            ));
         }
     }
 
     /// Whether this master, which closed a connection, is alive. If not, all clients wait until it accepts connections.
     pub(crate) async fn is_alive(self, addr: RedisAddr) -> bool {
-        let question = self.worker.back.probes.question(self.generation);
-        let ask = || async {
-            let answered = tokio::time::timeout(ANSWER, answers(addr)).await;
-            matches!(answered, Ok(Ok(())))
+        let check = self.worker.upstream.probes.alive_check(self.generation);
+        let run_check = || async {
+            let result = tokio::time::timeout(ALIVE_CHECK_TIMEOUT, check_alive(addr)).await;
+            matches!(result, Ok(Ok(())))
         };
-        let alive = *question.get_or_init(ask).await;
+        let alive = *check.get_or_init(run_check).await;
         if !alive {
-            self.is_silent();
+            self.mark_unreachable();
         }
         alive
     }
 }
 
 /// Runs the probe with this number until the master accepts a connection, or the route changes.
-async fn probe(worker: Rc<Worker>, number: u32, master: RedisAddr) {
-    let is_current = || worker.view.borrow().probe == number;
-    let mut wait = PROBE_FIRST;
+async fn probe_until_reachable(worker: Rc<Worker>, probe_id: u32, master: RedisAddr) {
+    let is_current = || worker.route_tx.borrow().probe_id == probe_id;
+    let mut interval = MIN_PROBE_INTERVAL;
     loop {
-        tokio::time::sleep(wait).await;
-        wait = (wait * 3 / 2).min(PROBE_LONGEST);
+        tokio::time::sleep(interval).await;
+        interval = (interval * 3 / 2).min(MAX_PROBE_INTERVAL);
         if !is_current() {
             return;
         }
         if socket::connect(master).await.is_ok() && is_current() {
-            return worker.view.send_modify(|view| view.probe = 0);
+            return worker.route_tx.send_modify(|view| view.probe_id = 0);
         }
     }
 }
@@ -92,23 +98,23 @@ async fn probe(worker: Rc<Worker>, number: u32, master: RedisAddr) {
 /// Every Redis without TLS answers this.
 const PING: &[u8] = b"PING\r\n";
 /// An empty TLS handshake, which a server with TLS answers with an alert.
-const HANDSHAKE: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
+const TLS_HANDSHAKE: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
 
 /// Returns when the master has answered anything, even an error. An accepted connection is not
 /// enough: when a process is killed, the kernel closes its connections before its listener.
-async fn answers(master: RedisAddr) -> io::Result<()> {
-    match answers_to(master, PING).await {
+async fn check_alive(master: RedisAddr) -> io::Result<()> {
+    match send_probe(master, PING).await {
         // A Redis that only speaks TLS closes without an answer.
         Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => {
-            answers_to(master, HANDSHAKE).await
+            send_probe(master, TLS_HANDSHAKE).await
         }
-        answered => answered,
+        result => result,
     }
 }
 
-async fn answers_to(master: RedisAddr, question: &[u8]) -> io::Result<()> {
+async fn send_probe(master: RedisAddr, request: &[u8]) -> io::Result<()> {
     let stream = socket::connect(master).await?;
-    socket::send(&stream, question)?;
+    socket::send(&stream, request)?;
     match stream.peek(&mut [0]).await? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
         _ => Ok(()),
@@ -123,13 +129,13 @@ mod tests {
     use super::*;
 
     /// Something that answers to what begins with this byte, and closes on everything else.
-    fn speaker(first: u8) -> RedisAddr {
+    fn spawn_fake_server(first_byte: u8) -> RedisAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let addr = listener.local_addr().expect("its address");
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                let mut heard = [0];
-                if stream.read_exact(&mut heard).is_ok() && heard[0] == first {
+                let mut received = [0];
+                if stream.read_exact(&mut received).is_ok() && received[0] == first_byte {
                     // Whoever does not wait for it has hung up.
                     let _ = stream.write_all(b"+");
                 }
@@ -141,8 +147,8 @@ mod tests {
     /// One that speaks TLS takes no PING, and a process that is gone answers nothing at all.
     #[tokio::test]
     async fn a_master_that_speaks_tls_only_is_alive_too() {
-        assert!(answers(speaker(PING[0])).await.is_ok());
-        assert!(answers(speaker(HANDSHAKE[0])).await.is_ok());
-        assert!(answers(speaker(0)).await.is_err());
+        assert!(check_alive(spawn_fake_server(PING[0])).await.is_ok());
+        assert!(check_alive(spawn_fake_server(TLS_HANDSHAKE[0])).await.is_ok());
+        assert!(check_alive(spawn_fake_server(0)).await.is_err());
     }
 }

@@ -10,142 +10,145 @@ use hive_net::lock;
 use sha1_smol::Sha1;
 
 /// Memory limit for texts and their index.
-const MOST: usize = 1024 * 1024;
+const MAX_SCRIPT_CACHE_BYTES: usize = 1024 * 1024;
 /// Longest text that is kept, so that one text cannot replace all others.
-const LONGEST: usize = MOST / 4;
+const MAX_SCRIPT_BYTES: usize = MAX_SCRIPT_CACHE_BYTES / 4;
 /// Approximate memory of a script besides its text.
-const BESIDE: usize = 250;
+const SCRIPT_OVERHEAD_BYTES: usize = 250;
 /// Maximum number of missing texts to look for.
-const WANTED: usize = 1024;
+const MAX_MISSING_SCRIPTS: usize = 1024;
 
 /// A script's SHA-1 as Redis writes it: 40 lower-case hex digits.
-pub(crate) type Sha = [u8; 40];
+pub(crate) type ScriptSha = [u8; 40];
 
 /// Shared by all threads. The least recently used scripts are removed first.
 #[derive(Default)]
-pub(crate) struct Scripts {
+pub(crate) struct ScriptCache {
     /// Most texts are already known. They are recognised by this hash, which costs a fifth of
     /// SHA-1. It has random keys, so that nobody can construct two texts with the same hash.
     hasher: RandomState,
-    store: Mutex<Store>,
+    lru: Mutex<ScriptLru>,
     /// Number of missing texts that have arrived.
-    learned: AtomicU32,
+    resolved_misses: AtomicU32,
 }
 
 #[derive(Default)]
-struct Store {
-    scripts: HashMap<u64, Script>,
-    by_sha: HashMap<Sha, u64>,
+struct ScriptLru {
+    scripts: HashMap<u64, CachedScript>,
+    by_sha: HashMap<ScriptSha, u64>,
     /// Scripts that were requested and are missing.
-    wanted: BTreeSet<Sha>,
+    missing: BTreeSet<ScriptSha>,
     /// Scripts by the time of their last use, oldest first.
-    order: BTreeMap<u64, u64>,
-    uses: u64,
+    by_last_use: BTreeMap<u64, u64>,
+    use_counter: u64,
     bytes: usize,
 }
 
-struct Script {
+struct CachedScript {
     text: Arc<[u8]>,
-    sha: Sha,
-    used: u64,
+    sha: ScriptSha,
+    last_use: u64,
 }
 
-impl Scripts {
+impl ScriptCache {
     /// Keeps a text, in the form in which it was sent to a master. Returns its SHA-1, unless it is too long.
-    pub(crate) fn offer(&self, text: &[u8]) -> Option<Sha> {
-        if text.len() > LONGEST {
+    pub(crate) fn insert(&self, text: &[u8]) -> Option<ScriptSha> {
+        if text.len() > MAX_SCRIPT_BYTES {
             return None;
         }
         let key = self.hasher.hash_one(text);
-        if let Some(script) = lock(&self.store).touch(key) {
+        if let Some(script) = lock(&self.lru).touch(key) {
             return Some(script.sha);
         }
         // Computed without the lock, which every thread may need.
-        let sha = sha(text);
-        let mut store = lock(&self.store);
-        store.put(key, sha, text.into());
-        if store.wanted.remove(&sha) {
-            self.learned.fetch_add(1, Ordering::Relaxed);
+        let sha = script_sha(text);
+        let mut lru = lock(&self.lru);
+        lru.insert(key, sha, text.into());
+        if lru.missing.remove(&sha) {
+            self.resolved_misses.fetch_add(1, Ordering::Relaxed);
         }
         Some(sha)
     }
 
     /// The text with this SHA-1.
-    pub(crate) fn get(&self, sha: &Sha) -> Option<Arc<[u8]>> {
-        let mut store = lock(&self.store);
-        let key = store.by_sha.get(sha).copied()?;
-        store.touch(key).map(|script| script.text.clone())
+    pub(crate) fn get(&self, sha: &ScriptSha) -> Option<Arc<[u8]>> {
+        let mut lru = lock(&self.lru);
+        let key = lru.by_sha.get(sha).copied()?;
+        lru.touch(key).map(|script| script.text.clone())
     }
 
     /// Whether all of these scripts are known.
-    pub(crate) fn have(&self, shas: &[Sha]) -> bool {
+    pub(crate) fn contains_all(&self, shas: &[ScriptSha]) -> bool {
         if shas.is_empty() {
             return true;
         }
-        let store = lock(&self.store);
-        shas.iter().all(|sha| store.by_sha.contains_key(sha))
+        let lru = lock(&self.lru);
+        shas.iter().all(|sha| lru.by_sha.contains_key(sha))
     }
 
     /// The known ones of these scripts. The missing ones are looked for.
-    pub(crate) fn known_of<'a>(&self, shas: impl IntoIterator<Item = &'a Sha>) -> Vec<Sha> {
-        let mut store = lock(&self.store);
-        let (known, wanted): (Vec<Sha>, Vec<Sha>) =
-            shas.into_iter().copied().partition(|sha| store.by_sha.contains_key(sha));
-        for sha in wanted {
-            if store.wanted.len() >= WANTED {
-                store.wanted.pop_first();
+    pub(crate) fn filter_cached<'a>(
+        &self,
+        shas: impl IntoIterator<Item = &'a ScriptSha>,
+    ) -> Vec<ScriptSha> {
+        let mut lru = lock(&self.lru);
+        let (cached, missing): (Vec<ScriptSha>, Vec<ScriptSha>) =
+            shas.into_iter().copied().partition(|sha| lru.by_sha.contains_key(sha));
+        for sha in missing {
+            if lru.missing.len() >= MAX_MISSING_SCRIPTS {
+                lru.missing.pop_first();
             }
-            store.wanted.insert(sha);
+            lru.missing.insert(sha);
         }
-        known
+        cached
     }
 
-    /// Changes when a text arrives that was missing in [`Scripts::known_of`].
-    pub(crate) fn learned(&self) -> u32 {
-        self.learned.load(Ordering::Relaxed)
+    /// Changes when a text arrives that was missing in [`ScriptCache::filter_cached`].
+    pub(crate) fn resolved_misses(&self) -> u32 {
+        self.resolved_misses.load(Ordering::Relaxed)
     }
 }
 
-impl Store {
+impl ScriptLru {
     /// Records the use of a script, if it is known.
-    fn touch(&mut self, key: u64) -> Option<&Script> {
-        self.uses += 1;
+    fn touch(&mut self, key: u64) -> Option<&CachedScript> {
+        self.use_counter += 1;
         let script = self.scripts.get_mut(&key)?;
-        self.order.remove(&std::mem::replace(&mut script.used, self.uses));
-        self.order.insert(self.uses, key);
+        self.by_last_use.remove(&std::mem::replace(&mut script.last_use, self.use_counter));
+        self.by_last_use.insert(self.use_counter, key);
         Some(script)
     }
 
-    fn put(&mut self, key: u64, sha: Sha, text: Arc<[u8]>) {
-        self.uses += 1;
-        let used = self.uses;
-        self.bytes += text.len() + BESIDE;
-        self.order.insert(used, key);
+    fn insert(&mut self, key: u64, sha: ScriptSha, text: Arc<[u8]>) {
+        self.use_counter += 1;
+        let last_use = self.use_counter;
+        self.bytes += text.len() + SCRIPT_OVERHEAD_BYTES;
+        self.by_last_use.insert(last_use, key);
         self.by_sha.insert(sha, key);
         // Another thread may have added it in the meantime.
-        if let Some(old) = self.scripts.insert(key, Script { text, sha, used }) {
-            self.order.remove(&old.used);
-            self.bytes -= old.text.len() + BESIDE;
+        if let Some(old) = self.scripts.insert(key, CachedScript { text, sha, last_use }) {
+            self.by_last_use.remove(&old.last_use);
+            self.bytes -= old.text.len() + SCRIPT_OVERHEAD_BYTES;
         }
-        while self.bytes > MOST && self.drop_oldest() {}
+        while self.bytes > MAX_SCRIPT_CACHE_BYTES && self.evict_oldest() {}
     }
 
-    fn drop_oldest(&mut self) -> bool {
-        let Some((_, key)) = self.order.pop_first() else { return false };
+    fn evict_oldest(&mut self) -> bool {
+        let Some((_, key)) = self.by_last_use.pop_first() else { return false };
         if let Some(script) = self.scripts.remove(&key) {
             self.by_sha.remove(&script.sha);
-            self.bytes -= script.text.len() + BESIDE;
+            self.bytes -= script.text.len() + SCRIPT_OVERHEAD_BYTES;
         }
         true
     }
 }
 
-fn sha(text: &[u8]) -> Sha {
+fn script_sha(text: &[u8]) -> ScriptSha {
     let mut hex = [b'0'; 40];
     let digest = Sha1::from(text).digest().bytes();
-    for (two, byte) in hex.chunks_exact_mut(2).zip(digest) {
-        for (digit, half) in two.iter_mut().zip([byte >> 4, byte & 15]) {
-            *digit = if half < 10 { b'0' + half } else { b'a' + half - 10 };
+    for (pair, byte) in hex.chunks_exact_mut(2).zip(digest) {
+        for (digit, nibble) in pair.iter_mut().zip([byte >> 4, byte & 15]) {
+            *digit = if nibble < 10 { b'0' + nibble } else { b'a' + nibble - 10 };
         }
     }
     hex
@@ -156,57 +159,61 @@ mod tests {
     use super::*;
 
     /// As `SCRIPT LOAD "return 1"` answers.
-    const RETURN_1: &Sha = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    const RETURN_1_SHA: &ScriptSha = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
     #[test]
     fn a_text_is_found_by_the_sha_that_redis_gives_it() {
-        let scripts = Scripts::default();
-        assert!(scripts.get(RETURN_1).is_none());
-        scripts.offer(b"return 1");
-        assert_eq!(scripts.get(RETURN_1).as_deref(), Some(&b"return 1"[..]));
-        assert!(scripts.have(&[*RETURN_1]) && !scripts.have(&[*RETURN_1, [b'0'; 40]]));
+        let scripts = ScriptCache::default();
+        assert!(scripts.get(RETURN_1_SHA).is_none());
+        scripts.insert(b"return 1");
+        assert_eq!(scripts.get(RETURN_1_SHA).as_deref(), Some(&b"return 1"[..]));
+        assert!(
+            scripts.contains_all(&[*RETURN_1_SHA])
+                && !scripts.contains_all(&[*RETURN_1_SHA, [b'0'; 40]])
+        );
     }
 
     #[test]
     fn the_least_recently_used_go_first_and_the_bytes_stay_within_bounds() {
         let text = |n: usize| format!("{n:010000}").into_bytes();
-        let scripts = Scripts::default();
+        let scripts = ScriptCache::default();
         for n in 0..1_000 {
-            scripts.offer(&text(n));
-            assert!(scripts.get(&sha(&text(0))).is_some(), "in use all the time, after {n}");
-            assert!(lock(&scripts.store).bytes <= MOST);
+            scripts.insert(&text(n));
+            assert!(scripts.get(&script_sha(&text(0))).is_some(), "in use all the time, after {n}");
+            assert!(lock(&scripts.lru).bytes <= MAX_SCRIPT_CACHE_BYTES);
         }
-        let kept: Vec<_> = (1..1_000).filter(|n| scripts.get(&sha(&text(*n))).is_some()).collect();
-        assert_eq!(kept, (1_000 - kept.len()..1_000).collect::<Vec<_>>(), "the newest");
-        assert!((95..105).contains(&kept.len()), "{}", kept.len());
-        let store = lock(&scripts.store);
-        assert_eq!(store.order.len(), store.scripts.len());
-        assert_eq!(store.by_sha.len(), store.scripts.len());
-        assert_eq!(store.bytes, store.scripts.len() * (10_000 + BESIDE));
+        let cached: Vec<_> =
+            (1..1_000).filter(|n| scripts.get(&script_sha(&text(*n))).is_some()).collect();
+        assert_eq!(cached, (1_000 - cached.len()..1_000).collect::<Vec<_>>(), "the newest");
+        assert!((95..105).contains(&cached.len()), "{}", cached.len());
+        let lru = lock(&scripts.lru);
+        assert_eq!(lru.by_last_use.len(), lru.scripts.len());
+        assert_eq!(lru.by_sha.len(), lru.scripts.len());
+        assert_eq!(lru.bytes, lru.scripts.len() * (10_000 + SCRIPT_OVERHEAD_BYTES));
     }
 
     #[test]
-    fn who_asks_for_a_text_that_is_not_here_learns_when_it_is() {
-        let scripts = Scripts::default();
-        scripts.offer(b"return 2");
-        assert_eq!(scripts.learned(), 0, "nobody has asked");
-        assert!(scripts.known_of([RETURN_1]).is_empty());
-        scripts.offer(b"return 1");
-        assert_eq!(scripts.learned(), 1);
-        assert_eq!(scripts.known_of([RETURN_1, &[b'0'; 40]]), [*RETURN_1]);
-        for n in 0..2 * WANTED {
-            scripts.known_of([&sha(&n.to_be_bytes())]);
+    fn the_arrival_of_a_missing_script_is_counted() {
+        let scripts = ScriptCache::default();
+        scripts.insert(b"return 2");
+        assert_eq!(scripts.resolved_misses(), 0, "nobody has asked");
+        assert!(scripts.filter_cached([RETURN_1_SHA]).is_empty());
+        scripts.insert(b"return 1");
+        assert_eq!(scripts.resolved_misses(), 1);
+        assert_eq!(scripts.filter_cached([RETURN_1_SHA, &[b'0'; 40]]), [*RETURN_1_SHA]);
+        for n in 0..2 * MAX_MISSING_SCRIPTS {
+            scripts.filter_cached([&script_sha(&n.to_be_bytes())]);
         }
-        assert_eq!(lock(&scripts.store).wanted.len(), WANTED);
+        assert_eq!(lock(&scripts.lru).missing.len(), MAX_MISSING_SCRIPTS);
     }
 
     #[test]
-    fn the_same_again_takes_no_room_and_a_huge_one_is_not_kept() {
-        let scripts = Scripts::default();
-        (0..10).for_each(|_| assert!(scripts.offer(b"return 1").is_some()));
-        let huge = vec![b'x'; LONGEST + 1];
-        scripts.offer(&huge);
-        assert!(scripts.get(&sha(&huge)).is_none());
-        assert_eq!(lock(&scripts.store).bytes, 8 + BESIDE);
+    fn duplicates_use_no_memory_and_huge_scripts_are_not_cached() {
+        let scripts = ScriptCache::default();
+        (0..10).for_each(|_| assert!(scripts.insert(b"return 1").is_some()));
+        let huge = vec![b'x'; MAX_SCRIPT_BYTES + 1];
+        scripts.insert(&huge);
+        assert!(scripts.get(&script_sha(&huge)).is_none());
+        assert_eq!(lock(&scripts.lru).bytes, 8 + SCRIPT_OVERHEAD_BYTES);
     }
 }

@@ -14,104 +14,104 @@ use std::time::Duration;
 
 use hive_election::RedisAddr;
 
-use super::scripts::{Scripts, Sha};
-use super::talk::Talk;
-use crate::desk::Successor;
-use crate::ledger::{Ledger, Setup};
+use super::scripts::{ScriptCache, ScriptSha};
+use super::talk::SetupClient;
+use crate::desk::SuccessorRedis;
+use crate::ledger::{SessionState, SetupRequests};
 use crate::socket;
 use crate::worker::Worker;
 
 /// Scripts that sessions report within this time are loaded together.
-const GATHER: Duration = Duration::from_millis(20);
+const PRELOAD_BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Time limit for one server.
-const LONGEST: Duration = Duration::from_secs(1);
+const PRELOAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a retry, and number of attempts: a replica whose link is down may refuse scripts.
-const AGAIN: Duration = Duration::from_millis(500);
-const TRIES: u8 = 4;
+const PRELOAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_PRELOAD_RETRIES: u8 = 4;
 /// Maximum number of users, and of scripts per user, in one round.
-const USERS: usize = 8;
-const SCRIPTS: usize = 1024;
+const MAX_PRELOAD_USERS: usize = 8;
+const MAX_PRELOAD_SCRIPTS: usize = 1024;
 /// Maximum number of remembered scripts: loaded ones, and ones that a user could not load.
-const REMEMBERED: usize = 4096;
+const MAX_PRELOAD_RESULTS: usize = 4096;
 
 /// The state of this worker.
 #[derive(Default)]
-pub(super) struct Supply {
-    to: RefCell<Arc<Vec<Successor>>>,
+pub(super) struct ScriptPreloader {
+    successors: RefCell<Arc<Vec<SuccessorRedis>>>,
     /// Number of times that sessions were asked to report their scripts again.
-    asked: Cell<u32>,
-    told: RefCell<Vec<Told>>,
+    report_round: Cell<u32>,
+    jobs: RefCell<Vec<PreloadJob>>,
     /// A report was dropped for lack of space.
-    missed: Cell<bool>,
+    overflowed: Cell<bool>,
     /// Scripts that all possible next masters have.
-    brought: RefCell<BTreeSet<Sha>>,
+    loaded: RefCell<BTreeSet<ScriptSha>>,
     /// Scripts that a user could not load.
-    failed: RefCell<BTreeSet<(User, Sha)>>,
+    failed: RefCell<BTreeSet<(LoginHash, ScriptSha)>>,
     hasher: RandomState,
-    at_work: Cell<bool>,
+    running: Cell<bool>,
 }
 
 /// A hash of a login.
-type User = u64;
+type LoginHash = u64;
 
 /// The scripts that sessions of one user have reported.
-struct Told {
-    login: Setup,
-    user: User,
-    shas: BTreeSet<Sha>,
+struct PreloadJob {
+    login: SetupRequests,
+    login_hash: LoginHash,
+    shas: BTreeSet<ScriptSha>,
     /// Number of failed attempts.
-    tries: u8,
+    failures: u8,
 }
 
-impl Supply {
+impl ScriptPreloader {
     /// Records the scripts of a session. Returns whether any of them has to be loaded.
-    fn hear(&self, ledger: &Ledger, texts: &Scripts) -> bool {
-        if self.to.borrow().is_empty() {
+    fn record_scripts(&self, state: &SessionState, cache: &ScriptCache) -> bool {
+        if self.successors.borrow().is_empty() {
             return false;
         }
-        let brought = self.brought.borrow();
-        let news = ledger.scripts().iter().filter(|sha| !brought.contains(*sha));
-        let mut news = texts.known_of(news);
-        if news.is_empty() {
+        let loaded = self.loaded.borrow();
+        let new_shas = state.scripts().iter().filter(|sha| !loaded.contains(*sha));
+        let mut new_shas = cache.filter_cached(new_shas);
+        if new_shas.is_empty() {
             return false;
         }
-        let login = ledger.login();
-        let user = self.hasher.hash_one(&login.0[..]);
+        let login = state.login_requests();
+        let login_hash = self.hasher.hash_one(&login.0[..]);
         let failed = self.failed.borrow();
-        news.retain(|sha| !failed.contains(&(user, *sha)));
-        let any = !news.is_empty();
-        if any {
-            self.note(login, user, news);
+        new_shas.retain(|sha| !failed.contains(&(login_hash, *sha)));
+        let has_new = !new_shas.is_empty();
+        if has_new {
+            self.enqueue(login, login_hash, new_shas);
         }
-        any
+        has_new
     }
 
-    fn note(&self, login: Setup, user: User, news: Vec<Sha>) {
-        let mut all = self.told.borrow_mut();
-        let place = all.iter().position(|told| told.user == user).unwrap_or(all.len());
-        if place == all.len() && place < USERS {
-            all.push(Told { login, user, shas: BTreeSet::new(), tries: 0 });
+    fn enqueue(&self, login: SetupRequests, login_hash: LoginHash, new_shas: Vec<ScriptSha>) {
+        let mut jobs = self.jobs.borrow_mut();
+        let index = jobs.iter().position(|job| job.login_hash == login_hash).unwrap_or(jobs.len());
+        if index == jobs.len() && index < MAX_PRELOAD_USERS {
+            jobs.push(PreloadJob { login, login_hash, shas: BTreeSet::new(), failures: 0 });
         }
-        let Some(told) = all.get_mut(place) else { return self.missed.set(true) };
-        for sha in news {
-            if told.shas.len() < SCRIPTS {
-                told.shas.insert(sha);
+        let Some(job) = jobs.get_mut(index) else { return self.overflowed.set(true) };
+        for sha in new_shas {
+            if job.shas.len() < MAX_PRELOAD_SCRIPTS {
+                job.shas.insert(sha);
             } else {
-                self.missed.set(true);
+                self.overflowed.set(true);
             }
         }
     }
 
     /// Records the result for the scripts of a user. Returns whether to retry.
-    fn is_again(&self, mut told: Told, done: bool) -> bool {
-        let Told { user, ref shas, tries, .. } = told;
-        if done {
-            remember(&self.brought, shas.iter().copied());
-        } else if tries == TRIES {
-            remember(&self.failed, shas.iter().map(|sha| (user, *sha)));
+    fn record_result(&self, mut job: PreloadJob, succeeded: bool) -> bool {
+        let PreloadJob { login_hash, ref shas, failures, .. } = job;
+        if succeeded {
+            extend_bounded(&self.loaded, shas.iter().copied());
+        } else if failures == MAX_PRELOAD_RETRIES {
+            extend_bounded(&self.failed, shas.iter().map(|sha| (login_hash, *sha)));
         } else {
-            told.tries += 1;
-            self.told.borrow_mut().push(told);
+            job.failures += 1;
+            self.jobs.borrow_mut().push(job);
             return true;
         }
         false
@@ -119,87 +119,103 @@ impl Supply {
 }
 
 /// Adds entries to a set, and clears the set first if it would become too large.
-fn remember<T: Ord>(known: &RefCell<BTreeSet<T>>, more: impl ExactSizeIterator<Item = T>) {
-    let mut known = known.borrow_mut();
-    if known.len() + more.len() > REMEMBERED {
-        known.clear();
+fn extend_bounded<T: Ord>(set: &RefCell<BTreeSet<T>>, entries: impl ExactSizeIterator<Item = T>) {
+    let mut set = set.borrow_mut();
+    if set.len() + entries.len() > MAX_PRELOAD_RESULTS {
+        set.clear();
     }
-    known.extend(more);
+    set.extend(entries);
 }
 
 /// Called after each turn of the session in `slot`, if it runs scripts by their SHA-1. `is_news`: it has new ones.
-pub(crate) fn report_scripts(worker: &Rc<Worker>, slot: u32, ledger: &Ledger, is_news: bool) {
-    let (supply, texts) = (&worker.back.supply, &worker.shared().scripts);
+pub(crate) fn report_scripts(
+    worker: &Rc<Worker>,
+    task_id: u32,
+    state: &SessionState,
+    has_new: bool,
+) {
+    let (preloader, cache) = (&worker.upstream.preloader, &worker.shared().scripts);
     // Sessions report again in each round: for other servers, or because this worker has learned the text of a script.
-    let round = supply.asked.get().wrapping_add(texts.learned());
-    let is_asked = worker.relays.borrow_mut().runs_scripts(slot, round);
-    if (is_news || is_asked) && supply.hear(ledger, texts) && !supply.at_work.replace(true) {
-        tokio::task::spawn_local(supply_all(worker.clone()));
+    let round = preloader.report_round.get().wrapping_add(cache.resolved_misses());
+    let is_new_round = worker.tasks.borrow_mut().record_script_round(task_id, round);
+    if (has_new || is_new_round)
+        && preloader.record_scripts(state, cache)
+        && !preloader.running.replace(true)
+    {
+        tokio::task::spawn_local(run_preloader(worker.clone()));
     }
 }
 
 /// Reads the possible next masters. If there are new ones, forgets which scripts the previous ones had, and sessions
 /// have to report their scripts again.
-pub(crate) fn follow_successors(worker: &Worker) {
-    let (supply, to) = (&worker.back.supply, worker.shared().successors());
-    if !Arc::ptr_eq(&to, &supply.to.borrow()) {
-        supply.brought.borrow_mut().clear();
-        supply.failed.borrow_mut().clear();
-        supply.told.borrow_mut().clear();
-        supply.to.replace(to);
-        ask_for_scripts(worker);
+pub(crate) fn refresh_successors(worker: &Worker) {
+    let (preloader, successors) = (&worker.upstream.preloader, worker.shared().successors());
+    if !Arc::ptr_eq(&successors, &preloader.successors.borrow()) {
+        preloader.loaded.borrow_mut().clear();
+        preloader.failed.borrow_mut().clear();
+        preloader.jobs.borrow_mut().clear();
+        preloader.successors.replace(successors);
+        request_script_reports(worker);
     }
 }
 
-fn ask_for_scripts(worker: &Worker) {
-    worker.back.supply.asked.update(|asked| asked.wrapping_add(1));
-    worker.relays.borrow_mut().begin_asking();
+fn request_script_reports(worker: &Worker) {
+    worker.upstream.preloader.report_round.update(|round| round.wrapping_add(1));
+    worker.tasks.borrow_mut().start_waking_script_users();
 }
 
-async fn supply_all(worker: Rc<Worker>) {
-    let supply = &worker.back.supply;
-    let mut pause = GATHER;
+async fn run_preloader(worker: Rc<Worker>) {
+    let preloader = &worker.upstream.preloader;
+    let mut delay = PRELOAD_BATCH_DELAY;
     loop {
-        tokio::time::sleep(pause).await;
-        pause = GATHER;
-        let all = supply.told.take();
-        if all.is_empty() {
+        tokio::time::sleep(delay).await;
+        delay = PRELOAD_BATCH_DELAY;
+        let jobs = preloader.jobs.take();
+        if jobs.is_empty() {
             break;
         }
-        for told in all {
-            if supply_one(&worker, told).await {
-                pause = AGAIN;
+        for job in jobs {
+            if run_preload_job(&worker, job).await {
+                delay = PRELOAD_RETRY_INTERVAL;
             }
         }
     }
-    supply.at_work.set(false);
-    if supply.missed.take() {
-        ask_for_scripts(&worker);
-        worker.desk().bell.notify_one();
+    preloader.running.set(false);
+    if preloader.overflowed.take() {
+        request_script_reports(&worker);
+        worker.handle().wake.notify_one();
     }
 }
 
 /// Loads the scripts of one user. Returns whether to retry.
-async fn supply_one(worker: &Worker, mut told: Told) -> bool {
-    let supply = &worker.back.supply;
-    let known = worker.shared().scripts.known_of(&told.shas);
-    told.shas.retain(|sha| known.contains(sha));
-    let to = supply.to.borrow().clone();
-    let mut done = true;
-    for (addr, _) in to.iter() {
-        let brought = tokio::time::timeout(LONGEST, load(worker, *addr, &told.login, &known)).await;
-        let brought = brought == Ok(Some(()));
-        tracing::debug!(to = %addr, scripts = known.len(), brought, "scripts for the next master");
-        done &= brought;
+async fn run_preload_job(worker: &Worker, mut job: PreloadJob) -> bool {
+    let preloader = &worker.upstream.preloader;
+    let cached = worker.shared().scripts.filter_cached(&job.shas);
+    job.shas.retain(|sha| cached.contains(sha));
+    let successors = preloader.successors.borrow().clone();
+    let mut succeeded = true;
+    for (addr, _) in successors.iter() {
+        let loaded =
+            tokio::time::timeout(PRELOAD_TIMEOUT, preload_into(worker, *addr, &job.login, &cached))
+                .await;
+        let loaded = loaded == Ok(Some(()));
+        tracing::debug!(to = %addr, scripts = cached.len(), brought = loaded, "scripts for the next master");
+        succeeded &= loaded;
     }
     // If the possible next masters have changed, sessions report the scripts again.
-    Arc::ptr_eq(&to, &supply.to.borrow()) && supply.is_again(told, done)
+    Arc::ptr_eq(&successors, &preloader.successors.borrow())
+        && preloader.record_result(job, succeeded)
 }
 
 /// Loads missing scripts into one server. If that fails, some of them may have been loaded.
-async fn load(worker: &Worker, to: RedisAddr, login: &Setup, shas: &[Sha]) -> Option<()> {
-    let stream = socket::connect(to).await.ok()?;
-    let talk = Talk::new(&stream, worker);
-    talk.ask((&login.0, login.1)).await.ok()?;
-    talk.bring_scripts(shas).await.ok()
+async fn preload_into(
+    worker: &Worker,
+    addr: RedisAddr,
+    login: &SetupRequests,
+    shas: &[ScriptSha],
+) -> Option<()> {
+    let stream = socket::connect(addr).await.ok()?;
+    let client = SetupClient::new(&stream, worker);
+    client.query((&login.0, login.1)).await.ok()?;
+    client.load_scripts(shas).await.ok()
 }

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-use super::{Does, SIZE, SLOTS, does, key, slot};
+use super::{COMMAND_HASH, CommandEffect, HASH_TABLE_SIZE, command_effect, hash_key, hash_slot};
 
 /// Requests that do not need a connection of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum PoolableKind {
     /// Changes nothing, so it can be asked again on another connection.
     Read,
     /// Changes data. Its reply is small.
@@ -19,7 +19,7 @@ pub enum Kind {
 
 /// Commands that change no data, sorted. Some of them change the session.
 #[rustfmt::skip]
-pub(crate) const READS: &[&str] = &[
+pub(crate) const READ_COMMANDS: &[&str] = &[
     "ARCOUNT", "ARGET", "ARGETRANGE", "ARGREP", "ARINFO", "ARLASTITEMS", "ARLEN", "ARMGET", "ARNEXT", "AROP",
     "ARSCAN", "AUTH", "BITCOUNT", "BITFIELD_RO", "BITPOS", "CLIENT", "COMMAND", "DBSIZE", "DIGEST", "DISCARD",
     "DUMP", "ECHO", "EVALSHA_RO", "EVAL_RO", "EXISTS", "EXPIRETIME", "FCALL_RO", "GEODIST", "GEOHASH", "GEOPOS",
@@ -37,14 +37,14 @@ pub(crate) const READS: &[&str] = &[
 ];
 
 /// Of these, the commands whose replies show no data, sorted. Clients send them to set up and check a connection.
-const DATALESS: &[&str] = &[
+const DATALESS_COMMANDS: &[&str] = &[
     "AUTH", "CLIENT", "COMMAND", "DISCARD", "ECHO", "HELLO", "MULTI", "PING", "QUIT", "RESET",
     "SELECT", "UNWATCH", "WATCH",
 ];
 
 /// Of the commands that change no data, those that need the session's own connection, sorted. Their replies depend on
 /// the connection, they run code, or they may take long or be large, and would have to be repeated then.
-const ALONE: &[&str] = &[
+const DEDICATED_READ_COMMANDS: &[&str] = &[
     "ARGREP", "AROP", "CLIENT", "COMMAND", "FCALL_RO", "KEYS", "LCS", "MEMORY", "SLOWLOG",
     "SORT_RO", "VSIM",
 ];
@@ -52,7 +52,7 @@ const ALONE: &[&str] = &[
 /// Commands that change data and have small replies, sorted. Those that return a value are missing: a large one
 /// would have to wait in memory for its client.
 #[rustfmt::skip]
-const WRITES: &[&str] = &[
+const POOLABLE_WRITE_COMMANDS: &[&str] = &[
     "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GEOADD",
     "GEOSEARCHSTORE", "HDEL", "HEXPIRE", "HEXPIREAT", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HPERSIST", "HPEXPIRE",
     "HPEXPIREAT", "HSET", "HSETEX", "HSETNX", "INCR", "INCRBY", "INCRBYFLOAT", "LINSERT", "LPUSH", "LPUSHX", "LREM",
@@ -65,7 +65,7 @@ const WRITES: &[&str] = &[
 
 /// Further commands that applications use, sorted. They need the session's own connection, and leave nothing behind in it.
 #[rustfmt::skip]
-const OTHERS: &[&str] = &[
+const OTHER_KNOWN_COMMANDS: &[&str] = &[
     "ACL", "BITFIELD", "CONFIG", "FCALL", "FLUSHALL", "FLUSHDB", "FUNCTION", "GEORADIUS", "GEORADIUSBYMEMBER",
     "GETDEL", "GETEX", "GETSET", "HGETDEL", "HGETEX", "LMOVE", "LMPOP", "LPOP", "MOVE", "PUBSUB", "RESTORE", "RPOP",
     "RPOPLPUSH", "SCRIPT", "SORT", "SPOP", "VADD", "VREM", "VSETATTR", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX",
@@ -74,75 +74,95 @@ const OTHERS: &[&str] = &[
 
 /// The lists that have a command.
 #[derive(Clone, Copy, Default)]
-struct Listed {
-    reads: bool,
+struct CommandFlags {
+    read_only: bool,
     dataless: bool,
-    alone: bool,
-    writes: bool,
+    needs_dedicated: bool,
+    poolable_write: bool,
     other: bool,
 }
 
 /// A hash table of all lists, because each shared request is looked up. A name whose slot is taken is in the next free one.
-static INDEX: LazyLock<Vec<Option<(&str, Listed)>>> = LazyLock::new(|| {
-    let mut index = vec![None; SIZE];
-    for name in READS.iter().chain(WRITES).chain(OTHERS) {
+static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::new(|| {
+    let mut index = vec![None; HASH_TABLE_SIZE];
+    for name in READ_COMMANDS.iter().chain(POOLABLE_WRITE_COMMANDS).chain(OTHER_KNOWN_COMMANDS) {
         let is_in = |list: &[&str]| list.contains(name);
-        let listed = Listed {
-            reads: is_in(READS),
-            dataless: is_in(DATALESS),
-            alone: is_in(ALONE),
-            writes: is_in(WRITES),
-            other: is_in(OTHERS),
+        let flags = CommandFlags {
+            read_only: is_in(READ_COMMANDS),
+            dataless: is_in(DATALESS_COMMANDS),
+            needs_dedicated: is_in(DEDICATED_READ_COMMANDS),
+            poolable_write: is_in(POOLABLE_WRITE_COMMANDS),
+            other: is_in(OTHER_KNOWN_COMMANDS),
         };
-        if let Some(free) = slots(name.as_bytes()).find(|at| index[*at].is_none()) {
-            index[free] = Some((*name, listed));
+        if let Some(free) = probe_sequence(name.as_bytes()).find(|slot| index[*slot].is_none()) {
+            index[free] = Some((*name, flags));
         }
     }
     index
 });
 
-/// The places of [`INDEX`] at which a name may be, in order.
-fn slots(name: &[u8]) -> impl Iterator<Item = usize> {
-    let first = slot(key(name), SLOTS.multiplier);
-    (first..first + SIZE).map(|at| at % SIZE)
+/// The places of [`COMMAND_FLAGS`] at which a name may be, in order.
+fn probe_sequence(name: &[u8]) -> impl Iterator<Item = usize> {
+    let first = hash_slot(hash_key(name), COMMAND_HASH.multiplier);
+    (first..first + HASH_TABLE_SIZE).map(|slot| slot % HASH_TABLE_SIZE)
 }
 
-fn listed(name: &[u8]) -> Listed {
-    let mut entries = slots(name).map_while(|at| INDEX[at]);
-    let found = entries.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
-    found.map(|(_, listed)| listed).unwrap_or_default()
+fn command_flags(name: &[u8]) -> CommandFlags {
+    let mut entries = probe_sequence(name).map_while(|slot| COMMAND_FLAGS[slot]);
+    let entry = entries.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+    entry.map(|(_, flags)| flags).unwrap_or_default()
 }
 
 /// Whether this command changes no data. One that is not known may.
-pub fn reads(name: &[u8]) -> bool {
-    listed(name).reads
+pub fn is_read_only(name: &[u8]) -> bool {
+    command_flags(name).read_only
 }
 
 /// Whether the reply to this command may show data.
-pub fn shows_data(name: &[u8]) -> bool {
-    !listed(name).dataless
+pub fn may_return_data(name: &[u8]) -> bool {
+    !command_flags(name).dataless
 }
 
 /// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
 /// called if it matters.
-pub fn kind<'a>(name: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> Option<Kind> {
-    match (does(name, second), listed(name)) {
-        (Does::Sets(_) | Does::SetsInfo | Does::Notifies | Does::Hello, _) => Some(Kind::Setup),
-        (Does::Nothing, Listed { writes: true, .. }) => Some(Kind::Write),
-        (Does::Nothing, Listed { reads: true, alone: false, .. }) => Some(Kind::Read),
+pub fn poolable_kind<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> Option<PoolableKind> {
+    match (command_effect(name, subcommand), command_flags(name)) {
+        (
+            CommandEffect::Set(_)
+            | CommandEffect::SetInfo
+            | CommandEffect::MaintNotifications
+            | CommandEffect::Hello,
+            _,
+        ) => Some(PoolableKind::Setup),
+        (CommandEffect::NoEffect, CommandFlags { poolable_write: true, .. }) => {
+            Some(PoolableKind::Write)
+        }
+        (CommandEffect::NoEffect, CommandFlags { read_only: true, needs_dedicated: false, .. }) => {
+            Some(PoolableKind::Read)
+        }
         _ => None,
     }
 }
 
 /// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
 /// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
-pub fn binds<'a>(name: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> bool {
-    match does(name, second) {
-        Does::Nothing => {
-            let Listed { reads, writes, other, .. } = listed(name);
-            !(reads || writes || other) || name.eq_ignore_ascii_case(b"CLIENT")
+pub fn pins_connection<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> bool {
+    match command_effect(name, subcommand) {
+        CommandEffect::NoEffect => {
+            let CommandFlags { read_only, poolable_write, other, .. } = command_flags(name);
+            !(read_only || poolable_write || other) || name.eq_ignore_ascii_case(b"CLIENT")
         }
-        Does::Hello | Does::Tracks | Does::Mutes | Does::Names(_) | Does::Binds => true,
+        CommandEffect::Hello
+        | CommandEffect::Tracking
+        | CommandEffect::ClientReply
+        | CommandEffect::ServerLocal(_)
+        | CommandEffect::Pin => true,
         _ => false,
     }
 }
@@ -151,53 +171,64 @@ pub fn binds<'a>(name: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) ->
 mod tests {
     use super::*;
 
-    fn kind_of(words: &str) -> Option<Kind> {
-        let mut words = words.split(' ').map(|word| Cow::from(word.as_bytes()));
-        let first = words.next().expect("a word");
-        kind(&first, || words.next())
+    fn kind_of(args: &str) -> Option<PoolableKind> {
+        let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
+        let first = args.next().expect("a word");
+        poolable_kind(&first, || args.next())
     }
 
     #[test]
     fn the_lists_are_sorted_and_agree_with_the_table_of_effects() {
-        for names in [READS, DATALESS, ALONE, WRITES, OTHERS] {
+        for names in [
+            READ_COMMANDS,
+            DATALESS_COMMANDS,
+            DEDICATED_READ_COMMANDS,
+            POOLABLE_WRITE_COMMANDS,
+            OTHER_KNOWN_COMMANDS,
+        ] {
             assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
         }
-        assert!([DATALESS, ALONE].concat().iter().all(|name| READS.contains(name)));
-        assert!(READS.iter().all(|name| reads(name.to_lowercase().as_bytes())));
-        for name in WRITES {
-            assert_eq!(kind_of(name), Some(Kind::Write), "{name}");
-            assert!(!READS.contains(name), "{name}");
+        assert!(
+            [DATALESS_COMMANDS, DEDICATED_READ_COMMANDS]
+                .concat()
+                .iter()
+                .all(|name| READ_COMMANDS.contains(name))
+        );
+        assert!(READ_COMMANDS.iter().all(|name| is_read_only(name.to_lowercase().as_bytes())));
+        for name in POOLABLE_WRITE_COMMANDS {
+            assert_eq!(kind_of(name), Some(PoolableKind::Write), "{name}");
+            assert!(!READ_COMMANDS.contains(name), "{name}");
         }
     }
 
     #[test]
-    fn unknown_commands_and_those_that_report_the_connection_bind() {
-        let binds = |words: &str| {
-            let mut words = words.split(' ').map(|word| Cow::from(word.as_bytes()));
-            binds(&words.next().expect("a word"), || words.next())
+    fn unknown_commands_and_those_that_report_the_connection_pin_it() {
+        let pins = |args: &str| {
+            let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
+            pins_connection(&args.next().expect("a word"), || args.next())
         };
-        for words in ["CLIENT ID", "client info", "HELLO", "CLIENT REPLY", "JSON.GET", "READONLY"] {
-            assert!(binds(words), "{words}");
+        for args in ["CLIENT ID", "client info", "HELLO", "CLIENT REPLY", "JSON.GET", "READONLY"] {
+            assert!(pins(args), "{args}");
         }
-        let followed =
+        let tracked =
             ["MULTI", "EVAL", "BLPOP", "SCAN", "WAIT", "SELECT", "CLIENT SETNAME", "KEYS"];
-        for words in followed.iter().chain(OTHERS) {
-            assert!(!binds(words), "{words}");
+        for args in tracked.iter().chain(OTHER_KNOWN_COMMANDS) {
+            assert!(!pins(args), "{args}");
         }
-        assert!(OTHERS.iter().all(|name| kind_of(name).is_none()));
+        assert!(OTHER_KNOWN_COMMANDS.iter().all(|name| kind_of(name).is_none()));
     }
 
     #[test]
     fn only_known_commands_without_effect_on_the_connection_have_a_kind() {
-        for (words, expected) in [
-            ("get", Some(Kind::Read)),
-            ("ARGET", Some(Kind::Read)),
-            ("SET", Some(Kind::Write)),
-            ("auth", Some(Kind::Setup)),
-            ("HELLO", Some(Kind::Setup)),
-            ("SELECT", Some(Kind::Setup)),
-            ("CLIENT setname", Some(Kind::Setup)),
-            ("CLIENT SETINFO", Some(Kind::Setup)),
+        for (args, expected) in [
+            ("get", Some(PoolableKind::Read)),
+            ("ARGET", Some(PoolableKind::Read)),
+            ("SET", Some(PoolableKind::Write)),
+            ("auth", Some(PoolableKind::Setup)),
+            ("HELLO", Some(PoolableKind::Setup)),
+            ("SELECT", Some(PoolableKind::Setup)),
+            ("CLIENT setname", Some(PoolableKind::Setup)),
+            ("CLIENT SETINFO", Some(PoolableKind::Setup)),
             ("CLIENT ID", None),
             ("CLIENT GETNAME", None),
             ("CLIENT LIST", None),
@@ -222,7 +253,7 @@ mod tests {
             ("GETX", None),
             ("A_COMMAND_WITH_A_LONG_NAME", None),
         ] {
-            assert_eq!(kind_of(words), expected, "{words}");
+            assert_eq!(kind_of(args), expected, "{args}");
         }
     }
 }

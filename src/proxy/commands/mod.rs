@@ -7,23 +7,23 @@ mod data;
 
 use std::borrow::Cow;
 
-pub use data::{Kind, binds, kind, reads, shows_data};
+pub use data::{PoolableKind, is_read_only, may_return_data, pins_connection, poolable_kind};
 
 /// The effect of a request on its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Does {
+pub enum CommandEffect {
     /// No effect after its reply.
-    Nothing,
-    /// Changes a setting. Its value follows the words of [`Setting::prefix`].
-    Sets(Setting),
+    NoEffect,
+    /// Changes a setting. Its value follows the words of [`SessionSetting::prefix`].
+    Set(SessionSetting),
     /// CLIENT CAPA: names what the client understands, such as redirections to another server. Behind a proxy there are none.
-    Declares,
+    ClientCapa,
     /// CLIENT MAINT_NOTIFICATIONS: asks for notifications while requests take longer. The proxy sends them, as Redis and
     /// Valkey have none.
-    Notifies,
-    /// CLIENT SETINFO: changes [`Setting::LibName`] or [`Setting::LibVer`].
-    SetsInfo,
-    /// HELLO: changes [`Setting::Protocol`], and other settings by its options.
+    MaintNotifications,
+    /// CLIENT SETINFO: changes [`SessionSetting::LibName`] or [`SessionSetting::LibVer`].
+    SetInfo,
+    /// HELLO: changes [`SessionSetting::Protocol`], and other settings by its options.
     Hello,
     /// MULTI: begins a transaction.
     Multi,
@@ -38,40 +38,40 @@ pub enum Does {
     /// RESET: undoes nearly all settings.
     Reset,
     /// One reply for each channel, and messages from then on.
-    Subscribes(Channels),
+    Subscribe(ChannelKind),
     /// One reply for each named channel, or for each subscription if none is named.
-    Unsubscribes(Channels),
+    Unsubscribe(ChannelKind),
     /// MONITOR: sends lines from then on.
-    Monitors,
+    Monitor,
     /// CLIENT TRACKING. Its option REDIRECT names another client.
-    Tracks,
+    Tracking,
     /// CLIENT REPLY: can switch replies off.
-    Mutes,
+    ClientReply,
     /// Unless it is refused, it changes the connection in a way that cannot be repeated.
-    Binds,
+    Pin,
     /// Turns the connection into a replication link, without requests and replies.
-    Copies,
+    Replicate,
     /// Waits until replicas have the writes of this connection.
-    Waits,
+    Wait,
     /// The master closes the connection after the reply.
-    Quits,
+    Quit,
     /// Blocks until there is data, or until its timeout.
-    Blocks(Timeout),
+    Block(TimeoutArg),
     /// Its second argument is the text of a script.
-    Evals,
+    Eval,
     /// Its second argument is the SHA-1 of a script.
-    Runs,
+    EvalSha,
     /// Its third argument is the text of a script, and the reply is the SHA-1.
-    Loads,
+    ScriptLoad,
     /// Refers to something that only exists on this server, such as a client id.
-    Names(Thing),
+    ServerLocal(ServerLocalRef),
     /// Number of arguments before its cursor. A cursor other than 0 is only valid on this server.
-    Scans(usize),
+    Scan(usize),
 }
 
 /// Settings that can be repeated on a new connection, in the order in which that has to happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Setting {
+pub enum SessionSetting {
     /// The user and its password.
     Auth,
     /// RESP3.
@@ -92,7 +92,7 @@ pub enum Setting {
 
 /// Kinds of channels, which are counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Channels {
+pub enum ChannelKind {
     /// By name.
     Plain,
     /// By a pattern.
@@ -103,219 +103,226 @@ pub enum Channels {
 
 /// Where a blocking command has its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Timeout {
+pub enum TimeoutArg {
     /// The argument at this position, where 0 is the name of the command; in seconds.
-    Word(usize),
+    At(usize),
     /// The last argument, in seconds.
     Last,
     /// After the option BLOCK, in milliseconds. Without this option the command does not block.
-    Block,
+    BlockOption,
 }
 
 /// When a request refers to something of this server only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Thing {
+pub enum ServerLocalRef {
     /// Always.
     Always,
     /// If it contains one of these words.
-    With(&'static [&'static str]),
+    WithOption(&'static [&'static str]),
     /// The same, or if its only argument is an address.
-    Address(&'static [&'static str]),
+    WithOptionOrAddress(&'static [&'static str]),
 }
 
-use Does::*;
+use CommandEffect::*;
 
 /// By name. The entry of a command with subcommands applies to all subcommands without an entry.
 #[rustfmt::skip]
-pub const LINES: &[(&str, Does)] = &[
-    ("AUTH", Sets(Setting::Auth)),
-    ("BLMOVE", Blocks(Timeout::Last)),
-    ("BLMOVEM", Blocks(Timeout::Word(5))), // Since 8.10.
-    ("BLMPOP", Blocks(Timeout::Word(1))),
-    ("BLPOP", Blocks(Timeout::Last)),
-    ("BRPOP", Blocks(Timeout::Last)),
-    ("BRPOPLPUSH", Blocks(Timeout::Last)),
-    ("BZMOVE", Blocks(Timeout::Word(4))), // Since 8.12.
-    ("BZMPOP", Blocks(Timeout::Word(1))),
-    ("BZPOPMAX", Blocks(Timeout::Last)),
-    ("BZPOPMIN", Blocks(Timeout::Last)),
-    ("CLIENT", Binds),
-    ("CLIENT CACHING", Nothing), // Refused unless tracking is on.
-    ("CLIENT CAPA", Declares),
-    ("CLIENT GETNAME", Nothing),
-    ("CLIENT GETREDIR", Nothing),
-    ("CLIENT HELP", Nothing),
-    ("CLIENT ID", Nothing),
-    ("CLIENT IMPORT-SOURCE", Binds),
-    ("CLIENT INFO", Nothing),
-    ("CLIENT KILL", Names(Thing::Address(&["ID", "ADDR", "LADDR", "NOT-ID", "NOT-ADDR", "NOT-LADDR"]))),
-    ("CLIENT LIST", Names(Thing::With(&["ID", "NOT-ID"]))),
-    ("CLIENT MAINT_NOTIFICATIONS", Notifies),
-    ("CLIENT NO-EVICT", Sets(Setting::NoEvict)),
-    ("CLIENT NO-TOUCH", Sets(Setting::NoTouch)),
-    ("CLIENT PAUSE", Nothing),
-    ("CLIENT REPLY", Mutes),
-    ("CLIENT SETINFO", SetsInfo),
-    ("CLIENT SETNAME", Sets(Setting::Name)),
-    ("CLIENT TRACKING", Tracks),
-    ("CLIENT TRACKINGINFO", Nothing),
-    ("CLIENT UNBLOCK", Names(Thing::Always)),
-    ("CLIENT UNPAUSE", Nothing),
-    ("CLUSTER", Nothing),
-    ("CLUSTER SYNCSLOTS", Copies),
-    ("CLUSTERSCAN", Scans(1)),
-    ("DEBUG", Binds),
+pub const COMMAND_EFFECTS: &[(&str, CommandEffect)] = &[
+    ("AUTH", Set(SessionSetting::Auth)),
+    ("BLMOVE", Block(TimeoutArg::Last)),
+    ("BLMOVEM", Block(TimeoutArg::At(5))), // Since 8.10.
+    ("BLMPOP", Block(TimeoutArg::At(1))),
+    ("BLPOP", Block(TimeoutArg::Last)),
+    ("BRPOP", Block(TimeoutArg::Last)),
+    ("BRPOPLPUSH", Block(TimeoutArg::Last)),
+    ("BZMOVE", Block(TimeoutArg::At(4))), // Since 8.12.
+    ("BZMPOP", Block(TimeoutArg::At(1))),
+    ("BZPOPMAX", Block(TimeoutArg::Last)),
+    ("BZPOPMIN", Block(TimeoutArg::Last)),
+    ("CLIENT", Pin),
+    ("CLIENT CACHING", NoEffect), // Refused unless tracking is on.
+    ("CLIENT CAPA", ClientCapa),
+    ("CLIENT GETNAME", NoEffect),
+    ("CLIENT GETREDIR", NoEffect),
+    ("CLIENT HELP", NoEffect),
+    ("CLIENT ID", NoEffect),
+    ("CLIENT IMPORT-SOURCE", Pin),
+    ("CLIENT INFO", NoEffect),
+    ("CLIENT KILL", ServerLocal(ServerLocalRef::WithOptionOrAddress(&["ID", "ADDR", "LADDR", "NOT-ID", "NOT-ADDR", "NOT-LADDR"]))),
+    ("CLIENT LIST", ServerLocal(ServerLocalRef::WithOption(&["ID", "NOT-ID"]))),
+    ("CLIENT MAINT_NOTIFICATIONS", MaintNotifications),
+    ("CLIENT NO-EVICT", Set(SessionSetting::NoEvict)),
+    ("CLIENT NO-TOUCH", Set(SessionSetting::NoTouch)),
+    ("CLIENT PAUSE", NoEffect),
+    ("CLIENT REPLY", ClientReply),
+    ("CLIENT SETINFO", SetInfo),
+    ("CLIENT SETNAME", Set(SessionSetting::Name)),
+    ("CLIENT TRACKING", Tracking),
+    ("CLIENT TRACKINGINFO", NoEffect),
+    ("CLIENT UNBLOCK", ServerLocal(ServerLocalRef::Always)),
+    ("CLIENT UNPAUSE", NoEffect),
+    ("CLUSTER", NoEffect),
+    ("CLUSTER SYNCSLOTS", Replicate),
+    ("CLUSTERSCAN", Scan(1)),
+    ("DEBUG", Pin),
     ("DISCARD", Discard),
-    ("EVAL", Evals),
-    ("EVALSHA", Runs),
-    ("EVALSHA_RO", Runs),
-    ("EVAL_RO", Evals),
+    ("EVAL", Eval),
+    ("EVALSHA", EvalSha),
+    ("EVALSHA_RO", EvalSha),
+    ("EVAL_RO", Eval),
     ("EXEC", Exec),
-    ("FT.CURSOR", Names(Thing::Always)), // Of the search module.
+    ("FT.CURSOR", ServerLocal(ServerLocalRef::Always)), // Of the search module.
     ("HELLO", Hello),
-    ("HIMPORT", Nothing),
-    ("HIMPORT PREPARE", Binds), // Since 8.10: field names that later ones of this connection use.
-    ("HSCAN", Scans(2)),
-    ("MONITOR", Monitors),
+    ("HIMPORT", NoEffect),
+    ("HIMPORT PREPARE", Pin), // Since 8.10: field names that later ones of this connection use.
+    ("HSCAN", Scan(2)),
+    ("MONITOR", Monitor),
     ("MULTI", Multi),
-    ("PSUBSCRIBE", Subscribes(Channels::Pattern)),
-    ("PSYNC", Copies),
-    ("PUNSUBSCRIBE", Unsubscribes(Channels::Pattern)),
-    ("QUIT", Quits),
-    ("REPLCONF", Copies),
+    ("PSUBSCRIBE", Subscribe(ChannelKind::Pattern)),
+    ("PSYNC", Replicate),
+    ("PUNSUBSCRIBE", Unsubscribe(ChannelKind::Pattern)),
+    ("QUIT", Quit),
+    ("REPLCONF", Replicate),
     ("RESET", Reset),
-    ("SCAN", Scans(1)),
-    ("SCRIPT", Nothing),
-    ("SCRIPT DEBUG", Binds),
-    ("SCRIPT LOAD", Loads),
-    ("SELECT", Sets(Setting::Db)),
-    ("SSCAN", Scans(2)),
-    ("SSUBSCRIBE", Subscribes(Channels::Shard)),
-    ("SUBSCRIBE", Subscribes(Channels::Plain)),
-    ("SUNSUBSCRIBE", Unsubscribes(Channels::Shard)),
-    ("SYNC", Copies),
-    ("UNSUBSCRIBE", Unsubscribes(Channels::Plain)),
+    ("SCAN", Scan(1)),
+    ("SCRIPT", NoEffect),
+    ("SCRIPT DEBUG", Pin),
+    ("SCRIPT LOAD", ScriptLoad),
+    ("SELECT", Set(SessionSetting::Db)),
+    ("SSCAN", Scan(2)),
+    ("SSUBSCRIBE", Subscribe(ChannelKind::Shard)),
+    ("SUBSCRIBE", Subscribe(ChannelKind::Plain)),
+    ("SUNSUBSCRIBE", Unsubscribe(ChannelKind::Shard)),
+    ("SYNC", Replicate),
+    ("UNSUBSCRIBE", Unsubscribe(ChannelKind::Plain)),
     ("UNWATCH", Unwatch),
-    ("WAIT", Waits),
-    ("WAITAOF", Waits),
+    ("WAIT", Wait),
+    ("WAITAOF", Wait),
     ("WATCH", Watch),
-    ("XREAD", Blocks(Timeout::Block)),
-    ("XREADGROUP", Blocks(Timeout::Block)),
-    ("ZSCAN", Scans(2)),
+    ("XREAD", Block(TimeoutArg::BlockOption)),
+    ("XREADGROUP", Block(TimeoutArg::BlockOption)),
+    ("ZSCAN", Scan(2)),
 ];
 
-impl Setting {
+impl SessionSetting {
     /// All, in their order.
-    pub const ALL: [Setting; 8] = [
-        Setting::Auth,
-        Setting::Protocol,
-        Setting::Db,
-        Setting::Name,
-        Setting::LibName,
-        Setting::LibVer,
-        Setting::NoEvict,
-        Setting::NoTouch,
+    pub const ALL: [SessionSetting; 8] = [
+        SessionSetting::Auth,
+        SessionSetting::Protocol,
+        SessionSetting::Db,
+        SessionSetting::Name,
+        SessionSetting::LibName,
+        SessionSetting::LibVer,
+        SessionSetting::NoEvict,
+        SessionSetting::NoTouch,
     ];
 
     /// The words of the request that changes it, without the value.
     pub fn prefix(self) -> &'static [&'static [u8]] {
         match self {
-            Setting::Auth => &[b"AUTH"],
-            Setting::Protocol => &[b"HELLO"],
-            Setting::Db => &[b"SELECT"],
-            Setting::Name => &[b"CLIENT", b"SETNAME"],
-            Setting::LibName => &[b"CLIENT", b"SETINFO", b"LIB-NAME"],
-            Setting::LibVer => &[b"CLIENT", b"SETINFO", b"LIB-VER"],
-            Setting::NoEvict => &[b"CLIENT", b"NO-EVICT"],
-            Setting::NoTouch => &[b"CLIENT", b"NO-TOUCH"],
+            SessionSetting::Auth => &[b"AUTH"],
+            SessionSetting::Protocol => &[b"HELLO"],
+            SessionSetting::Db => &[b"SELECT"],
+            SessionSetting::Name => &[b"CLIENT", b"SETNAME"],
+            SessionSetting::LibName => &[b"CLIENT", b"SETINFO", b"LIB-NAME"],
+            SessionSetting::LibVer => &[b"CLIENT", b"SETINFO", b"LIB-VER"],
+            SessionSetting::NoEvict => &[b"CLIENT", b"NO-EVICT"],
+            SessionSetting::NoTouch => &[b"CLIENT", b"NO-TOUCH"],
         }
     }
 
     /// Whether a new connection has this value anyway.
     pub(super) fn is_default(self, value: &[u8]) -> bool {
         match self {
-            Setting::Auth => false,
-            Setting::Protocol => value == b"2",
-            Setting::Db => value == b"0",
-            Setting::Name | Setting::LibName | Setting::LibVer => value.is_empty(),
-            Setting::NoEvict | Setting::NoTouch => value.eq_ignore_ascii_case(b"OFF"),
+            SessionSetting::Auth => false,
+            SessionSetting::Protocol => value == b"2",
+            SessionSetting::Db => value == b"0",
+            SessionSetting::Name | SessionSetting::LibName | SessionSetting::LibVer => {
+                value.is_empty()
+            }
+            SessionSetting::NoEvict | SessionSetting::NoTouch => value.eq_ignore_ascii_case(b"OFF"),
         }
     }
 }
 
 /// Fast check for first words whose requests have no effect on their session. If it returns false,
-/// [`does`] decides.
+/// [`command_effect`] decides.
 #[inline]
-pub(super) fn is_plain(first: &[u8]) -> bool {
-    let key = key(first);
-    let line = SLOTS.indices[slot(key, SLOTS.multiplier)];
-    SLOTS.keys.get(usize::from(line)).is_none_or(|other| *other != key)
+pub(super) fn is_plain_command(command: &[u8]) -> bool {
+    let key = hash_key(command);
+    let index = COMMAND_HASH.indices[hash_slot(key, COMMAND_HASH.multiplier)];
+    COMMAND_HASH.keys.get(usize::from(index)).is_none_or(|other| *other != key)
 }
 
 /// The effect of a request with these first two words. `second` is only called if it matters.
-pub fn does<'a>(first: &[u8], second: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> Does {
-    let slot = SLOTS.indices[slot(key(first), SLOTS.multiplier)];
-    let Some((name, does)) = LINES.get(usize::from(slot)) else { return Nothing };
-    if !first.eq_ignore_ascii_case(name.as_bytes()) {
-        return Nothing;
+pub fn command_effect<'a>(
+    command: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> CommandEffect {
+    let index = COMMAND_HASH.indices[hash_slot(hash_key(command), COMMAND_HASH.multiplier)];
+    let Some((name, effect)) = COMMAND_EFFECTS.get(usize::from(index)) else { return NoEffect };
+    if !command.eq_ignore_ascii_case(name.as_bytes()) {
+        return NoEffect;
     }
-    let subcommands = LINES[usize::from(slot) + 1..].iter().map_while(|(line, does)| {
-        let rest = line.strip_prefix(name)?.strip_prefix(' ')?;
-        Some((rest, does))
-    });
+    let subcommands =
+        COMMAND_EFFECTS[usize::from(index) + 1..].iter().map_while(|(full_name, effect)| {
+            let rest = full_name.strip_prefix(name)?.strip_prefix(' ')?;
+            Some((rest, effect))
+        });
     let mut subcommands = subcommands.peekable();
     if subcommands.peek().is_none() {
-        return *does;
+        return *effect;
     }
-    let second = second().unwrap_or_default();
-    let found = subcommands.find(|(word, _)| second.eq_ignore_ascii_case(word.as_bytes()));
-    *found.map_or(does, |(_, does)| does)
+    let subcommand = subcommand().unwrap_or_default();
+    let entry = subcommands
+        .find(|(subcommand_name, _)| subcommand.eq_ignore_ascii_case(subcommand_name.as_bytes()));
+    *entry.map_or(effect, |(_, effect)| effect)
 }
 
 /// Size of the hash table, a power of two. It is much larger than the number of commands, so that
 /// other commands nearly always find an empty slot.
-const SIZE: usize = 1024;
+const HASH_TABLE_SIZE: usize = 1024;
 /// An empty slot.
-const NONE: u8 = u8::MAX;
+const EMPTY_SLOT: u8 = u8::MAX;
 
 /// The position of each command in the table. No two commands share a slot.
-struct Slots {
+struct PerfectHash {
     multiplier: u64,
-    indices: [u8; SIZE],
+    indices: [u8; HASH_TABLE_SIZE],
     /// One key for each entry.
-    keys: [u64; LINES.len()],
+    keys: [u64; COMMAND_EFFECTS.len()],
 }
 
-static SLOTS: Slots = find_slots();
+static COMMAND_HASH: PerfectHash = build_perfect_hash();
 
-const _: () = assert!(LINES.len() < NONE as usize);
+const _: () = assert!(COMMAND_EFFECTS.len() < EMPTY_SLOT as usize);
 
 /// Tries multipliers until every command has its own slot.
-const fn find_slots() -> Slots {
+const fn build_perfect_hash() -> PerfectHash {
     let mut multiplier: u64 = 0x9e37_79b9_7f4a_7c15;
     loop {
-        let (mut indices, mut keys) = ([NONE; SIZE], [0; LINES.len()]);
-        let mut line = 0;
-        while line < LINES.len() {
-            let name = LINES[line].0.as_bytes();
-            if !has_blank(name) {
-                keys[line] = key(name);
-                let slot = slot(keys[line], multiplier);
-                if indices[slot] != NONE {
+        let (mut indices, mut keys) = ([EMPTY_SLOT; HASH_TABLE_SIZE], [0; COMMAND_EFFECTS.len()]);
+        let mut index = 0;
+        while index < COMMAND_EFFECTS.len() {
+            let name = COMMAND_EFFECTS[index].0.as_bytes();
+            if !has_space(name) {
+                keys[index] = hash_key(name);
+                let slot = hash_slot(keys[index], multiplier);
+                if indices[slot] != EMPTY_SLOT {
                     break;
                 }
-                indices[slot] = line as u8;
+                indices[slot] = index as u8;
             }
-            line += 1;
+            index += 1;
         }
-        if line == LINES.len() {
-            return Slots { multiplier, indices, keys };
+        if index == COMMAND_EFFECTS.len() {
+            return PerfectHash { multiplier, indices, keys };
         }
         multiplier = multiplier.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(2);
     }
 }
 
-const fn has_blank(name: &[u8]) -> bool {
+const fn has_space(name: &[u8]) -> bool {
     let mut at = 0;
     while at < name.len() {
         if name[at] == b' ' {
@@ -327,7 +334,7 @@ const fn has_blank(name: &[u8]) -> bool {
 }
 
 /// A key from a name, ignoring case. Different names may have the same key.
-const fn key(name: &[u8]) -> u64 {
+const fn hash_key(name: &[u8]) -> u64 {
     let key = match name {
         [a, b, c, d, .., w, x, y, z] => u64::from_le_bytes([*a, *b, *c, *d, *w, *x, *y, *z]),
         [a, b, .., y, z] => u32::from_le_bytes([*a, *b, *y, *z]) as u64,
@@ -337,6 +344,6 @@ const fn key(name: &[u8]) -> u64 {
     (key | 0x2020_2020_2020_2020).wrapping_add(name.len() as u64)
 }
 
-const fn slot(key: u64, multiplier: u64) -> usize {
-    (key.wrapping_mul(multiplier) >> (u64::BITS - SIZE.ilog2())) as usize
+const fn hash_slot(key: u64, multiplier: u64) -> usize {
+    (key.wrapping_mul(multiplier) >> (u64::BITS - HASH_TABLE_SIZE.ilog2())) as usize
 }

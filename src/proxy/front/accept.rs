@@ -15,32 +15,34 @@ use hive_net::Listener;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::desk::{Desk, Job, Shared};
-use crate::worker::Door;
+use crate::desk::{ProxyShared, WorkerHandle, WorkerJob};
+use crate::worker::ClientIntake;
 use crate::{ProxyError, socket};
 
 /// Maximum number of clients above the limit that receive an error at the same time. Further ones
 /// are closed without one.
-const MAX_TURNED_AWAY: usize = 256;
+const MAX_CONCURRENT_REJECTS: usize = 256;
 /// Maximum number of connections that are still accepted from the queue of a listener that is being
 /// closed.
-const LAST_CALL: usize = 4096;
+const MAX_ACCEPTS_ON_CLOSE: usize = 4096;
 
 /// Opens all listeners, or none.
 ///
 /// # Errors
 ///
 /// [`ProxyError::Listen`] with the first address that failed.
-pub(crate) fn listen(addresses: &[SocketAddr]) -> Result<Vec<std::net::TcpListener>, ProxyError> {
+pub(crate) fn bind_listeners(
+    addresses: &[SocketAddr],
+) -> Result<Vec<std::net::TcpListener>, ProxyError> {
     // IPv6 sockets also accept IPv4, unless IPv4 has its own listener.
     let only_v6 = addresses.iter().any(SocketAddr::is_ipv4);
-    let open =
+    let bind =
         |&addr| socket::listen(addr, only_v6).map_err(|source| ProxyError::Listen { addr, source });
-    addresses.iter().map(open).collect()
+    addresses.iter().map(bind).collect()
 }
 
 /// The listeners: those of the system, and later those in the runtime of the accepting worker.
-pub(crate) struct Entry<L = std::net::TcpListener> {
+pub(crate) struct ListenerSet<L = std::net::TcpListener> {
     listeners: Vec<L>,
     stop: CancellationToken,
     /// Nothing is sent on this channel: it closes when the last listener is dropped.
@@ -48,19 +50,24 @@ pub(crate) struct Entry<L = std::net::TcpListener> {
 }
 
 /// Stops the accepting.
-pub(crate) struct Acceptor {
+pub(crate) struct AcceptorHandle {
     stop: CancellationToken,
     closed: mpsc::Receiver<()>,
 }
 
 /// Creates the two halves: the listeners for the worker, and the handle that stops them.
-pub(crate) fn entry(listeners: Vec<std::net::TcpListener>) -> (Entry, Acceptor) {
+pub(crate) fn new_listener_set(
+    listeners: Vec<std::net::TcpListener>,
+) -> (ListenerSet, AcceptorHandle) {
     let stop = CancellationToken::new();
     let (closed, all_closed) = mpsc::channel();
-    (Entry { listeners, stop: stop.clone(), closed }, Acceptor { stop, closed: all_closed })
+    (
+        ListenerSet { listeners, stop: stop.clone(), closed },
+        AcceptorHandle { stop, closed: all_closed },
+    )
 }
 
-impl Acceptor {
+impl AcceptorHandle {
     /// Closes the listeners, and waits until they are closed.
     pub(crate) fn stop(self) {
         self.stop.cancel();
@@ -69,42 +76,42 @@ impl Acceptor {
     }
 }
 
-impl Entry {
+impl ListenerSet {
     /// Registers the listeners in the current runtime.
     ///
     /// # Errors
     ///
     /// An error of the system.
-    pub(crate) fn watched(self) -> io::Result<Entry<Listener>> {
+    pub(crate) fn register(self) -> io::Result<ListenerSet<Listener>> {
         let listeners = self.listeners.into_iter().map(|it| Listener::new(it, "proxy"));
         let listeners = listeners.collect::<io::Result<_>>()?;
-        Ok(Entry { listeners, stop: self.stop, closed: self.closed })
+        Ok(ListenerSet { listeners, stop: self.stop, closed: self.closed })
     }
 }
 
-impl Entry<Listener> {
+impl ListenerSet<Listener> {
     /// Accepts clients from now on. `door` belongs to the worker of this thread.
-    pub(crate) fn open(self, door: &Rc<Door>) {
+    pub(crate) fn start_accepting(self, intake: &Rc<ClientIntake>) {
         for listener in self.listeners {
-            let (door, stop, closed) = (door.clone(), self.stop.clone(), self.closed.clone());
+            let (intake, stop, closed) = (intake.clone(), self.stop.clone(), self.closed.clone());
             tokio::task::spawn_local(async move {
-                accept(listener, &door, &stop).await;
+                accept_loop(listener, &intake, &stop).await;
                 drop(closed);
             });
         }
     }
 }
 
-async fn accept(mut listener: Listener, door: &Rc<Door>, stop: &CancellationToken) {
+async fn accept_loop(mut listener: Listener, intake: &Rc<ClientIntake>, stop: &CancellationToken) {
     while let Some((client, _)) = stop.run_until_cancelled(listener.accept()).await {
-        door.receive(client);
+        intake.handle_accepted(client);
     }
     let Ok(listener) = listener.into_std() else { return };
-    for _ in 0..LAST_CALL {
+    for _ in 0..MAX_ACCEPTS_ON_CLOSE {
         match listener.accept() {
             Ok((client, _)) if client.set_nonblocking(true).is_ok() => {
                 if let Ok(client) = TcpStream::from_std(client) {
-                    door.receive(client);
+                    intake.handle_accepted(client);
                 }
             }
             Ok(_) => {}
@@ -114,43 +121,53 @@ async fn accept(mut listener: Listener, door: &Rc<Door>, stop: &CancellationToke
 }
 
 /// Gives a client to the least loaded worker, or sends an error if there are too many.
-pub(crate) fn place(client: std::net::TcpStream, shared: &Shared, visitor: bool) {
-    let Some(desk) = least_loaded(shared) else { return };
-    if seat(shared, desk, visitor) {
+pub(crate) fn assign_client(client: std::net::TcpStream, shared: &ProxyShared, redirected: bool) {
+    let Some(handle) = least_loaded_worker(shared) else { return };
+    if try_reserve_slot(shared, handle, redirected) {
         // This only fails while the worker stops, which closes the socket.
-        let _ = desk.inbox.send(Job::Serve { client, visitor });
+        let _ = handle.inbox.send(WorkerJob::Serve { client, redirected });
     } else {
-        turn_away(client, shared, desk);
+        reject_client(client, shared, handle);
     }
 }
 
 /// The worker with the fewest clients.
-pub(crate) fn least_loaded(shared: &Shared) -> Option<&Desk> {
-    shared.desks.iter().min_by_key(|desk| desk.load.load(Ordering::Relaxed))
+pub(crate) fn least_loaded_worker(shared: &ProxyShared) -> Option<&WorkerHandle> {
+    shared.workers.iter().min_by_key(|handle| handle.clients.load(Ordering::Relaxed))
 }
 
 /// Counts a client in at this worker; false if there are too many.
-pub(crate) fn seat(shared: &Shared, desk: &Desk, visitor: bool) -> bool {
-    let tally = &shared.tally;
-    let here = tally.clients.fetch_add(1, Ordering::Relaxed);
-    let seats = shared.seats.fetch_add(1, Ordering::Relaxed);
-    if here < tally.limit.load(Ordering::Relaxed) && seats < shared.settings.max_clients {
-        desk.load.fetch_add(1, Ordering::Relaxed);
-        tally.visitors.fetch_add(usize::from(visitor), Ordering::Relaxed);
+pub(crate) fn try_reserve_slot(
+    shared: &ProxyShared,
+    handle: &WorkerHandle,
+    redirected: bool,
+) -> bool {
+    let counters = &shared.counters;
+    let proxy_clients = counters.clients.fetch_add(1, Ordering::Relaxed);
+    let total_clients = shared.total_clients.fetch_add(1, Ordering::Relaxed);
+    if proxy_clients < counters.client_limit.load(Ordering::Relaxed)
+        && total_clients < shared.settings.max_clients
+    {
+        handle.clients.fetch_add(1, Ordering::Relaxed);
+        counters.redirected_readers.fetch_add(usize::from(redirected), Ordering::Relaxed);
         return true;
     }
-    shared.seats.fetch_sub(1, Ordering::Relaxed);
-    tally.clients.fetch_sub(1, Ordering::Relaxed);
-    tally.refused.fetch_add(1, Ordering::Relaxed);
+    shared.total_clients.fetch_sub(1, Ordering::Relaxed);
+    counters.clients.fetch_sub(1, Ordering::Relaxed);
+    counters.over_limit.fetch_add(1, Ordering::Relaxed);
     false
 }
 
 /// Sends an error to a client above the limit, unless too many of them are being served already.
-pub(crate) fn turn_away(client: std::net::TcpStream, shared: &Shared, desk: &Desk) {
-    let told = &shared.tally.turned_away;
-    if told.fetch_add(1, Ordering::Relaxed) < MAX_TURNED_AWAY {
-        let _ = desk.inbox.send(Job::TurnAway(client));
+pub(crate) fn reject_client(
+    client: std::net::TcpStream,
+    shared: &ProxyShared,
+    handle: &WorkerHandle,
+) {
+    let rejecting = &shared.counters.rejecting;
+    if rejecting.fetch_add(1, Ordering::Relaxed) < MAX_CONCURRENT_REJECTS {
+        let _ = handle.inbox.send(WorkerJob::Reject(client));
     } else {
-        told.fetch_sub(1, Ordering::Relaxed);
+        rejecting.fetch_sub(1, Ordering::Relaxed);
     }
 }

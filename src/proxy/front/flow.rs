@@ -12,97 +12,108 @@ use std::task::{Context, Poll, ready};
 use hive_election::Time;
 use tokio::net::TcpStream;
 
-use super::end::End;
-use super::pass::{Pass, Permit, Verdict, Way};
+use super::end::SessionEnd;
+use super::pass::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
 use super::shared::streak;
 use super::splice;
-use super::splice::Pipe;
-use crate::copies::Waits;
-use crate::ledger::{Ledger, Why};
+use super::splice::SplicePipe;
+use crate::copies::MarkerWait;
+use crate::ledger::{CloseReason, SessionState};
 use crate::socket;
 
 /// Bytes moved in one direction before other sessions get their turn.
-pub(super) const TURN: usize = 512 * 1024;
-/// Minimum that a step counts towards [`TURN`], however little it moves.
-const STEP: usize = 16 * 1024;
+pub(super) const POLL_BUDGET_BYTES: usize = 512 * 1024;
+/// Minimum that a step counts towards [`POLL_BUDGET_BYTES`], however little it moves.
+const MIN_STEP_COST_BYTES: usize = 16 * 1024;
 /// The session state holds back less than this of a request.
-const KEPT_MAX: usize = 2 * 1024 * 1024;
+const MAX_BUFFERED_BYTES: usize = 2 * 1024 * 1024;
 /// Size of a body from which splicing is cheaper than copying.
-const SPLICE_FROM: u64 = 64 * 1024;
+const MIN_SPLICE_BYTES: u64 = 64 * 1024;
 
 /// One direction.
 #[derive(Default)]
 pub(super) struct Flow {
     /// Data that was read and not yet written. Boxed, because an idle session has none.
-    kept: Option<Box<Kept>>,
+    buffered: Option<Box<FlowBuffer>>,
     /// Number of following bytes to forward without parsing.
-    body: u64,
+    body_remaining: u64,
     /// Read without waiting for readiness, until nothing is left.
-    unread: bool,
+    force_read: bool,
     eof: bool,
-    moved: bool,
+    progressed: bool,
     /// The end was forwarded, or the other side is closed.
     pub(super) done: bool,
 }
 
 /// Both sockets of a direction, and everything that decides about its data.
-pub(super) struct Road<'a> {
+pub(super) struct DirectionIo<'a> {
     pub(super) from: &'a TcpStream,
     pub(super) to: &'a TcpStream,
-    pub(super) pass: Pass<'a>,
-    pub(super) ledger: &'a mut Ledger,
+    pub(super) filter: ForwardFilter<'a>,
+    pub(super) state: &'a mut SessionState,
     /// When data was last released.
-    pub(super) last: &'a mut Time,
+    pub(super) last_released_at: &'a mut Time,
     /// Bytes that may be moved before other sessions get their turn.
-    pub(super) turn: usize,
+    pub(super) budget: usize,
 }
 
 /// At most one buffer, or one pipe.
 #[derive(Default)]
-struct Kept {
+struct FlowBuffer {
     bytes: Vec<u8>,
     /// Number of bytes already written.
     sent: usize,
     /// Number of bytes that the session state has released.
-    clear: usize,
+    released: usize,
     /// After these bytes comes data that the session state has not inspected.
-    unseen: bool,
+    needs_inspection: bool,
     /// The rest waits for the end of a hold, and not for more data.
     held: bool,
     /// Data that follows the released bytes.
-    pipe: Option<Pipe>,
+    pipe: Option<SplicePipe>,
     /// What happens after that.
-    stop: Option<End>,
+    end: Option<SessionEnd>,
     /// They are replies that wait for copies.
-    waits: Option<Waits>,
+    marker_wait: Option<MarkerWait>,
 }
 
 impl Flow {
     /// Creates a direction that starts with these bytes, of which `clear` are already released.
     /// `unread`: the socket may have data for which the runtime will not report readiness again.
-    pub(super) fn new(bytes: Vec<u8>, clear: usize, unread: bool) -> Flow {
-        let mut flow = Flow { unread, ..Flow::default() };
-        flow.put(bytes, clear, None);
+    pub(super) fn new(bytes: Vec<u8>, released: usize, force_read: bool) -> Flow {
+        let mut flow = Flow { force_read, ..Flow::default() };
+        flow.put_back(bytes, released, None);
         flow
     }
 
     /// Keeps these bytes, of which `clear` are released. The others may wait for copies.
-    pub(super) fn put(&mut self, bytes: Vec<u8>, clear: usize, waits: Option<Waits>) {
+    pub(super) fn put_back(
+        &mut self,
+        bytes: Vec<u8>,
+        released: usize,
+        marker_wait: Option<MarkerWait>,
+    ) {
         if !bytes.is_empty() {
-            self.keep(Kept { bytes, clear, waits, unseen: true, ..Kept::default() });
+            self.set_buffered(FlowBuffer {
+                bytes,
+                released,
+                marker_wait,
+                needs_inspection: true,
+                ..FlowBuffer::default()
+            });
         }
     }
 
     /// Takes all bytes that wait here, and the number of released ones among them, which come first.
     pub(super) fn take(&mut self) -> (Vec<u8>, usize) {
-        let Some(mut kept) = self.kept.take() else { return Default::default() };
-        if let Some(pipe) = kept.pipe {
+        let Some(mut buffered) = self.buffered.take() else { return Default::default() };
+        if let Some(pipe) = buffered.pipe {
             let bytes = pipe.into_bytes();
-            let clear = bytes.len();
-            return (bytes, clear);
+            let released = bytes.len();
+            return (bytes, released);
         }
-        kept.bytes.drain(..kept.sent);
-        (kept.bytes, kept.clear - kept.sent)
+        buffered.bytes.drain(..buffered.sent);
+        (buffered.bytes, buffered.released - buffered.sent)
     }
 
     /// Moves available data. Ready at the end of file, when everything before it is written, or when
@@ -110,15 +121,15 @@ impl Flow {
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        road: &mut Road<'_>,
-    ) -> Poll<Result<(), End>> {
-        let mut turn = road.turn;
-        while turn > 0 {
-            if self.eof && self.kept.is_none() {
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<(), SessionEnd>> {
+        let mut budget = io.budget;
+        while budget > 0 {
+            if self.eof && self.buffered.is_none() {
                 return Poll::Ready(Ok(()));
             }
-            let moved = ready!(self.step(cx, road))?;
-            turn = turn.saturating_sub(moved.max(STEP));
+            let moved = ready!(self.poll_step(cx, io))?;
+            budget = budget.saturating_sub(moved.max(MIN_STEP_COST_BYTES));
         }
         // Wakes this task after the sockets of all other sessions were polled.
         let _ = pin!(tokio::task::yield_now()).poll(cx);
@@ -132,278 +143,318 @@ impl Flow {
 
     /// Whether released bytes wait here.
     pub(super) fn has_released(&self) -> bool {
-        self.kept.as_ref().is_some_and(|kept| kept.clear > 0 || kept.pipe.is_some())
+        self.buffered
+            .as_ref()
+            .is_some_and(|buffered| buffered.released > 0 || buffered.pipe.is_some())
     }
 
     /// Whether no bytes wait here.
     pub(super) fn is_empty(&self) -> bool {
-        self.kept.is_none()
+        self.buffered.is_none()
     }
 
     /// Whether all bytes that wait here are released.
-    pub(super) fn is_released(&self) -> bool {
-        self.kept.as_ref().is_none_or(|kept| kept.clear == kept.bytes.len())
+    pub(super) fn is_all_released(&self) -> bool {
+        self.buffered.as_ref().is_none_or(|buffered| buffered.released == buffered.bytes.len())
     }
 
     /// Whether the session may not continue after the bytes that wait here.
-    pub(super) fn is_last(&self) -> bool {
-        let stop = self.kept.as_ref().and_then(|kept| kept.stop);
-        stop.is_some_and(|stop| !matches!(stop, End::Part(_)))
+    pub(super) fn ends_session(&self) -> bool {
+        let end = self.buffered.as_ref().and_then(|buffered| buffered.end);
+        end.is_some_and(|end| !matches!(end, SessionEnd::Reconnect(_)))
     }
 
     /// Whether data was forwarded since the last call.
-    pub(super) fn take_moved(&mut self) -> bool {
-        std::mem::take(&mut self.moved)
+    pub(super) fn take_progressed(&mut self) -> bool {
+        std::mem::take(&mut self.progressed)
     }
 
-    fn step(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
-        let Some(kept) = &mut self.kept else { return self.take_in(cx, road) };
-        if kept.sent < kept.clear || kept.pipe.is_some() {
-            return self.write(cx, road);
+    fn poll_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let Some(buffered) = &mut self.buffered else { return self.poll_receive(cx, io) };
+        if buffered.sent < buffered.released || buffered.pipe.is_some() {
+            return self.poll_write(cx, io);
         }
-        if let Some(stop) = kept.stop {
-            self.kept = None;
-            return Poll::Ready(Err(stop));
+        if let Some(end) = buffered.end {
+            self.buffered = None;
+            return Poll::Ready(Err(end));
         }
         if self.eof {
             // The rest of an incomplete request or reply, which will never be complete.
-            kept.clear = kept.bytes.len();
-            self.tidy();
+            buffered.released = buffered.bytes.len();
+            self.compact();
             return Poll::Ready(Ok(0));
         }
-        if kept.unseen || (kept.held && road.pass.is_released()) {
-            let waits = kept.waits.take();
-            let bytes = self.take_kept();
-            return self.pass_on(Cow::Owned(bytes), waits, road);
+        if buffered.needs_inspection || (buffered.held && io.filter.is_hold_over()) {
+            let marker_wait = buffered.marker_wait.take();
+            let bytes = self.take_buffered();
+            return self.forward(Cow::Owned(bytes), marker_wait, io);
         }
-        self.take_in(cx, road)
+        self.poll_receive(cx, io)
     }
 
-    fn take_in(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
-        ready!(road.pass.ask_to_read(road.ledger));
-        if !self.unread {
-            ready!(road.from.poll_read_ready(cx)).map_err(|_| road.pass.way.source_broke())?;
+    fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.filter.poll_may_read(io.state));
+        if !self.force_read {
+            ready!(io.from.poll_read_ready(cx))
+                .map_err(|_| io.filter.direction.end_on_read_error())?;
         }
-        if !self.unread && self.body >= SPLICE_FROM && road.pass.worker.shared().settings.splice {
-            let pipe = road.pass.worker.pipes.borrow_mut().take();
+        if !self.force_read
+            && self.body_remaining >= MIN_SPLICE_BYTES
+            && io.filter.worker.shared().settings.splice
+        {
+            let pipe = io.filter.worker.pipes.borrow_mut().acquire();
             if let Some(pipe) = pipe {
-                return self.splice(pipe, road);
+                return self.splice(pipe, io);
             }
         }
-        self.read(road)
+        self.read_and_forward(io)
     }
 
     /// Receives once, into the shared buffer. A few kept bytes are copied in front of the new ones.
-    fn read(&mut self, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
-        let mut buffer = road.pass.worker.buffer.borrow_mut();
-        let kept = self.kept.as_ref().map_or(&[][..], |kept| &kept.bytes);
-        let front = if kept.len() <= buffer.len() / 2 { kept.len() } else { 0 };
-        let (before, room) = buffer.split_at_mut(front);
-        before.copy_from_slice(&kept[..front]);
+    fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+        let mut buffer = io.filter.worker.buffer.borrow_mut();
+        let buffered = self.buffered.as_ref().map_or(&[][..], |buffered| &buffered.bytes);
+        let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
+        let (prefix, free) = buffer.split_at_mut(prefix_len);
+        prefix.copy_from_slice(&buffered[..prefix_len]);
         // The rest of a value is no further request.
-        let most = room.len().min(road.turn.max(self.body as usize));
-        let room = &mut room[..most];
-        let received = socket::recv_after(road.from, room, &mut self.unread);
+        let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
+        let free = &mut free[..max_len];
+        let received = socket::recv_or_force(io.from, free, &mut self.force_read);
         match received {
             Ok(0) => self.eof = true,
-            Ok(received) if front < kept.len() => {
-                let mut bytes = self.take_kept();
-                bytes.extend_from_slice(&room[..received]);
-                return self.pass_on(Cow::Owned(bytes), None, road);
+            Ok(received) if prefix_len < buffered.len() => {
+                let mut bytes = self.take_buffered();
+                bytes.extend_from_slice(&free[..received]);
+                return self.forward(Cow::Owned(bytes), None, io);
             }
             Ok(received) => {
-                return self.pass_on(Cow::Borrowed(&buffer[..front + received]), None, road);
+                return self.forward(Cow::Borrowed(&buffer[..prefix_len + received]), None, io);
             }
-            Err(error) if socket::is_retry(&error) => {}
-            Err(_) => return Poll::Ready(Err(road.pass.way.source_broke())),
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
         }
         Poll::Ready(Ok(0))
     }
 
     /// Writes what may be sent of this input, which starts with all kept bytes.
-    fn pass_on(
+    fn forward(
         &mut self,
         input: Cow<'_, [u8]>,
-        mut waits: Option<Waits>,
-        road: &mut Road<'_>,
-    ) -> Poll<Result<usize, End>> {
-        let permit = match road.pass.ask(road.ledger, false) {
+        mut marker_wait: Option<MarkerWait>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let permit = match io.filter.poll_permit(io.state, false) {
             Poll::Ready(Ok(permit)) => permit,
             other => {
                 let bytes = input.into_owned();
-                self.keep(Kept { bytes, unseen: true, waits, ..Kept::default() });
+                self.set_buffered(FlowBuffer {
+                    bytes,
+                    needs_inspection: true,
+                    marker_wait,
+                    ..FlowBuffer::default()
+                });
                 return other.map_ok(|_| 0);
             }
         };
         // The rest of a value was there when its beginning went out.
-        if permit.awaits && input.len() as u64 > self.body {
-            match road.pass.ask_copies(road.ledger, &mut waits, input.len(), permit.now) {
+        if permit.sync_replicas && input.len() as u64 > self.body_remaining {
+            match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
                 Poll::Ready(true) => {}
-                Poll::Ready(false) => return self.be_unconfirmed(&input, &permit, road),
+                Poll::Ready(false) => return self.fail_unconfirmed(&input, &permit, io),
                 Poll::Pending => {
-                    self.put(input.into_owned(), 0, waits);
+                    self.put_back(input.into_owned(), 0, marker_wait);
                     return Poll::Pending;
                 }
             }
         }
-        let Verdict { mut clear, body, stop, lapsed, edit } =
-            road.pass.judge(road.ledger, &input, &permit);
-        self.body = body;
-        if road.pass.way == Way::Requests {
-            streak::note(road.pass.seat, &input[..clear]);
+        let ForwardDecision { mut released, body_remaining, end, block_timed_out: timed_out, edit } =
+            io.filter.inspect_and_measure(io.state, &input, &permit);
+        self.body_remaining = body_remaining;
+        if io.filter.direction == Direction::Requests {
+            streak::record_dedicated_send(io.filter.slot, &input[..released]);
         }
         let input = match edit {
             Some(edit) => {
                 let mut bytes = input.into_owned();
-                let rest = bytes.split_off(clear.min(bytes.len()));
-                bytes.extend_from_slice(edit.with);
-                clear = bytes.len();
-                bytes.extend_from_slice(rest.get(edit.without..).unwrap_or_default());
+                let rest = bytes.split_off(released.min(bytes.len()));
+                bytes.extend_from_slice(edit.insert);
+                released = bytes.len();
+                bytes.extend_from_slice(rest.get(edit.remove..).unwrap_or_default());
                 Cow::Owned(bytes)
             }
             None => input,
         };
-        let sent = if clear == 0 { Ok(0) } else { socket::send(road.to, &input[..clear]) };
-        let sent = sent.map_err(|_| road.pass.way.sink_broke())?;
-        if clear > 0 && !lapsed {
-            *road.last = permit.now;
+        let sent = if released == 0 { Ok(0) } else { socket::send(io.to, &input[..released]) };
+        let sent = sent.map_err(|_| io.filter.direction.end_on_write_error())?;
+        if released > 0 && !timed_out {
+            *io.last_released_at = permit.now;
         }
-        self.count(sent, road);
-        if sent == input.len() && stop.is_none() {
-            self.kept = None;
+        self.record_sent(sent, io);
+        if sent == input.len() && end.is_none() {
+            self.buffered = None;
             return Poll::Ready(Ok(sent));
         }
         let mut bytes = if sent == 0 { input.into_owned() } else { input[sent..].to_vec() };
-        let clear = clear - sent;
-        if stop.is_some() {
+        let released = released - sent;
+        if end.is_some() {
             // Data after a stop is discarded.
-            bytes.truncate(clear);
-        } else if bytes.len() - clear > KEPT_MAX {
-            return Poll::Ready(Err(End::Cut(Why::HalfRequest)));
+            bytes.truncate(released);
+        } else if bytes.len() - released > MAX_BUFFERED_BYTES {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::HalfRequest)));
         }
         // Data that a hold, an earlier request or an edit has stopped must be inspected again, even if nothing more
         // arrives.
-        let unseen = edit.is_some()
-            || (permit.held && road.pass.is_stopped_by_hold(road.ledger, false))
-            || road.pass.is_stopped_by_replies(road.ledger);
-        self.keep(Kept { bytes, clear, stop, unseen, held: permit.held, ..Kept::default() });
+        let needs_inspection = edit.is_some()
+            || (permit.held && io.filter.is_blocked_by_hold(io.state, false))
+            || io.filter.is_blocked_by_replies(io.state);
+        self.set_buffered(FlowBuffer {
+            bytes,
+            released,
+            end,
+            needs_inspection,
+            held: permit.held,
+            ..FlowBuffer::default()
+        });
         Poll::Ready(Ok(sent))
     }
 
     /// Replies have waited for too long: the client gets errors instead of those to writes.
-    fn be_unconfirmed(
+    fn fail_unconfirmed(
         &mut self,
         input: &[u8],
-        permit: &Permit,
-        road: &mut Road<'_>,
-    ) -> Poll<Result<usize, End>> {
-        let cut = road.pass.shows_messages(road.ledger);
-        let (mut bytes, taken) = road.ledger.unconfirmed(input, permit.held);
-        let rest = input.get(taken..).unwrap_or_default();
+        permit: &ForwardPermit,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let has_messages = io.filter.may_leak_messages(io.state);
+        let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
+        let rest = input.get(consumed..).unwrap_or_default();
         // Of what cannot be followed no reply can be told from another one.
-        if road.ledger.is_tunnel() || rest.len() > KEPT_MAX || cut {
-            return Poll::Ready(Err(End::Cut(Why::Outstanding)));
+        if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
         }
-        let clear = bytes.len();
+        let released = bytes.len();
         bytes.extend_from_slice(rest);
-        self.keep(Kept { bytes, clear, unseen: true, ..Kept::default() });
+        self.set_buffered(FlowBuffer {
+            bytes,
+            released,
+            needs_inspection: true,
+            ..FlowBuffer::default()
+        });
         Poll::Ready(Ok(0))
     }
 
     /// The marker that the replies here wait for, and a time after they came.
-    pub(super) fn waits(&self) -> Option<(u64, Time)> {
-        let waits = self.kept.as_ref()?.waits.as_ref()?;
-        Some((waits.number, waits.since))
+    pub(super) fn awaited_marker(&self) -> Option<(u64, Time)> {
+        let marker_wait = self.buffered.as_ref()?.marker_wait.as_ref()?;
+        Some((marker_wait.marker, marker_wait.since))
     }
 
     /// Takes replies that wait for copies, if all that is outstanding is here.
-    pub(super) fn take_unconfirmed(&mut self, ledger: &mut Ledger) -> Option<Vec<u8>> {
-        let kept = self.kept.as_ref().filter(|kept| kept.waits.is_some())?;
-        let (released, rest) = kept.bytes.split_at(kept.clear);
-        let (errors, taken) = ledger.unconfirmed(rest, false);
-        let is_whole = taken == rest.len() && ledger.is_answered();
-        let out = is_whole.then(|| [released, &errors].concat());
-        self.kept = None;
+    pub(super) fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
+        let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
+        let (head, rest) = buffered.bytes.split_at(buffered.released);
+        let (errors, consumed) = state.replace_unconfirmed(rest, false);
+        let is_complete = consumed == rest.len() && state.is_answered();
+        let out = is_complete.then(|| [head, &errors].concat());
+        self.buffered = None;
         out
     }
 
-    fn splice(&mut self, mut pipe: Pipe, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
-        match pipe.fill(road.from, self.body) {
+    fn splice(
+        &mut self,
+        mut pipe: SplicePipe,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        match pipe.fill(io.from, self.body_remaining) {
             Ok(0) => self.eof = true,
             Ok(moved) => {
-                self.body = self.body.saturating_sub(moved as u64);
-                road.pass.skip(road.ledger, moved);
-                self.keep(Kept { pipe: Some(pipe), ..Kept::default() });
-                return self.write_pipe(road);
+                self.body_remaining = self.body_remaining.saturating_sub(moved as u64);
+                io.filter.record_spliced(io.state, moved);
+                self.set_buffered(FlowBuffer { pipe: Some(pipe), ..FlowBuffer::default() });
+                return self.write_pipe(io);
             }
-            Err(error) if socket::is_retry(&error) => {}
-            Err(error) if splice::is_unavailable(&error) => {
-                road.pass.worker.pipes.borrow_mut().refuse(&error);
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(error) if splice::is_splice_unavailable(&error) => {
+                io.filter.worker.pipes.borrow_mut().disable(&error);
             }
-            Err(_) => return Poll::Ready(Err(road.pass.way.source_broke())),
+            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
         }
-        road.pass.worker.pipes.borrow_mut().give_back(pipe);
+        io.filter.worker.pipes.borrow_mut().release(pipe);
         Poll::Ready(Ok(0))
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
-        ready!(road.to.poll_write_ready(cx)).map_err(|_| road.pass.way.sink_broke())?;
-        if self.kept.as_ref().is_some_and(|kept| kept.pipe.is_some()) {
-            return self.write_pipe(road);
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.to.poll_write_ready(cx)).map_err(|_| io.filter.direction.end_on_write_error())?;
+        if self.buffered.as_ref().is_some_and(|buffered| buffered.pipe.is_some()) {
+            return self.write_pipe(io);
         }
-        ready!(road.pass.ask(road.ledger, true))?;
-        let Some(kept) = &mut self.kept else { return Poll::Ready(Ok(0)) };
-        let rest = kept.bytes.get(kept.sent..kept.clear).unwrap_or_default();
-        let sent = socket::send(road.to, rest).map_err(|_| road.pass.way.sink_broke())?;
-        kept.sent += sent;
-        self.count(sent, road);
-        self.tidy();
+        ready!(io.filter.poll_permit(io.state, true))?;
+        let Some(buffered) = &mut self.buffered else { return Poll::Ready(Ok(0)) };
+        let rest = buffered.bytes.get(buffered.sent..buffered.released).unwrap_or_default();
+        let sent =
+            socket::send(io.to, rest).map_err(|_| io.filter.direction.end_on_write_error())?;
+        buffered.sent += sent;
+        self.record_sent(sent, io);
+        self.compact();
         Poll::Ready(Ok(sent))
     }
 
-    fn write_pipe(&mut self, road: &mut Road<'_>) -> Poll<Result<usize, End>> {
-        ready!(road.pass.ask(road.ledger, true))?;
-        let pipe = self.kept.as_mut().and_then(|kept| kept.pipe.as_mut());
+    fn write_pipe(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.filter.poll_permit(io.state, true))?;
+        let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
         let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
-        let sent = pipe.drain(road.to).map_err(|_| road.pass.way.sink_broke())?;
+        let sent = pipe.drain(io.to).map_err(|_| io.filter.direction.end_on_write_error())?;
         // Nothing else is kept beside a pipe.
-        if pipe.held() == 0
-            && let Some(pipe) = self.kept.take().and_then(|kept| kept.pipe)
+        if pipe.buffered() == 0
+            && let Some(pipe) = self.buffered.take().and_then(|buffered| buffered.pipe)
         {
-            road.pass.worker.pipes.borrow_mut().give_back(pipe);
+            io.filter.worker.pipes.borrow_mut().release(pipe);
         }
-        road.pass.worker.tally().spliced.add(sent as u64);
-        self.count(sent, road);
+        io.filter.worker.counters().bytes_spliced.add(sent as u64);
+        self.record_sent(sent, io);
         Poll::Ready(Ok(sent))
     }
 
-    fn count(&mut self, sent: usize, road: &Road<'_>) {
+    fn record_sent(&mut self, sent: usize, io: &DirectionIo<'_>) {
         if sent > 0 {
-            self.moved = true;
-            road.pass.count(sent);
+            self.progressed = true;
+            io.filter.record_sent(sent);
         }
     }
 
-    fn take_kept(&mut self) -> Vec<u8> {
-        self.kept.take().map(|kept| kept.bytes).unwrap_or_default()
+    fn take_buffered(&mut self) -> Vec<u8> {
+        self.buffered.take().map(|buffered| buffered.bytes).unwrap_or_default()
     }
 
-    fn keep(&mut self, kept: Kept) {
-        self.kept = Some(Box::new(kept));
+    fn set_buffered(&mut self, buffered: FlowBuffer) {
+        self.buffered = Some(Box::new(buffered));
     }
 
     /// Drops the written bytes.
-    fn tidy(&mut self) {
-        let Some(kept) = &mut self.kept else { return };
-        if kept.sent < kept.clear {
+    fn compact(&mut self) {
+        let Some(buffered) = &mut self.buffered else { return };
+        if buffered.sent < buffered.released {
             return;
         }
-        kept.bytes.drain(..kept.clear.min(kept.bytes.len()));
-        (kept.sent, kept.clear) = (0, 0);
-        if kept.bytes.is_empty() && kept.stop.is_none() {
-            self.kept = None;
+        buffered.bytes.drain(..buffered.released.min(buffered.bytes.len()));
+        (buffered.sent, buffered.released) = (0, 0);
+        if buffered.bytes.is_empty() && buffered.end.is_none() {
+            self.buffered = None;
         } else {
-            kept.bytes.shrink_to_fit();
+            buffered.bytes.shrink_to_fit();
         }
     }
 }

@@ -4,73 +4,74 @@ use std::cell::Cell;
 
 use hive_election::Time;
 
-use super::pass::Way;
-use crate::back::Own;
-use crate::requests::Asked;
-use crate::users::Place;
+use super::pass::Direction;
+use crate::back::DedicatedReason;
+use crate::requests::RequestTimer;
+use crate::users::UserPermit;
 
 /// The times and bytes of one client, wherever its session goes.
 #[derive(Default)]
-pub(crate) struct Meter {
-    /// When it was accepted, and when data last passed, in units of [`UNIT`] since
+pub(crate) struct ClientStats {
+    /// When it was accepted, and when data last passed, in units of [`AGE_UNIT_SHIFT`] since
     /// [`crate::ProxySettings::origin`].
-    since: u32,
-    last: Cell<u32>,
+    accepted_at: u32,
+    last_active_at: Cell<u32>,
     /// Bytes from the client, and to it.
-    up: Cell<u64>,
-    down: Cell<u64>,
+    bytes_up: Cell<u64>,
+    bytes_down: Cell<u64>,
     /// It was told that its request waits for a master.
-    pub(crate) told: Cell<bool>,
+    pub(crate) hold_notified: Cell<bool>,
     /// Its timed request.
-    pub(crate) asked: Asked,
+    pub(crate) request_timer: RequestTimer,
     /// Its place among the clients of its user, if those are limited.
-    pub(crate) place: Cell<Option<Place>>,
+    pub(crate) user_permit: Cell<Option<UserPermit>>,
     /// Why it has its own connection to the master; `None` while it needs none.
-    pub(crate) own: Cell<Option<Own>>,
+    pub(crate) dedicated: Cell<Option<DedicatedReason>>,
     /// How many of its last sends on that connection could have been shared.
-    pub(crate) streak: Cell<u8>,
+    pub(crate) poolable_sends: Cell<u8>,
 }
 
-impl Meter {
+impl ClientStats {
     /// A client that was accepted at this time.
-    pub(crate) fn new(now: Time) -> Meter {
-        let now = units(now);
-        Meter { since: now, last: Cell::new(now), ..Meter::default() }
+    pub(crate) fn new(now: Time) -> ClientStats {
+        let now = to_age_units(now);
+        ClientStats { accepted_at: now, last_active_at: Cell::new(now), ..ClientStats::default() }
     }
 
     /// Data passes at this time.
     #[inline]
-    pub(crate) fn touch(&self, now: Time) {
-        self.last.set(units(now));
+    pub(crate) fn record_activity(&self, now: Time) {
+        self.last_active_at.set(to_age_units(now));
     }
 
     /// Counts forwarded bytes.
-    pub(super) fn count(&self, way: Way, bytes: u64) {
-        let count = match way {
-            Way::Requests => &self.up,
-            Way::Replies => &self.down,
+    pub(super) fn record_bytes(&self, direction: Direction, bytes: u64) {
+        let counter = match direction {
+            Direction::Requests => &self.bytes_up,
+            Direction::Replies => &self.bytes_down,
         };
-        count.set(count.get().wrapping_add(bytes));
+        counter.set(counter.get().wrapping_add(bytes));
     }
 
     /// Bytes from the client, and to it.
     pub(crate) fn bytes(&self) -> [u64; 2] {
-        [self.up.get(), self.down.get()]
+        [self.bytes_up.get(), self.bytes_down.get()]
     }
 
     /// Seconds since it was accepted, and since data last passed.
-    pub(crate) fn ages(&self, now: Time) -> [u32; 2] {
-        let seconds = |age: u32| (u64::from(age) << UNIT) / 1_000_000;
-        let ages = [self.since, self.last.get()].map(|then| units(now).saturating_sub(then));
+    pub(crate) fn age_and_idle(&self, now: Time) -> [u32; 2] {
+        let seconds = |age: u32| (u64::from(age) << AGE_UNIT_SHIFT) / 1_000_000;
+        let ages = [self.accepted_at, self.last_active_at.get()]
+            .map(|timestamp| to_age_units(now).saturating_sub(timestamp));
         ages.map(|age| u32::try_from(seconds(age)).unwrap_or(u32::MAX))
     }
 }
 
 /// Ages are measured in units of 2^20 microseconds, about a second: a shift is cheaper than a division.
-const UNIT: u32 = 20;
+const AGE_UNIT_SHIFT: u32 = 20;
 
-fn units(time: Time) -> u32 {
-    (time.0 >> UNIT) as u32
+fn to_age_units(time: Time) -> u32 {
+    (time.0 >> AGE_UNIT_SHIFT) as u32
 }
 
 #[cfg(test)]
@@ -80,9 +81,9 @@ mod tests {
     #[test]
     fn ages_are_in_seconds() {
         let at = |seconds: u64| Time(seconds * 1_000_000);
-        let meter = Meter::new(at(100));
-        meter.touch(at(3_700));
-        let [age, idle] = meter.ages(at(7_300));
+        let stats = ClientStats::new(at(100));
+        stats.record_activity(at(3_700));
+        let [age, idle] = stats.age_and_idle(at(7_300));
         assert!(age.abs_diff(7_200) <= 2 && idle.abs_diff(3_600) <= 2, "{age} {idle}");
     }
 }

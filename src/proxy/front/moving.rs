@@ -16,70 +16,74 @@ use tokio::io::ReadBuf;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::end::End;
-use super::parted::{Leftover, Parted};
-use super::session::{GONE, Miss, NoMaster, Waited};
+use super::end::SessionEnd;
+use super::parted::{ReconnectReason, WaitingSession};
+use super::session::{CLIENT_GONE, ClientHold, ConnectFailure, NoMasterReason};
 use super::{notices, session};
-use crate::back::{Connection, Failed, Master};
-use crate::ledger::{Again, Change, Why};
+use crate::back::{Upstream, UpstreamError, UpstreamMaster};
+use crate::ledger::{CloseReason, MasterChangeKind, RetryAction};
 use crate::socket;
-use crate::worker::{View, Worker, describing};
+use crate::worker::{RouteSnapshot, Worker, list_while_waiting};
 
 /// How long the route may take to change after a master closed an idle connection and still
 /// answers. Then it has not crashed (CLIENT KILL, `timeout`, too many clients), and the client is
 /// closed too.
-const NOTICE: Duration = Duration::from_millis(50);
+const ROUTE_CHANGE_GRACE: Duration = Duration::from_millis(50);
 /// Pause before the next try, if the master serves no new connection.
-const AGAIN: Duration = Duration::from_millis(250);
+const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps the client of a session until the session can continue, or closes it. The connection to
 /// the old master is already closed.
-pub(super) fn outlive(leftover: Leftover) {
-    let mut session = Detached::new(leftover);
-    if session.closed_by.is_some() && !session.may_move() {
+pub(super) fn move_session(waiting: WaitingSession) {
+    let mut moving = MovingSession::new(waiting);
+    if moving.closed_by.is_some() && !moving.may_move() {
         return;
     }
-    match session.judge() {
+    match moving.check_move() {
         Ok(()) => {
-            tokio::task::spawn_local(Box::new(session).run());
+            tokio::task::spawn_local(Box::new(moving).run());
         }
-        Err(why) => session.left.session.close(End::Cut(why)),
+        Err(reason) => moving.waiting.session.close(SessionEnd::Cut(reason)),
     }
 }
 
 /// A session without a master.
-struct Detached {
-    left: Leftover,
+struct MovingSession {
+    waiting: WaitingSession,
     /// How the master has changed since then.
-    change: Change,
+    change: MasterChangeKind,
     /// The generation whose master closed this session. It does not reconnect to that one.
     closed_by: Option<u64>,
     /// When the master that closed the session was found to be alive.
     alive_since: Option<Instant>,
     /// There is, or was, something to send.
-    wants: bool,
-    waited: Waited,
+    needs_upstream: bool,
+    hold: ClientHold,
     /// The master has changed since the session parted from it.
     moved: bool,
 }
 
 /// The connection on which the session continues, and the bytes that the master receives first.
-type Next = (Connection, Vec<u8>);
+type PreparedUpstream = (Upstream, Vec<u8>);
 
-impl Detached {
-    fn new(left: Leftover) -> Detached {
-        let closed_by = (left.parted == Parted::Lost).then_some(left.generation);
-        let wants = left.parted.is_owed() || !left.tail.is_empty() || !left.owed.is_empty();
+impl MovingSession {
+    fn new(waiting: WaitingSession) -> MovingSession {
+        let closed_by =
+            (waiting.reason == ReconnectReason::UpstreamLost).then_some(waiting.generation);
+        let needs_upstream = waiting.reason.expects_reply()
+            || !waiting.unsent_requests.is_empty()
+            || !waiting.unsent_replies.is_empty();
         // Nothing may come between the parts of a reply.
-        let notified = left.owed.is_empty() && left.session.ledger.wants_notices();
-        let waited = Waited::new(left.parted.is_owed(), notified);
-        let moved = !left.parted.keeps_master();
-        let change = Change::Planned;
-        Detached { left, change, closed_by, alive_since: None, wants, waited, moved }
+        let wants_notifications =
+            waiting.unsent_replies.is_empty() && waiting.session.state.wants_notifications();
+        let hold = ClientHold::new(waiting.reason.expects_reply(), wants_notifications);
+        let moved = !waiting.reason.is_same_master();
+        let change = MasterChangeKind::Switchover;
+        MovingSession { waiting, change, closed_by, alive_since: None, needs_upstream, hold, moved }
     }
 
     fn worker(&self) -> &Rc<Worker> {
-        self.left.session.worker()
+        self.waiting.session.worker()
     }
 
     fn may_move(&self) -> bool {
@@ -87,192 +91,223 @@ impl Detached {
     }
 
     /// Follows the route to its newest generation, if every change allows this session to continue.
-    fn judge(&mut self) -> Result<(), Why> {
-        let routes = &self.left.session.worker().shared().routes;
-        self.moved |= routes.stamp().generation() != self.left.generation;
+    fn check_move(&mut self) -> Result<(), CloseReason> {
+        let routes = &self.waiting.session.worker().shared().routes;
+        self.moved |= routes.stamp().generation() != self.waiting.generation;
         if !self.moved {
             return Ok(());
         }
         if !self.may_move() {
-            return Err(Why::Off);
+            return Err(CloseReason::Off);
         }
-        let fate = routes.fate(self.left.generation, self.left.session.last_reply)?;
-        if fate.change == Change::Crash {
-            self.change = Change::Crash;
+        let decision =
+            routes.check_move(self.waiting.generation, self.waiting.session.last_reply_at)?;
+        if decision.change == MasterChangeKind::Failover {
+            self.change = MasterChangeKind::Failover;
         }
-        self.left.generation = fate.generation;
-        self.left.session.ledger.may_move(self.change)?;
+        self.waiting.generation = decision.generation;
+        self.waiting.session.state.check_move(self.change)?;
         // If a script is unknown here, either the next master has it or no node does. Check at
         // once, so that the session is closed now and not when it needs the script.
-        self.wants |= !self.worker().shared().scripts.have(self.left.session.ledger.scripts());
+        self.needs_upstream |=
+            !self.worker().shared().scripts.contains_all(self.waiting.session.state.scripts());
         Ok(())
     }
 
     // Boxed, because there may be ten thousand idle sessions, and a future has the size of its
     // largest state.
     async fn run(mut self: Box<Self>) {
-        let mut view = self.worker().view();
-        let miss = loop {
-            match self.step(&mut view).await {
-                Ok(_) if !notices::end(&self.left.session) => return,
-                Ok((connection, again)) => {
-                    self.worker().tally().moved.add(u64::from(self.moved));
-                    return self.left.start(connection, again, true);
+        let mut route_rx = self.worker().watch_route();
+        let failure = loop {
+            match self.try_resume(&mut route_rx).await {
+                Ok(_) if !notices::notify_hold_ended(&self.waiting.session) => return,
+                Ok((upstream, retry)) => {
+                    self.worker().counters().moved.add(u64::from(self.moved));
+                    return self.waiting.start(upstream, retry, true);
                 }
-                Err(Miss::Changed) => {}
-                Err(miss) => break miss,
+                Err(ConnectFailure::Retry) => {}
+                Err(failure) => break failure,
             }
         };
         // The client would read an error as the rest of a reply of which it has taken a part.
-        let is_told = matches!(miss, Miss::TurnedAway(_) | Miss::Over(End::Drained));
-        if is_told && Box::pin(self.send_owed()).await.is_err() {
+        let gets_error = matches!(
+            failure,
+            ConnectFailure::Refused(_) | ConnectFailure::Ended(SessionEnd::Drained)
+        );
+        if gets_error && Box::pin(self.flush_replies()).await.is_err() {
             return;
         }
-        match miss {
-            Miss::TurnedAway(reason) => self.left.session.turn_away(&reason),
-            Miss::Over(end) if end != End::Master => self.left.session.close(end),
+        match failure {
+            ConnectFailure::Refused(reason) => self.waiting.session.refuse(&reason),
+            ConnectFailure::Ended(end) if end != SessionEnd::UpstreamClosed => {
+                self.waiting.session.close(end)
+            }
             // The settings of a session cannot be handed to the other proxy either.
             _ => tracing::debug!("the master's close is passed on"),
         }
     }
 
     /// Reads the route once, and waits for a change.
-    async fn step(&mut self, view: &mut watch::Receiver<View>) -> Result<Next, Miss> {
-        self.judge().map_err(cut)?;
-        let now = view.borrow_and_update().clone();
-        if now.current.generation != self.left.generation {
+    async fn try_resume(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> Result<PreparedUpstream, ConnectFailure> {
+        self.check_move().map_err(cut_session)?;
+        let snapshot = route_rx.borrow_and_update().clone();
+        if snapshot.active.generation != self.waiting.generation {
             // This worker has not read the newest route yet.
-            return Err(view.changed().await.map_or(GONE, |()| Miss::Changed));
+            return Err(route_rx.changed().await.map_or(CLIENT_GONE, |()| ConnectFailure::Retry));
         }
-        if let Route::Refuse { reason } = &now.current.route {
-            return Err(Miss::TurnedAway(reason.clone()));
+        if let Route::Refuse { reason } = &snapshot.active.route {
+            return Err(ConnectFailure::Refused(reason.clone()));
         }
-        if self.worker().is_draining() && !self.left.parted.is_owed() {
-            return Err(Miss::Over(End::Drained));
+        if self.worker().is_draining() && !self.waiting.reason.expects_reply() {
+            return Err(ConnectFailure::Ended(SessionEnd::Drained));
         }
-        if self.closed_by == Some(self.left.generation) {
-            return Err(Box::pin(self.doubt(&now, view)).await);
+        if self.closed_by == Some(self.waiting.generation) {
+            return Err(Box::pin(self.check_closing_master(&snapshot, route_rx)).await);
         }
-        if !self.wants {
-            return Err(self.idle(view).await);
+        if !self.needs_upstream {
+            return Err(self.wait_for_request(route_rx).await);
         }
-        Box::pin(self.go_on(view)).await
+        Box::pin(self.reconnect(route_rx)).await
     }
 
     /// Called if the master that closed the session is still the current one.
-    async fn doubt(&mut self, now: &View, view: &mut watch::Receiver<View>) -> Miss {
-        let (Route::Forward { master, .. } | Route::Held { master, .. }) = now.current.route else {
-            return Miss::Over(End::Master);
+    async fn check_closing_master(
+        &mut self,
+        snapshot: &RouteSnapshot,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
+        let (Route::Forward { master, .. } | Route::Held { master, .. }) = snapshot.active.route
+        else {
+            return ConnectFailure::Ended(SessionEnd::UpstreamClosed);
         };
-        if now.probe != 0 {
+        if snapshot.probe_id != 0 {
             self.alive_since = None;
-            return self.wait(view).await;
+            return self.wait_for_change(route_rx).await;
         }
         let Some(since) = self.alive_since else {
-            let (worker, generation) = (self.worker().clone(), self.left.generation);
+            let (worker, generation) = (self.worker().clone(), self.waiting.generation);
             let alive = tokio::select! {
                 biased;
-                miss = self.wait(view) => return miss,
-                alive = Master::new(&worker, generation).is_alive(master) => alive,
+                failure = self.wait_for_change(route_rx) => return failure,
+                alive = UpstreamMaster::new(&worker, generation).is_alive(master) => alive,
             };
             self.alive_since = alive.then(Instant::now);
-            return Miss::Changed;
+            return ConnectFailure::Retry;
         };
-        let waited = tokio::time::timeout_at(since + NOTICE, self.wait(view)).await;
-        waited.unwrap_or(Miss::Over(End::Master))
+        let result =
+            tokio::time::timeout_at(since + ROUTE_CHANGE_GRACE, self.wait_for_change(route_rx))
+                .await;
+        result.unwrap_or(ConnectFailure::Ended(SessionEnd::UpstreamClosed))
     }
 
     /// Waits like a held client if there is something to send, otherwise until there is.
-    async fn wait(&mut self, view: &mut watch::Receiver<View>) -> Miss {
-        if !self.wants {
-            return self.idle(view).await;
+    async fn wait_for_change(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
+        if !self.needs_upstream {
+            return self.wait_for_request(route_rx).await;
         }
-        self.waited.hold(&self.left.session, view, NoMaster::Closed).await
+        self.hold.wait_for_change(&self.waiting.session, route_rx, NoMasterReason::Closed).await
     }
 
     /// Waits, without a limit, until the client sends something or the route changes.
-    async fn idle(&mut self, view: &mut watch::Receiver<View>) -> Miss {
+    async fn wait_for_request(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
         // The relay may have consumed the readiness of the socket, so the first read does not wait
         // for it.
-        let mut first = Some(socket::peek_now(&self.left.session.client));
-        let sent = poll_fn(|cx| match first.take() {
-            Some(Ok(sent)) => Poll::Ready(sent > 0),
-            Some(Err(error)) if !socket::is_retry(&error) => Poll::Ready(false),
+        let mut first_peek = Some(socket::peek_now(&self.waiting.session.client));
+        let has_data = poll_fn(|cx| match first_peek.take() {
+            Some(Ok(has_data)) => Poll::Ready(has_data > 0),
+            Some(Err(error)) if !socket::is_retryable(&error) => Poll::Ready(false),
             _ => {
-                let peeked = self.left.session.client.poll_peek(cx, &mut ReadBuf::new(&mut [0]));
+                let peeked = self.waiting.session.client.poll_peek(cx, &mut ReadBuf::new(&mut [0]));
                 peeked.map(|peeked| matches!(peeked, Ok(1..)))
             }
         });
-        let listed = describing(&self.left.session, false);
+        let listing = list_while_waiting(&self.waiting.session, false);
         tokio::select! {
             biased;
-            changed = view.changed() => changed.map_or(GONE, |()| Miss::Changed),
-            sent = sent => {
-                self.wants = sent;
-                if sent { Miss::Changed } else { GONE }
+            changed = route_rx.changed() => changed.map_or(CLIENT_GONE, |()| ConnectFailure::Retry),
+            has_data = has_data => {
+                self.needs_upstream = has_data;
+                if has_data { ConnectFailure::Retry } else { CLIENT_GONE }
             }
-            never = listed => match never {},
+            never = listing => match never {},
         }
     }
 
     /// Gets a connection to the master that is prepared for this session.
-    async fn go_on(&mut self, view: &mut watch::Receiver<View>) -> Result<Next, Miss> {
-        let (connection, generation) =
-            session::connect(&self.left.session, view, &mut self.waited).await?;
-        if self.judge().is_err() || self.left.generation != generation {
-            return Err(Miss::Changed);
+    async fn reconnect(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> Result<PreparedUpstream, ConnectFailure> {
+        let (upstream, generation) =
+            session::connect_or_hold(&self.waiting.session, route_rx, &mut self.hold).await?;
+        if self.check_move().is_err() || self.waiting.generation != generation {
+            return Err(ConnectFailure::Retry);
         }
-        let (worker, session) = (self.worker().clone(), &self.left.session);
-        let limit = self.waited.rest(worker.shared().settings.hold_timeout);
-        let master = Master::new(&worker, generation);
-        let prepare = master.prepare(connection, &session.ledger, self.moved, limit);
-        let prepared = self.waited.during(session, pin!(prepare)).await?;
-        let connection = match prepared {
-            Ok(connection) => connection,
-            Err(Failed::Outdated | Failed::Closed) => return Err(Miss::Changed),
-            Err(Failed::Denied) => return Err(cut(Why::Refused)),
-            Err(Failed::Cut(why)) => return Err(cut(why)),
-            Err(Failed::Busy) => {
-                let waited = tokio::time::timeout(AGAIN, self.wait(view)).await;
-                return Err(waited.unwrap_or(Miss::Changed));
+        let (worker, session) = (self.worker().clone(), &self.waiting.session);
+        let timeout = self.hold.prepare_timeout(worker.shared().settings.hold_timeout);
+        let master = UpstreamMaster::new(&worker, generation);
+        let prepare = master.prepare(upstream, &session.state, self.moved, timeout);
+        let prepared = self.hold.unless_disconnected(session, pin!(prepare)).await?;
+        let upstream = match prepared {
+            Ok(upstream) => upstream,
+            Err(UpstreamError::Outdated | UpstreamError::Closed) => {
+                return Err(ConnectFailure::Retry);
+            }
+            Err(UpstreamError::Denied) => return Err(cut_session(CloseReason::Refused)),
+            Err(UpstreamError::Cut(reason)) => return Err(cut_session(reason)),
+            Err(UpstreamError::Busy) => {
+                let result =
+                    tokio::time::timeout(MOVE_RETRY_INTERVAL, self.wait_for_change(route_rx)).await;
+                return Err(result.unwrap_or(ConnectFailure::Retry));
             }
         };
         if self.moved {
-            self.left.session.ledger.moved();
+            self.waiting.session.state.mark_moved();
         }
-        let Connection::Own(own) = &connection else { return Ok((connection, Vec::new())) };
+        let Upstream::Dedicated(stream) = &upstream else { return Ok((upstream, Vec::new())) };
         // There must be no await between the check of the master and this point.
-        let again = match self.left.session.ledger.again(worker.millis()) {
+        let retry = match self.waiting.session.state.take_retry(worker.now_millis()) {
             // A hold does not stop what is sent at once.
-            Some(Again::Request(mut request)) => {
-                let sent = socket::send(own, &request).map_err(|_| cut(Why::Outstanding))?;
-                worker.tally().up.add(sent as u64);
+            Some(RetryAction::Resend(mut request)) => {
+                let sent = socket::send(stream, &request)
+                    .map_err(|_| cut_session(CloseReason::Outstanding))?;
+                worker.counters().bytes_up.add(sent as u64);
                 request.split_off(sent)
             }
-            Some(Again::Reply(reply)) => {
-                self.left.owed = [&self.left.owed, reply].concat().into_boxed_slice();
+            Some(RetryAction::TimeoutReply(reply)) => {
+                self.waiting.unsent_replies =
+                    [&self.waiting.unsent_replies, reply].concat().into_boxed_slice();
                 Vec::new()
             }
             None => Vec::new(),
         };
-        Ok((connection, again))
+        Ok((upstream, retry))
     }
 
     /// Sends the replies that the client has not taken yet.
-    async fn send_owed(&self) -> std::io::Result<()> {
-        let (client, mut rest) = (&self.left.session.client, &self.left.owed[..]);
+    async fn flush_replies(&self) -> std::io::Result<()> {
+        let (client, mut rest) = (&self.waiting.session.client, &self.waiting.unsent_replies[..]);
         while !rest.is_empty() {
             client.writable().await?;
             let sent = socket::send(client, rest)?;
-            self.worker().tally().down.add(sent as u64);
+            self.worker().counters().bytes_down.add(sent as u64);
             rest = rest.get(sent..).unwrap_or_default();
         }
         Ok(())
     }
 }
 
-fn cut(why: Why) -> Miss {
-    Miss::Over(End::Cut(why))
+fn cut_session(reason: CloseReason) -> ConnectFailure {
+    ConnectFailure::Ended(SessionEnd::Cut(reason))
 }
 
 #[cfg(test)]
@@ -286,7 +321,7 @@ mod tests {
     /// After a change of master there are as many of these as there are idle clients.
     #[test]
     fn a_session_that_waits_is_small() {
-        let size = size_of_future(Detached::run) + size_of::<Detached>();
+        let size = size_of_future(MovingSession::run) + size_of::<MovingSession>();
         assert!(size <= 720, "{size} bytes");
     }
 }

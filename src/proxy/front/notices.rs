@@ -10,41 +10,47 @@ use super::parted::Session;
 use crate::socket;
 
 /// The number of the notification and the list of shards, which libraries only write to their logs.
-const NUMBER: u64 = 1;
-const SHARDS: &str = "$5\r\n[\"0\"]\r\n";
+const NOTIFICATION_ID: u64 = 1;
+const NOTIFICATION_SHARDS: &str = "$5\r\n[\"0\"]\r\n";
 
 /// The client, which asked for notifications, has to wait. Returns `false` if it has to be disconnected.
-pub(super) fn begin(session: &Session) -> bool {
-    tell(session, true)
+pub(super) fn notify_hold_started(session: &Session) -> bool {
+    send_hold_notification(session, true)
 }
 
-/// A master executes the request of a client that may have been told to wait. Returns as [`begin`].
-pub(super) fn end(session: &Session) -> bool {
-    tell(session, false)
+/// A master executes the request of a client that may have been told to wait. Returns as [`notify_hold_started`].
+pub(super) fn notify_hold_ended(session: &Session) -> bool {
+    send_hold_notification(session, false)
 }
 
 /// Both for a session that has a master: its requests wait while a switchover is prepared. Has to be called before replies are
-/// forwarded. `waits`: there is a request that was not sent, and no reply is outstanding. Returns as [`begin`].
-pub(super) fn follow_hold(session: &Session, waits: impl FnOnce() -> bool) -> bool {
-    let lasts = session.worker().is_held_long();
-    tell(session, lasts && session.ledger.wants_notices() && waits())
+/// forwarded. `waits`: there is a request that was not sent, and no reply is outstanding. Returns as [`notify_hold_started`].
+pub(super) fn update_hold_notification(
+    session: &Session,
+    is_waiting: impl FnOnce() -> bool,
+) -> bool {
+    let is_long_hold = session.worker().is_long_hold();
+    send_hold_notification(
+        session,
+        is_long_hold && session.state.wants_notifications() && is_waiting(),
+    )
 }
 
 /// Tells the client whether it has to wait, if that is news. The message has room in the buffer of the socket if the client reads
 /// its replies. If nothing of it fits, it is left out. If a part fits, the client has to be disconnected: it would read the next
 /// reply as the rest.
-fn tell(session: &Session, waits: bool) -> bool {
-    let told = &session.seat.meter().told;
-    if told.get() == waits {
+fn send_hold_notification(session: &Session, is_waiting: bool) -> bool {
+    let notified = &session.slot.stats().hold_notified;
+    if notified.get() == is_waiting {
         return true;
     }
-    let message = match waits {
-        true => begins(session.worker().shared().settings.hold_timeout),
-        false => ends(),
+    let message = match is_waiting {
+        true => failing_over_message(session.worker().shared().settings.hold_timeout),
+        false => failed_over_message(),
     };
     let sent = socket::send(&session.client, message.as_bytes()).unwrap_or(0);
-    if sent == message.len() || (sent == 0 && !waits) {
-        told.set(waits);
+    if sent == message.len() || (sent == 0 && !is_waiting) {
+        notified.set(is_waiting);
     } else if sent > 0 {
         socket::reset_on_close(&session.client);
         return false;
@@ -52,13 +58,15 @@ fn tell(session: &Session, waits: bool) -> bool {
     true
 }
 
-fn begins(most: Duration) -> String {
-    let seconds = most.as_secs().max(1);
-    format!(">4\r\n$12\r\nFAILING_OVER\r\n:{NUMBER}\r\n:{seconds}\r\n{SHARDS}")
+fn failing_over_message(timeout: Duration) -> String {
+    let seconds = timeout.as_secs().max(1);
+    format!(
+        ">4\r\n$12\r\nFAILING_OVER\r\n:{NOTIFICATION_ID}\r\n:{seconds}\r\n{NOTIFICATION_SHARDS}"
+    )
 }
 
-fn ends() -> String {
-    format!(">3\r\n$11\r\nFAILED_OVER\r\n:{NUMBER}\r\n{SHARDS}")
+fn failed_over_message() -> String {
+    format!(">3\r\n$11\r\nFAILED_OVER\r\n:{NOTIFICATION_ID}\r\n{NOTIFICATION_SHARDS}")
 }
 
 #[cfg(test)]
@@ -67,11 +75,11 @@ mod tests {
 
     /// Jedis and Lettuce ignore notifications with other fields.
     #[test]
-    fn they_have_the_fields_that_libraries_expect() {
+    fn notifications_have_the_fields_that_libraries_expect() {
         assert_eq!(
-            begins(Duration::from_secs(10)),
+            failing_over_message(Duration::from_secs(10)),
             ">4\r\n$12\r\nFAILING_OVER\r\n:1\r\n:10\r\n$5\r\n[\"0\"]\r\n"
         );
-        assert_eq!(ends(), ">3\r\n$11\r\nFAILED_OVER\r\n:1\r\n$5\r\n[\"0\"]\r\n");
+        assert_eq!(failed_over_message(), ">3\r\n$11\r\nFAILED_OVER\r\n:1\r\n$5\r\n[\"0\"]\r\n");
     }
 }

@@ -5,27 +5,27 @@ use std::task::Poll;
 
 use hive_election::Time;
 
-use super::end::End;
-use super::parted::Parted;
-use crate::copies::Waits;
-use crate::ledger::{Down, Edit, Ledger};
-use crate::worker::{Seat, Wait, Worker};
+use super::end::SessionEnd;
+use super::parted::ReconnectReason;
+use crate::copies::MarkerWait;
+use crate::ledger::{ReplyDecision, Rewrite, SessionState};
+use crate::worker::{BlockedOn, ClientSlot, Worker};
 
 /// The checks of one direction.
 #[derive(Clone, Copy)]
-pub(super) struct Pass<'a> {
+pub(super) struct ForwardFilter<'a> {
     pub(super) worker: &'a Worker,
     /// The client's place, where it is measured.
-    pub(super) seat: &'a Seat,
+    pub(super) slot: &'a ClientSlot,
     /// The generation of this session: it may forward bytes only while this is the current one.
     pub(super) generation: u64,
-    pub(super) slot: u32,
-    pub(super) way: Way,
+    pub(super) task_id: u32,
+    pub(super) direction: Direction,
 }
 
 /// The direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// From the client to the master. A hold stops this direction.
     Requests,
     /// From the master to the client.
@@ -33,66 +33,90 @@ pub(super) enum Way {
 }
 
 /// Permission to forward bytes now.
-pub(super) struct Permit {
+pub(super) struct ForwardPermit {
     /// The time, as the gate read it.
     pub(super) now: Time,
     /// Clients are held for a switchover.
     pub(super) held: bool,
     /// Replies wait for copies.
-    pub(super) awaits: bool,
+    pub(super) sync_replicas: bool,
 }
 
 /// The decision of the session state about received bytes.
 #[derive(Default)]
-pub(super) struct Verdict {
+pub(super) struct ForwardDecision {
     /// Number of bytes that may be sent.
-    pub(super) clear: usize,
+    pub(super) released: usize,
     /// Number of bytes after those that may be forwarded without parsing.
-    pub(super) body: u64,
+    pub(super) body_remaining: u64,
     /// The direction ends after the bytes that may be sent.
-    pub(super) stop: Option<End>,
+    pub(super) end: Option<SessionEnd>,
     /// These replies carry no data, so they may be sent although the lease has ended.
-    pub(super) lapsed: bool,
+    pub(super) block_timed_out: bool,
     /// A change of the data behind the bytes that may be sent. The rest has to be inspected again.
-    pub(super) edit: Option<Edit>,
+    pub(super) edit: Option<Rewrite>,
 }
 
-impl Way {
+impl Direction {
     /// What it means that reading fails in this direction.
-    pub(super) fn source_broke(self) -> End {
-        if self == Way::Requests { End::Client } else { End::Master }
+    pub(super) fn end_on_read_error(self) -> SessionEnd {
+        if self == Direction::Requests {
+            SessionEnd::ClientGone
+        } else {
+            SessionEnd::UpstreamClosed
+        }
     }
 
     /// What it means that writing fails.
-    pub(super) fn sink_broke(self) -> End {
-        if self == Way::Requests { End::Master } else { End::Client }
+    pub(super) fn end_on_write_error(self) -> SessionEnd {
+        if self == Direction::Requests {
+            SessionEnd::UpstreamClosed
+        } else {
+            SessionEnd::ClientGone
+        }
     }
 }
 
-impl<'a> Pass<'a> {
+impl<'a> ForwardFilter<'a> {
     /// The checks of one direction of this session.
-    pub(super) fn new(seat: &'a Seat, generation: u64, way: Way) -> Pass<'a> {
-        Pass { worker: seat.worker(), seat, generation, slot: seat.slot(), way }
+    pub(super) fn new(
+        slot: &'a ClientSlot,
+        generation: u64,
+        direction: Direction,
+    ) -> ForwardFilter<'a> {
+        ForwardFilter {
+            worker: slot.worker(),
+            slot,
+            generation,
+            task_id: slot.task_id(),
+            direction,
+        }
     }
 
     /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
     /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has
     /// already released these bytes.
-    pub(super) fn ask(&self, ledger: &Ledger, let_go: bool) -> Poll<Result<Permit, End>> {
+    pub(super) fn poll_permit(
+        &self,
+        state: &SessionState,
+        already_released: bool,
+    ) -> Poll<Result<ForwardPermit, SessionEnd>> {
         let shared = self.worker.shared();
         let stamp = shared.routes.stamp();
         if stamp.generation() != self.generation {
-            return Poll::Ready(Err(End::Part(Parted::Outdated)));
+            return Poll::Ready(Err(SessionEnd::Reconnect(ReconnectReason::MasterChanged)));
         }
         let held = stamp.is_held();
-        if held && self.is_stopped_by_hold(ledger, let_go) {
+        if held && self.is_blocked_by_hold(state, already_released) {
             return Poll::Pending;
         }
-        if !let_go && self.is_stopped_by_replies(ledger) {
+        if !already_released && self.is_blocked_by_replies(state) {
             return Poll::Pending;
         }
-        match shared.gate.reading().or_else(|| self.worker.stall(self.slot)) {
-            Some(now) => Poll::Ready(Ok(Permit { now, held, awaits: stamp.awaits_copies() })),
+        match shared.gate.now_if_open().or_else(|| self.worker.block_on_gate(self.task_id)) {
+            Some(now) => {
+                Poll::Ready(Ok(ForwardPermit { now, held, sync_replicas: stamp.syncs_replicas() }))
+            }
             None => Poll::Pending,
         }
     }
@@ -100,28 +124,34 @@ impl<'a> Pass<'a> {
     /// Whether replies that have just come, or wait already, may go out: the copies that `--sync-replicas`
     /// asks for have the data that they report. If not, the relay is woken when they have, and now and then before.
     /// `false`: they have waited for too long. `now`: the time, after they came.
-    pub(super) fn ask_copies(
+    pub(super) fn poll_confirmed(
         &self,
-        ledger: &Ledger,
-        waits: &mut Option<Waits>,
+        state: &SessionState,
+        marker_wait: &mut Option<MarkerWait>,
         bytes: usize,
         now: Time,
     ) -> Poll<bool> {
         let shared = self.worker.shared();
-        let awaits = self.way == Way::Replies && shared.routes.stamp().awaits_copies();
-        if !awaits || !ledger.awaits(shared.settings.sync_reads) {
+        let must_wait =
+            self.direction == Direction::Replies && shared.routes.stamp().syncs_replicas();
+        if !must_wait || !state.needs_confirmation(shared.settings.sync_reads) {
             return Poll::Ready(true);
         }
-        let waits = waits.get_or_insert_with(|| {
-            Waits::new(shared.copies.number(), now, &self.worker.held, bytes)
+        let marker_wait = marker_wait.get_or_insert_with(|| {
+            MarkerWait::new(
+                shared.markers.next_marker(),
+                now,
+                &self.worker.unconfirmed_bytes,
+                bytes,
+            )
         });
-        if self.worker.has_copies(self.slot, waits.number) {
+        if self.worker.check_marker(self.task_id, marker_wait.marker) {
             // Otherwise those of a later master may have confirmed it.
             if shared.routes.stamp().generation() == self.generation {
                 return Poll::Ready(true);
             }
-            self.worker.look_again(self.slot);
-        } else if now.since(waits.since) >= shared.settings.hold_timeout {
+            self.worker.schedule_recheck(self.task_id);
+        } else if now.since(marker_wait.since) >= shared.settings.hold_timeout {
             return Poll::Ready(false);
         }
         Poll::Pending
@@ -130,17 +160,17 @@ impl<'a> Pass<'a> {
     /// The same for replies of an old master: they had to wait for this marker, and came before this time. After a
     /// switchover the next master has the data that they report. So they go out when enough copies of its data have that too;
     /// `false`: the client gets errors instead.
-    pub(super) fn ask_next_copies(&self, number: u64, since: Time) -> Poll<bool> {
+    pub(super) fn poll_confirmed_by_successor(&self, marker: u64, since: Time) -> Poll<bool> {
         let shared = self.worker.shared();
-        let confirmed =
-            !shared.routes.stamp().awaits_copies() || self.worker.has_copies(self.slot, number);
+        let confirmed = !shared.routes.stamp().syncs_replicas()
+            || self.worker.check_marker(self.task_id, marker);
         // The route is read after that, so that a later master cannot have confirmed it.
-        let inherited = shared.routes.inherits(self.generation, since);
-        let is_late = self.worker.now().since(since) >= shared.settings.hold_timeout;
-        match inherited {
+        let has_data = shared.routes.has_data_before(self.generation, since);
+        let timed_out = self.worker.now().since(since) >= shared.settings.hold_timeout;
+        match has_data {
             Some(true) if confirmed => Poll::Ready(true),
-            Some(true) | None if !is_late => {
-                self.worker.look_again(self.slot);
+            Some(true) | None if !timed_out => {
+                self.worker.schedule_recheck(self.task_id);
                 Poll::Pending
             }
             _ => Poll::Ready(false),
@@ -149,28 +179,34 @@ impl<'a> Pass<'a> {
 
     /// Whether there may be messages among unconfirmed data. With `--sync-reads` the client must not get them, and no
     /// error can take their place.
-    pub(super) fn shows_messages(&self, ledger: &Ledger) -> bool {
-        self.worker.shared().settings.sync_reads && ledger.gets_messages()
+    pub(super) fn may_leak_messages(&self, state: &SessionState) -> bool {
+        self.worker.shared().settings.sync_reads && state.receives_messages()
     }
 
     /// Ready unless clients are held, or another relay already waits for the gate.
-    pub(super) fn ask_to_read(&self, ledger: &Ledger) -> Poll<()> {
+    pub(super) fn poll_may_read(&self, state: &SessionState) -> Poll<()> {
         let stamp = self.worker.shared().routes.stamp();
-        if stamp.is_held() && self.is_stopped_by_hold(ledger, false) {
+        if stamp.is_held() && self.is_blocked_by_hold(state, false) {
             return Poll::Pending;
         }
         // From now on the master may become a replica and announce that to its clients. In a
         // session that cannot be parsed, such an announcement cannot be found. So its client
         // receives nothing until it is known whether the master changes.
-        if self.way == Way::Replies && ledger.is_tunnel() && self.worker.has_confirmed_hold() {
-            self.worker.relays.borrow_mut().park(self.slot, Wait::Hold);
+        if self.direction == Direction::Replies && state.is_tunnel() && self.worker.has_acked_hold()
+        {
+            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
             return Poll::Pending;
         }
-        if self.worker.relays.borrow().is_stalled() && self.worker.stall(self.slot).is_none() {
+        if self.worker.tasks.borrow().has_gate_waiters()
+            && self.worker.block_on_gate(self.task_id).is_none()
+        {
             return Poll::Pending;
         }
-        if self.way == Way::Replies && stamp.awaits_copies() && self.worker.held.is_full() {
-            self.worker.look_again(self.slot);
+        if self.direction == Direction::Replies
+            && stamp.syncs_replicas()
+            && self.worker.unconfirmed_bytes.is_full()
+        {
+            self.worker.schedule_recheck(self.task_id);
             return Poll::Pending;
         }
         Poll::Ready(())
@@ -179,69 +215,85 @@ impl<'a> Pass<'a> {
     /// A hold stops new requests, but not the rest of a request that was partly forwarded, which
     /// would leave half a request at the master. In a session that cannot be parsed there are no
     /// known boundaries, so it stops at any byte.
-    pub(super) fn is_stopped_by_hold(&self, ledger: &Ledger, let_go: bool) -> bool {
-        let begun = || ledger.is_midway() || (let_go && !ledger.is_tunnel());
-        let stopped = self.way == Way::Requests && !begun();
-        if stopped {
-            self.worker.relays.borrow_mut().park(self.slot, Wait::Hold);
+    pub(super) fn is_blocked_by_hold(&self, state: &SessionState, already_released: bool) -> bool {
+        let mid_request =
+            || state.is_mid_request_or_transaction() || (already_released && !state.is_tunnel());
+        let blocked = self.direction == Direction::Requests && !mid_request();
+        if blocked {
+            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
         }
-        stopped
+        blocked
     }
 
     /// Whether the next request waits for earlier replies. These wake the relay.
-    pub(super) fn is_stopped_by_replies(&self, ledger: &Ledger) -> bool {
-        self.way == Way::Requests && ledger.is_early()
+    pub(super) fn is_blocked_by_replies(&self, state: &SessionState) -> bool {
+        self.direction == Direction::Requests && state.is_request_deferred()
     }
 
     /// Lets the session state inspect bytes that may be forwarded.
-    pub(super) fn inspect(&self, ledger: &mut Ledger, input: &[u8], permit: &Permit) -> Verdict {
-        match self.way {
-            Way::Requests => {
+    pub(super) fn inspect(
+        &self,
+        state: &mut SessionState,
+        input: &[u8],
+        permit: &ForwardPermit,
+    ) -> ForwardDecision {
+        match self.direction {
+            Direction::Requests => {
                 let now = permit.now.0 / 1_000;
-                ledger.be_thrifty(self.worker.is_short());
-                let before = permit.awaits.then(|| (ledger.sent(), ledger.has_begun()));
-                let up = if permit.held {
-                    ledger.finish(input, now)
+                state.set_low_memory(self.worker.is_low_on_memory());
+                let sent_before =
+                    permit.sync_replicas.then(|| (state.sent(), state.is_mid_request()));
+                let decision = if permit.held {
+                    state.inspect_held_requests(input, now)
                 } else {
-                    ledger.requests(input, now)
+                    state.inspect_requests(input, now)
                 };
-                if let Some((before, begun)) = before.filter(|_| up.send > 0) {
-                    let sent = input.get(..up.send).unwrap_or_default();
-                    let reads_too = self.worker.shared().settings.sync_reads;
-                    ledger.note_awaiting(before, begun, sent, reads_too);
+                if let Some((sent_before, mid_request)) =
+                    sent_before.filter(|_| decision.released > 0)
+                {
+                    let sent = input.get(..decision.released).unwrap_or_default();
+                    let sync_reads = self.worker.shared().settings.sync_reads;
+                    state.record_sync_requests(sent_before, mid_request, sent, sync_reads);
                 }
-                if let Some(from) = up.scripts {
-                    self.worker.learn(input.get(from..up.send).unwrap_or_default(), ledger);
+                if let Some(from) = decision.first_script_at {
+                    self.worker.cache_scripts(
+                        input.get(from..decision.released).unwrap_or_default(),
+                        state,
+                    );
                 }
-                if up.send > 0 || up.edit.is_some() {
-                    let moves = self.worker.shared().settings.move_sessions;
-                    let sent = input.get(..up.send).filter(|_| up.plain && moves);
-                    ledger
-                        .remember(sent.and_then(|sent| self.worker.recent.borrow_mut().note(sent)));
+                if decision.released > 0 || decision.rewrite.is_some() {
+                    let may_move = self.worker.shared().settings.move_sessions;
+                    let sent =
+                        input.get(..decision.released).filter(|_| decision.retryable && may_move);
+                    state.set_retry_span(
+                        sent.and_then(|sent| self.worker.retry_buffer.borrow_mut().push(sent)),
+                    );
                 }
-                let is_mixed = || self.worker.shared().mixed.load(Ordering::Relaxed);
-                let edit = match up.edit {
-                    Some(edit) if is_mixed() => Some(ledger.refuse_notices(edit)),
+                let has_legacy_node =
+                    || self.worker.shared().has_legacy_node.load(Ordering::Relaxed);
+                let edit = match decision.rewrite {
+                    Some(edit) if has_legacy_node() => Some(state.refuse_notifications(edit)),
                     edit => edit,
                 };
-                Verdict {
-                    clear: up.send,
-                    body: up.body,
-                    stop: up.cut.map(End::Cut),
-                    lapsed: false,
+                ForwardDecision {
+                    released: decision.released,
+                    body_remaining: decision.body_remaining,
+                    end: decision.cut.map(SessionEnd::Cut),
+                    block_timed_out: false,
                     edit,
                 }
             }
-            Way::Replies => {
-                let down = hear(self.worker, ledger, input, permit.held);
-                let stop =
-                    down.cut.map(End::Cut).or(down.undone.then_some(End::Part(Parted::Undone)));
-                Verdict {
-                    clear: down.send,
-                    body: down.body,
-                    stop,
-                    lapsed: down.lapsed,
-                    edit: down.edit,
+            Direction::Replies => {
+                let decision = inspect_master_replies(self.worker, state, input, permit.held);
+                let end = decision.cut.map(SessionEnd::Cut).or(decision
+                    .not_executed
+                    .then_some(SessionEnd::Reconnect(ReconnectReason::NotExecuted)));
+                ForwardDecision {
+                    released: decision.released,
+                    body_remaining: decision.body_remaining,
+                    end,
+                    block_timed_out: decision.block_timed_out,
+                    edit: decision.rewrite,
                 }
             }
         }
@@ -249,51 +301,58 @@ impl<'a> Pass<'a> {
 
     /// Whether replies that were held back may be sent, because the hold is over. Otherwise the
     /// task is woken when it is.
-    pub(super) fn is_released(&self) -> bool {
-        if self.way == Way::Requests {
+    pub(super) fn is_hold_over(&self) -> bool {
+        if self.direction == Direction::Requests {
             return false;
         }
         let held = self.worker.shared().routes.stamp().is_held();
         if held {
-            self.worker.relays.borrow_mut().park(self.slot, Wait::Hold);
+            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
         }
         !held
     }
 
     /// Informs the session state about forwarded bytes that were not parsed.
-    pub(super) fn skip(&self, ledger: &mut Ledger, bytes: usize) {
-        self.seat.meter().touch(self.worker.now());
-        match self.way {
-            Way::Requests => ledger.skip_request(bytes as u64),
-            Way::Replies => ledger.skip_reply(bytes as u64),
+    pub(super) fn record_spliced(&self, state: &mut SessionState, bytes: usize) {
+        self.slot.stats().record_activity(self.worker.now());
+        match self.direction {
+            Direction::Requests => state.skip_request_body(bytes as u64),
+            Direction::Replies => state.skip_reply_body(bytes as u64),
         }
     }
 
     /// Counts forwarded bytes.
-    pub(super) fn count(&self, bytes: usize) {
-        self.seat.meter().count(self.way, bytes as u64);
-        let tally = self.worker.tally();
-        let count = match self.way {
-            Way::Requests => &tally.up,
-            Way::Replies => &tally.down,
+    pub(super) fn record_sent(&self, bytes: usize) {
+        self.slot.stats().record_bytes(self.direction, bytes as u64);
+        let counters = self.worker.counters();
+        let counter = match self.direction {
+            Direction::Requests => &counters.bytes_up,
+            Direction::Replies => &counters.bytes_down,
         };
-        count.add(bytes as u64);
+        counter.add(bytes as u64);
     }
 }
 
 /// Lets the session state inspect the last replies of a master, and returns requests that were not
 /// executed to it.
-pub(super) fn hear(worker: &Worker, ledger: &mut Ledger, said: &[u8], held: bool) -> Down {
-    let scanner = ledger.scanner();
-    let down = ledger.replies(said, held);
-    if ledger.has_failed() {
-        let sent = said.get(..down.send).unwrap_or_default();
-        worker.tally().requests.failed(scanner.unwrap_or_default(), sent);
+pub(super) fn inspect_master_replies(
+    worker: &Worker,
+    state: &mut SessionState,
+    input: &[u8],
+    held: bool,
+) -> ReplyDecision {
+    let scanner = state.reply_scanner();
+    let decision = state.inspect_replies(input, held);
+    if state.last_replies_had_error() {
+        let sent = input.get(..decision.released).unwrap_or_default();
+        worker.counters().requests.record_errors(scanner.unwrap_or_default(), sent);
     }
-    let Some(mark) = ledger.refused().filter(|_| down.undone) else { return down };
-    if ledger.undo(worker.recent.borrow().get(mark)) {
-        return down;
+    let Some(span) = state.refused_span().filter(|_| decision.not_executed) else {
+        return decision;
+    };
+    if state.prepare_retry(worker.retry_buffer.borrow().get(span)) {
+        return decision;
     }
-    let rest = ledger.replies(said.get(down.send..).unwrap_or_default(), held);
-    Down { send: down.send + rest.send, ..rest }
+    let rest = state.inspect_replies(input.get(decision.released..).unwrap_or_default(), held);
+    ReplyDecision { released: decision.released + rest.released, ..rest }
 }

@@ -14,55 +14,70 @@ use std::task::{Context, Poll, ready};
 use hive_election::Time;
 use tokio::net::TcpStream;
 
-use super::end::End;
-use super::flow::{Flow, Road, TURN};
-use super::parted::{Leftover, Parted, Session};
-use super::pass::{Pass, Way};
+use super::end::SessionEnd;
+use super::flow::{DirectionIo, Flow, POLL_BUDGET_BYTES};
+use super::parted::{ReconnectReason, Session, WaitingSession};
+use super::pass::{Direction, ForwardFilter};
 use super::shared::streak;
 use super::{end, moving, notices};
-use crate::back::{Connection, Own};
-use crate::ledger::{Change, Why};
+use crate::back::{DedicatedReason, Upstream};
+use crate::ledger::{CloseReason, MasterChangeKind};
 use crate::socket;
-use crate::worker::Flag;
+use crate::worker::TaskFlag;
 
 /// A half-closed session ends after this many checks (every 10 s) without data.
-const IDLE_SWEEPS: u8 = 6;
+const MAX_IDLE_SWEEPS: u8 = 6;
 
 /// A session with a master. It ends with either side, or with its generation.
 pub(crate) struct Relay {
     /// `None` after the end.
-    link: Option<Link>,
+    inner: Option<RelayState>,
 }
 
-struct Link {
+struct RelayState {
     session: Session,
-    master: TcpStream,
-    up: Flow,
-    down: Flow,
+    upstream: TcpStream,
+    requests: Flow,
+    replies: Flow,
     generation: u64,
-    sweeps: u8,
-    idle: u8,
+    last_sweep: u8,
+    idle_sweeps: u8,
     /// The client does not accept replies any longer.
-    deaf: bool,
+    discards_replies: bool,
 }
 
 impl Relay {
-    /// Creates a relay on this connection. See [`Leftover::start`].
-    pub(super) fn new(left: Leftover, master: TcpStream, again: Vec<u8>, unread: bool) -> Relay {
-        let Leftover { mut session, generation, tail, owed, parted } = left;
-        if !session.seat.has_own() {
-            session.seat.give_own(Own::Mode);
+    /// Creates a relay on this connection. See [`WaitingSession::start`].
+    pub(super) fn new(
+        waiting: WaitingSession,
+        upstream: TcpStream,
+        retry: Vec<u8>,
+        force_read: bool,
+    ) -> Relay {
+        let WaitingSession { mut session, generation, unsent_requests, unsent_replies, reason } =
+            waiting;
+        if !session.slot.has_dedicated() {
+            session.slot.set_dedicated(DedicatedReason::Mode);
         }
-        let worker = session.seat.worker();
-        if parted != Parted::New && worker.shared().routes.stamp().awaits_copies() {
-            session.ledger.await_all();
+        let worker = session.slot.worker();
+        if reason != ReconnectReason::New && worker.shared().routes.stamp().syncs_replicas() {
+            session.state.require_confirmation_of_all();
         }
-        worker.count_waiting(0, session.ledger.waiting());
-        let up = Flow::new([&again[..], &tail].concat(), again.len(), unread);
-        let (clear, sweeps) = (owed.len(), worker.sweeps());
-        let down = Flow::new(owed.into_vec(), clear, false);
-        let link = Link { session, master, up, down, generation, sweeps, idle: 0, deaf: false };
-        Relay { link: Some(link) }
+        worker.update_partial_bytes(0, session.state.buffered_bytes());
+        let requests = Flow::new([&retry[..], &unsent_requests].concat(), retry.len(), force_read);
+        let (released, last_sweep) = (unsent_replies.len(), worker.sweep_count());
+        let replies = Flow::new(unsent_replies.into_vec(), released, false);
+        let inner = RelayState {
+            session,
+            upstream,
+            requests,
+            replies,
+            generation,
+            last_sweep,
+            idle_sweeps: 0,
+            discards_replies: false,
+        };
+        Relay { inner: Some(inner) }
     }
 }
 
@@ -71,14 +86,17 @@ impl Future for Relay {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let relay = self.get_mut();
-        let Some(link) = &mut relay.link else { return Poll::Ready(()) };
-        let waited = link.session.ledger.waiting();
-        let end = link.turn(cx);
-        link.session.worker().count_waiting(waited, link.session.ledger.waiting());
-        link.session.account(Some(&link.master));
+        let Some(inner) = &mut relay.inner else { return Poll::Ready(()) };
+        let buffered_before = inner.session.state.buffered_bytes();
+        let end = inner.poll_session(cx);
+        inner
+            .session
+            .worker()
+            .update_partial_bytes(buffered_before, inner.session.state.buffered_bytes());
+        inner.session.report_to_worker(Some(&inner.upstream));
         let end = ready!(end);
-        if let Some(link) = relay.link.take() {
-            link.end(end);
+        if let Some(inner) = relay.inner.take() {
+            inner.finish(end);
         }
         Poll::Ready(())
     }
@@ -86,198 +104,229 @@ impl Future for Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        if let Some(link) = &self.link {
+        if let Some(inner) = &self.inner {
             // The worker is shutting down.
-            socket::reset_on_close(&link.master);
-            socket::reset_on_close(&link.session.client);
-            link.leave();
+            socket::reset_on_close(&inner.upstream);
+            socket::reset_on_close(&inner.session.client);
+            inner.unregister();
         }
     }
 }
 
-impl Link {
-    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        self.session.seat.enrol(cx.waker());
+impl RelayState {
+    fn poll_session(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
+        self.session.slot.register_task(cx.waker());
         let is_current =
             self.session.worker().shared().routes.stamp().generation() == self.generation;
-        match if is_current { ready!(self.forward(cx)) } else { End::Part(Parted::Outdated) } {
-            End::Part(Parted::Outdated) => self.outdated(cx),
-            End::Part(Parted::Undone) => Poll::Ready(self.part(Parted::Undone)),
+        match if is_current {
+            ready!(self.poll_forward(cx))
+        } else {
+            SessionEnd::Reconnect(ReconnectReason::MasterChanged)
+        } {
+            SessionEnd::Reconnect(ReconnectReason::MasterChanged) => self.poll_master_change(cx),
+            SessionEnd::Reconnect(ReconnectReason::NotExecuted) => {
+                Poll::Ready(self.reconnect_or_cut(ReconnectReason::NotExecuted))
+            }
             end => Poll::Ready(end),
         }
     }
 
     /// Moves the data of both directions, while the master is the current one.
-    fn forward(&mut self, cx: &mut Context<'_>) -> Poll<End> {
-        if !notices::follow_hold(&self.session, || self.only_waits()) {
-            return Poll::Ready(End::Client);
+    fn poll_forward(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
+        if !notices::update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
+            return Poll::Ready(SessionEnd::ClientGone);
         }
         // Replies come first, so that data that a master sent before its connection broke is
         // delivered.
-        if !self.down.done
-            && let Poll::Ready(done) = self.poll_down(cx)
-            && let Some(end) = self.after_down(done)
+        if !self.replies.done
+            && let Poll::Ready(result) = self.poll_replies(cx)
+            && let Some(end) = self.handle_replies_done(result)
         {
             return Poll::Ready(end);
         }
-        if !self.up.done
-            && !self.has_had_its_turn()
-            && let Poll::Ready(done) = self.poll_up(cx)
-            && let Some(end) = self.after_up(done)
+        if !self.requests.done
+            && !self.is_over_budget()
+            && let Poll::Ready(result) = self.poll_requests(cx)
+            && let Some(end) = self.handle_requests_done(result)
         {
             return Poll::Ready(end);
         }
-        match (self.up.done, self.down.done) {
-            (true, _) if self.is_answered() => Poll::Ready(End::Complete),
-            (true, true) => Poll::Ready(End::Complete),
-            (false, false) if self.is_drained() => Poll::Ready(End::Drained),
-            (false, false) if self.may_share() => Poll::Ready(End::Part(Parted::Shared(None))),
+        match (self.requests.done, self.replies.done) {
+            (true, _) if self.is_answered() => Poll::Ready(SessionEnd::Complete),
+            (true, true) => Poll::Ready(SessionEnd::Complete),
+            (false, false) if self.is_drained() => Poll::Ready(SessionEnd::Drained),
+            (false, false) if self.may_return_to_pool() => {
+                Poll::Ready(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(None)))
+            }
             (false, false) => Poll::Pending,
-            _ => self.half_closed(),
+            _ => self.poll_half_closed(),
         }
     }
 
-    fn poll_down(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        let (from, to, ledger) = (&self.master, &self.session.client, &mut self.session.ledger);
-        let last = &mut self.session.last_reply;
-        self.down.poll(cx, &mut Road { from, to, pass, ledger, last, turn: TURN })
+    fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let (from, to, state) = (&self.upstream, &self.session.client, &mut self.session.state);
+        let last_released_at = &mut self.session.last_reply_at;
+        self.replies.poll(
+            cx,
+            &mut DirectionIo {
+                from,
+                to,
+                filter,
+                state,
+                last_released_at,
+                budget: POLL_BUDGET_BYTES,
+            },
+        )
     }
 
-    fn poll_up(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
-        let turn = if self.takes_turns() { turns::BYTES } else { TURN };
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Requests);
-        let (from, to, ledger) = (&self.session.client, &self.master, &mut self.session.ledger);
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
+        let budget =
+            if self.is_throttled() { turns::THROTTLED_BUDGET_BYTES } else { POLL_BUDGET_BYTES };
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
+        let (from, to, state) = (&self.session.client, &self.upstream, &mut self.session.state);
         // Only replies count for the age of a session.
-        let last = &mut Time(0);
-        self.up.poll(cx, &mut Road { from, to, pass, ledger, last, turn })
+        let last_released_at = &mut Time(0);
+        self.requests
+            .poll(cx, &mut DirectionIo { from, to, filter, state, last_released_at, budget })
     }
 
-    fn after_down(&mut self, done: Result<(), End>) -> Option<End> {
-        match done {
-            Ok(()) if self.session.ledger.has_quit() => return Some(End::Complete),
-            Ok(()) | Err(End::Master) if self.may_outlive_master() => {
-                return Some(End::Part(Parted::Lost));
+    fn handle_replies_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
+        match result {
+            Ok(()) if self.session.state.has_quit() => return Some(SessionEnd::Complete),
+            Ok(()) | Err(SessionEnd::UpstreamClosed) if self.may_wait_for_master() => {
+                return Some(SessionEnd::Reconnect(ReconnectReason::UpstreamLost));
             }
             // If both directions are done, closing the socket signals the end.
-            Ok(()) if self.up.done => {}
+            Ok(()) if self.requests.done => {}
             Ok(()) => socket::shutdown_write(&self.session.client),
             // Requests that the client sent before it closed still go to the master.
-            Err(End::Client) if !self.up.done => (self.down, self.deaf) = (Flow::default(), true),
+            Err(SessionEnd::ClientGone) if !self.requests.done => {
+                (self.replies, self.discards_replies) = (Flow::default(), true)
+            }
             Err(end) => return Some(end),
         }
-        self.down.done = true;
+        self.replies.done = true;
         None
     }
 
-    fn after_up(&mut self, done: Result<(), End>) -> Option<End> {
-        match done {
-            Ok(()) if self.deaf => return Some(End::Client),
-            Ok(()) if self.is_answered() => return Some(End::Complete),
+    fn handle_requests_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
+        match result {
+            Ok(()) if self.discards_replies => return Some(SessionEnd::ClientGone),
+            Ok(()) if self.is_answered() => return Some(SessionEnd::Complete),
             // The side that closes first keeps its port for a minute. A reset after the last reply
             // avoids that, and no request is unread at that point.
-            Ok(()) if self.session.ledger.waits() || self.down.done => {
-                socket::shutdown_write(&self.master)
+            Ok(()) if self.session.state.needs_eof_forwarded() || self.replies.done => {
+                socket::shutdown_write(&self.upstream)
             }
-            Ok(()) => self.session.worker().wait_for_last_replies(self.session.seat.slot()),
+            Ok(()) => self.session.worker().start_late_reply_timer(self.session.slot.task_id()),
             // The master may have sent a reply before that. The end of its data ends the session.
-            Err(End::Master) if !self.down.done => self.up = Flow::default(),
+            Err(SessionEnd::UpstreamClosed) if !self.replies.done => {
+                self.requests = Flow::default()
+            }
             Err(end) => return Some(end),
         }
-        self.up.done = true;
+        self.requests.done = true;
         None
     }
 
     /// One direction has ended. The other one continues as long as it makes progress. Otherwise a
     /// peer that vanished, or a client that never closes after its master did, would stay forever.
-    fn half_closed(&mut self) -> Poll<End> {
+    fn poll_half_closed(&mut self) -> Poll<SessionEnd> {
         let worker = self.session.worker();
-        if self.up.done && self.session.seat.set(Flag::Late, false) {
-            socket::shutdown_write(&self.master);
+        if self.requests.done && self.session.slot.set_flag(TaskFlag::LateReplyTimeout, false) {
+            socket::shutdown_write(&self.upstream);
         }
-        self.session.seat.set(Flag::HalfClosed, true);
-        if worker.sweeps() != self.sweeps {
-            self.sweeps = worker.sweeps();
-            let moved = self.up.take_moved() | self.down.take_moved();
-            self.idle = if moved { 0 } else { self.idle + 1 };
+        self.session.slot.set_flag(TaskFlag::HalfClosed, true);
+        if worker.sweep_count() != self.last_sweep {
+            self.last_sweep = worker.sweep_count();
+            let progressed = self.requests.take_progressed() | self.replies.take_progressed();
+            self.idle_sweeps = if progressed { 0 } else { self.idle_sweeps + 1 };
         }
-        if self.idle > IDLE_SWEEPS { Poll::Ready(End::Client) } else { Poll::Pending }
+        if self.idle_sweeps > MAX_IDLE_SWEEPS {
+            Poll::Ready(SessionEnd::ClientGone)
+        } else {
+            Poll::Pending
+        }
     }
 
     /// Whether the master has answered all requests, and the client has received the answers.
     fn is_answered(&self) -> bool {
-        self.down.is_empty() && self.session.ledger.is_answered()
+        self.replies.is_empty() && self.session.state.is_answered()
     }
 
     /// Whether no reply is outstanding, now or later.
-    fn is_at_rest(&self) -> bool {
-        self.down.is_empty()
-            && self.session.ledger.is_settled()
-            && self.session.ledger.may_move(Change::Planned).is_ok()
+    fn is_idle(&self) -> bool {
+        self.replies.is_empty()
+            && self.session.state.is_idle()
+            && self.session.state.check_move(MasterChangeKind::Switchover).is_ok()
     }
 
     /// Whether the session can wait without a master, and possibly continue with another one.
-    fn may_outlive_master(&self) -> bool {
-        self.stuck().is_none()
-            && self.is_at_rest()
+    fn may_wait_for_master(&self) -> bool {
+        self.move_blocker().is_none()
+            && self.is_idle()
             && self.session.worker().shared().settings.move_sessions
     }
 
     /// Whether the next requests can be shared: the last ones were ordinary, and their replies prove that they were executed.
-    fn may_share(&self) -> bool {
-        let ledger = &self.session.ledger;
-        streak::is_complete(&self.session.seat)
-            && self.up.is_empty()
-            && self.stuck().is_none()
-            && self.is_at_rest()
-            && ledger.may_share()
-            && !ledger.is_early()
+    fn may_return_to_pool(&self) -> bool {
+        let state = &self.session.state;
+        streak::has_enough_poolable_sends(&self.session.slot)
+            && self.requests.is_empty()
+            && self.move_blocker().is_none()
+            && self.is_idle()
+            && state.is_poolable()
+            && !state.is_request_deferred()
     }
 
     /// Whether this node stops, or a redirected reader is to be disconnected, and no request is
     /// outstanding or incomplete.
     fn is_drained(&self) -> bool {
-        self.session.seat.is_sent_away()
-            && self.up.is_empty()
-            && self.down.is_empty()
-            && self.stuck().is_none()
-            && match self.session.ledger.may_move(Change::Planned) {
-                Ok(()) | Err(Why::Script) => true,
-                Err(Why::Tracking) => self.session.ledger.is_settled(),
+        self.session.slot.should_drain()
+            && self.requests.is_empty()
+            && self.replies.is_empty()
+            && self.move_blocker().is_none()
+            && match self.session.state.check_move(MasterChangeKind::Switchover) {
+                Ok(()) | Err(CloseReason::Script) => true,
+                Err(CloseReason::Tracking) => self.session.state.is_idle(),
                 Err(_) => false,
             }
     }
 
-    fn end(self, end: End) {
-        self.leave();
+    fn finish(self, end: SessionEnd) {
+        self.unregister();
         match end {
             // Data in transit to the client is still delivered. Then the connection closes.
-            End::Complete | End::Client if self.session.ledger.is_answered() => {
-                socket::reset_on_close(&self.master);
+            SessionEnd::Complete | SessionEnd::ClientGone if self.session.state.is_answered() => {
+                socket::reset_on_close(&self.upstream);
             }
-            End::Complete | End::Master => {}
+            SessionEnd::Complete | SessionEnd::UpstreamClosed => {}
             // The client is gone, but its requests still have to be executed.
-            End::Client => end::finish(self.master, self.session.seat),
-            End::Part(parted @ Parted::Shared(_)) => {
-                self.session.seat.meter().streak.set(0);
-                let (left, own) = self.into_leftover(parted);
-                left.start(Connection::shared(Some(own)), Vec::new(), true);
+            SessionEnd::ClientGone => end::drain_upstream(self.upstream, self.session.slot),
+            SessionEnd::Reconnect(reason @ ReconnectReason::SwitchUpstream(_)) => {
+                self.session.slot.stats().poolable_sends.set(0);
+                let (waiting, stream) = self.into_waiting(reason);
+                waiting.start(Upstream::shared(Some(stream)), Vec::new(), true);
             }
-            End::Part(parted) => {
-                socket::reset_on_close(&self.master);
-                moving::outlive(self.into_leftover(parted).0);
+            SessionEnd::Reconnect(reason) => {
+                socket::reset_on_close(&self.upstream);
+                moving::move_session(self.into_waiting(reason).0);
             }
-            End::Cut(_) | End::Drained | End::Unserved | End::Crowded(_) => {
-                socket::reset_on_close(&self.master);
+            SessionEnd::Cut(_)
+            | SessionEnd::Drained
+            | SessionEnd::MasterBusy
+            | SessionEnd::OverUserLimit(_) => {
+                socket::reset_on_close(&self.upstream);
                 self.session.close(end);
             }
         }
     }
 
     /// The worker no longer tracks this relay.
-    fn leave(&self) {
-        self.session.worker().count_waiting(self.session.ledger.waiting(), 0);
-        self.session.seat.leave();
+    fn unregister(&self) {
+        self.session.worker().update_partial_bytes(self.session.state.buffered_bytes(), 0);
+        self.session.slot.unregister_task();
     }
 }
 

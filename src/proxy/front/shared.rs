@@ -15,58 +15,58 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
-pub(crate) use guest::Guest;
-use piece::Next;
+pub(crate) use guest::PooledClient;
+use piece::NextChunk;
 
-use super::end::End;
+use super::end::SessionEnd;
 use super::notices;
-use super::parted::{Leftover, Parted, Session};
-use super::pass::{Pass, Permit, Way};
-use crate::back::{Master, Own, Share};
-use crate::commands::Kind;
-use crate::copies::Waits;
+use super::parted::{ReconnectReason, Session, WaitingSession};
+use super::pass::{Direction, ForwardFilter, ForwardPermit};
+use crate::back::{DedicatedReason, PoolHandle, UpstreamMaster};
+use crate::commands::PoolableKind;
+use crate::copies::MarkerWait;
 use crate::socket;
 
 /// A client that sends more than this at once, in bytes, gets its own connection: several pieces, each after the replies
 /// to the one before, would slow it down.
-const PIPELINE_MAX: usize = piece::PIECE_MAX;
+const MAX_POOLED_INPUT_BYTES: usize = piece::MAX_CHUNK_BYTES;
 /// Capacity of buffers that an idle session keeps.
-const KEPT: usize = 256;
+const IDLE_BUFFER_CAPACITY: usize = 256;
 
 /// The task of a session. It ends with the client, or when the session continues elsewhere.
-pub(crate) struct Sharer(Rc<Guest>);
+pub(crate) struct PooledTask(Rc<PooledClient>);
 
-struct Core {
+struct PooledSession {
     session: Session,
     generation: u64,
     waker: Option<Waker>,
     /// Received data. It starts with the current piece.
     input: Vec<u8>,
     /// Length of the piece that is being sent or answered.
-    piece: usize,
-    kind: Kind,
+    chunk_len: usize,
+    kind: PoolableKind,
     /// Complete replies to the piece.
     replies: Vec<u8>,
     /// They wait for copies (`--sync-replicas`).
-    waits: Option<Waits>,
-    progress: Progress,
+    marker_wait: Option<MarkerWait>,
+    chunk_state: ChunkState,
     /// Redis serves this client without a login.
     admitted: bool,
-    share: Share,
+    pool_handle: PoolHandle,
     /// Read without waiting for readiness, until nothing is left.
-    unread: bool,
+    force_read: bool,
     eof: bool,
     /// The client does not accept replies any longer. Its requests are still executed.
-    deaf: bool,
+    discards_replies: bool,
 }
 
 /// What happens with the current piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum ChunkState {
     /// There is none.
     Idle,
     /// It waits to be sent.
-    Waits,
+    Queued,
     /// It was sent.
     Sent,
     /// All replies are here.
@@ -74,93 +74,102 @@ enum Progress {
     /// The rest of the replies is too large, and was dropped.
     TooLarge,
     /// The session ends.
-    Over(End),
+    Ended(SessionEnd),
 }
 
-impl Sharer {
-    /// Continues a session on shared connections. See [`Leftover::start`].
-    pub(super) fn new(left: Leftover, share: Share, unread: bool) -> Sharer {
-        Sharer(Rc::new(Guest(RefCell::new(Some(Core {
+impl PooledTask {
+    /// Continues a session on shared connections. See [`WaitingSession::start`].
+    pub(super) fn new(
+        waiting: WaitingSession,
+        pool_handle: PoolHandle,
+        force_read: bool,
+    ) -> PooledTask {
+        PooledTask(Rc::new(PooledClient(RefCell::new(Some(PooledSession {
             // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
-            admitted: left.session.ledger.common().1 > 0,
-            session: left.session,
-            generation: left.generation,
+            admitted: waiting.session.state.pool_setup().1 > 0,
+            session: waiting.session,
+            generation: waiting.generation,
             waker: None,
-            input: left.tail,
-            piece: 0,
-            kind: Kind::Read,
+            input: waiting.unsent_requests,
+            chunk_len: 0,
+            kind: PoolableKind::Read,
             replies: Vec::new(),
-            waits: None,
-            progress: Progress::Idle,
-            share,
-            unread,
+            marker_wait: None,
+            chunk_state: ChunkState::Idle,
+            pool_handle,
+            force_read,
             eof: false,
-            deaf: false,
+            discards_replies: false,
         })))))
     }
 }
 
-impl Future for Sharer {
+impl Future for PooledTask {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut place = self.0.0.borrow_mut();
-        let Some(core) = place.as_mut() else { return Poll::Ready(()) };
-        let end = core.turn(cx, &self.0);
-        core.session.account(None);
+        let mut cell = self.0.0.borrow_mut();
+        let Some(pooled) = cell.as_mut() else { return Poll::Ready(()) };
+        let end = pooled.poll_session(cx, &self.0);
+        pooled.session.report_to_worker(None);
         let end = ready!(end);
-        let core = place.take();
-        drop(place);
-        if let Some(core) = core {
-            core.end(end);
+        let pooled = cell.take();
+        drop(cell);
+        if let Some(pooled) = pooled {
+            pooled.finish(end);
         }
         Poll::Ready(())
     }
 }
 
-impl Drop for Sharer {
+impl Drop for PooledTask {
     fn drop(&mut self) {
         // Otherwise the worker is shutting down.
-        let core = self.0.0.borrow_mut().take();
-        if let Some(core) = core {
-            socket::reset_on_close(&core.session.client);
-            core.session.seat.leave();
+        let pooled = self.0.0.borrow_mut().take();
+        if let Some(pooled) = pooled {
+            socket::reset_on_close(&pooled.session.client);
+            pooled.session.slot.unregister_task();
         }
     }
 }
 
-impl Core {
-    fn turn(&mut self, cx: &mut Context<'_>, guest: &Rc<Guest>) -> Poll<End> {
-        self.session.seat.enrol(cx.waker());
+impl PooledSession {
+    fn poll_session(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &Rc<PooledClient>,
+    ) -> Poll<SessionEnd> {
+        self.session.slot.register_task(cx.waker());
         self.waker.get_or_insert_with(|| cx.waker().clone());
         loop {
             if self.session.worker().shared().routes.stamp().generation() != self.generation {
                 // The connection first reads what the old master has sent, and then reports its end.
-                return match self.progress {
-                    Progress::Sent => Poll::Pending,
-                    _ => self.outdated(),
+                return match self.chunk_state {
+                    ChunkState::Sent => Poll::Pending,
+                    _ => self.poll_master_change(),
                 };
             }
-            if !notices::follow_hold(&self.session, || self.only_waits()) {
-                return Poll::Ready(End::Client);
+            if !notices::update_hold_notification(&self.session, || self.has_only_unsent_requests())
+            {
+                return Poll::Ready(SessionEnd::ClientGone);
             }
-            match self.progress {
-                Progress::Over(end) => return Poll::Ready(end),
-                Progress::Answered | Progress::TooLarge => {
-                    if let Some(end) = ready!(self.deliver()) {
+            match self.chunk_state {
+                ChunkState::Ended(end) => return Poll::Ready(end),
+                ChunkState::Answered | ChunkState::TooLarge => {
+                    if let Some(end) = ready!(self.poll_deliver()) {
                         return Poll::Ready(end);
                     }
                 }
-                Progress::Waits | Progress::Sent => {
+                ChunkState::Queued | ChunkState::Sent => {
                     // This also notices that the client has disconnected.
-                    ready!(self.read(cx));
+                    ready!(self.poll_read(cx));
                 }
-                Progress::Idle => {
-                    if let Some(end) = self.begin(guest) {
+                ChunkState::Idle => {
+                    if let Some(end) = self.send_next_chunk(client) {
                         return Poll::Ready(end);
                     }
-                    if self.progress == Progress::Idle {
-                        ready!(self.read(cx));
+                    if self.chunk_state == ChunkState::Idle {
+                        ready!(self.poll_read(cx));
                     }
                 }
             }
@@ -168,146 +177,163 @@ impl Core {
     }
 
     /// Starts to send the next piece, if there is one. Returns the end of the session, if it may not continue here.
-    fn begin(&mut self, guest: &Rc<Guest>) -> Option<End> {
+    fn send_next_chunk(&mut self, client: &Rc<PooledClient>) -> Option<SessionEnd> {
         let worker = self.session.worker();
-        let master = Master::new(worker, self.generation);
-        let own = |why| Some(End::Part(Parted::Shared(Some(why))));
-        if !self.session.ledger.may_share() {
-            return own(Own::Command);
+        let master = UpstreamMaster::new(worker, self.generation);
+        let use_dedicated =
+            |reason| Some(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(reason))));
+        if !self.session.state.is_poolable() {
+            return use_dedicated(DedicatedReason::Command);
         }
-        let has_own = self.session.seat.has_own();
-        if !has_own {
-            self.share.give_back(master, guest, &self.session.ledger);
+        let has_dedicated = self.session.slot.has_dedicated();
+        if !has_dedicated {
+            self.pool_handle.release_connection(master, client, &self.session.state);
         }
-        if self.share.is_refused() {
-            return if has_own { own(Own::Login) } else { Some(End::Master) };
+        if self.pool_handle.is_login_refused() {
+            return if has_dedicated {
+                use_dedicated(DedicatedReason::Login)
+            } else {
+                Some(SessionEnd::UpstreamClosed)
+            };
         }
-        match piece::next(&self.input) {
-            Next::Special if !has_own => {
-                self.share.take_back(master, guest);
-                own(Own::Command)
+        match piece::next_chunk(&self.input) {
+            NextChunk::NeedsDedicated if !has_dedicated => {
+                self.pool_handle.reclaim_connection(master, client);
+                use_dedicated(DedicatedReason::Command)
             }
-            Next::Special => own(Own::Command),
-            Next::Piece(kind, length) if self.needs_own(kind, length) => own(Own::Command),
-            Next::Piece(kind, length) => {
-                (self.kind, self.piece, self.progress) = (kind, length, Progress::Waits);
-                let (ledger, is_new) = (&self.session.ledger, self.is_new());
-                self.share.send(master, guest, kind, ledger, is_new).err().and_then(own)
+            NextChunk::NeedsDedicated => use_dedicated(DedicatedReason::Command),
+            NextChunk::Poolable(kind, length) if self.needs_dedicated(kind, length) => {
+                use_dedicated(DedicatedReason::Command)
+            }
+            NextChunk::Poolable(kind, length) => {
+                (self.kind, self.chunk_len, self.chunk_state) = (kind, length, ChunkState::Queued);
+                let (state, awaits_admission) = (&self.session.state, self.awaits_admission());
+                self.pool_handle
+                    .send(master, client, kind, state, awaits_admission)
+                    .err()
+                    .and_then(use_dedicated)
             }
             // The rest of a request will never come.
-            Next::Part if self.eof => Some(End::Complete),
-            Next::Part if self.input.is_empty() && worker.is_draining() => Some(End::Drained),
-            Next::Part => None,
+            NextChunk::Incomplete if self.eof => Some(SessionEnd::Complete),
+            NextChunk::Incomplete if self.input.is_empty() && worker.is_draining() => {
+                Some(SessionEnd::Drained)
+            }
+            NextChunk::Incomplete => None,
         }
     }
 
     /// Whether this session needs its own connection for a piece that other sessions could share.
-    fn needs_own(&self, kind: Kind, length: usize) -> bool {
+    fn needs_dedicated(&self, kind: PoolableKind, length: usize) -> bool {
         match kind {
-            _ if self.input.len() > PIPELINE_MAX => true,
+            _ if self.input.len() > MAX_POOLED_INPUT_BYTES => true,
             // Its own connection needs the setting too.
-            Kind::Setup if self.session.seat.has_own() => true,
+            PoolableKind::Setup if self.session.slot.has_dedicated() => true,
             // `WAIT` needs a right for these writes that the next user may lack.
-            Kind::Setup => {
-                self.session.ledger.has_written_shared() && piece::logs_in(&self.input, length)
+            PoolableKind::Setup => {
+                self.session.state.has_written_shared()
+                    && piece::chunk_has_auth(&self.input, length)
             }
-            Kind::Read | Kind::Write => self.is_new() && piece::is_long(&self.input, length),
+            PoolableKind::Read | PoolableKind::Write => {
+                self.awaits_admission() && piece::exceeds_unauthenticated_limit(&self.input, length)
+            }
         }
     }
 
     /// Whether Redis has not yet decided that this client needs no login.
-    fn is_new(&self) -> bool {
-        !self.admitted && !self.session.ledger.has_login()
+    fn awaits_admission(&self) -> bool {
+        !self.admitted && !self.session.state.has_login()
     }
 
     /// Receives once. Pending if there is nothing, or enough.
-    fn read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.eof || self.input.len() > PIPELINE_MAX {
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.eof || self.input.len() > MAX_POOLED_INPUT_BYTES {
             return Poll::Pending;
         }
-        if !self.unread && ready!(self.session.client.poll_read_ready(cx)).is_err() {
-            (self.eof, self.deaf) = (true, true);
+        if !self.force_read && ready!(self.session.client.poll_read_ready(cx)).is_err() {
+            (self.eof, self.discards_replies) = (true, true);
             return Poll::Ready(());
         }
         let mut buffer = self.session.worker().buffer.borrow_mut();
-        match socket::recv_after(&self.session.client, &mut buffer, &mut self.unread) {
+        match socket::recv_or_force(&self.session.client, &mut buffer, &mut self.force_read) {
             Ok(0) => self.eof = true,
             Ok(received) => {
                 self.input.extend_from_slice(buffer.get(..received).unwrap_or_default());
             }
-            Err(error) if socket::is_retry(&error) => {}
-            Err(_) => (self.eof, self.deaf) = (true, true),
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(_) => (self.eof, self.discards_replies) = (true, true),
         }
         Poll::Ready(())
     }
 
     /// Sends the replies to the client.
-    fn deliver(&mut self) -> Poll<Option<End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        match ready!(pass.ask(&self.session.ledger, false)) {
-            Ok(permit) => self.confirm(&permit),
-            Err(_) => self.outdated().map(Some),
+    fn poll_deliver(&mut self) -> Poll<Option<SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        match ready!(filter.poll_permit(&self.session.state, false)) {
+            Ok(permit) => self.deliver_when_confirmed(&permit),
+            Err(_) => self.poll_master_change().map(Some),
         }
     }
 
     /// The same with a permit, when enough copies have what the replies show.
-    fn confirm(&mut self, permit: &Permit) -> Poll<Option<End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        if permit.awaits {
-            let (ledger, size) = (&self.session.ledger, self.replies.len());
-            let is_confirmed = ready!(pass.ask_copies(ledger, &mut self.waits, size, permit.now));
-            self.waits = None;
+    fn deliver_when_confirmed(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        if permit.sync_replicas {
+            let (state, size) = (&self.session.state, self.replies.len());
+            let is_confirmed =
+                ready!(filter.poll_confirmed(state, &mut self.marker_wait, size, permit.now));
+            self.marker_wait = None;
             if !is_confirmed {
-                return Poll::Ready(self.deny(permit.held));
+                return Poll::Ready(self.send_unconfirmed_errors(permit.held));
             }
         }
-        self.answer(permit)
+        self.write_replies(permit)
     }
 
     /// The same without waiting.
-    fn answer(&mut self, permit: &Permit) -> Poll<Option<End>> {
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        let verdict = pass.judge(&mut self.session.ledger, &self.replies, permit);
-        let clear = self.replies.get(..verdict.clear).unwrap_or_default();
-        let sent = match clear {
+    fn write_replies(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let decision = filter.inspect_and_measure(&mut self.session.state, &self.replies, permit);
+        let released = self.replies.get(..decision.released).unwrap_or_default();
+        let sent = match released {
             [] => 0,
-            _ if self.deaf => clear.len(),
-            _ => socket::send(&self.session.client, clear).unwrap_or_else(|_| {
-                self.deaf = true;
-                clear.len()
+            _ if self.discards_replies => released.len(),
+            _ => socket::send(&self.session.client, released).unwrap_or_else(|_| {
+                self.discards_replies = true;
+                released.len()
             }),
         };
-        if !self.deaf {
-            pass.count(sent);
+        if !self.discards_replies {
+            filter.record_sent(sent);
         }
-        if !clear.is_empty() {
-            self.session.last_reply = permit.now;
+        if !released.is_empty() {
+            self.session.last_reply_at = permit.now;
         }
-        let unsent = clear.len() - sent;
-        let is_whole = clear.len() == self.replies.len();
+        let unsent = released.len() - sent;
+        let is_complete = released.len() == self.replies.len();
         self.replies.drain(..sent);
-        if let Some(end) = verdict.stop {
+        if let Some(end) = decision.end {
             // Data after a stop is discarded.
             self.replies.truncate(unsent);
             return Poll::Ready(Some(end));
         }
-        if !is_whole {
+        if !is_complete {
             // Whether the master has refused the requests is decided after the hold.
-            return if pass.is_released() { Poll::Ready(None) } else { Poll::Pending };
+            return if filter.is_hold_over() { Poll::Ready(None) } else { Poll::Pending };
         }
-        if self.progress == Progress::TooLarge {
-            return Poll::Ready(Some(self.ask_again()));
+        if self.chunk_state == ChunkState::TooLarge {
+            return Poll::Ready(Some(self.retry_on_dedicated()));
         }
-        self.finish();
-        let slow = End::Part(Parted::Shared(Some(Own::Slow)));
+        self.finish_chunk();
+        let slow =
+            SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(DedicatedReason::Slow)));
         Poll::Ready((unsent > 0).then_some(slow))
     }
 
     /// The client has the replies to its piece, or will get the rest on another connection.
-    fn finish(&mut self) {
-        self.input.drain(..self.piece);
-        (self.piece, self.progress) = (0, Progress::Idle);
-        self.input.shrink_to(KEPT);
-        self.replies.shrink_to(KEPT);
+    fn finish_chunk(&mut self) {
+        self.input.drain(..self.chunk_len);
+        (self.chunk_len, self.chunk_state) = (0, ChunkState::Idle);
+        self.input.shrink_to(IDLE_BUFFER_CAPACITY);
+        self.replies.shrink_to(IDLE_BUFFER_CAPACITY);
     }
 }

@@ -6,20 +6,20 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::Ordering;
 
-use crate::desk::Desk;
+use crate::desk::WorkerHandle;
 
 /// Asks every worker to disconnect 1 in `one_in` of its redirected readers, on average.
-pub(crate) fn send_home(desks: &[Desk], one_in: u32) {
-    for desk in desks {
-        desk.send_home.store(one_in.max(1), Ordering::SeqCst);
-        desk.bell.notify_one();
+pub(crate) fn request_reader_eviction(workers: &[WorkerHandle], one_in: u32) {
+    for handle in workers {
+        handle.evict_one_in.store(one_in.max(1), Ordering::SeqCst);
+        handle.wake.notify_one();
     }
 }
 
 /// Whether this reader is selected, with a chance of 1 in `one_in`. If it is called with values
 /// that count down to 1, each reader is selected at a different time.
-pub(crate) fn is_chosen(dice: &RandomState, slot: u32, one_in: u32) -> bool {
-    dice.hash_one(slot).is_multiple_of(u64::from(one_in.max(1)))
+pub(crate) fn is_selected_for_eviction(random: &RandomState, task_id: u32, one_in: u32) -> bool {
+    random.hash_one(task_id).is_multiple_of(u64::from(one_in.max(1)))
 }
 
 #[cfg(test)]
@@ -27,23 +27,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_that_count_down_send_everybody_at_a_moment_of_his_own() {
-        let mut here: Vec<u32> = (0..1000).collect();
+    fn a_countdown_evicts_all_readers_a_few_at_a_time() {
+        let mut remaining: Vec<u32> = (0..1000).collect();
         for one_in in (1..=50).rev() {
-            let dice = RandomState::new();
-            let before = here.len();
-            here.retain(|slot| !is_chosen(&dice, *slot, one_in));
+            let random = RandomState::new();
+            let before = remaining.len();
+            remaining.retain(|task_id| !is_selected_for_eviction(&random, *task_id, one_in));
             // Twenty on average; a hundred would be eighteen times the usual deviation.
-            assert!(before - here.len() < 100, "{} at once", before - here.len());
+            assert!(before - remaining.len() < 100, "{} at once", before - remaining.len());
         }
-        assert!(here.is_empty());
-        assert!(is_chosen(&RandomState::new(), 7, 0));
+        assert!(remaining.is_empty());
+        assert!(is_selected_for_eviction(&RandomState::new(), 7, 0));
     }
 
     /// Whoever connected first must not always be the first to go.
     #[test]
-    fn it_is_chance_that_chooses() {
-        let often = (0..200).filter(|_| is_chosen(&RandomState::new(), 0, 2)).count();
-        assert!((20..180).contains(&often), "{often} of 200");
+    fn the_selection_is_random() {
+        let selected =
+            (0..200).filter(|_| is_selected_for_eviction(&RandomState::new(), 0, 2)).count();
+        assert!((20..180).contains(&selected), "{selected} of 200");
     }
 }

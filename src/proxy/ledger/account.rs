@@ -2,128 +2,128 @@
 
 use std::collections::VecDeque;
 
-use super::edits::Lacks;
-use super::foreign::Cursors;
-use super::kept::Kept;
-use super::refused::Mark;
-use super::settings::Values;
-use super::{Again, Change, Why, settings};
-use crate::commands::{Channels, Setting};
+use super::edits::WaitBarrier;
+use super::foreign::ScanCursors;
+use super::kept::RetryRequest;
+use super::refused::RetrySpan;
+use super::settings::SessionSettings;
+use super::{CloseReason, MasterChangeKind, RetryAction, settings};
+use crate::commands::{ChannelKind, SessionSetting};
 
 /// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from `EVAL`.
-const SCRIPTS_MAX: usize = 64;
+const MAX_SESSION_SCRIPTS: usize = 64;
 /// Maximum number of outstanding requests whose replies have an effect.
-const SPECIALS_MAX: usize = 2048;
+const MAX_TRACKED_REQUESTS: usize = 2048;
 /// Capacity that is kept for them.
-const SPECIALS_KEPT: usize = 8;
+const IDLE_TRACKED_CAPACITY: usize = 8;
 /// Length of the shortest request with a reply: a letter and a line feed.
-const REQUEST_MIN: u64 = 2;
+const MIN_REQUEST_BYTES: u64 = 2;
 /// The number of the first request whose reply has an effect, counted from 0. No request has the highest number.
 #[derive(Debug, PartialEq)]
-pub(super) struct Due(pub(super) u64);
+pub(super) struct NextTracked(pub(super) u64);
 
-impl Due {
-    const NEVER: Due = Due(u64::MAX);
+impl NextTracked {
+    const NONE: NextTracked = NextTracked(u64::MAX);
 }
 
-impl Default for Due {
-    fn default() -> Due {
-        Due::NEVER
+impl Default for NextTracked {
+    fn default() -> NextTracked {
+        NextTracked::NONE
     }
 }
 
 /// The state of a session, except for parsing.
 #[derive(Debug, Default)]
-pub(super) struct Account {
+pub(super) struct ProtocolState {
     /// Number of sent requests with a reply.
     pub(super) sent: u64,
     /// Number of answered requests.
     pub(super) answered: u64,
-    pub(super) due: Due,
+    pub(super) next_tracked: NextTracked,
     /// `None` while it would be empty.
-    extra: Option<Box<Extra>>,
+    extended: Option<Box<ExtendedState>>,
     /// Why the protocol is no longer parsed.
-    pub(super) tunnel: Option<Why>,
+    pub(super) tunnel: Option<CloseReason>,
     /// Half a request was sent.
-    pub(super) half: bool,
+    pub(super) mid_request: bool,
     /// Transactions begun by sent requests.
-    pub(super) begun: Transaction,
+    pub(super) sent_transaction: TransactionState,
     /// Transactions begun by answered requests.
-    pub(super) open: Transaction,
+    pub(super) open_transaction: TransactionState,
     /// Which replies are suppressed.
-    pub(super) mute: Mute,
+    pub(super) reply_mode: ReplyMode,
     /// Replies may have been suppressed since the last one that shows the position in the stream.
-    pub(super) muted: bool,
+    pub(super) replies_suppressed: bool,
     /// The session uses RESP3.
     pub(super) resp3: bool,
     pub(super) subscribed: bool,
     pub(super) tracking: bool,
-    pub(super) bound: bool,
-    pub(super) waited: bool,
+    pub(super) pinned: bool,
+    pub(super) used_wait: bool,
     /// A script was used that could not be remembered.
-    pub(super) script_lost: bool,
+    pub(super) has_untracked_script: bool,
     pub(super) moved: bool,
-    pub(super) lacks: Lacks,
+    pub(super) wait_barrier: WaitBarrier,
     /// The last released bytes, if they are complete requests whose replies have no effect.
-    pub(super) mark: Option<Mark>,
+    pub(super) retry_span: Option<RetrySpan>,
 }
 
 /// An open transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Transaction {
+pub(super) struct TransactionState {
     pub(super) multi: bool,
     pub(super) watch: bool,
 }
 
 /// Which replies are suppressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Mute {
+pub(super) enum ReplyMode {
     #[default]
-    No,
-    Next,
-    All,
+    On,
+    Skip,
+    Off,
     /// QUIT was sent: the master executes nothing after it.
     Quit,
 }
 
 /// State that few sessions have, or only for a short time.
 #[derive(Debug, Default)]
-pub(super) struct Extra {
+pub(super) struct ExtendedState {
     /// In the order of the requests.
-    specials: VecDeque<Special>,
+    tracked: VecDeque<TrackedRequest>,
     /// Size of the values in `specials`.
-    pending: usize,
-    pub(super) settings: Values,
+    tracked_bytes: usize,
+    pub(super) settings: SessionSettings,
     pub(super) scripts: Vec<[u8; 40]>,
-    pub(super) texts: Vec<[u8; 40]>,
-    pub(super) cursors: Cursors,
+    pub(super) eval_scripts: Vec<[u8; 40]>,
+    pub(super) cursors: ScanCursors,
     /// A request that the old master did not execute.
-    pub(super) kept: Option<Box<Kept>>,
-    /// Subscriptions to each of [`Channels`].
-    pub(super) channels: [u32; 3],
+    pub(super) retry: Option<Box<RetryRequest>>,
+    /// Subscriptions to each of [`ChannelKind`].
+    pub(super) subscriptions: [u32; 3],
     /// The client asked for notifications of maintenance.
-    pub(super) notices: bool,
+    pub(super) wants_notifications: bool,
     /// Replies to the requests from this number to before that one wait for copies.
-    pub(super) awaiting: (u64, u64),
+    pub(super) sync_range: (u64, u64),
 }
 
 /// A request whose reply has an effect.
 #[derive(Debug)]
-struct Special {
+struct TrackedRequest {
     number: u64,
-    what: What,
+    effect: PendingEffect,
 }
 
 /// The effect of such a request, if its reply confirms it.
 #[derive(Debug)]
-pub(super) enum What {
-    Set(Values),
+pub(super) enum PendingEffect {
+    Set(SessionSettings),
     /// `doubtful`: even with an error as its reply, it may have taken effect in part. `unknown`: if it succeeds, it does
     /// more than is known.
     Hello {
-        values: Values,
-        doubtful: bool,
-        unknown: bool,
+        values: SessionSettings,
+        may_apply_partly: bool,
+        has_unknown_option: bool,
     },
     Multi,
     Exec,
@@ -132,258 +132,269 @@ pub(super) enum What {
     Unwatch,
     Reset,
     /// This many replies follow.
-    Subscribe(Channels, u32),
+    Subscribe(ChannelKind, u32),
     /// This many replies follow; 0: one for each current subscription, but at least one.
-    Unsubscribe(Channels, u32),
+    Unsubscribe(ChannelKind, u32),
     Monitor,
-    Track {
+    Tracking {
         on: bool,
     },
-    Unmute,
-    Bind,
-    Load,
+    ReplyOn,
+    Pin,
+    ScriptLoad,
     /// With the request, if it can be sent to another master.
-    Block(Option<Box<Kept>>),
+    Block(Option<Box<RetryRequest>>),
     /// WAIT or WAITAOF.
     Wait,
     Scan,
 }
 
-impl Transaction {
-    pub(super) fn is_any(self) -> bool {
+impl TransactionState {
+    pub(super) fn is_active(self) -> bool {
         self.multi || self.watch
     }
 }
 
-impl Account {
-    pub(super) fn extra(&self) -> Option<&Extra> {
-        self.extra.as_deref()
+impl ProtocolState {
+    pub(super) fn extended(&self) -> Option<&ExtendedState> {
+        self.extended.as_deref()
     }
 
-    pub(super) fn settings(&self) -> Option<&Values> {
-        self.extra().map(|extra| &extra.settings)
+    pub(super) fn settings(&self) -> Option<&SessionSettings> {
+        self.extended().map(|extended| &extended.settings)
     }
 
-    pub(super) fn extra_mut(&mut self) -> &mut Extra {
-        self.extra.get_or_insert_default()
+    pub(super) fn extended_mut(&mut self) -> &mut ExtendedState {
+        self.extended.get_or_insert_default()
     }
 
     /// Stops parsing, and forgets all other state, passwords first.
-    pub(super) fn lose(&mut self, why: Why) {
-        *self = Account { tunnel: self.tunnel.or(Some(why)), ..Account::default() };
+    pub(super) fn enter_tunnel(&mut self, reason: CloseReason) {
+        *self = ProtocolState { tunnel: self.tunnel.or(Some(reason)), ..ProtocolState::default() };
     }
 
     /// Counts a sent request.
     #[inline]
-    pub(super) fn count(&mut self) {
-        match self.mute {
-            Mute::No => self.sent += 1,
-            Mute::Next => self.mute = Mute::No,
-            Mute::All | Mute::Quit => {}
+    pub(super) fn count_request(&mut self) {
+        match self.reply_mode {
+            ReplyMode::On => self.sent += 1,
+            ReplyMode::Skip => self.reply_mode = ReplyMode::On,
+            ReplyMode::Off | ReplyMode::Quit => {}
         }
     }
 
     /// Counts a sent request whose reply has an effect. It must have a reply.
-    pub(super) fn push(&mut self, what: What) {
+    pub(super) fn push_tracked(&mut self, effect: PendingEffect) {
         let number = self.sent;
-        self.count();
+        self.count_request();
         debug_assert!(self.sent > number, "it gets a reply");
-        let bytes = what.bytes();
-        let extra = self.extra_mut();
-        extra.specials.push_back(Special { number, what });
-        extra.pending += bytes;
-        if extra.specials.len() > SPECIALS_MAX {
-            return self.lose(Why::Bound);
+        let bytes = effect.value_bytes();
+        let extended = self.extended_mut();
+        extended.tracked.push_back(TrackedRequest { number, effect });
+        extended.tracked_bytes += bytes;
+        if extended.tracked.len() > MAX_TRACKED_REQUESTS {
+            return self.enter_tunnel(CloseReason::Bound);
         }
-        if extra.pending + extra.settings.len() > settings::BYTES_MAX {
-            return self.lose(Why::Bound);
+        if extended.tracked_bytes + extended.settings.len() > settings::MAX_SETTINGS_BYTES {
+            return self.enter_tunnel(CloseReason::Bound);
         }
-        self.due.0 = self.due.0.min(number);
+        self.next_tracked.0 = self.next_tracked.0.min(number);
     }
 
     /// The next request to be answered, if its reply has an effect and is not complete.
-    pub(super) fn front(&mut self) -> Option<&mut What> {
-        if self.due.0 != self.answered {
+    pub(super) fn front_tracked(&mut self) -> Option<&mut PendingEffect> {
+        if self.next_tracked.0 != self.answered {
             return None;
         }
-        self.extra.as_mut()?.specials.front_mut().map(|special| &mut special.what)
+        self.extended.as_mut()?.tracked.front_mut().map(|request| &mut request.effect)
     }
 
-    /// The reply to [`Self::front`] is complete.
-    pub(super) fn pop(&mut self) -> Option<What> {
-        let specials = &mut self.extra.as_mut()?.specials;
-        let what = specials.pop_front()?.what;
-        self.due = specials.front().map_or(Due::NEVER, |next| Due(next.number));
-        if specials.is_empty() && specials.capacity() > SPECIALS_KEPT {
-            *specials = VecDeque::new();
+    /// The reply to [`Self::front_tracked`] is complete.
+    pub(super) fn pop_tracked(&mut self) -> Option<PendingEffect> {
+        let tracked = &mut self.extended.as_mut()?.tracked;
+        let effect = tracked.pop_front()?.effect;
+        self.next_tracked =
+            tracked.front().map_or(NextTracked::NONE, |next| NextTracked(next.number));
+        if tracked.is_empty() && tracked.capacity() > IDLE_TRACKED_CAPACITY {
+            *tracked = VecDeque::new();
         }
         self.answered += 1;
-        self.extra_mut().pending -= what.bytes();
-        Some(what)
+        self.extended_mut().tracked_bytes -= effect.value_bytes();
+        Some(effect)
     }
 
     /// Whether every request gets its reply, and the protocol is parsed.
-    pub(super) fn is_heard(&self) -> bool {
-        self.tunnel.is_none() && self.mute == Mute::No && !self.muted
+    pub(super) fn expects_all_replies(&self) -> bool {
+        self.tunnel.is_none() && self.reply_mode == ReplyMode::On && !self.replies_suppressed
     }
 
     /// Whether a blocking request is outstanding, possibly among others.
-    pub(super) fn waits(&self) -> bool {
-        let mut specials = self.extra().into_iter().flat_map(|extra| &extra.specials);
-        specials.any(|special| matches!(special.what, What::Block(_) | What::Wait))
+    pub(super) fn has_blocking_request(&self) -> bool {
+        let mut tracked = self.extended().into_iter().flat_map(|extended| &extended.tracked);
+        tracked
+            .any(|request| matches!(request.effect, PendingEffect::Block(_) | PendingEffect::Wait))
     }
 
     /// Whether exactly one request is outstanding, and it is a blocking command.
     pub(super) fn is_blocked(&self) -> bool {
-        let front = self.extra().and_then(|extra| extra.specials.front());
+        let front = self.extended().and_then(|extended| extended.tracked.front());
         self.sent == self.answered + 1
-            && self.due.0 == self.answered
-            && front.is_some_and(|special| matches!(special.what, What::Block(_)))
+            && self.next_tracked.0 == self.answered
+            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(_)))
     }
 
     /// Forgets the blocking command that could be sent to another master, outstanding or refused.
-    pub(super) fn forget_kept(&mut self) {
-        let Some(extra) = &mut self.extra else { return };
-        extra.kept = None;
-        for special in &mut extra.specials {
-            if let What::Block(kept) = &mut special.what {
-                *kept = None;
+    pub(super) fn clear_retry(&mut self) {
+        let Some(extended) = &mut self.extended else { return };
+        extended.retry = None;
+        for request in &mut extended.tracked {
+            if let PendingEffect::Block(retry) = &mut request.effect {
+                *retry = None;
             }
         }
     }
 
     /// Whether exactly one blocking command is outstanding, and it can be sent to another master.
-    pub(super) fn is_kept(&self) -> bool {
-        let front = self.extra().and_then(|extra| extra.specials.front());
+    pub(super) fn is_blocked_retryable(&self) -> bool {
+        let front = self.extended().and_then(|extended| extended.tracked.front());
         self.is_blocked()
-            && front.is_some_and(|special| matches!(special.what, What::Block(Some(_))))
+            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(Some(_))))
     }
 
     /// Whether the next replies may be withheld from the client.
-    pub(super) fn may_be_undone(&self) -> bool {
-        self.may_be_refused() || self.is_kept()
+    pub(super) fn may_be_retried(&self) -> bool {
+        self.may_be_refused() || self.is_blocked_retryable()
     }
 
     /// The same for requests that do not block. Replies to requests before the last released ones
     /// need not be withheld.
     pub(super) fn may_be_refused(&self) -> bool {
         let outstanding = self.sent - self.answered;
-        let most = |mark: Mark| mark.len() as u64 / REQUEST_MIN;
-        outstanding > 0 && self.mark.is_some_and(|mark| outstanding <= most(mark))
+        let max_requests = |span: RetrySpan| span.len() as u64 / MIN_REQUEST_BYTES;
+        outstanding > 0 && self.retry_span.is_some_and(|span| outstanding <= max_requests(span))
     }
 
     /// Whether every request gets one reply without an effect, and the session can continue on
     /// another master.
     pub(super) fn is_plain(&self) -> bool {
-        self.due == Due::NEVER
-            && !self.half
-            && self.mute == Mute::No
-            && !self.muted
-            && !self.begun.is_any()
-            && !self.open.is_any()
+        self.next_tracked == NextTracked::NONE
+            && !self.mid_request
+            && self.reply_mode == ReplyMode::On
+            && !self.replies_suppressed
+            && !self.sent_transaction.is_active()
+            && !self.open_transaction.is_active()
             && self.tunnel.is_none()
-            && !(self.subscribed || self.tracking || self.bound || self.script_lost)
+            && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
     }
 
     /// Whether the old master did not execute a request, which is kept.
-    fn is_undone(&self) -> bool {
-        self.extra().is_some_and(|extra| extra.kept.is_some())
+    fn has_pending_retry(&self) -> bool {
+        self.extended().is_some_and(|extended| extended.retry.is_some())
     }
 
-    /// As [`super::Ledger::again`].
-    pub(super) fn again(&mut self, now: u64) -> Option<Again> {
-        let mut kept = self.extra.as_mut()?.kept.take()?;
-        if !kept.renew(now) {
-            return Some(Again::Reply(if self.resp3 { b"_\r\n" } else { b"*-1\r\n" }));
+    /// As [`super::SessionState::take_retry`].
+    pub(super) fn take_retry(&mut self, now: u64) -> Option<RetryAction> {
+        let mut retry = self.extended.as_mut()?.retry.take()?;
+        if !retry.update_timeout(now) {
+            return Some(RetryAction::TimeoutReply(if self.resp3 { b"_\r\n" } else { b"*-1\r\n" }));
         }
-        let request = kept.request().to_vec();
-        if kept.plain_count() == 0 {
-            self.push(What::Block(Some(kept)));
+        let request = retry.request().to_vec();
+        if retry.plain_count() == 0 {
+            self.push_tracked(PendingEffect::Block(Some(retry)));
         } else {
-            self.sent += kept.plain_count();
+            self.sent += retry.plain_count();
         }
-        Some(Again::Request(request))
+        Some(RetryAction::Resend(request))
     }
 
-    /// As [`super::Ledger::moved`].
-    pub(super) fn moved(&mut self) {
-        (self.moved, self.mark, self.lacks) = (true, None, Lacks::Moved);
-        if let Some(extra) = &mut self.extra {
-            extra.cursors.forget();
+    /// As [`super::SessionState::mark_moved`].
+    pub(super) fn mark_moved(&mut self) {
+        (self.moved, self.retry_span, self.wait_barrier) =
+            (true, None, WaitBarrier::NeededAfterMove);
+        if let Some(extended) = &mut self.extended {
+            extended.cursors.clear();
         }
     }
 
     /// Remembers a script by its SHA-1, if the argument is one.
-    pub(super) fn note_script(&mut self, sha: &[u8]) {
+    pub(super) fn record_script(&mut self, sha: &[u8]) {
         let Ok(mut sha) = <[u8; 40]>::try_from(sha) else { return };
         if !sha.iter().all(u8::is_ascii_hexdigit) {
             return;
         }
         sha.make_ascii_lowercase();
-        let Extra { scripts, texts, .. } = self.extra_mut();
+        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
         if !scripts.contains(&sha) {
-            if scripts.len() < SCRIPTS_MAX {
+            if scripts.len() < MAX_SESSION_SCRIPTS {
                 scripts.push(sha);
-                texts.retain(|text| *text != sha);
+                eval_scripts.retain(|other| *other != sha);
             } else {
-                self.script_lost = true;
+                self.has_untracked_script = true;
             }
         }
     }
 
-    /// As [`super::Ledger::note_text`].
-    pub(super) fn note_text(&mut self, sha: [u8; 40]) {
-        let Extra { scripts, texts, .. } = self.extra_mut();
-        if scripts.contains(&sha) || texts.contains(&sha) {
+    /// As [`super::SessionState::record_eval_script`].
+    pub(super) fn record_eval_script(&mut self, sha: [u8; 40]) {
+        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
+        if scripts.contains(&sha) || eval_scripts.contains(&sha) {
             return;
         }
-        if texts.len() == SCRIPTS_MAX {
-            texts.remove(0);
+        if eval_scripts.len() == MAX_SESSION_SCRIPTS {
+            eval_scripts.remove(0);
         }
-        texts.push(sha);
+        eval_scripts.push(sha);
     }
 
-    /// As [`super::Ledger::may_move`].
-    pub(super) fn may_move(&self, change: Change) -> Result<(), Why> {
-        let crash = change == Change::Crash;
+    /// As [`super::SessionState::check_move`].
+    pub(super) fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
+        let is_failover = change == MasterChangeKind::Failover;
         let reasons = [
-            (self.half, Why::HalfRequest),
-            (self.open.is_any() || self.begun.is_any(), Why::Transaction),
-            (self.subscribed, Why::Subscribed),
-            (self.tracking, Why::Tracking),
-            (self.bound || self.muted, Why::Bound),
-            (self.is_blocked(), Why::Blocked),
+            (self.mid_request, CloseReason::HalfRequest),
+            (
+                self.open_transaction.is_active() || self.sent_transaction.is_active(),
+                CloseReason::Transaction,
+            ),
+            (self.subscribed, CloseReason::Subscribed),
+            (self.tracking, CloseReason::Tracking),
+            (self.pinned || self.replies_suppressed, CloseReason::Bound),
+            (self.is_blocked(), CloseReason::Blocked),
             // After QUIT the client waits for the end of the connection.
-            (self.sent != self.answered || self.mute == Mute::Quit, Why::Outstanding),
-            (crash && self.is_undone(), Why::Outstanding),
-            (crash && self.waited, Why::Waited),
-            (self.script_lost, Why::Script),
+            (
+                self.sent != self.answered || self.reply_mode == ReplyMode::Quit,
+                CloseReason::Outstanding,
+            ),
+            (is_failover && self.has_pending_retry(), CloseReason::Outstanding),
+            (is_failover && self.used_wait, CloseReason::Waited),
+            (self.has_untracked_script, CloseReason::Script),
         ];
-        let found = self.tunnel.or_else(|| Some(reasons.iter().find(|(is, _)| *is)?.1));
-        found.map_or(Ok(()), Err)
+        let blocker = self.tunnel.or_else(|| Some(reasons.iter().find(|(applies, _)| *applies)?.1));
+        blocker.map_or(Ok(()), Err)
     }
 }
 
-impl Extra {
+impl ExtendedState {
     /// The outstanding requests whose replies have an effect.
-    pub(super) fn specials(&self) -> impl Iterator<Item = &What> {
-        self.specials.iter().map(|special| &special.what)
+    pub(super) fn tracked(&self) -> impl Iterator<Item = &PendingEffect> {
+        self.tracked.iter().map(|request| &request.effect)
     }
 }
 
-impl What {
+impl PendingEffect {
     /// Whether its reply may change the user.
-    pub(super) fn logs_in(&self) -> bool {
+    pub(super) fn is_login(&self) -> bool {
         match self {
-            What::Set(values) | What::Hello { values, .. } => values.has(Setting::Auth),
+            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => {
+                values.contains(SessionSetting::Auth)
+            }
             _ => false,
         }
     }
 
     /// Size of its values.
-    fn bytes(&self) -> usize {
+    fn value_bytes(&self) -> usize {
         match self {
-            What::Set(values) | What::Hello { values, .. } => values.len(),
+            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => values.len(),
             _ => 0,
         }
     }

@@ -2,82 +2,106 @@
 
 use std::borrow::Cow;
 
-use hive_resp::{args, put_request};
+use hive_resp::{append_request, args};
 
-use crate::commands::Timeout;
+use crate::commands::TimeoutArg;
 
 /// Maximum size of a request that is kept.
-const BYTES_MAX: usize = 64 * 1024;
+const MAX_RETRY_REQUEST_BYTES: usize = 64 * 1024;
 
 /// A blocking command that can be sent again, or several other requests.
 #[derive(Debug)]
-pub(super) struct Kept {
+pub(super) struct RetryRequest {
     request: Vec<u8>,
     /// Number of requests that do not block; 0 for one blocking command.
-    plain: u64,
+    plain_count: u64,
     /// Position of the timeout among its arguments.
-    word: usize,
-    seconds: bool,
+    timeout_index: usize,
+    timeout_in_seconds: bool,
     /// Timeout in milliseconds; 0: none.
-    limit: u64,
-    /// When it was sent, in milliseconds of the clock for [`super::Ledger::requests`].
-    since: u64,
+    timeout_millis: u64,
+    /// When it was sent, in milliseconds of the clock for [`super::SessionState::inspect_requests`].
+    sent_at_millis: u64,
 }
 
-impl Kept {
+impl RetryRequest {
     /// `None` if it cannot be sent again: it is too long, its timeout cannot be parsed, or its
     /// meaning depends on when it is sent.
-    pub(super) fn new(request: &[u8], timeout: Timeout, now: u64) -> Option<Kept> {
-        let words: Vec<Cow<'_, [u8]>> = args(request).collect();
-        let word = timeout_word(&words, timeout)?;
-        if request.len() > BYTES_MAX || (timeout == Timeout::Block && names_the_end(&words)) {
+    pub(super) fn blocking(request: &[u8], timeout: TimeoutArg, now: u64) -> Option<RetryRequest> {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).collect();
+        let timeout_index = timeout_arg_index(&argv, timeout)?;
+        if request.len() > MAX_RETRY_REQUEST_BYTES
+            || (timeout == TimeoutArg::BlockOption && reads_from_stream_end(&argv))
+        {
             return None;
         }
-        let seconds = timeout != Timeout::Block;
-        let text = std::str::from_utf8(words.get(word)?).ok()?;
-        let limit = if seconds { milliseconds(text)? } else { text.parse().ok()? };
-        Some(Kept { request: request.to_vec(), plain: 0, word, seconds, limit, since: now })
+        let timeout_in_seconds = timeout != TimeoutArg::BlockOption;
+        let text = std::str::from_utf8(argv.get(timeout_index)?).ok()?;
+        let timeout_millis =
+            if timeout_in_seconds { parse_seconds_as_millis(text)? } else { text.parse().ok()? };
+        Some(RetryRequest {
+            request: request.to_vec(),
+            plain_count: 0,
+            timeout_index,
+            timeout_in_seconds,
+            timeout_millis,
+            sent_at_millis: now,
+        })
     }
 
     /// This many requests that do not block.
-    pub(super) fn plain(requests: &[u8], count: u64) -> Kept {
+    pub(super) fn plain(requests: &[u8], count: u64) -> RetryRequest {
         let request = requests.to_vec();
-        Kept { request, plain: count, word: 0, seconds: false, limit: 0, since: 0 }
+        RetryRequest {
+            request,
+            plain_count: count,
+            timeout_index: 0,
+            timeout_in_seconds: false,
+            timeout_millis: 0,
+            sent_at_millis: 0,
+        }
     }
 
     /// A blocking command whose timeout has passed.
-    pub(super) fn over() -> Kept {
-        Kept { request: Vec::new(), plain: 0, word: 0, seconds: false, limit: 1, since: 0 }
+    pub(super) fn timed_out() -> RetryRequest {
+        RetryRequest {
+            request: Vec::new(),
+            plain_count: 0,
+            timeout_index: 0,
+            timeout_in_seconds: false,
+            timeout_millis: 1,
+            sent_at_millis: 0,
+        }
     }
 
     /// Number of requests that do not block.
     pub(super) fn plain_count(&self) -> u64 {
-        self.plain
+        self.plain_count
     }
 
     /// Replaces the timeout by the remaining time, starting now. Returns `false` if no time is
     /// left.
-    pub(super) fn renew(&mut self, now: u64) -> bool {
-        if self.limit == 0 {
+    pub(super) fn update_timeout(&mut self, now: u64) -> bool {
+        if self.timeout_millis == 0 {
             return true;
         }
-        let waited = now.saturating_sub(self.since);
-        let left = self.limit.saturating_sub(waited);
-        let text = match self.seconds {
+        let elapsed = now.saturating_sub(self.sent_at_millis);
+        let remaining = self.timeout_millis.saturating_sub(elapsed);
+        let text = match self.timeout_in_seconds {
             // Redis before 7.0.8 rounds 0.001 down to 0, which means no limit.
-            true => format!("{}.{:03}", left.max(2) / 1000, left.max(2) % 1000),
-            false => left.to_string(),
+            true => format!("{}.{:03}", remaining.max(2) / 1000, remaining.max(2) % 1000),
+            false => remaining.to_string(),
         };
-        let words: Vec<Cow<'_, [u8]>> = args(&self.request).collect();
-        let renewed = words.iter().enumerate().map(|(at, word)| match at {
-            _ if at == self.word => text.as_bytes(),
-            _ => word,
+        let argv: Vec<Cow<'_, [u8]>> = args(&self.request).collect();
+        let updated = argv.iter().enumerate().map(|(index, arg)| match index {
+            _ if index == self.timeout_index => text.as_bytes(),
+            _ => arg,
         });
         let mut request = Vec::with_capacity(self.request.len() + 16);
-        put_request(&mut request, words.len(), renewed);
+        append_request(&mut request, argv.len(), updated);
         self.request = request;
-        (self.limit, self.since) = (left, now);
-        left > 0
+        (self.timeout_millis, self.sent_at_millis) = (remaining, now);
+        remaining > 0
     }
 
     /// The request as it was sent, or as it will be sent.
@@ -87,39 +111,41 @@ impl Kept {
 }
 
 /// Whether this request can block.
-pub(super) fn blocks(request: &[u8], timeout: Timeout) -> bool {
-    timeout != Timeout::Block || {
-        let words: Vec<Cow<'_, [u8]>> = args(request).collect();
-        option(&words, "BLOCK").is_some()
+pub(super) fn is_blocking_request(request: &[u8], timeout: TimeoutArg) -> bool {
+    timeout != TimeoutArg::BlockOption || {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).collect();
+        find_xread_option(&argv, "BLOCK").is_some()
     }
 }
 
-fn timeout_word(words: &[Cow<'_, [u8]>], timeout: Timeout) -> Option<usize> {
+fn timeout_arg_index(argv: &[Cow<'_, [u8]>], timeout: TimeoutArg) -> Option<usize> {
     match timeout {
-        Timeout::Word(at) => Some(at),
-        Timeout::Last => words.len().checked_sub(1),
-        Timeout::Block => option(words, "BLOCK").map(|at| at + 1),
+        TimeoutArg::At(index) => Some(index),
+        TimeoutArg::Last => argv.len().checked_sub(1),
+        TimeoutArg::BlockOption => find_xread_option(argv, "BLOCK").map(|index| index + 1),
     }
 }
 
 /// Whether it reads a stream from its end at the time of the request (`$`), or from its last entry.
-fn names_the_end(words: &[Cow<'_, [u8]>]) -> bool {
-    let behind = option(words, "STREAMS").and_then(|at| words.get(at + 1..)).unwrap_or_default();
-    behind[behind.len() / 2..].iter().any(|id| matches!(&**id, b"$" | b"+"))
+fn reads_from_stream_end(argv: &[Cow<'_, [u8]>]) -> bool {
+    let keys_and_ids = find_xread_option(argv, "STREAMS")
+        .and_then(|index| argv.get(index + 1..))
+        .unwrap_or_default();
+    keys_and_ids[keys_and_ids.len() / 2..].iter().any(|id| matches!(&**id, b"$" | b"+"))
 }
 
 /// Position of an option of XREAD or XREADGROUP. STREAMS is the last option.
-fn option(words: &[Cow<'_, [u8]>], wanted: &str) -> Option<usize> {
-    let mut at = 1;
-    while let Some(word) = words.get(at) {
-        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        if is(wanted) {
-            return Some(at);
+fn find_xread_option(argv: &[Cow<'_, [u8]>], option: &str) -> Option<usize> {
+    let mut index = 1;
+    while let Some(arg) = argv.get(index) {
+        let equals = |name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
+        if equals(option) {
+            return Some(index);
         }
-        at += match () {
-            () if is("STREAMS") => return None,
-            () if is("GROUP") => 3,
-            () if is("BLOCK") || is("COUNT") || is("CLAIM") => 2,
+        index += match () {
+            () if equals("STREAMS") => return None,
+            () if equals("GROUP") => 3,
+            () if equals("BLOCK") || equals("COUNT") || equals("CLAIM") => 2,
             () => 1,
         };
     }
@@ -127,7 +153,7 @@ fn option(words: &[Cow<'_, [u8]>], wanted: &str) -> Option<usize> {
 }
 
 /// Rounded up, so that a short time does not become 0, which means no limit.
-fn milliseconds(seconds: &str) -> Option<u64> {
+fn parse_seconds_as_millis(seconds: &str) -> Option<u64> {
     let seconds = seconds.parse::<f64>().ok().filter(|it| it.is_finite() && *it >= 0.0)?;
     Some((seconds * 1000.0).ceil() as u64)
 }

@@ -5,85 +5,87 @@ use std::num::NonZeroU64;
 
 use hive_resp::{Request, args};
 
-use super::split;
+use super::split_requests;
 use crate::commands;
-use crate::commands::Does;
+use crate::commands::CommandEffect;
 
 /// The answer of a replica to a write, before it checks anything else. (The answer to a script that
 /// writes halfway through is longer.)
-pub(super) const READONLY: &[u8] = b"-READONLY You can't write against a read only replica.\r\n";
+pub(super) const READONLY_ERROR: &[u8] =
+    b"-READONLY You can't write against a read only replica.\r\n";
 
 /// Commands that run code. A refusal may come after a part of it was executed, and is passed on to
 /// the client.
-const RUNNERS: [&str; 4] = ["FCALL", "FCALL_RO", "TFCALL", "TFCALLASYNC"];
+const FUNCTION_CALL_COMMANDS: [&str; 4] = ["FCALL", "FCALL_RO", "TFCALL", "TFCALLASYNC"];
 
-/// Where the last bytes are stored that [`super::Ledger::requests`] released.
+/// Where the last bytes are stored that [`super::SessionState::inspect_requests`] released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark(NonZeroU64);
+pub struct RetrySpan(NonZeroU64);
 
-impl Mark {
+impl RetrySpan {
     /// Maximum length of a stored piece.
-    pub const LONGEST: usize = (1 << 13) - 1;
+    pub const MAX_LEN: usize = (1 << 13) - 1;
 
     /// Marks a piece of `len` bytes at this position, which must be more than 0.
-    pub fn new(from: u64, len: usize) -> Option<Mark> {
-        NonZeroU64::new(from << 13 | len as u64).map(Mark)
+    pub fn new(start: u64, len: usize) -> Option<RetrySpan> {
+        NonZeroU64::new(start << 13 | len as u64).map(RetrySpan)
     }
 
-    pub(crate) fn from(self) -> u64 {
+    pub(crate) fn start(self) -> u64 {
         self.0.get() >> 13
     }
 
     pub(crate) fn len(self) -> usize {
-        self.0.get() as usize & Mark::LONGEST
+        self.0.get() as usize & RetrySpan::MAX_LEN
     }
 }
 
 /// Whether all `outstanding` requests were refused; `None` if more data is needed to decide.
 pub(super) fn are_all_refused(replies: &[u8], outstanding: u64) -> Option<bool> {
-    let mut left = outstanding;
+    let mut remaining = outstanding;
     let mut rest = replies;
-    while left > 0
-        && let Some(behind) = rest.strip_prefix(READONLY)
+    while remaining > 0
+        && let Some(after) = rest.strip_prefix(READONLY_ERROR)
     {
-        (left, rest) = (left - 1, behind);
+        (remaining, rest) = (remaining - 1, after);
     }
-    match left {
+    match remaining {
         0 => Some(rest.is_empty()),
-        _ if READONLY.starts_with(rest) => None,
+        _ if READONLY_ERROR.starts_with(rest) => None,
         _ => Some(false),
     }
 }
 
 /// The last `count` of these requests, which were sent together, if all of them may be sent again
 /// after a refusal.
-pub(super) fn last(sent: &[u8], count: u64) -> Option<&[u8]> {
-    let requests: Vec<_> = split(sent).collect();
-    let (mut from, mut left) = (sent.len(), count);
-    for (found, request) in requests.iter().rev() {
-        if left == 0 {
+pub(super) fn last_retryable_requests(sent: &[u8], count: u64) -> Option<&[u8]> {
+    let requests: Vec<_> = split_requests(sent).collect();
+    let (mut start, mut remaining) = (sent.len(), count);
+    for (scanned, request) in requests.iter().rev() {
+        if remaining == 0 {
             break;
         }
-        if !matches!(found, Request::Whole { .. }) || !may_be_sent_again(request) {
+        if !matches!(scanned, Request::Complete { .. }) || !is_retryable_request(request) {
             return None;
         }
         // Empty requests get no reply.
-        left -= u64::from(args(request).next().is_some());
-        from -= request.len();
+        remaining -= u64::from(args(request).next().is_some());
+        start -= request.len();
     }
-    sent.get(from..).filter(|_| left == 0)
+    sent.get(start..).filter(|_| remaining == 0)
 }
 
 /// Whether a refused request was not executed at all, and means the same later.
-fn may_be_sent_again(request: &[u8]) -> bool {
-    let mut words = args(request);
-    let Some(name) = words.next() else { return true };
-    let second = || args(request).nth(1);
-    let runs = RUNNERS.iter().any(|runner| name.eq_ignore_ascii_case(runner.as_bytes()));
+fn is_retryable_request(request: &[u8]) -> bool {
+    let mut argv = args(request);
+    let Some(name) = argv.next() else { return true };
+    let subcommand = || args(request).nth(1);
+    let calls_function =
+        FUNCTION_CALL_COMMANDS.iter().any(|command| name.eq_ignore_ascii_case(command.as_bytes()));
     // The behaviour of module commands is unknown.
-    let is_modules = name.contains(&b'.');
-    commands::does(&name, second) == Does::Nothing
-        && !runs
-        && !is_modules
-        && words.all(|word| *word != *b"$")
+    let is_module_command = name.contains(&b'.');
+    commands::command_effect(&name, subcommand) == CommandEffect::NoEffect
+        && !calls_function
+        && !is_module_command
+        && argv.all(|arg| *arg != *b"$")
 }

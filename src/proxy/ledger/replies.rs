@@ -1,21 +1,21 @@
 //! The effects of replies on the session state.
 
-use hive_resp::{Frame, Replies, Words};
+use hive_resp::{HeaderCache, Replies, ReplyFrame};
 
-use super::account::{Account, What};
+use super::account::{PendingEffect, ProtocolState};
 use super::foreign::first_element;
-use super::kept::Kept;
-use super::{Why, refused};
-use crate::commands::{Channels, Setting};
+use super::kept::RetryRequest;
+use super::{CloseReason, refused};
+use crate::commands::{ChannelKind, SessionSetting};
 
 /// A master that becomes a replica sends this to all blocked clients, and closes.
-const FORCED: &[u8] = b"-UNBLOCKED force unblock";
+const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED force unblock";
 /// A replica sends these to a blocking command that would write, and to WAIT and WAITAOF.
-const NO_MASTER: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT"];
+const NOT_MASTER_ERRORS: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT"];
 
 /// The beginnings of subscription messages after the type byte, their lengths with the line end,
 /// and the number of following elements.
-const MESSAGES: [(&[u8; 15], usize, usize); 3] = [
+const PUBSUB_MESSAGE_HEADERS: [(&[u8; 15], usize, usize); 3] = [
     (b"3\r\n$7\r\nmessage\r", 16, 2),
     (b"4\r\n$8\r\npmessage", 17, 3),
     (b"3\r\n$8\r\nsmessage", 17, 2),
@@ -23,46 +23,53 @@ const MESSAGES: [(&[u8; 15], usize, usize); 3] = [
 
 /// Whether a reply states that its request was not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
-    No,
+pub(super) enum ReplyRefusal {
+    NotRefused,
     /// More data is needed.
-    Maybe,
+    Incomplete,
     /// It was not executed, and can be sent to another master.
-    Yes,
+    Retryable,
     /// It was not executed, and cannot be sent again. The client does not receive this error, which
     /// a master never sends on its own.
-    Lost,
+    NotRetryable,
 }
 
 /// A reply to one argument of SUBSCRIBE or UNSUBSCRIBE, or something that looks like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Confirmation {
-    channels: Channels,
-    begins: bool,
+struct SubscriptionAck {
+    kind: ChannelKind,
+    is_subscribe: bool,
 }
 
 /// Whether a reply starts with one of these errors; `None` if more data is needed to decide.
-fn is_one_of(errors: &[&[u8]], reply: &[u8]) -> Option<bool> {
+fn starts_with_error(errors: &[&[u8]], reply: &[u8]) -> Option<bool> {
     if errors.iter().any(|error| reply.starts_with(error)) {
         return Some(true);
     }
     (!errors.iter().any(|error| error.starts_with(reply))).then_some(false)
 }
 
-impl Account {
+impl ProtocolState {
     /// Frames with lower numbers are replies without an effect, except for push messages.
     pub(super) fn plain_until(&self) -> u64 {
-        if self.subscribed && !self.resp3 { 0 } else { self.due.0.min(self.sent) }
+        if self.subscribed && !self.resp3 { 0 } else { self.next_tracked.0.min(self.sent) }
     }
 
     /// Skips replies without an effect up to this number, and subscription messages, if they are
     /// complete and of common kinds. Returns their length.
     #[inline(always)]
-    pub(super) fn plain(&mut self, scanner: &Replies, input: &[u8], until: u64) -> usize {
-        let (count, end) = scanner.run(input, until.saturating_sub(self.answered));
+    pub(super) fn skip_plain_replies(
+        &mut self,
+        scanner: &Replies,
+        input: &[u8],
+        until: u64,
+    ) -> usize {
+        let (count, end) = scanner.skip_simple(input, until.saturating_sub(self.answered));
         self.answered += count;
         match input.get(end..) {
-            Some(rest) if self.subscribed && scanner.between() => end + self.messages(rest),
+            Some(rest) if self.subscribed && scanner.is_at_boundary() => {
+                end + self.pubsub_messages_len(rest)
+            }
             _ => end,
         }
     }
@@ -70,12 +77,12 @@ impl Account {
     /// Length of the subscription messages at the start of the input, up to the first frame of
     /// another kind or the first incomplete one. They have no effect on the session.
     #[inline(always)]
-    fn messages(&self, input: &[u8]) -> usize {
-        let kind = if self.resp3 { b'>' } else { b'*' };
-        let (mut at, mut words) = (0, Words::default());
+    fn pubsub_messages_len(&self, input: &[u8]) -> usize {
+        let message_kind = if self.resp3 { b'>' } else { b'*' };
+        let (mut at, mut headers) = (0, HeaderCache::default());
         while let Some([first, rest @ ..]) = input.get(at..)
-            && *first == kind
-            && let Some(length) = message(rest, &mut words)
+            && *first == message_kind
+            && let Some(length) = pubsub_message_len(rest, &mut headers)
         {
             at += 1 + length;
         }
@@ -83,245 +90,263 @@ impl Account {
     }
 
     /// Processes a complete frame, which starts with `lead`.
-    pub(super) fn frame(&mut self, frame: Frame, lead: &[u8]) {
-        let confirmation = confirmation(frame, lead);
+    pub(super) fn handle_frame(&mut self, frame: ReplyFrame, prefix: &[u8]) {
+        let ack = parse_subscription_ack(frame, prefix);
         let is_push = frame.kind == b'>';
-        if let Some(What::Subscribe(..) | What::Unsubscribe(..)) = self.front()
-            && let Some(confirmation) = confirmation
+        if let Some(PendingEffect::Subscribe(..) | PendingEffect::Unsubscribe(..)) =
+            self.front_tracked()
+            && let Some(ack) = ack
         {
-            return self.confirm(confirmation, frame.last);
+            return self.handle_subscription_ack(ack, frame.last_integer);
         }
-        match confirmation {
-            Some(confirmation) if is_push => self.recount(confirmation, frame.last),
-            _ if is_push || self.is_message(frame, lead) => {}
-            _ => self.reply(frame, lead),
+        match ack {
+            Some(ack) if is_push => self.update_subscriptions(ack, frame.last_integer),
+            _ if is_push || self.is_resp2_message(frame, prefix) => {}
+            _ => self.handle_reply(frame, prefix),
         }
     }
 
     /// What the next replies state about all outstanding requests. `held`: a switchover is in
     /// progress.
-    pub(super) fn refusal(&mut self, replies: &[u8], held: bool) -> Refusal {
-        let waits = matches!(self.front(), Some(What::Block(_) | What::Wait));
-        if replies.is_empty() || self.sent == self.answered || !(held || waits) {
-            return Refusal::No;
+    pub(super) fn classify_refusal(&mut self, replies: &[u8], held: bool) -> ReplyRefusal {
+        let is_blocking =
+            matches!(self.front_tracked(), Some(PendingEffect::Block(_) | PendingEffect::Wait));
+        if replies.is_empty() || self.sent == self.answered || !(held || is_blocking) {
+            return ReplyRefusal::NotRefused;
         }
-        let errors = [FORCED, NO_MASTER[0], NO_MASTER[1]];
-        let errors = if held && waits { &errors[..] } else { &errors[..1] };
-        match is_one_of(errors, replies) {
-            Some(true) if held && self.is_kept() => return Refusal::Yes,
-            Some(true) => return Refusal::Lost,
-            None => return Refusal::Maybe,
+        let errors = [UNBLOCKED_ERROR, NOT_MASTER_ERRORS[0], NOT_MASTER_ERRORS[1]];
+        let errors = if held && is_blocking { &errors[..] } else { &errors[..1] };
+        match starts_with_error(errors, replies) {
+            Some(true) if held && self.is_blocked_retryable() => return ReplyRefusal::Retryable,
+            Some(true) => return ReplyRefusal::NotRetryable,
+            None => return ReplyRefusal::Incomplete,
             Some(false) if held && self.may_be_refused() => {}
-            Some(false) => return Refusal::No,
+            Some(false) => return ReplyRefusal::NotRefused,
         }
         match refused::are_all_refused(replies, self.sent - self.answered) {
-            Some(true) => Refusal::Yes,
+            Some(true) => ReplyRefusal::Retryable,
             Some(false) => {
-                if replies.starts_with(refused::READONLY) {
+                if replies.starts_with(refused::READONLY_ERROR) {
                     // The client receives a reply, so the remaining requests count as executed.
-                    self.mark = None;
+                    self.retry_span = None;
                 }
-                Refusal::No
+                ReplyRefusal::NotRefused
             }
-            None => Refusal::Maybe,
+            None => ReplyRefusal::Incomplete,
         }
     }
 
     /// The only outstanding request, a blocking command that is kept, was not executed.
-    pub(super) fn undo(&mut self) {
-        if let Some(What::Block(kept)) = self.pop() {
-            self.extra_mut().kept = kept;
+    pub(super) fn prepare_blocking_retry(&mut self) {
+        if let Some(PendingEffect::Block(retry)) = self.pop_tracked() {
+            self.extended_mut().retry = retry;
         }
     }
 
     /// The timeout of the only outstanding request, a blocking command, has passed.
-    pub(super) fn lapse(&mut self) {
-        self.undo();
-        self.extra_mut().kept = Some(Box::new(Kept::over()));
+    pub(super) fn record_block_timeout(&mut self) {
+        self.prepare_blocking_retry();
+        self.extended_mut().retry = Some(Box::new(RetryRequest::timed_out()));
     }
 
     /// The outstanding requests, which are the last ones of `sent`, were not executed.
-    pub(super) fn undo_plain(&mut self, sent: &[u8]) -> bool {
+    pub(super) fn prepare_plain_retry(&mut self, sent: &[u8]) -> bool {
         let count = self.sent - self.answered;
-        let Some(requests) = refused::last(sent, count) else { return false };
-        self.extra_mut().kept = Some(Box::new(Kept::plain(requests, count)));
+        let Some(requests) = refused::last_retryable_requests(sent, count) else { return false };
+        self.extended_mut().retry = Some(Box::new(RetryRequest::plain(requests, count)));
         self.sent = self.answered;
         true
     }
 
-    fn reply(&mut self, frame: Frame, lead: &[u8]) {
+    fn handle_reply(&mut self, frame: ReplyFrame, prefix: &[u8]) {
         if self.answered == self.sent {
-            return self.lose(Why::Tunnel);
+            return self.enter_tunnel(CloseReason::Tunnel);
         }
-        if self.front().is_none() {
+        if self.front_tracked().is_none() {
             self.answered += 1;
             return;
         }
-        let Some(what) = self.pop() else { return self.lose(Why::Tunnel) };
+        let Some(effect) = self.pop_tracked() else {
+            return self.enter_tunnel(CloseReason::Tunnel);
+        };
         if matches!(frame.kind, b'-' | b'!') {
-            self.refused(&what, lead);
-        } else if self.open.multi && lead.starts_with(b"+QUEUED\r\n") {
-            self.queued(&what);
+            self.handle_error_reply(&effect, prefix);
+        } else if self.open_transaction.multi && prefix.starts_with(b"+QUEUED\r\n") {
+            self.handle_queued_reply(&effect);
         } else {
-            self.done(what, frame, lead);
+            self.apply_effect(effect, frame, prefix);
         }
         // This reply shows the exact position in the stream.
-        if self.sent == self.answered && !self.half {
-            self.begun = self.open;
+        if self.sent == self.answered && !self.mid_request {
+            self.sent_transaction = self.open_transaction;
         }
     }
 
-    fn refused(&mut self, what: &What, lead: &[u8]) {
-        match what {
+    fn handle_error_reply(&mut self, effect: &PendingEffect, prefix: &[u8]) {
+        match effect {
             // Up to Redis 7.0 the options before an invalid one still took effect.
-            What::Hello { doubtful: true, .. } if !lead.starts_with(b"-NOPROTO") => {
-                self.bound = true;
+            PendingEffect::Hello { may_apply_partly: true, .. }
+                if !prefix.starts_with(b"-NOPROTO") =>
+            {
+                self.pinned = true;
             }
             // Any refusal of EXEC ends the transaction.
-            What::Exec if self.open.multi => self.open = Default::default(),
+            PendingEffect::Exec if self.open_transaction.multi => {
+                self.open_transaction = Default::default()
+            }
             _ => {}
         }
     }
 
     /// EXEC will execute it, and its reply is part of the reply to EXEC.
-    fn queued(&mut self, what: &What) {
-        match what {
-            What::Set(_) | What::Track { .. } | What::Bind => self.bound = true,
-            What::Load => self.script_lost = true,
-            What::Block(_) | What::Wait | What::Scan | What::Unwatch => {}
-            _ => self.lose(Why::Bound),
-        }
-    }
-
-    fn done(&mut self, what: What, frame: Frame, lead: &[u8]) {
-        match what {
-            What::Set(values) => self.extra_mut().settings.apply(&values),
-            What::Hello { values, unknown, .. } => {
-                self.bound |= unknown;
-                self.resp3 = frame.kind == b'%';
-                self.extra_mut().settings.apply(&values);
+    fn handle_queued_reply(&mut self, effect: &PendingEffect) {
+        match effect {
+            PendingEffect::Set(_) | PendingEffect::Tracking { .. } | PendingEffect::Pin => {
+                self.pinned = true
             }
-            What::Multi => self.open.multi = true,
-            What::Exec | What::Discard => self.open = Default::default(),
-            What::Watch => self.open.watch = true,
-            What::Unwatch => self.open.watch = false,
-            What::Reset => self.was_reset(),
-            What::Monitor => self.lose(Why::Subscribed),
-            What::Track { on } => self.tracking = on,
-            What::Unmute => self.muted = false,
-            What::Bind => self.bound = true,
-            What::Load => self.loaded(lead),
-            What::Block(_) | What::Wait => {}
-            What::Scan => self.extra_mut().cursors.note(lead),
-            What::Subscribe(..) | What::Unsubscribe(..) => self.lose(Why::Tunnel),
+            PendingEffect::ScriptLoad => self.has_untracked_script = true,
+            PendingEffect::Block(_)
+            | PendingEffect::Wait
+            | PendingEffect::Scan
+            | PendingEffect::Unwatch => {}
+            _ => self.enter_tunnel(CloseReason::Bound),
         }
     }
 
-    fn was_reset(&mut self) {
-        self.open = Default::default();
-        (self.muted, self.tracking, self.subscribed, self.resp3) = Default::default();
-        let extra = self.extra_mut();
-        extra.notices = false;
-        extra.channels = Default::default();
-        extra.settings.retain(&[Setting::LibName, Setting::LibVer]);
+    fn apply_effect(&mut self, effect: PendingEffect, frame: ReplyFrame, prefix: &[u8]) {
+        match effect {
+            PendingEffect::Set(values) => self.extended_mut().settings.apply(&values),
+            PendingEffect::Hello { values, has_unknown_option, .. } => {
+                self.pinned |= has_unknown_option;
+                self.resp3 = frame.kind == b'%';
+                self.extended_mut().settings.apply(&values);
+            }
+            PendingEffect::Multi => self.open_transaction.multi = true,
+            PendingEffect::Exec | PendingEffect::Discard => {
+                self.open_transaction = Default::default()
+            }
+            PendingEffect::Watch => self.open_transaction.watch = true,
+            PendingEffect::Unwatch => self.open_transaction.watch = false,
+            PendingEffect::Reset => self.apply_reset(),
+            PendingEffect::Monitor => self.enter_tunnel(CloseReason::Subscribed),
+            PendingEffect::Tracking { on } => self.tracking = on,
+            PendingEffect::ReplyOn => self.replies_suppressed = false,
+            PendingEffect::Pin => self.pinned = true,
+            PendingEffect::ScriptLoad => self.apply_script_load(prefix),
+            PendingEffect::Block(_) | PendingEffect::Wait => {}
+            PendingEffect::Scan => self.extended_mut().cursors.record(prefix),
+            PendingEffect::Subscribe(..) | PendingEffect::Unsubscribe(..) => {
+                self.enter_tunnel(CloseReason::Tunnel)
+            }
+        }
     }
 
-    fn loaded(&mut self, lead: &[u8]) {
-        match lead.strip_prefix(b"$40\r\n").and_then(|sha| sha.get(..40)) {
-            Some(sha) => self.note_script(sha),
-            None => self.script_lost = true,
+    fn apply_reset(&mut self) {
+        self.open_transaction = Default::default();
+        (self.replies_suppressed, self.tracking, self.subscribed, self.resp3) = Default::default();
+        let extended = self.extended_mut();
+        extended.wants_notifications = false;
+        extended.subscriptions = Default::default();
+        extended.settings.retain(&[SessionSetting::LibName, SessionSetting::LibVer]);
+    }
+
+    fn apply_script_load(&mut self, prefix: &[u8]) {
+        match prefix.strip_prefix(b"$40\r\n").and_then(|sha| sha.get(..40)) {
+            Some(sha) => self.record_script(sha),
+            None => self.has_untracked_script = true,
         }
     }
 
     /// Whether this is a subscription message in RESP2, which only its first element shows.
-    fn is_message(&self, frame: Frame, lead: &[u8]) -> bool {
+    fn is_resp2_message(&self, frame: ReplyFrame, prefix: &[u8]) -> bool {
         let names = [&b"message"[..], b"pmessage", b"smessage"];
         self.subscribed
             && !self.resp3
             && frame.kind == b'*'
-            && first_element(lead).is_some_and(|first| names.contains(&first))
+            && first_element(prefix).is_some_and(|first| names.contains(&first))
     }
 
     /// Processes one of the replies to the next request.
-    fn confirm(&mut self, confirmation: Confirmation, count: Option<i64>) {
-        let before = self.channels_of(confirmation.channels);
-        self.recount(confirmation, count);
-        let left = match self.front() {
-            Some(What::Subscribe(channels, left))
-                if confirmation == (Confirmation { channels: *channels, begins: true }) =>
+    fn handle_subscription_ack(&mut self, ack: SubscriptionAck, count: Option<i64>) {
+        let before = self.subscription_count(ack.kind);
+        self.update_subscriptions(ack, count);
+        let remaining = match self.front_tracked() {
+            Some(PendingEffect::Subscribe(kind, remaining))
+                if ack == (SubscriptionAck { kind: *kind, is_subscribe: true }) =>
             {
-                left
+                remaining
             }
-            Some(What::Unsubscribe(channels, left))
-                if confirmation == (Confirmation { channels: *channels, begins: false }) =>
+            Some(PendingEffect::Unsubscribe(kind, remaining))
+                if ack == (SubscriptionAck { kind: *kind, is_subscribe: false }) =>
             {
-                if *left == 0 {
-                    *left = before.max(1);
+                if *remaining == 0 {
+                    *remaining = before.max(1);
                 }
-                left
+                remaining
             }
-            _ => return self.lose(Why::Tunnel),
+            _ => return self.enter_tunnel(CloseReason::Tunnel),
         };
-        *left -= 1;
-        if *left == 0 {
-            self.pop();
+        *remaining -= 1;
+        if *remaining == 0 {
+            self.pop_tracked();
         }
     }
 
     /// `count`: the number of current subscriptions, either to shard channels or to channels and
     /// patterns together.
-    fn recount(&mut self, confirmation: Confirmation, count: Option<i64>) {
+    fn update_subscriptions(&mut self, ack: SubscriptionAck, count: Option<i64>) {
         let Some(count) = count.and_then(|count| u32::try_from(count).ok()) else {
-            return self.lose(Why::Tunnel);
+            return self.enter_tunnel(CloseReason::Tunnel);
         };
-        let Confirmation { channels, begins } = confirmation;
-        let all = &mut self.extra_mut().channels;
-        let others = match channels {
-            Channels::Plain => all[Channels::Pattern as usize],
-            Channels::Pattern => all[Channels::Plain as usize],
-            Channels::Shard => 0,
+        let SubscriptionAck { kind, is_subscribe } = ack;
+        let counts = &mut self.extended_mut().subscriptions;
+        let others = match kind {
+            ChannelKind::Plain => counts[ChannelKind::Pattern as usize],
+            ChannelKind::Pattern => counts[ChannelKind::Plain as usize],
+            ChannelKind::Shard => 0,
         };
-        let before = all[channels as usize];
+        let before = counts[kind as usize];
         // One subscription more or fewer, or the same number if there was no change.
-        let expected = if begins {
+        let expected = if is_subscribe {
             [before, before.saturating_add(1)]
         } else {
             [before, before.saturating_sub(1)]
         };
-        let now = count.checked_sub(others);
-        match now.filter(|now| expected.contains(now)) {
-            Some(now) => all[channels as usize] = now,
-            None => return self.lose(Why::Tunnel),
+        let after = count.checked_sub(others);
+        match after.filter(|after| expected.contains(after)) {
+            Some(after) => counts[kind as usize] = after,
+            None => return self.enter_tunnel(CloseReason::Tunnel),
         }
-        self.subscribed = all.iter().any(|count| *count > 0);
+        self.subscribed = counts.iter().any(|count| *count > 0);
     }
 
-    fn channels_of(&self, channels: Channels) -> u32 {
-        self.extra().map_or(0, |extra| extra.channels[channels as usize])
+    fn subscription_count(&self, kind: ChannelKind) -> u32 {
+        self.extended().map_or(0, |extended| extended.subscriptions[kind as usize])
     }
 }
 
 /// Length of the message that starts, after its type byte, with these bytes.
 #[inline(always)]
-fn message(bytes: &[u8], words: &mut Words) -> Option<usize> {
-    let begin = bytes.first_chunk()?;
-    let (_, line, more) = MESSAGES.iter().find(|(message, ..)| *message == begin)?;
-    let rest = bytes.get(line - 2..)?.strip_prefix(b"\r\n")?;
-    Some(line + words.length(*more, rest)?)
+fn pubsub_message_len(bytes: &[u8], headers: &mut HeaderCache) -> Option<usize> {
+    let head = bytes.first_chunk()?;
+    let (_, header_len, elements) =
+        PUBSUB_MESSAGE_HEADERS.iter().find(|(message, ..)| *message == head)?;
+    let rest = bytes.get(header_len - 2..)?.strip_prefix(b"\r\n")?;
+    Some(header_len + headers.bulks_len(*elements, rest)?)
 }
 
-fn confirmation(frame: Frame, lead: &[u8]) -> Option<Confirmation> {
+fn parse_subscription_ack(frame: ReplyFrame, prefix: &[u8]) -> Option<SubscriptionAck> {
     if !matches!(frame.kind, b'>' | b'*') {
         return None;
     }
-    let (channels, begins) = match first_element(lead)? {
-        b"subscribe" => (Channels::Plain, true),
-        b"unsubscribe" => (Channels::Plain, false),
-        b"psubscribe" => (Channels::Pattern, true),
-        b"punsubscribe" => (Channels::Pattern, false),
-        b"ssubscribe" => (Channels::Shard, true),
-        b"sunsubscribe" => (Channels::Shard, false),
+    let (kind, is_subscribe) = match first_element(prefix)? {
+        b"subscribe" => (ChannelKind::Plain, true),
+        b"unsubscribe" => (ChannelKind::Plain, false),
+        b"psubscribe" => (ChannelKind::Pattern, true),
+        b"punsubscribe" => (ChannelKind::Pattern, false),
+        b"ssubscribe" => (ChannelKind::Shard, true),
+        b"sunsubscribe" => (ChannelKind::Shard, false),
         _ => return None,
     };
-    Some(Confirmation { channels, begins })
+    Some(SubscriptionAck { kind, is_subscribe })
 }

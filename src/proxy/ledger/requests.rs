@@ -4,42 +4,52 @@ use std::borrow::Cow;
 
 use hive_resp::args;
 
-use super::account::{Account, Mute, What};
-use super::edits::Lacks;
-use super::kept::Kept;
-use super::settings::Values;
-use super::{Why, kept};
+use super::account::{PendingEffect, ProtocolState, ReplyMode};
+use super::edits::WaitBarrier;
+use super::kept::RetryRequest;
+use super::settings::SessionSettings;
+use super::{CloseReason, kept};
 use crate::commands;
-use crate::commands::{Does, Setting};
+use crate::commands::{CommandEffect, SessionSetting};
 
 /// An incomplete request is held back up to this size,
-const PART_MAX: usize = 32 * 1024;
+const MAX_PARTIAL_REQUEST_BYTES: usize = 32 * 1024;
 /// and only while less than this is missing.
-const BODY_MIN: u64 = 16 * 1024;
+const MIN_STREAMED_BODY_BYTES: u64 = 16 * 1024;
 /// A request that has to be understood is held back up to this size.
-const WAITED_MAX: u64 = 1024 * 1024;
+const MAX_INSPECTED_REQUEST_BYTES: u64 = 1024 * 1024;
 /// The limit while memory is short, which is enough for any command name.
-const THRIFTY_MAX: usize = 512;
+const LOW_MEMORY_PARTIAL_BYTES: usize = 512;
 
-impl Account {
+impl ProtocolState {
     /// Processes a complete request that is sent now. Returns whether it has the text of a script.
     ///
     /// # Errors
     ///
     /// The request must not be sent.
-    pub(super) fn request(&mut self, does: Does, request: &[u8], now: u64) -> Result<bool, Why> {
-        if matches!(does, Does::Nothing) {
-            self.count();
+    pub(super) fn handle_request(
+        &mut self,
+        effect: CommandEffect,
+        request: &[u8],
+        now: u64,
+    ) -> Result<bool, CloseReason> {
+        if matches!(effect, CommandEffect::NoEffect) {
+            self.count_request();
             return Ok(false);
         }
-        if self.moved && self.extra_mut().cursors.name_another_server(does, request) {
-            return Err(Why::Foreign);
+        if self.moved && self.extended_mut().cursors.is_foreign_request(effect, request) {
+            return Err(CloseReason::Foreign);
         }
-        if does == Does::Waits && matches!(self.lacks, Lacks::Shared | Lacks::Refused) {
-            return Err(Why::Waited);
+        if effect == CommandEffect::Wait
+            && matches!(
+                self.wait_barrier,
+                WaitBarrier::NeededAfterSharedWrite | WaitBarrier::Refused
+            )
+        {
+            return Err(CloseReason::Waited);
         }
-        self.special(does, request, now);
-        Ok(matches!(does, Does::Evals | Does::Loads))
+        self.track_request(effect, request, now);
+        Ok(matches!(effect, CommandEffect::Eval | CommandEffect::ScriptLoad))
     }
 
     /// Processes the beginning of a request, of which `body` more bytes are expected. `None`: hold
@@ -49,259 +59,278 @@ impl Account {
     /// # Errors
     ///
     /// The request must not be sent.
-    pub(super) fn part(
+    pub(super) fn handle_partial_request(
         &mut self,
-        part: &[u8],
-        body: u64,
-        thrifty: bool,
-    ) -> Result<Option<bool>, Why> {
-        let (most, more) =
-            if thrifty { (THRIFTY_MAX, THRIFTY_MAX as u64) } else { (PART_MAX, BODY_MIN) };
-        if part.len() <= most && body < more {
-            return Ok(None);
-        }
-        if part.first() != Some(&b'*') {
-            // A line, whose maximum length is known.
-            if thrifty {
-                self.lose(Why::Bound);
-            }
-            return Ok(thrifty.then_some(false));
-        }
-        let does = does(part).unwrap_or(Does::Nothing);
-        let second = args(part).nth(1);
-        let has_text = does == Does::Evals && second.is_some();
-        let waits = does != Does::Nothing && !has_text && does != Does::Runs;
-        if waits && !thrifty && part.len() as u64 + body <= WAITED_MAX {
-            return Ok(None);
-        }
-        if self.moved && self.extra_mut().cursors.name_another_server(does, part) {
-            return Err(Why::Foreign);
-        }
-        match (does, self.mute) {
-            (Does::Nothing, _) | (Does::Evals, Mute::No) => self.count(),
-            (Does::Blocks(timeout), Mute::No) if self.blocks(part, timeout) => {
-                self.push(What::Block(None));
-            }
-            (Does::Blocks(_), Mute::No) => self.count(),
-            (Does::Runs, Mute::No) => {
-                self.note_script(&second.unwrap_or_default());
-                self.count();
-            }
-            _ => self.lose(Why::Bound),
-        }
-        Ok(Some(has_text))
-    }
-
-    fn special(&mut self, does: Does, request: &[u8], now: u64) {
-        // A setting without a visible reply may have failed.
-        let heard = match self.mute {
-            Mute::No => true,
-            Mute::Next => does == Does::Mutes,
-            Mute::All => matches!(does, Does::Mutes | Does::Reset),
-            Mute::Quit => false,
+        partial: &[u8],
+        body_remaining: u64,
+        low_memory: bool,
+    ) -> Result<Option<bool>, CloseReason> {
+        let (max_partial, min_streamed) = if low_memory {
+            (LOW_MEMORY_PARTIAL_BYTES, LOW_MEMORY_PARTIAL_BYTES as u64)
+        } else {
+            (MAX_PARTIAL_REQUEST_BYTES, MIN_STREAMED_BODY_BYTES)
         };
-        if !heard {
-            return self.lose(Why::Bound);
+        if partial.len() <= max_partial && body_remaining < min_streamed {
+            return Ok(None);
         }
-        let mut words = args(request).skip(1);
-        let mut rest = || u32::try_from(words.by_ref().count()).unwrap_or(u32::MAX);
-        match does {
-            Does::Nothing | Does::Names(_) | Does::Evals | Does::Declares | Does::Notifies => {
-                self.count()
+        if partial.first() != Some(&b'*') {
+            // A line, whose maximum length is known.
+            if low_memory {
+                self.enter_tunnel(CloseReason::Bound);
             }
-            Does::Sets(setting) => self.set(setting, request),
-            Does::SetsInfo => self.set_info(request),
-            Does::Hello => self.hello(request),
-            Does::Multi => self.begin(What::Multi),
-            Does::Exec => self.end(What::Exec),
-            Does::Discard => self.end(What::Discard),
-            Does::Watch => self.begin(What::Watch),
-            Does::Unwatch => {
-                self.begun.watch = false;
-                self.push(What::Unwatch);
+            return Ok(low_memory.then_some(false));
+        }
+        let effect = request_effect(partial).unwrap_or(CommandEffect::NoEffect);
+        let first_arg = args(partial).nth(1);
+        let has_script = effect == CommandEffect::Eval && first_arg.is_some();
+        let needs_complete_request =
+            effect != CommandEffect::NoEffect && !has_script && effect != CommandEffect::EvalSha;
+        if needs_complete_request
+            && !low_memory
+            && partial.len() as u64 + body_remaining <= MAX_INSPECTED_REQUEST_BYTES
+        {
+            return Ok(None);
+        }
+        if self.moved && self.extended_mut().cursors.is_foreign_request(effect, partial) {
+            return Err(CloseReason::Foreign);
+        }
+        match (effect, self.reply_mode) {
+            (CommandEffect::NoEffect, _) | (CommandEffect::Eval, ReplyMode::On) => {
+                self.count_request()
             }
-            Does::Reset => self.reset(rest() == 0),
-            Does::Subscribes(channels) => match rest() {
-                0 => self.count(),
-                count => self.push(What::Subscribe(channels, count)),
+            (CommandEffect::Block(timeout), ReplyMode::On) if self.may_block(partial, timeout) => {
+                self.push_tracked(PendingEffect::Block(None));
+            }
+            (CommandEffect::Block(_), ReplyMode::On) => self.count_request(),
+            (CommandEffect::EvalSha, ReplyMode::On) => {
+                self.record_script(&first_arg.unwrap_or_default());
+                self.count_request();
+            }
+            _ => self.enter_tunnel(CloseReason::Bound),
+        }
+        Ok(Some(has_script))
+    }
+
+    fn track_request(&mut self, effect: CommandEffect, request: &[u8], now: u64) {
+        // A setting without a visible reply may have failed.
+        let is_reply_visible = match self.reply_mode {
+            ReplyMode::On => true,
+            ReplyMode::Skip => effect == CommandEffect::ClientReply,
+            ReplyMode::Off => matches!(effect, CommandEffect::ClientReply | CommandEffect::Reset),
+            ReplyMode::Quit => false,
+        };
+        if !is_reply_visible {
+            return self.enter_tunnel(CloseReason::Bound);
+        }
+        let mut argv = args(request).skip(1);
+        let mut count_args = || u32::try_from(argv.by_ref().count()).unwrap_or(u32::MAX);
+        match effect {
+            CommandEffect::NoEffect
+            | CommandEffect::ServerLocal(_)
+            | CommandEffect::Eval
+            | CommandEffect::ClientCapa
+            | CommandEffect::MaintNotifications => self.count_request(),
+            CommandEffect::Set(setting) => self.track_setting(setting, request),
+            CommandEffect::SetInfo => self.track_set_info(request),
+            CommandEffect::Hello => self.track_hello(request),
+            CommandEffect::Multi => self.track_transaction_start(PendingEffect::Multi),
+            CommandEffect::Exec => self.track_transaction_end(PendingEffect::Exec),
+            CommandEffect::Discard => self.track_transaction_end(PendingEffect::Discard),
+            CommandEffect::Watch => self.track_transaction_start(PendingEffect::Watch),
+            CommandEffect::Unwatch => {
+                self.sent_transaction.watch = false;
+                self.push_tracked(PendingEffect::Unwatch);
+            }
+            CommandEffect::Reset => self.track_reset(count_args() == 0),
+            CommandEffect::Subscribe(kind) => match count_args() {
+                0 => self.count_request(),
+                count => self.push_tracked(PendingEffect::Subscribe(kind, count)),
             },
-            Does::Unsubscribes(channels) => self.push(What::Unsubscribe(channels, rest())),
-            Does::Monitors => self.push(What::Monitor),
-            Does::Tracks => {
-                let off = words.nth(1).is_some_and(|word| word.eq_ignore_ascii_case(b"OFF"));
-                self.push(What::Track { on: !off });
+            CommandEffect::Unsubscribe(kind) => {
+                self.push_tracked(PendingEffect::Unsubscribe(kind, count_args()))
             }
-            Does::Mutes => self.client_reply(request),
-            Does::Binds => self.push(What::Bind),
-            Does::Copies => self.lose(Why::Bound),
-            Does::Waits => {
-                self.waited = true;
-                self.push(What::Wait);
+            CommandEffect::Monitor => self.push_tracked(PendingEffect::Monitor),
+            CommandEffect::Tracking => {
+                let off = argv.nth(1).is_some_and(|arg| arg.eq_ignore_ascii_case(b"OFF"));
+                self.push_tracked(PendingEffect::Tracking { on: !off });
             }
-            Does::Blocks(timeout) => self.block(request, timeout, now),
-            Does::Quits => {
-                self.count();
-                self.mute = Mute::Quit;
+            CommandEffect::ClientReply => self.track_client_reply(request),
+            CommandEffect::Pin => self.push_tracked(PendingEffect::Pin),
+            CommandEffect::Replicate => self.enter_tunnel(CloseReason::Bound),
+            CommandEffect::Wait => {
+                self.used_wait = true;
+                self.push_tracked(PendingEffect::Wait);
             }
-            Does::Runs => {
-                self.note_script(&words.next().unwrap_or_default());
-                self.count();
+            CommandEffect::Block(timeout) => self.track_blocking(request, timeout, now),
+            CommandEffect::Quit => {
+                self.count_request();
+                self.reply_mode = ReplyMode::Quit;
             }
-            Does::Loads => self.push(What::Load),
-            Does::Scans(_) if self.moved => self.push(What::Scan),
-            Does::Scans(_) => self.count(),
+            CommandEffect::EvalSha => {
+                self.record_script(&argv.next().unwrap_or_default());
+                self.count_request();
+            }
+            CommandEffect::ScriptLoad => self.push_tracked(PendingEffect::ScriptLoad),
+            CommandEffect::Scan(_) if self.moved => self.push_tracked(PendingEffect::Scan),
+            CommandEffect::Scan(_) => self.count_request(),
         }
     }
 
-    fn set(&mut self, setting: Setting, request: &[u8]) {
-        let words: Vec<Cow<'_, [u8]>> = args(request).skip(setting.prefix().len()).collect();
-        let is_default = matches!(&words[..], [value] if setting.is_default(value));
-        let words = if is_default { &[] } else { &words[..] };
-        match Values::new(&[(setting, words)]) {
-            Some(values) => self.push(What::Set(values)),
-            None => self.push(What::Bind),
+    fn track_setting(&mut self, setting: SessionSetting, request: &[u8]) {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).skip(setting.prefix().len()).collect();
+        let is_default = matches!(&argv[..], [value] if setting.is_default(value));
+        let argv = if is_default { &[] } else { &argv[..] };
+        match SessionSettings::new(&[(setting, argv)]) {
+            Some(values) => self.push_tracked(PendingEffect::Set(values)),
+            None => self.push_tracked(PendingEffect::Pin),
         }
     }
 
-    fn set_info(&mut self, request: &[u8]) {
+    fn track_set_info(&mut self, request: &[u8]) {
         let attribute = args(request).nth(2).unwrap_or_default();
         match () {
             () if attribute.eq_ignore_ascii_case(b"LIB-NAME") => {
-                self.set(Setting::LibName, request)
+                self.track_setting(SessionSetting::LibName, request)
             }
-            () if attribute.eq_ignore_ascii_case(b"LIB-VER") => self.set(Setting::LibVer, request),
-            () => self.push(What::Bind),
+            () if attribute.eq_ignore_ascii_case(b"LIB-VER") => {
+                self.track_setting(SessionSetting::LibVer, request)
+            }
+            () => self.push_tracked(PendingEffect::Pin),
         }
     }
 
-    fn hello(&mut self, request: &[u8]) {
-        let words: Vec<Cow<'_, [u8]>> = args(request).skip(1).collect();
-        let Some((version, mut options)) = words.split_first() else { return self.count() };
-        let mut settings = vec![(Setting::Protocol, std::slice::from_ref(version))];
-        if Setting::Protocol.is_default(version) {
+    fn track_hello(&mut self, request: &[u8]) {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).skip(1).collect();
+        let Some((version, mut options)) = argv.split_first() else { return self.count_request() };
+        let mut settings = vec![(SessionSetting::Protocol, std::slice::from_ref(version))];
+        if SessionSetting::Protocol.is_default(version) {
             settings[0].1 = &[];
         }
         let mut valid = 0;
         while let [option, rest @ ..] = options {
             let (setting, count) = match () {
-                () if option.eq_ignore_ascii_case(b"AUTH") => (Setting::Auth, 2),
-                () if option.eq_ignore_ascii_case(b"SETNAME") => (Setting::Name, 1),
+                () if option.eq_ignore_ascii_case(b"AUTH") => (SessionSetting::Auth, 2),
+                () if option.eq_ignore_ascii_case(b"SETNAME") => (SessionSetting::Name, 1),
                 () => break,
             };
-            let Some((words, rest)) = rest.split_at_checked(count) else { break };
+            let Some((argv, rest)) = rest.split_at_checked(count) else { break };
             valid += 1;
             settings.retain(|(it, _)| *it != setting);
-            let is_default = matches!(words, [value] if setting.is_default(value));
-            settings.push((setting, if is_default { &[] } else { words }));
+            let is_default = matches!(argv, [value] if setting.is_default(value));
+            settings.push((setting, if is_default { &[] } else { argv }));
             options = rest;
         }
         // Any option but the first may be refused after others took effect.
-        let unknown = !options.is_empty();
-        let doubtful = valid + usize::from(unknown) > 1;
-        match Values::new(&settings) {
-            Some(values) => self.push(What::Hello { values, doubtful, unknown }),
-            None => self.lose(Why::Bound),
+        let has_unknown_option = !options.is_empty();
+        let may_apply_partly = valid + usize::from(has_unknown_option) > 1;
+        match SessionSettings::new(&settings) {
+            Some(values) => self.push_tracked(PendingEffect::Hello {
+                values,
+                may_apply_partly,
+                has_unknown_option,
+            }),
+            None => self.enter_tunnel(CloseReason::Bound),
         }
     }
 
-    fn begin(&mut self, what: What) {
-        match what {
-            What::Multi => self.begun.multi = true,
-            _ => self.begun.watch = true,
+    fn track_transaction_start(&mut self, effect: PendingEffect) {
+        match effect {
+            PendingEffect::Multi => self.sent_transaction.multi = true,
+            _ => self.sent_transaction.watch = true,
         }
-        self.push(what);
+        self.push_tracked(effect);
     }
 
-    fn end(&mut self, what: What) {
-        self.begun = Default::default();
-        self.push(what);
+    fn track_transaction_end(&mut self, effect: PendingEffect) {
+        self.sent_transaction = Default::default();
+        self.push_tracked(effect);
     }
 
     /// `plain`: without arguments. With arguments it would be refused.
-    fn reset(&mut self, plain: bool) {
-        if plain {
-            self.begun = Default::default();
-            self.mute = Mute::No;
-            self.push(What::Reset);
+    fn track_reset(&mut self, has_no_args: bool) {
+        if has_no_args {
+            self.sent_transaction = Default::default();
+            self.reply_mode = ReplyMode::On;
+            self.push_tracked(PendingEffect::Reset);
         } else {
-            self.count();
+            self.count_request();
         }
     }
 
-    fn client_reply(&mut self, request: &[u8]) {
-        let words: Vec<Cow<'_, [u8]>> = args(request).skip(2).collect();
-        let is =
-            |name: &str| matches!(&words[..], [word] if word.eq_ignore_ascii_case(name.as_bytes()));
-        let mute = match () {
-            () if is("ON") => Mute::No,
-            () if is("OFF") => Mute::All,
-            () if is("SKIP") => Mute::Next,
-            () => return self.count(),
+    fn track_client_reply(&mut self, request: &[u8]) {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).skip(2).collect();
+        let equals =
+            |name: &str| matches!(&argv[..], [arg] if arg.eq_ignore_ascii_case(name.as_bytes()));
+        let mode = match () {
+            () if equals("ON") => ReplyMode::On,
+            () if equals("OFF") => ReplyMode::Off,
+            () if equals("SKIP") => ReplyMode::Skip,
+            () => return self.count_request(),
         };
         // In a transaction it is queued or refused, and gets a reply in any case.
-        if self.begun.multi {
-            return self.lose(Why::Bound);
+        if self.sent_transaction.multi {
+            return self.enter_tunnel(CloseReason::Bound);
         }
-        if mute == Mute::No {
-            self.mute = Mute::No;
-            return self.push(What::Unmute);
+        if mode == ReplyMode::On {
+            self.reply_mode = ReplyMode::On;
+            return self.push_tracked(PendingEffect::ReplyOn);
         }
-        self.muted = true;
+        self.replies_suppressed = true;
         // The kept request is no longer the only outstanding one, even if this request has no
         // reply.
-        self.forget_kept();
-        if self.mute != Mute::All {
-            self.mute = mute;
+        self.clear_retry();
+        if self.reply_mode != ReplyMode::Off {
+            self.reply_mode = mode;
         }
     }
 
-    fn block(&mut self, request: &[u8], timeout: commands::Timeout, now: u64) {
-        if !self.blocks(request, timeout) {
-            return self.count();
+    fn track_blocking(&mut self, request: &[u8], timeout: commands::TimeoutArg, now: u64) {
+        if !self.may_block(request, timeout) {
+            return self.count_request();
         }
         // Only one at a time: if several were outstanding, only the last one could be sent again.
-        let first = !self.waits();
-        let kept = first.then(|| Kept::new(request, timeout, now)).flatten();
-        self.push(What::Block(kept.map(Box::new)));
+        let is_first = !self.has_blocking_request();
+        let retry = is_first.then(|| RetryRequest::blocking(request, timeout, now)).flatten();
+        self.push_tracked(PendingEffect::Block(retry.map(Box::new)));
     }
 
     /// Whether this request may block. Its beginning is enough.
-    fn blocks(&self, request: &[u8], timeout: commands::Timeout) -> bool {
+    fn may_block(&self, request: &[u8], timeout: commands::TimeoutArg) -> bool {
         // Nothing blocks in a transaction.
-        !self.begun.multi && kept::blocks(request, timeout)
+        !self.sent_transaction.multi && kept::is_blocking_request(request, timeout)
     }
 }
 
 /// The text of the script in a request. Its beginning is enough.
-pub(super) fn text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
-    match does(request)? {
-        Does::Evals => args(request).nth(1),
-        Does::Loads => args(request).nth(2),
+pub(super) fn script_text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
+    match request_effect(request)? {
+        CommandEffect::Eval => args(request).nth(1),
+        CommandEffect::ScriptLoad => args(request).nth(2),
         _ => None,
     }
 }
 
 /// Whether a complete request, which has this effect, may change the user.
-pub(super) fn logs_in(does: Does, request: &[u8]) -> bool {
-    match does {
-        Does::Sets(Setting::Auth) => true,
-        Does::Hello => args(request).any(|word| word.eq_ignore_ascii_case(b"AUTH")),
+pub(super) fn is_login_request(effect: CommandEffect, request: &[u8]) -> bool {
+    match effect {
+        CommandEffect::Set(SessionSetting::Auth) => true,
+        CommandEffect::Hello => args(request).any(|arg| arg.eq_ignore_ascii_case(b"AUTH")),
         _ => false,
     }
 }
 
 /// The effect of a request, whose beginning is enough. `None`: it is empty.
-pub(super) fn does(request: &[u8]) -> Option<Does> {
-    let second = || args(request).nth(1);
-    match usual_name(request) {
-        Some(name) => Some(commands::does(name, second)),
-        None => args(request).next().map(|name| commands::does(&name, second)),
+pub(super) fn request_effect(request: &[u8]) -> Option<CommandEffect> {
+    let subcommand = || args(request).nth(1);
+    match command_name_fast(request) {
+        Some(name) => Some(commands::command_effect(name, subcommand)),
+        None => args(request).next().map(|name| commands::command_effect(&name, subcommand)),
     }
 }
 
 /// The name of the command, if the request has at most nine arguments and the name at most nine
 /// bytes.
-fn usual_name(request: &[u8]) -> Option<&[u8]> {
+fn command_name_fast(request: &[u8]) -> Option<&[u8]> {
     match request {
         [b'*', _, b'\r', b'\n', b'$', length @ b'1'..=b'9', b'\r', b'\n', rest @ ..] => {
             rest.get(..usize::from(length - b'0'))

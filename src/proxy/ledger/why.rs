@@ -1,11 +1,11 @@
 //! Why a session cannot continue on another master, and how that one became master.
 
-use hive_election::words;
+use hive_election::string_enum;
 
-words! {
+string_enum! {
     /// Why a session is closed instead of moved; for counters and metrics.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum Why {
+    pub enum CloseReason {
         /// The next master may lack data that this session has seen.
         Stale = "stale",
         /// A reply was outstanding when the master was lost, or did not arrive in time.
@@ -39,9 +39,9 @@ words! {
 
 /// How the master changed: the columns of the table in docs/endpoints.md, sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MasterChangeKind {
     /// A switchover: the new master has everything that the old one acknowledged.
-    Planned,
+    Switchover,
     /// The master failed.
-    Crash,
+    Failover,
 }

@@ -2,30 +2,30 @@
 
 use std::collections::VecDeque;
 
-use hive_election::{Keep, Time};
+use hive_election::{MovePolicy, Time};
 
-use crate::ledger::{Change, Why};
+use crate::ledger::{CloseReason, MasterChangeKind};
 
 /// Number of changes that are remembered. A session that missed more of them is closed.
-const REMEMBERED: usize = 64;
+const MAX_ROUTE_HISTORY: usize = 64;
 
 /// Which sessions may enter each of the last generations. The current generation comes last.
 #[derive(Default)]
-pub(super) struct Changes(VecDeque<Keep>);
+pub(super) struct RouteHistory(VecDeque<MovePolicy>);
 
-impl Changes {
+impl RouteHistory {
     /// A generation begins.
-    pub(super) fn add(&mut self, keep: Keep) {
-        if self.0.len() == REMEMBERED {
+    pub(super) fn push(&mut self, policy: MovePolicy) {
+        if self.0.len() == MAX_ROUTE_HISTORY {
             self.0.pop_front();
         }
-        self.0.push_back(keep);
+        self.0.push_back(policy);
     }
 
     /// The last changes, this many; `None`: not all are remembered.
-    fn last(&self, missed: usize) -> Option<impl Iterator<Item = &Keep>> {
-        let unknown = self.0.len().checked_sub(missed)?;
-        Some(self.0.iter().skip(unknown))
+    fn last_n(&self, count: usize) -> Option<impl Iterator<Item = &MovePolicy>> {
+        let skipped = self.0.len().checked_sub(count)?;
+        Some(self.0.iter().skip(skipped))
     }
 
     /// What the last changes are together for a session with this last reply. A crash outweighs a switchover.
@@ -33,40 +33,48 @@ impl Changes {
     /// # Errors
     ///
     /// One of them does not allow the session to continue.
-    pub(super) fn fate(&self, missed: usize, last_reply: Time) -> Result<Change, Why> {
-        let mut change = Change::Planned;
-        for keep in self.last(missed).ok_or(Why::Stale)? {
-            let before = match keep {
-                Keep::None => return Err(Why::Stale),
-                Keep::Whole => continue,
-                Keep::Crash { before } => {
-                    change = Change::Crash;
+    pub(super) fn check_move(
+        &self,
+        count: usize,
+        last_reply: Time,
+    ) -> Result<MasterChangeKind, CloseReason> {
+        let mut change = MasterChangeKind::Switchover;
+        for policy in self.last_n(count).ok_or(CloseReason::Stale)? {
+            let before = match policy {
+                MovePolicy::None => return Err(CloseReason::Stale),
+                MovePolicy::Lossless => continue,
+                MovePolicy::Failover { replied_before: before } => {
+                    change = MasterChangeKind::Failover;
                     before
                 }
-                Keep::Planned { before } => before,
+                MovePolicy::Switchover { replied_before: before } => before,
             };
             if last_reply >= *before {
-                return Err(Why::Stale);
+                return Err(CloseReason::Stale);
             }
         }
         Ok(change)
     }
 
     /// Whether the newest master has all that the master before these changes had sent before this time.
-    pub(super) fn inherit(&self, missed: usize, time: Time) -> bool {
-        self.last(missed).is_some_and(|mut keeps| {
-            keeps.all(|keep| match keep {
+    pub(super) fn has_data_before(&self, count: usize, time: Time) -> bool {
+        self.last_n(count).is_some_and(|mut policies| {
+            policies.all(|policy| match policy {
                 // A run that returns may have taken other data meanwhile, whatever its sessions may do.
-                Keep::None | Keep::Planned { before: Time(u64::MAX) } => false,
-                Keep::Whole => true,
-                Keep::Crash { before } | Keep::Planned { before } => time < *before,
+                MovePolicy::None | MovePolicy::Switchover { replied_before: Time(u64::MAX) } => {
+                    false
+                }
+                MovePolicy::Lossless => true,
+                MovePolicy::Failover { replied_before: before }
+                | MovePolicy::Switchover { replied_before: before } => time < *before,
             })
         })
     }
 
     /// Whether the newest master has all that the master before these changes had.
-    pub(super) fn are_whole(&self, missed: usize) -> bool {
-        self.last(missed).is_some_and(|mut keeps| keeps.all(|keep| *keep == Keep::Whole))
+    pub(super) fn is_lossless(&self, count: usize) -> bool {
+        self.last_n(count)
+            .is_some_and(|mut policies| policies.all(|policy| *policy == MovePolicy::Lossless))
     }
 }
 
@@ -77,46 +85,50 @@ mod tests {
     use super::*;
     use crate::route::tests::{forward, routes};
 
-    const CRASH: fn(u64) -> Keep = |before| Keep::Crash { before: Time(before) };
-    const PLANNED: fn(u64) -> Keep = |before| Keep::Planned { before: Time(before) };
+    const CRASH: fn(u64) -> MovePolicy =
+        |before| MovePolicy::Failover { replied_before: Time(before) };
+    const PLANNED: fn(u64) -> MovePolicy =
+        |before| MovePolicy::Switchover { replied_before: Time(before) };
 
     /// Every change on the way has its say, and one crash makes it a crash.
     #[test]
-    fn a_session_outlives_only_changes_that_all_keep_it() {
+    fn a_session_moves_only_if_every_change_allows_it() {
         let (routes, _) = routes(1);
-        routes.set(0, forward(1, 1, 1), Keep::None);
-        let moved = |from, last| routes.fate(from, Time(last)).map(|fate| fate.change);
-        assert_eq!(moved(1, 99), Ok(Change::Planned), "nothing has happened");
-        assert_eq!(moved(0, 0), Err(Why::Stale));
+        routes.set(0, forward(1, 1, 1), MovePolicy::None);
+        let moved = |from, last_reply| {
+            routes.check_move(from, Time(last_reply)).map(|decision| decision.change)
+        };
+        assert_eq!(moved(1, 99), Ok(MasterChangeKind::Switchover), "nothing has happened");
+        assert_eq!(moved(0, 0), Err(CloseReason::Stale));
         routes.set(0, forward(2, 2, 2), PLANNED(50));
-        assert_eq!(moved(1, 49), Ok(Change::Planned));
-        assert_eq!(moved(1, 50), Err(Why::Stale));
+        assert_eq!(moved(1, 49), Ok(MasterChangeKind::Switchover));
+        assert_eq!(moved(1, 50), Err(CloseReason::Stale));
         routes.set(0, Route::Hold, CRASH(40));
         routes.set(0, forward(3, 3, 3), CRASH(60));
-        assert_eq!(moved(1, 39), Ok(Change::Crash));
-        assert_eq!(moved(1, 40), Err(Why::Stale));
-        assert_eq!(moved(3, 59), Ok(Change::Crash));
-        assert_eq!(routes.fate(4, Time(99)).map(|fate| fate.generation), Ok(4));
-        routes.set(0, forward(4, 3, 3), Keep::None);
-        assert_eq!(moved(1, 39), Ok(Change::Crash), "the same master is no change");
-        routes.set(0, Route::Hold, Keep::None);
-        assert_eq!(moved(4, 0), Err(Why::Stale));
+        assert_eq!(moved(1, 39), Ok(MasterChangeKind::Failover));
+        assert_eq!(moved(1, 40), Err(CloseReason::Stale));
+        assert_eq!(moved(3, 59), Ok(MasterChangeKind::Failover));
+        assert_eq!(routes.check_move(4, Time(99)).map(|decision| decision.generation), Ok(4));
+        routes.set(0, forward(4, 3, 3), MovePolicy::None);
+        assert_eq!(moved(1, 39), Ok(MasterChangeKind::Failover), "the same master is no change");
+        routes.set(0, Route::Hold, MovePolicy::None);
+        assert_eq!(moved(4, 0), Err(CloseReason::Stale));
     }
 
     /// Replies of the old master may go out when the next one has what they tell of.
     #[test]
     fn a_master_inherits_what_came_before_it() {
         let (routes, _) = routes(1);
-        routes.set(0, forward(1, 1, 1), Keep::None);
+        routes.set(0, forward(1, 1, 1), MovePolicy::None);
         routes.set(0, Route::Hold, PLANNED(60));
-        assert_eq!(routes.inherits(1, Time(59)), None, "no master yet");
-        assert_eq!(routes.inherits(1, Time(60)), Some(false));
+        assert_eq!(routes.has_data_before(1, Time(59)), None, "no master yet");
+        assert_eq!(routes.has_data_before(1, Time(60)), Some(false));
         routes.set(0, forward(2, 2, 2), PLANNED(50));
-        assert_eq!(routes.inherits(1, Time(49)), Some(true));
-        assert_eq!(routes.inherits(1, Time(50)), Some(false));
+        assert_eq!(routes.has_data_before(1, Time(49)), Some(true));
+        assert_eq!(routes.has_data_before(1, Time(50)), Some(false));
         routes.set(0, forward(3, 1, 1), PLANNED(u64::MAX));
         assert_eq!(
-            routes.inherits(1, Time(49)),
+            routes.has_data_before(1, Time(49)),
             Some(false),
             "the old master returns with other data"
         );
@@ -125,14 +137,14 @@ mod tests {
     #[test]
     fn only_so_many_changes_are_remembered() {
         let (routes, _) = routes(1);
-        routes.set(0, forward(1, 1, 1), Keep::None);
-        for step in 0..REMEMBERED {
-            assert!(routes.fate(1, Time(0)).is_ok(), "after {step}");
+        routes.set(0, forward(1, 1, 1), MovePolicy::None);
+        for step in 0..MAX_ROUTE_HISTORY {
+            assert!(routes.check_move(1, Time(0)).is_ok(), "after {step}");
             routes.set(0, forward(1, 1, step as u8 + 2), PLANNED(1));
         }
-        assert!(routes.fate(1, Time(0)).is_ok());
+        assert!(routes.check_move(1, Time(0)).is_ok());
         routes.set(0, Route::Hold, PLANNED(1));
-        assert_eq!(routes.fate(1, Time(0)), Err(Why::Stale));
-        assert!(routes.fate(2, Time(0)).is_ok());
+        assert_eq!(routes.check_move(1, Time(0)), Err(CloseReason::Stale));
+        assert!(routes.check_move(2, Time(0)).is_ok());
     }
 }

@@ -5,70 +5,73 @@ use std::sync::{Mutex, MutexGuard};
 
 use hive_net::lock;
 
-use crate::Routed;
+use crate::RouteCallback;
 
 /// Reports each route when all workers have confirmed it.
-pub(crate) struct Confirms {
-    state: Mutex<State>,
-    routed: Routed,
+pub(crate) struct WorkerRouteAcks {
+    state: Mutex<RouteAckState>,
+    on_applied: RouteCallback,
 }
 
-struct State {
+struct RouteAckState {
     /// Routes that some workers have not confirmed yet, oldest first: their count and the id for
     /// the control plane.
-    waiting: VecDeque<(u64, u64)>,
+    pending: VecDeque<(u64, u64)>,
     /// The count that each worker has confirmed.
     applied: Vec<u64>,
     /// A thread is calling `routed`. This keeps the calls in order without holding the lock.
-    calling: bool,
+    in_callback: bool,
 }
 
-impl Confirms {
-    pub(super) fn new(workers: usize, routed: Routed) -> Confirms {
-        let (waiting, applied, calling) = (VecDeque::new(), vec![0; workers], false);
-        Confirms { state: Mutex::new(State { waiting, applied, calling }), routed }
+impl WorkerRouteAcks {
+    pub(super) fn new(workers: usize, on_applied: RouteCallback) -> WorkerRouteAcks {
+        let (pending, applied, in_callback) = (VecDeque::new(), vec![0; workers], false);
+        WorkerRouteAcks {
+            state: Mutex::new(RouteAckState { pending, applied, in_callback }),
+            on_applied,
+        }
     }
 
     /// All workers have to confirm the route with this count, which has this id for the control plane.
-    pub(super) fn await_all(&self, count: u64, id: u64) {
-        lock(&self.state).waiting.push_back((count, id));
+    pub(super) fn register(&self, sequence: u64, id: u64) {
+        lock(&self.state).pending.push_back((sequence, id));
     }
 
     /// Worker `index` uses the route with this count, or a newer one.
-    pub(crate) fn confirm(&self, index: usize, count: u64) {
+    pub(crate) fn ack(&self, index: usize, sequence: u64) {
         let mut state = lock(&self.state);
         if let Some(applied) = state.applied.get_mut(index) {
-            *applied = count.max(*applied);
+            *applied = sequence.max(*applied);
         }
-        self.call(state);
+        self.run_callbacks(state);
     }
 
     /// Confirms all routes, because all workers have ended.
-    pub(crate) fn confirm_all(&self) {
+    pub(crate) fn ack_all(&self) {
         let mut state = lock(&self.state);
         state.applied.fill(u64::MAX);
-        self.call(state);
+        self.run_callbacks(state);
     }
 
-    fn call<'a>(&'a self, mut state: MutexGuard<'a, State>) {
-        if state.calling {
+    fn run_callbacks<'a>(&'a self, mut state: MutexGuard<'a, RouteAckState>) {
+        if state.in_callback {
             return;
         }
-        state.calling = true;
-        while let Some(id) = state.next() {
+        state.in_callback = true;
+        while let Some(id) = state.pop_applied() {
             drop(state);
-            (self.routed)(id);
+            (self.on_applied)(id);
             state = lock(&self.state);
         }
-        state.calling = false;
+        state.in_callback = false;
     }
 }
 
-impl State {
-    fn next(&mut self) -> Option<u64> {
-        let all = self.applied.iter().copied().min().unwrap_or(u64::MAX);
-        let (count, id) = self.waiting.front().copied()?;
-        (count <= all).then(|| self.waiting.pop_front())?;
+impl RouteAckState {
+    fn pop_applied(&mut self) -> Option<u64> {
+        let applied_by_all = self.applied.iter().copied().min().unwrap_or(u64::MAX);
+        let (sequence, id) = self.pending.front().copied()?;
+        (sequence <= applied_by_all).then(|| self.pending.pop_front())?;
         Some(id)
     }
 }

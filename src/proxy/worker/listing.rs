@@ -13,54 +13,54 @@ use tokio::sync::Mutex;
 use tokio::task::yield_now;
 
 use super::Worker;
-use crate::clients::{Ask, Client, ClientState, Listing};
+use crate::clients::{ClientInfo, ClientListing, ClientState, ListRequest};
 use crate::front::Session;
 
 /// The list that is being made.
 #[derive(Default)]
-pub(super) struct Lists {
+pub(super) struct ListingState {
     /// A list is being made.
     running: Cell<bool>,
     limit: Cell<usize>,
-    found: RefCell<Found>,
+    collected: RefCell<CollectedClients>,
     /// One list at a time.
-    turn: Mutex<()>,
+    lock: Mutex<()>,
 }
 
 #[derive(Default)]
-struct Found {
-    listing: Listing,
+struct CollectedClients {
+    list: ClientListing,
     /// The slots whose clients it includes.
-    seen: BTreeSet<u32>,
+    task_ids: BTreeSet<u32>,
 }
 
-impl Lists {
+impl ListingState {
     /// Adds the client of this slot to the list, unless it is included.
-    fn add(&self, slot: u32, client: impl FnOnce() -> Option<Client>) {
-        let mut found = self.found.borrow_mut();
-        if found.seen.insert(slot)
+    fn add(&self, task_id: u32, client: impl FnOnce() -> Option<ClientInfo>) {
+        let mut collected = self.collected.borrow_mut();
+        if collected.task_ids.insert(task_id)
             && let Some(client) = client()
         {
-            found.listing.push(client, self.limit.get());
+            collected.list.push(client, self.limit.get());
         }
     }
 }
 
 impl Worker {
     /// Makes a list, while sessions continue.
-    pub(super) async fn list(self: Rc<Worker>, ask: Ask) {
-        let _turn = self.lists.turn.lock().await;
-        self.lists.limit.set(ask.limit);
-        self.lists.running.set(true);
-        let mut slot = Some(0);
-        while let Some(from) = slot {
-            slot = self.relays.borrow().wake_from(from, |_| true);
+    pub(super) async fn list_clients(self: Rc<Worker>, request: ListRequest) {
+        let _guard = self.listing.lock.lock().await;
+        self.listing.limit.set(request.limit);
+        self.listing.running.set(true);
+        let mut next = Some(0);
+        while let Some(from) = next {
+            next = self.tasks.borrow().wake_batch_from(from, |_| true);
             yield_now().await;
         }
         // Tasks run in the order in which they were woken, so all of them have had their turn.
-        self.lists.running.set(false);
+        self.listing.running.set(false);
         // The client of the list may have disconnected.
-        let _ = ask.to.send(self.lists.found.take().listing);
+        let _ = request.reply_to.send(self.listing.collected.take().list);
     }
 
     /// The time since [`crate::ProxySettings::origin`].
@@ -71,25 +71,25 @@ impl Worker {
     /// Whether sessions have to describe themselves now.
     #[inline]
     pub(crate) fn is_listing(&self) -> bool {
-        self.lists.running.get()
+        self.listing.running.get()
     }
 
     /// Adds a client with a master to the list. `upstream`: its own connection.
     pub(crate) fn list_session(&self, session: &Session, upstream: Option<&TcpStream>) {
-        let slot = session.seat.slot();
-        let held = self.relays.borrow().is_held(slot).then_some(ClientState::Held);
-        self.lists.add(slot, || {
-            let client = Client::of(session, held)?;
+        let task_id = session.slot.task_id();
+        let held = self.tasks.borrow().is_held(task_id).then_some(ClientState::Held);
+        self.listing.add(task_id, || {
+            let client = ClientInfo::from_session(session, held)?;
             let upstream = upstream.and_then(|upstream| upstream.local_addr().ok());
-            Some(Client { upstream, ..client })
+            Some(ClientInfo { upstream, ..client })
         });
     }
 
     /// The state of a client without a relay that needs a master.
     fn state_without_master(&self) -> ClientState {
-        let view = self.view.borrow();
-        match view.current.route {
-            Route::Forward { .. } if view.probe == 0 && self.shared.gate.is_open() => {
+        let view = self.route_tx.borrow();
+        match view.active.route {
+            Route::Forward { .. } if view.probe_id == 0 && self.shared.gate.is_open() => {
                 ClientState::Connecting
             }
             _ => ClientState::Held,
@@ -98,34 +98,40 @@ impl Worker {
 }
 
 /// Never ends, and includes a client without a relay in lists meanwhile. `wants`: it needs a master now.
-pub(crate) fn describing(session: &Session, wants: bool) -> impl Future<Output = Infallible> {
-    let mut place = None;
+pub(crate) fn list_while_waiting(
+    session: &Session,
+    needs_upstream: bool,
+) -> impl Future<Output = Infallible> {
+    let mut registration = None;
     poll_fn(move |cx| {
         let worker = session.worker();
-        let slot = place.get_or_insert_with(|| Place::new(worker, cx.waker().clone())).slot;
+        let task_id = registration
+            .get_or_insert_with(|| TaskRegistration::new(worker, cx.waker().clone()))
+            .task_id;
         if worker.is_listing() {
-            let state = if wants { worker.state_without_master() } else { ClientState::Waiting };
-            let client = || Client::of(session, Some(state));
-            worker.lists.add(slot, client);
+            let state =
+                if needs_upstream { worker.state_without_master() } else { ClientState::Waiting };
+            let client = || ClientInfo::from_session(session, Some(state));
+            worker.listing.add(task_id, client);
         }
         Poll::Pending
     })
 }
 
 /// The slot of a client without a relay.
-struct Place<'a> {
+struct TaskRegistration<'a> {
     worker: &'a Worker,
-    slot: u32,
+    task_id: u32,
 }
 
-impl Place<'_> {
-    fn new(worker: &Worker, waker: Waker) -> Place<'_> {
-        Place { worker, slot: worker.relays.borrow_mut().enrol(waker, false) }
+impl TaskRegistration<'_> {
+    fn new(worker: &Worker, waker: Waker) -> TaskRegistration<'_> {
+        TaskRegistration { worker, task_id: worker.tasks.borrow_mut().register(waker, false) }
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for TaskRegistration<'_> {
     fn drop(&mut self) {
-        self.worker.relays.borrow_mut().leave(self.slot);
+        self.worker.tasks.borrow_mut().unregister(self.task_id);
     }
 }

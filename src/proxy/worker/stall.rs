@@ -2,35 +2,35 @@
 
 use hive_election::Time;
 
-use super::{Wait, Worker};
+use super::{BlockedOn, Worker};
 
 impl Worker {
     /// Wakes the sessions that wait for the gate, if it is open.
-    pub(super) fn unstall(&self) {
-        let mut relays = self.relays.borrow_mut();
-        if !relays.is_stalled() && !self.gate_awaited.get() {
+    pub(super) fn wake_gate_waiters(&self) {
+        let mut tasks = self.tasks.borrow_mut();
+        if !tasks.has_gate_waiters() && !self.gate_awaited.get() {
             return;
         }
         if !self.shared.gate.is_open() {
-            self.desk().mark_stalled();
+            self.handle().mark_awaiting_gate();
             if !self.shared.gate.is_open() {
                 return;
             }
         }
-        relays.wake_parked(Wait::Gate);
+        tasks.wake_blocked(BlockedOn::Gate);
         if self.gate_awaited.take() {
             // The value is unchanged, but subscribers check again.
-            self.view.send_modify(|_| {});
+            self.route_tx.send_modify(|_| {});
         }
     }
 
     /// Whether the gate is open. If it is closed, the view changes when it opens, for clients
     /// without a master.
-    pub(crate) fn gate_is_open(&self) -> bool {
+    pub(crate) fn check_gate(&self) -> bool {
         if self.shared.gate.is_open() {
             return true;
         }
-        self.desk().mark_stalled();
+        self.handle().mark_awaiting_gate();
         let open = self.shared.gate.is_open();
         if !open {
             self.gate_awaited.set(true);
@@ -40,15 +40,15 @@ impl Worker {
 
     /// Makes the relay in `slot` wait for the gate. If the gate has opened in the meantime, returns
     /// the time instead.
-    pub(crate) fn stall(&self, slot: u32) -> Option<Time> {
-        let mut relays = self.relays.borrow_mut();
-        if !relays.is_stalled() {
-            self.desk().mark_stalled();
-            if let Some(now) = self.shared.gate.reading() {
+    pub(crate) fn block_on_gate(&self, task_id: u32) -> Option<Time> {
+        let mut tasks = self.tasks.borrow_mut();
+        if !tasks.has_gate_waiters() {
+            self.handle().mark_awaiting_gate();
+            if let Some(now) = self.shared.gate.now_if_open() {
                 return Some(now);
             }
         }
-        relays.park(slot, Wait::Gate);
+        tasks.block_on(task_id, BlockedOn::Gate);
         None
     }
 }

@@ -14,24 +14,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use ages::AccessAges;
-pub use credentials::{AccessSettings, Password, TlsFiles};
-pub(crate) use credentials::{Credentials, Used};
-use hive_secrets::reading::{READ_EVERY, keep_reading};
+pub use ages::CredentialMetrics;
+pub use credentials::{AccessSettings, PasswordSource, TlsFiles};
+pub(crate) use credentials::{Credentials, RedisLogin};
+use hive_secrets::reading::{RELOAD_INTERVAL, reload_periodically};
 use hive_status::problem::{Code, Problem};
-pub use passwords::Passwords;
+pub use passwords::PasswordList;
 use secrecy::{ExposeSecret, SecretString};
 use subtle::{Choice, ConstantTimeEq};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::certificate::Validity;
+use super::certificate::CertificateValidity;
 use super::dialer::Endpoint;
-use super::tls::AccessError;
+use super::tls::CredentialsError;
 
 /// Identifies a server in reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Who {
+pub enum ServerKind {
     /// The local Redis.
     Local,
     /// The watched master.
@@ -40,98 +40,98 @@ pub enum Who {
 
 /// The credentials for Redis servers. Clones share them.
 #[derive(Clone)]
-pub struct Access {
+pub struct RedisAccess {
     settings: Arc<AccessSettings>,
-    state: watch::Sender<State>,
+    state: watch::Sender<AccessState>,
     /// Reading the files stops when the last of these is dropped.
-    _alive: watch::Receiver<State>,
+    _alive: watch::Receiver<AccessState>,
 }
 
-struct State {
+struct AccessState {
     newest: Arc<Credentials>,
     /// Time of the last change.
     changed_at: Instant,
     /// When the files were last read successfully.
     read_at: Instant,
     /// The previous credentials, until all needed servers have accepted the newest ones.
-    proven: Option<Arc<Credentials>>,
+    previous: Option<Arc<Credentials>>,
     /// The servers that have to accept the newest credentials.
-    needed: BTreeSet<Who>,
+    required: BTreeSet<ServerKind>,
     /// The servers that have accepted them.
-    met: BTreeSet<Who>,
+    accepted_by: BTreeSet<ServerKind>,
     /// The password that the master accepts, and the number of its changes.
-    replication: (u64, Option<SecretString>),
+    replication_password: (u64, Option<SecretString>),
     /// Errors of the last read. Files may be replaced one after the other, so an error counts only
     /// if two consecutive reads find it.
-    suspected: Option<Vec<AccessError>>,
-    broken: Vec<AccessError>,
+    unconfirmed_errors: Option<Vec<CredentialsError>>,
+    file_errors: Vec<CredentialsError>,
     /// What servers refuse.
-    doubts: BTreeMap<Who, Doubt>,
+    refusals: BTreeMap<ServerKind, CredentialsRefusal>,
     /// The certificates of the servers.
-    shown: BTreeMap<Who, (Endpoint, Validity)>,
+    server_certificates: BTreeMap<ServerKind, (Endpoint, CertificateValidity)>,
 }
 
 /// Something that a server refuses.
 #[derive(PartialEq, Eq)]
-struct Doubt {
+struct CredentialsRefusal {
     problem: Problem,
     /// It concerns new credentials, and the previous ones are still used.
-    is_new: bool,
+    concerns_new: bool,
 }
 
-impl Access {
+impl RedisAccess {
     /// Reads all files for the first time.
     ///
     /// # Errors
     ///
     /// All errors in the files.
-    pub fn open(settings: AccessSettings) -> Result<Access, Vec<AccessError>> {
+    pub fn open(settings: AccessSettings) -> Result<RedisAccess, Vec<CredentialsError>> {
         let newest = Credentials::read(&settings)?;
-        Ok(Access::with(settings, newest))
+        Ok(RedisAccess::new(settings, newest))
     }
 
-    fn with(settings: AccessSettings, newest: Credentials) -> Access {
+    fn new(settings: AccessSettings, newest: Credentials) -> RedisAccess {
         let now = Instant::now();
-        let state = State {
+        let state = AccessState {
             newest: Arc::new(newest),
             changed_at: now,
             read_at: now,
-            proven: None,
-            needed: BTreeSet::new(),
-            met: BTreeSet::new(),
-            replication: (0, None),
-            suspected: None,
-            broken: Vec::new(),
-            doubts: BTreeMap::new(),
-            shown: BTreeMap::new(),
+            previous: None,
+            required: BTreeSet::new(),
+            accepted_by: BTreeSet::new(),
+            replication_password: (0, None),
+            unconfirmed_errors: None,
+            file_errors: Vec::new(),
+            refusals: BTreeMap::new(),
+            server_certificates: BTreeMap::new(),
         };
         let (state, _alive) = watch::channel(state);
-        Access { settings: Arc::new(settings), state, _alive }
+        RedisAccess { settings: Arc::new(settings), state, _alive }
     }
 
     /// For a server outside of the hive, with credentials that never change: `ca` has the certificates that sign its own
     /// (PEM), for TLS. If that server asks for a certificate, it is shown the present one of this node.
-    pub fn outside(
+    pub fn for_external_server(
         &self,
         username: Option<String>,
         password: Option<SecretString>,
         ca: Option<&[u8]>,
-    ) -> Result<Access, String> {
-        let credentials = self.newest().outside(username, password, ca)?;
-        Ok(Access::with(AccessSettings::default(), credentials))
+    ) -> Result<RedisAccess, String> {
+        let credentials = self.newest().for_external_server(username, password, ca)?;
+        Ok(RedisAccess::new(AccessSettings::default(), credentials))
     }
 
     /// Without TLS, and with credentials that never change.
-    pub fn fixed(username: Option<String>, password: Option<SecretString>) -> Access {
-        let password = password.map_or(Password::None, Password::Given);
+    pub fn fixed(username: Option<String>, password: Option<SecretString>) -> RedisAccess {
+        let password = password.map_or(PasswordSource::None, PasswordSource::Fixed);
         let settings = AccessSettings { username, password, tls: None };
         // No file is read, so there can be no error.
-        Access::open(settings).unwrap_or_else(|_| Access::none())
+        RedisAccess::open(settings).unwrap_or_else(|_| RedisAccess::none())
     }
 
     /// Without a password and without TLS.
-    pub fn none() -> Access {
-        Access::fixed(None, None)
+    pub fn none() -> RedisAccess {
+        RedisAccess::fixed(None, None)
     }
 
     /// Whether connections use TLS.
@@ -156,79 +156,97 @@ impl Access {
 
     /// Whether this password is in use, or was until all servers accept the newest one.
     pub fn accepts(&self, password: &str) -> bool {
-        let sets = self.choices();
-        let known = sets.iter().flat_map(|set| &set.passwords);
-        let same = known.map(|it| it.expose_secret().as_bytes().ct_eq(password.as_bytes()));
-        same.fold(Choice::from(0), |any, this| any | this).into()
+        let candidates = self.candidates();
+        let passwords = candidates.iter().flat_map(|credentials| &credentials.passwords);
+        let matches = passwords.map(|it| it.expose_secret().as_bytes().ct_eq(password.as_bytes()));
+        matches.fold(Choice::from(0), |any, matched| any | matched).into()
     }
 
     /// Errors in the files, refusals of servers, and certificates that expire soon. Contains no
     /// secrets.
     pub fn problems(&self, now: SystemTime) -> Vec<Problem> {
         let state = self.state.borrow();
-        let broken = state.broken.iter().map(unusable);
-        let mut problems: Vec<Problem> =
-            broken.chain(state.doubts.values().map(|doubt| doubt.problem.clone())).collect();
+        let file_problems = state.file_errors.iter().map(unusable_file_problem);
+        let mut problems: Vec<Problem> = file_problems
+            .chain(state.refusals.values().map(|refusal| refusal.problem.clone()))
+            .collect();
         if let Some(tls) = &state.newest.tls {
-            let own = [("in --redis-cert", tls.own), ("in --redis-ca that lasts longest", tls.ca)];
-            let own = own.into_iter().filter_map(|(whose, validity)| Some((whose, validity?)));
-            for (whose, validity) in own.filter(|(_, validity)| validity.needs_care(now)) {
-                let standing = validity.standing(now);
-                problems.push(Problem::new(Code::CertificateEnds, &[&whose, &standing]));
+            let certificates = [
+                ("in --redis-cert", tls.client_validity),
+                ("in --redis-ca that lasts longest", tls.ca_validity),
+            ];
+            let certificates =
+                certificates.into_iter().filter_map(|(label, validity)| Some((label, validity?)));
+            for (label, validity) in
+                certificates.filter(|(_, validity)| validity.needs_warning(now))
+            {
+                let status = validity.status(now);
+                problems.push(Problem::new(Code::CertificateEnds, &[&label, &status]));
             }
         }
-        for (endpoint, validity) in state.shown.values().filter(|(_, it)| it.needs_care(now)) {
-            let standing = validity.standing(now);
-            let whose = format!("of the Redis at {endpoint} (tls-cert-file)");
-            problems.push(Problem::new(Code::CertificateEnds, &[&whose, &standing]));
+        for (endpoint, validity) in
+            state.server_certificates.values().filter(|(_, it)| it.needs_warning(now))
+        {
+            let status = validity.status(now);
+            let label = format!("of the Redis at {endpoint} (tls-cert-file)");
+            problems.push(Problem::new(Code::CertificateEnds, &[&label, &status]));
         }
         problems
     }
 
     /// Number of changes of the files that are in use; `None` while a server has not accepted the
     /// last one.
-    pub fn settled(&self) -> Option<u64> {
+    pub fn accepted_generation(&self) -> Option<u64> {
         let state = self.state.borrow();
-        let settled = state.proven.is_none() && state.met.is_superset(&state.needed);
-        settled.then_some(state.newest.generation)
+        let all_accepted =
+            state.previous.is_none() && state.accepted_by.is_superset(&state.required);
+        all_accepted.then_some(state.newest.generation)
     }
 
     /// How long the certificate of the local Redis is valid; `None` without TLS.
-    pub fn local_certificate(&self, now: SystemTime) -> Option<String> {
+    pub fn local_certificate_status(&self, now: SystemTime) -> Option<String> {
         let state = self.state.borrow();
-        state.shown.get(&Who::Local).map(|(_, validity)| validity.standing(now).to_string())
+        state
+            .server_certificates
+            .get(&ServerKind::Local)
+            .map(|(_, validity)| validity.status(now).to_string())
     }
 
     /// Starts to reload the files, and sets which servers have to accept new credentials. Requires
     /// a tokio runtime.
-    pub(crate) fn start(&self, local: bool) {
-        self.need(Who::Local, local);
+    pub(crate) fn start_reloading(&self, has_local: bool) {
+        self.set_required(ServerKind::Local, has_local);
         if !self.settings.has_files() {
             return;
         }
         let (settings, state) = (self.settings.clone(), self.state.clone());
-        let read = move || {
-            let known = state.borrow().newest.clone();
-            Credentials::read_again(&settings, &known)
+        let reload = move || {
+            let current = state.borrow().newest.clone();
+            Credentials::read_if_changed(&settings, &current)
         };
-        tokio::spawn(keep_reading(READ_EVERY, self.state.clone(), read, State::take));
+        tokio::spawn(reload_periodically(
+            RELOAD_INTERVAL,
+            self.state.clone(),
+            reload,
+            AccessState::apply_reload,
+        ));
     }
 
     /// The watched master has changed, or there is none.
-    pub(crate) fn watching(&self, watching: bool) {
-        self.need(Who::Watched, watching);
+    pub(crate) fn set_watching(&self, watching: bool) {
+        self.set_required(ServerKind::Watched, watching);
     }
 
-    fn need(&self, who: Who, needed: bool) {
+    fn set_required(&self, server: ServerKind, required: bool) {
         self.state.send_modify(|state| {
-            state.met.remove(&who);
-            state.doubts.remove(&who);
-            state.shown.remove(&who);
-            if needed {
-                state.needed.insert(who);
+            state.accepted_by.remove(&server);
+            state.refusals.remove(&server);
+            state.server_certificates.remove(&server);
+            if required {
+                state.required.insert(server);
             } else {
-                state.needed.remove(&who);
-                state.settle();
+                state.required.remove(&server);
+                state.drop_previous_if_accepted();
             }
         });
     }
@@ -239,93 +257,121 @@ impl Access {
     }
 
     /// All credentials that new connections may try, in order.
-    pub(crate) fn choices(&self) -> Vec<Arc<Credentials>> {
+    pub(crate) fn candidates(&self) -> Vec<Arc<Credentials>> {
         let state = self.state.borrow();
-        [Some(&state.newest), state.proven.as_ref()].into_iter().flatten().cloned().collect()
+        [Some(&state.newest), state.previous.as_ref()].into_iter().flatten().cloned().collect()
     }
 
     /// A server accepted these credentials.
-    pub(crate) fn accepted(&self, who: Who, endpoint: &Endpoint, used: &Used) {
-        let password = used.password();
+    pub(crate) fn record_accepted(
+        &self,
+        server: ServerKind,
+        endpoint: &Endpoint,
+        login: &RedisLogin,
+    ) {
+        let password = login.password();
         self.state.send_modify(|state| {
-            let newest = used.with.generation == state.newest.generation;
-            if newest && used.is_older() {
-                state.met.remove(&who);
-                state.doubt(
-                    who,
-                    Doubt { problem: Problem::new(Code::OldLoginUsed, &[endpoint]), is_new: true },
+            let is_newest = login.credentials.generation == state.newest.generation;
+            if is_newest && login.used_fallback_password() {
+                state.accepted_by.remove(&server);
+                state.record_refusal(
+                    server,
+                    CredentialsRefusal {
+                        problem: Problem::new(Code::OldLoginUsed, &[endpoint]),
+                        concerns_new: true,
+                    },
                 );
-            } else if newest {
-                state.met.insert(who);
-                state.doubts.remove(&who);
-                state.settle();
+            } else if is_newest {
+                state.accepted_by.insert(server);
+                state.refusals.remove(&server);
+                state.drop_previous_if_accepted();
             }
             // If `masterauth` appears during the handshake of a replica, that Redis waits for an
             // answer in vain. So the local Redis decides until the master has answered.
-            let decides = who == Who::Watched
-                || !state.needed.contains(&Who::Watched)
-                || state.replication.1.is_none();
-            let known = state.replication.1.as_ref().map(ExposeSecret::expose_secret);
-            if decides && known != password.map(ExposeSecret::expose_secret) {
-                state.replication = (state.replication.0 + 1, password.cloned());
+            let is_authoritative = server == ServerKind::Watched
+                || !state.required.contains(&ServerKind::Watched)
+                || state.replication_password.1.is_none();
+            let current = state.replication_password.1.as_ref().map(ExposeSecret::expose_secret);
+            if is_authoritative && current != password.map(ExposeSecret::expose_secret) {
+                state.replication_password = (state.replication_password.0 + 1, password.cloned());
             }
         });
     }
 
     /// A server refused these credentials on a new connection. `in_use`: the existing connection
     /// was opened with them.
-    pub(crate) fn refused(&self, who: Who, endpoint: &Endpoint, reason: &str, in_use: bool) {
+    pub(crate) fn record_refused(
+        &self,
+        server: ServerKind,
+        endpoint: &Endpoint,
+        reason: &str,
+        in_use: bool,
+    ) {
         let code = if in_use { Code::LoginEnds } else { Code::NewLoginRefused };
-        let doubt = Doubt { problem: Problem::new(code, &[endpoint, &reason]), is_new: !in_use };
-        self.state.send_if_modified(|state| state.doubt(who, doubt));
+        let refusal = CredentialsRefusal {
+            problem: Problem::new(code, &[endpoint, &reason]),
+            concerns_new: !in_use,
+        };
+        self.state.send_if_modified(|state| state.record_refusal(server, refusal));
     }
 
     /// A server presented this certificate.
-    pub(crate) fn shown(&self, who: Who, endpoint: &Endpoint, validity: Validity) {
+    pub(crate) fn record_certificate(
+        &self,
+        server: ServerKind,
+        endpoint: &Endpoint,
+        validity: CertificateValidity,
+    ) {
         self.state.send_modify(|state| {
-            state.shown.insert(who, (endpoint.clone(), validity));
+            state.server_certificates.insert(server, (endpoint.clone(), validity));
         });
     }
 
     /// Whether a new connection to this server may fail: it refused one, or its certificate expires
     /// soon.
-    pub(crate) fn is_doubtful(&self, who: Who, now: SystemTime) -> bool {
+    pub(crate) fn needs_recheck(&self, server: ServerKind, now: SystemTime) -> bool {
         let state = self.state.borrow();
-        state.doubts.contains_key(&who)
-            || state.shown.get(&who).is_some_and(|(_, validity)| validity.needs_care(now))
+        state.refusals.contains_key(&server)
+            || state
+                .server_certificates
+                .get(&server)
+                .is_some_and(|(_, validity)| validity.needs_warning(now))
     }
 
     /// The password for replication, and a number that changes with it.
-    pub(crate) fn replication(&self) -> (u64, Option<SecretString>) {
-        self.state.borrow().replication.clone()
+    pub(crate) fn replication_password(&self) -> (u64, Option<SecretString>) {
+        self.state.borrow().replication_password.clone()
     }
 }
 
-impl std::fmt::Debug for Access {
+impl std::fmt::Debug for RedisAccess {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Access").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 
-impl State {
+impl AccessState {
     /// Records and logs a refusal. Returns whether it is new.
-    fn doubt(&mut self, who: Who, doubt: Doubt) -> bool {
-        let news = self.doubts.get(&who) != Some(&doubt);
-        if news {
+    fn record_refusal(&mut self, server: ServerKind, refusal: CredentialsRefusal) -> bool {
+        let changed = self.refusals.get(&server) != Some(&refusal);
+        if changed {
             tracing::warn!(
                 event = "credentials_refused",
-                what = &*doubt.problem,
+                what = &*refusal.problem,
                 "Redis refuses the password or certificate from the files"
             );
         }
-        self.doubts.insert(who, doubt);
-        news
+        self.refusals.insert(server, refusal);
+        changed
     }
 
     /// Drops the previous credentials when all needed servers have accepted the newest ones.
-    fn settle(&mut self) {
-        if self.proven.is_some() && self.met.is_superset(&self.needed) && !self.met.is_empty() {
-            self.proven = None;
+    fn drop_previous_if_accepted(&mut self) {
+        if self.previous.is_some()
+            && self.accepted_by.is_superset(&self.required)
+            && !self.accepted_by.is_empty()
+        {
+            self.previous = None;
             tracing::info!(
                 event = "credentials_accepted",
                 "all Redis servers accept the new password and certificates"
@@ -334,48 +380,51 @@ impl State {
     }
 
     /// Applies the result of a read, if it has changed. Broken files change nothing.
-    fn take(&mut self, read: Result<Option<Credentials>, Vec<AccessError>>) -> bool {
-        match read {
-            Ok(read) => {
+    fn apply_reload(
+        &mut self,
+        reloaded: Result<Option<Credentials>, Vec<CredentialsError>>,
+    ) -> bool {
+        match reloaded {
+            Ok(reloaded) => {
                 self.read_at = Instant::now();
-                self.suspected = None;
-                self.broken.clear();
-                let Some(mut read) = read else { return false };
-                read.generation = self.newest.generation + 1;
+                self.unconfirmed_errors = None;
+                self.file_errors.clear();
+                let Some(mut reloaded) = reloaded else { return false };
+                reloaded.generation = self.newest.generation + 1;
                 self.changed_at = self.read_at;
-                let old = std::mem::replace(&mut self.newest, Arc::new(read));
+                let old = std::mem::replace(&mut self.newest, Arc::new(reloaded));
                 // The newest credentials may not have been accepted anywhere yet, so the older ones
                 // are kept.
-                self.proven.get_or_insert(old);
-                self.met.clear();
-                self.doubts.clear();
+                self.previous.get_or_insert(old);
+                self.accepted_by.clear();
+                self.refusals.clear();
                 tracing::info!(
                     event = "credentials_changed",
                     "the password or certificate files changed: new connections use the new content"
                 );
                 true
             }
-            Err(errors) if self.suspected.as_ref() != Some(&errors) => {
-                self.suspected = Some(errors);
+            Err(errors) if self.unconfirmed_errors.as_ref() != Some(&errors) => {
+                self.unconfirmed_errors = Some(errors);
                 false
             }
             Err(errors) => {
-                for error in errors.iter().filter(|error| !self.broken.contains(error)) {
+                for error in errors.iter().filter(|error| !self.file_errors.contains(error)) {
                     tracing::warn!(
                         event = "credentials_unusable",
-                        what = &*unusable(error),
+                        what = &*unusable_file_problem(error),
                         "cannot use the password or certificate files"
                     );
                 }
-                let news = self.broken != errors;
-                self.broken = errors;
-                news
+                let changed = self.file_errors != errors;
+                self.file_errors = errors;
+                changed
             }
         }
     }
 }
 
-fn unusable(error: &AccessError) -> Problem {
+fn unusable_file_problem(error: &CredentialsError) -> Problem {
     Problem::new(Code::FileUnusable, &[&error.flag, &error.problem])
 }
 

@@ -1,7 +1,7 @@
 //! Connections to Redis servers, and the credentials for them.
 //!
-//! A [`Dialer`] opens a [`Link`], for short questions, or a [`Wire`], for answers that are too long for
-//! memory. [`Access`] has the passwords and certificates.
+//! A [`Connector`] opens a [`RedisConnection`], for short questions, or a [`StreamingConnection`], for answers that are too long for
+//! memory. [`RedisAccess`] has the passwords and certificates.
 
 mod access;
 mod answer;
@@ -11,11 +11,13 @@ mod link;
 mod tls;
 mod wire;
 
-pub use access::{Access, AccessAges, AccessSettings, Password, Passwords, TlsFiles};
-pub(crate) use access::{Credentials, Used, Who};
-pub use answer::{Answer, Busy, short};
-pub use dialer::{DialError, Dialer, Endpoint, Stream};
-pub use link::Link;
-pub use tls::AccessError;
-pub use tls::refusal::NO_TLS;
-pub use wire::{Wire, WireError, foreign};
+pub use access::{
+    AccessSettings, CredentialMetrics, PasswordList, PasswordSource, RedisAccess, TlsFiles,
+};
+pub(crate) use access::{Credentials, RedisLogin, ServerKind};
+pub use answer::{BusyReason, RedisReply, sanitize_text};
+pub use dialer::{ConnectError, Connector, Endpoint, RedisStream};
+pub use link::RedisConnection;
+pub use tls::CredentialsError;
+pub use tls::refusal::NO_TLS_MESSAGE;
+pub use wire::{StreamingConnection, StreamingError, protocol_error};

@@ -11,7 +11,7 @@ mod trust;
 use std::io;
 use std::sync::Arc;
 
-pub(super) use pem::Pem;
+pub(super) use pem::PemFile;
 use rustls::client::Resumption;
 use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_supported_type;
@@ -21,64 +21,77 @@ use rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trust::Trust;
+use trust::RedisCertVerifier;
 
-use super::certificate::Validity;
+use super::certificate::CertificateValidity;
 
 /// The TLS files.
-pub(crate) struct Material<'a> {
+pub(crate) struct TlsMaterial<'a> {
     /// `--redis-ca`: one or more certificates.
-    pub ca: Pem<'a>,
+    pub ca: PemFile<'a>,
     /// `--redis-cert` (the chain, starting with the client certificate) and `--redis-key`.
-    pub pair: Option<(Pem<'a>, Pem<'a>)>,
+    pub pair: Option<(PemFile<'a>, PemFile<'a>)>,
     /// `--redis-tls-server-name`
     pub server_name: Option<&'a str>,
 }
 
 /// The TLS configuration for connections.
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub(crate) struct RedisTls {
     connector: TlsConnector,
-    name: Option<ServerName<'static>>,
+    server_name: Option<ServerName<'static>>,
     /// Validity of the CA certificate that expires last.
-    pub ca: Option<Validity>,
+    pub ca_validity: Option<CertificateValidity>,
     /// Validity of the client certificate.
-    pub own: Option<Validity>,
+    pub client_validity: Option<CertificateValidity>,
 }
 
 /// An error in a file: its flag, and the reason without any content.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccessError {
+pub struct CredentialsError {
     /// The flag, with its dashes.
     pub flag: &'static str,
     /// The error, as a part of a sentence.
     pub problem: String,
 }
 
-impl AccessError {
-    pub(super) fn new(flag: &'static str, problem: impl Into<String>) -> AccessError {
-        AccessError { flag, problem: problem.into() }
+impl CredentialsError {
+    pub(super) fn new(flag: &'static str, problem: impl Into<String>) -> CredentialsError {
+        CredentialsError { flag, problem: problem.into() }
     }
 }
 
-impl Tls {
+impl RedisTls {
     /// Parses the files.
     ///
     /// # Errors
     ///
     /// The first error in each file.
-    pub fn new(material: &Material<'_>) -> Result<Tls, Vec<AccessError>> {
+    pub fn new(material: &TlsMaterial<'_>) -> Result<RedisTls, Vec<CredentialsError>> {
         let mut errors = Vec::new();
-        let mut keep = |error: AccessError| errors.push(error);
-        let trust = trust(&material.ca).map_err(&mut keep).ok();
-        let name = material.server_name.map(|name| server_name(name).map_err(&mut keep));
-        let own = material.pair.and_then(|(chain, key)| own(&chain, &key, &mut keep));
-        let (Some((trust, ca)), true) = (trust, errors.is_empty()) else { return Err(errors) };
-        let validity = own.as_ref().and_then(|own| Validity::read(own.cert.first()?));
-        let config =
-            config(trust, own).map_err(|error| vec![material.ca.error(&unusable(&error))])?;
-        let name = name.and_then(Result::ok);
-        Ok(Tls { connector: TlsConnector::from(Arc::new(config)), name, ca, own: validity })
+        let mut record_error = |error: CredentialsError| errors.push(error);
+        let verifier = load_verifier(&material.ca).map_err(&mut record_error).ok();
+        let server_name = material
+            .server_name
+            .map(|server_name| parse_server_name(server_name).map_err(&mut record_error));
+        let client_cert = material
+            .pair
+            .and_then(|(chain, key)| load_client_certificate(&chain, &key, &mut record_error));
+        let (Some((verifier, ca_validity)), true) = (verifier, errors.is_empty()) else {
+            return Err(errors);
+        };
+        let client_validity = client_cert
+            .as_ref()
+            .and_then(|client_cert| CertificateValidity::parse(client_cert.cert.first()?));
+        let config = client_config(verifier, client_cert)
+            .map_err(|error| vec![material.ca.error(&unusable_message(&error))])?;
+        let server_name = server_name.and_then(Result::ok);
+        Ok(RedisTls {
+            connector: TlsConnector::from(Arc::new(config)),
+            server_name,
+            ca_validity,
+            client_validity,
+        })
     }
 
     /// Performs the TLS handshake with the Redis at `host`. Returns the dates of its certificate.
@@ -86,77 +99,91 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// An error of the socket, or one that contains a [`rustls::Error`], which [`refusal::explain`]
+    /// An error of the socket, or one that contains a [`rustls::Error`], which [`refusal::explain_tls_error`]
     /// explains.
-    pub async fn wrap(
+    pub async fn handshake(
         &self,
         host: &str,
         stream: TcpStream,
-    ) -> io::Result<(TlsStream<TcpStream>, Option<Validity>)> {
-        let name = match &self.name {
+    ) -> io::Result<(TlsStream<TcpStream>, Option<CertificateValidity>)> {
+        let name = match &self.server_name {
             Some(name) => name.clone(),
             None => ServerName::try_from(host.to_owned()).map_err(io::Error::other)?,
         };
         let stream = self.connector.connect(name, stream).await?;
-        let shown = stream.get_ref().1.peer_certificates();
-        let validity = shown.and_then(|chain| Validity::read(chain.first()?));
+        let peer_chain = stream.get_ref().1.peer_certificates();
+        let validity = peer_chain.and_then(|chain| CertificateValidity::parse(chain.first()?));
         Ok((stream, validity))
     }
 }
 
-fn server_name(name: &str) -> Result<ServerName<'static>, AccessError> {
+fn parse_server_name(name: &str) -> Result<ServerName<'static>, CredentialsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| {
-        AccessError::new("--redis-tls-server-name", "it is no DNS name and no IP address")
+        CredentialsError::new("--redis-tls-server-name", "it is no DNS name and no IP address")
     })
 }
 
 /// What the file of the CA trusts, and the validity of its certificate that expires last.
-fn trust(file: &Pem<'_>) -> Result<(Trust, Option<Validity>), AccessError> {
-    let (mut roots, mut listed) = (RootCertStore::empty(), Vec::new());
+fn load_verifier(
+    file: &PemFile<'_>,
+) -> Result<(RedisCertVerifier, Option<CertificateValidity>), CredentialsError> {
+    let (mut roots, mut pinned) = (RootCertStore::empty(), Vec::new());
     for (line, certificate) in file.certificates()? {
         let added = roots.add(certificate.clone());
         added.map_err(|error| file.error_at(line, "certificate", &format!("is no CA: {error}")))?;
-        listed.push(certificate);
+        pinned.push(certificate);
     }
-    let longest = listed.iter().map(|certificate| Validity::read(certificate)).max().flatten();
-    let trust = Trust::new(listed, roots, Arc::new(default_provider()));
-    Ok((trust.map_err(|why| file.error(&unusable(&why)))?, longest))
+    let longest_validity =
+        pinned.iter().map(|certificate| CertificateValidity::parse(certificate)).max().flatten();
+    let verifier = RedisCertVerifier::new(pinned, roots, Arc::new(default_provider()));
+    Ok((verifier.map_err(|reason| file.error(&unusable_message(&reason)))?, longest_validity))
 }
 
 /// The client certificate with its key, which is stored only once: [`ClientConfig`] would keep a copy. Passes the errors
 /// of both files to `keep`.
-fn own(chain: &Pem<'_>, key: &Pem<'_>, mut keep: impl FnMut(AccessError)) -> Option<CertifiedKey> {
-    let certificates = chain.certificates().map_err(&mut keep);
-    let signer = key
-        .key()
-        .and_then(|der| any_supported_type(&der).map_err(|error| key.error(&unusable(&error))));
-    let signer = signer.map_err(&mut keep).ok()?;
-    let own =
+fn load_client_certificate(
+    chain: &PemFile<'_>,
+    key: &PemFile<'_>,
+    mut record_error: impl FnMut(CredentialsError),
+) -> Option<CertifiedKey> {
+    let certificates = chain.certificates().map_err(&mut record_error);
+    let signer = key.private_key().and_then(|der| {
+        any_supported_type(&der).map_err(|error| key.error(&unusable_message(&error)))
+    });
+    let signer = signer.map_err(&mut record_error).ok()?;
+    let client_cert =
         CertifiedKey::new(certificates.ok()?.into_iter().map(|(_, der)| der).collect(), signer);
-    keep(match own.keys_match() {
+    record_error(match client_cert.keys_match() {
         // For some kinds of keys this cannot be checked.
-        Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => return Some(own),
+        Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {
+            return Some(client_cert);
+        }
         Err(Error::InconsistentKeys(_)) => {
             key.error(&format!("does not belong to the certificate in {}", chain.path.display()))
         }
-        Err(other) => chain.error(&unusable(&other)),
+        Err(other) => chain.error(&unusable_message(&other)),
     });
     None
 }
 
-fn unusable(why: &dyn std::fmt::Display) -> String {
-    format!("cannot be used: {why}")
+fn unusable_message(reason: &dyn std::fmt::Display) -> String {
+    format!("cannot be used: {reason}")
 }
 
-fn config(trust: Trust, own: Option<CertifiedKey>) -> Result<ClientConfig, Error> {
+fn client_config(
+    verifier: RedisCertVerifier,
+    client_cert: Option<CertifiedKey>,
+) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         // rustls calls a custom verifier dangerous. Ours only handles certificates that are listed
         // themselves, and leaves all others to rustls.
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(trust));
-    let mut config = match own {
-        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match client_cert {
+        Some(client_cert) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert)))
+        }
         None => builder.with_no_client_auth(),
     };
     config.resumption = Resumption::disabled();

@@ -7,411 +7,440 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{
-    Input, OrderError, Passport, RedisAddr, RedisOrder, RedisRole, RedisView, RunId,
+    Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId,
 };
-use hive_net::Alarm;
+use hive_net::DeadlineTimer;
 use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::attend::Attended;
-use super::limit::Limit;
-use super::size::Size;
-use crate::board::Board;
-use crate::client::{Answer, Busy, DialError, Dialer, Link};
-use crate::copies::mend::Rest;
-use crate::copies::rescue::Saving;
-use crate::copies::resync::Resync;
-use crate::copies::shelf::Shelf;
-use crate::facts::Crowd;
-use crate::info::Info;
-use crate::probes::contact::view_of;
-use crate::settings::again::Checked;
-use crate::settings::carry::Carry;
-use crate::settings::kept::Keep;
-use crate::settings::renew::Renewal;
-use crate::settings::wishes::MinReplicas;
-use crate::timing::{BUSY_AGAIN, FULL_SHOWN, LINK_POLL, UNFIT_AGAIN};
+use super::attend::WaitResult;
+use super::limit::OrderDeadline;
+use super::size::DatasetSizeFilter;
+use crate::board::StatusRegistry;
+use crate::client::{BusyReason, ConnectError, Connector, RedisConnection, RedisReply};
+use crate::copies::mend::ResyncBackoff;
+use crate::copies::rescue::RescueTask;
+use crate::copies::resync::ResyncTracker;
+use crate::copies::shelf::RescueDirectory;
+use crate::facts::RedisClientCounts;
+use crate::info::RedisInfo;
+use crate::probes::contact::classify_reply;
+use crate::settings::again::LastSettingsCheck;
+use crate::settings::carry::SettingsSync;
+use crate::settings::kept::PendingMetadata;
+use crate::settings::renew::CredentialRotation;
+use crate::settings::wishes::PendingMinReplicas;
+use crate::timing::{
+    BUSY_RETRY_INTERVAL, LINK_POLL_INTERVAL, MEMORY_FULL_REPORT_PERIOD, UNUSABLE_RETRY_INTERVAL,
+};
 
 /// How many new connections are opened without a pause when each one ends without an answer.
-const RETRIES_AT_ONCE: u32 = 3;
+const MAX_IMMEDIATE_RETRIES: u32 = 3;
 
 /// The commands of a keeper.
-pub(crate) enum Command {
-    Order(Job),
-    Fence { run_id: RunId, to: RedisAddr, ordered: u64, lifted: CancellationToken },
-    Probe { until: Instant },
+pub(crate) enum TaskCommand {
+    Order(PendingOrder),
+    Fence { run_id: RunId, to: RedisAddr, ordered_at: u64, lifted: CancellationToken },
+    Probe { deadline: Instant },
     ServeStale,
-    MinReplicas(MinReplicas),
-    Keep(Keep),
+    SetMinReplicas(PendingMinReplicas),
+    StoreMetadata(PendingMetadata),
 }
 
 /// An order that has not finished.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Job {
+pub(crate) struct PendingOrder {
     pub id: u64,
     pub run_id: RunId,
     pub order: RedisOrder,
-    pub limit: Limit,
+    pub deadline: OrderDeadline,
 }
 
 /// Which Redis the connection leads to, and the state needed for that kind only.
-pub(crate) enum Charge {
+pub(crate) enum TaskTarget {
     /// The local Redis.
-    Local(Box<Local>),
+    Local(Box<LocalTarget>),
     /// A remote master.
     Watched(RedisAddr),
 }
 
 /// State that exists for the local Redis only.
-pub(crate) struct Local {
+pub(crate) struct LocalTarget {
     pub redis_timeout: Duration,
     /// Whether this process may serve stale data.
-    pub stale: Stale,
+    pub serve_stale: ServeStaleState,
 }
 
 /// `replica-serve-stale-data yes`, set once for each Redis process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stale {
-    Refused,
-    Wanted,
-    Served,
+pub(crate) enum ServeStaleState {
+    Disabled,
+    Requested,
+    Enabled,
 }
 
-pub(crate) struct Keeper {
-    pub dialer: Dialer,
+pub(crate) struct ConnectionTask {
+    pub connector: Connector,
     pub heartbeat: Duration,
-    pub charge: Charge,
-    pub board: Board,
+    pub target: TaskTarget,
+    pub registry: StatusRegistry,
     pub inputs: mpsc::Sender<Input>,
-    pub commands: mpsc::UnboundedReceiver<Command>,
-    pub link: Option<Arc<Link>>,
+    pub commands: mpsc::UnboundedReceiver<TaskCommand>,
+    pub connection: Option<Arc<RedisConnection>>,
     /// The Redis process whose run id was read on `link`.
-    pub run: Option<RunId>,
-    pub job: Option<Job>,
+    pub run_id: Option<RunId>,
+    pub pending_order: Option<PendingOrder>,
     /// Until when the current order is continued if the connection is no longer needed.
-    pub lasts_until: Option<Instant>,
+    pub linger_until: Option<Instant>,
     /// New passwords and certificates.
-    pub renewal: Renewal,
+    pub credential_rotation: CredentialRotation,
     /// The value that Redis has not accepted yet.
-    pub min_replicas: Option<MinReplicas>,
+    pub pending_min_replicas: Option<PendingMinReplicas>,
     /// Settings that Redis has refused, with their values.
-    pub refused: Vec<(String, Instant)>,
-    pub keep: Option<Keep>,
+    pub refused_settings: Vec<(String, Instant)>,
+    pub pending_metadata: Option<PendingMetadata>,
     /// The run of which it was read what it keeps, and one that refuses to keep anything.
-    pub kept_of: Option<RunId>,
-    pub keeps_nothing: Option<RunId>,
+    pub metadata_read_run: Option<RunId>,
+    pub metadata_refused_run: Option<RunId>,
     /// Where copies are saved.
-    pub shelf: Option<Shelf>,
+    pub rescue_dir: Option<RescueDirectory>,
     /// The save that was started for the current order.
-    pub saving: Option<Saving>,
+    pub rescue_task: Option<RescueTask>,
     /// The run that replicates without TLS, although the others use it.
-    pub plain: Option<RunId>,
+    pub plaintext_run: Option<RunId>,
     /// A save has paused the writes of this Redis.
-    pub paused_here: bool,
+    pub paused_for_rescue: bool,
     /// An order has paused the writes. The next order that changes the role ends the pause.
-    pub pause_ordered: bool,
+    pub paused_by_order: bool,
     /// Full resyncs that have not finished, and the log lines about them.
-    pub resync: Resync,
-    pub trouble: Option<Problem>,
+    pub resync_tracker: ResyncTracker,
+    pub resync_problem: Option<Problem>,
     /// The pause between attempts to copy from a master.
-    pub resting: Option<Rest>,
-    pub size: Size,
+    pub resync_backoff: Option<ResyncBackoff>,
+    pub size_filter: DatasetSizeFilter,
     /// Settings that clients changed at run time.
-    pub carry: Carry,
-    pub view: Option<RedisView>,
+    pub settings_sync: SettingsSync,
+    pub state: Option<RedisState>,
     /// The latest copy state, reported while Redis is silent or busy.
-    pub passport: Option<Passport>,
+    pub replication: Option<ReplicationInfo>,
     /// The Redis process whose settings were checked.
-    met: Option<RunId>,
-    pub checked: Checked,
-    pub probes: VecDeque<Instant>,
-    pub next_beat: Instant,
+    checked_run: Option<RunId>,
+    pub last_check: LastSettingsCheck,
+    pub probe_deadlines: VecDeque<Instant>,
+    pub next_report_at: Instant,
     /// When it was last told to follow a master.
-    pub follows_since: Option<Instant>,
+    pub following_since: Option<Instant>,
     /// Interrupts a wait.
-    pub alarm: Alarm,
-    ended_in_a_row: u32,
+    pub alarm: DeadlineTimer,
+    consecutive_disconnects: u32,
     /// The latest answer showed nearly as many connections as `maxclients` allows.
-    crowded: bool,
+    near_max_clients: bool,
     /// When it last had no memory for writes.
-    full: Option<Instant>,
-    pub stop: bool,
+    memory_full_at: Option<Instant>,
+    pub stopped: bool,
 }
 
-impl Keeper {
+impl ConnectionTask {
     pub fn new(
-        dialer: Dialer,
+        connector: Connector,
         heartbeat: Duration,
-        charge: Charge,
-        board: Board,
+        target: TaskTarget,
+        registry: StatusRegistry,
         inputs: mpsc::Sender<Input>,
-        commands: mpsc::UnboundedReceiver<Command>,
-    ) -> Keeper {
-        Keeper {
-            dialer,
+        commands: mpsc::UnboundedReceiver<TaskCommand>,
+    ) -> ConnectionTask {
+        ConnectionTask {
+            connector,
             heartbeat,
-            charge,
-            board,
+            target,
+            registry,
             inputs,
             commands,
-            link: None,
-            run: None,
-            job: None,
-            lasts_until: None,
-            renewal: Renewal::default(),
-            min_replicas: None,
-            keep: None,
-            kept_of: None,
-            keeps_nothing: None,
-            shelf: None,
-            saving: None,
-            plain: None,
-            paused_here: false,
-            pause_ordered: false,
-            resync: Resync::default(),
-            trouble: None,
-            resting: None,
-            size: Size::default(),
-            carry: Carry::default(),
-            view: None,
-            passport: None,
-            met: None,
-            checked: Checked::default(),
-            probes: VecDeque::new(),
-            next_beat: Instant::now(),
-            follows_since: None,
-            alarm: Alarm::new(),
-            ended_in_a_row: 0,
-            crowded: false,
-            full: None,
-            refused: Vec::new(),
-            stop: false,
+            connection: None,
+            run_id: None,
+            pending_order: None,
+            linger_until: None,
+            credential_rotation: CredentialRotation::default(),
+            pending_min_replicas: None,
+            pending_metadata: None,
+            metadata_read_run: None,
+            metadata_refused_run: None,
+            rescue_dir: None,
+            rescue_task: None,
+            plaintext_run: None,
+            paused_for_rescue: false,
+            paused_by_order: false,
+            resync_tracker: ResyncTracker::default(),
+            resync_problem: None,
+            resync_backoff: None,
+            size_filter: DatasetSizeFilter::default(),
+            settings_sync: SettingsSync::default(),
+            state: None,
+            replication: None,
+            checked_run: None,
+            last_check: LastSettingsCheck::default(),
+            probe_deadlines: VecDeque::new(),
+            next_report_at: Instant::now(),
+            following_since: None,
+            alarm: DeadlineTimer::new(),
+            consecutive_disconnects: 0,
+            near_max_clients: false,
+            memory_full_at: None,
+            refused_settings: Vec::new(),
+            stopped: false,
         }
     }
 
     /// Runs until the sender of its commands or the receiver of its reports is gone.
     pub async fn run(mut self) {
-        while !self.stop {
-            let pause = self.turn().await;
-            if self.stop || pause.is_zero() {
+        while !self.stopped {
+            let delay = self.poll_redis().await;
+            if self.stopped || delay.is_zero() {
                 continue;
             }
-            let until = Instant::now() + pause;
-            let link = self.link.clone();
-            let saved = self.saving.as_ref().filter(|it| it.goes_on());
-            let saved = saved.map(|saving| saving.finished.clone());
-            let end = async {
+            let deadline = Instant::now() + delay;
+            let connection = self.connection.clone();
+            let rescue_done = self.rescue_task.as_ref().filter(|it| it.is_running());
+            let rescue_done = rescue_done.map(|rescue| rescue.finished.clone());
+            let wakeup = async {
                 tokio::select! {
-                    () = settled(link.as_deref().map(Link::ended)) => {}
-                    () = settled(saved.as_ref().map(CancellationToken::cancelled)) => {}
+                    () = wait_or_pending(connection.as_deref().map(RedisConnection::wait_closed)) => {}
+                    () = wait_or_pending(rescue_done.as_ref().map(CancellationToken::cancelled)) => {}
                 }
             };
             // However the wait ends, the next turn follows.
-            self.attend(until, end).await;
+            self.wait_until(deadline, wakeup).await;
         }
-        self.fail_job(OrderError::Gone).await;
+        self.fail_order(OrderError::Gone).await;
     }
 
     /// Asks once and handles the answer. Returns the time until the next question.
-    async fn turn(&mut self) -> Duration {
-        let asked = Instant::now();
-        match self.question().await {
+    async fn poll_redis(&mut self) -> Duration {
+        let queried_at = Instant::now();
+        match self.query_info().await {
             None => Duration::ZERO,
-            Some(Err(DialError::Refused)) => {
-                self.lose_link();
-                self.crowded = false;
-                self.tell_once(RedisView::Gone).await;
-                self.problem(Some(Problem::new(Code::RedisAbsent, &[&self.dialer.endpoint])));
-                self.fail_job(OrderError::Gone).await;
+            Some(Err(ConnectError::Refused)) => {
+                self.drop_connection();
+                self.near_max_clients = false;
+                self.report_state_throttled(RedisState::Gone).await;
+                self.publish_problems(Some(Problem::new(
+                    Code::RedisAbsent,
+                    &[&self.connector.endpoint],
+                )));
+                self.fail_order(OrderError::Gone).await;
                 self.heartbeat / 4
             }
-            Some(Err(DialError::Unreachable)) => {
-                self.lose_link();
-                self.tell_once(RedisView::Silent).await;
-                self.problem(Some(Problem::new(Code::RedisUnreachable, &[&self.dialer.endpoint])));
+            Some(Err(ConnectError::Unreachable)) => {
+                self.drop_connection();
+                self.report_state_throttled(RedisState::Silent).await;
+                self.publish_problems(Some(Problem::new(
+                    Code::RedisUnreachable,
+                    &[&self.connector.endpoint],
+                )));
                 self.heartbeat
             }
-            Some(Err(DialError::Failed(answer))) => self.judge(answer, asked).await,
-            Some(Ok((link, answer))) => {
-                if !self.link.as_ref().is_some_and(|old| Arc::ptr_eq(old, &link)) {
-                    self.run = None;
+            Some(Err(ConnectError::Failed(reply))) => {
+                self.handle_info_reply(reply, queried_at).await
+            }
+            Some(Ok((connection, reply))) => {
+                if !self.connection.as_ref().is_some_and(|old| Arc::ptr_eq(old, &connection)) {
+                    self.run_id = None;
                 }
-                self.link = Some(link);
-                self.judge(answer, asked).await
+                self.connection = Some(connection);
+                self.handle_info_reply(reply, queried_at).await
             }
         }
     }
 
-    async fn judge(&mut self, mut answer: Answer, asked: Instant) -> Duration {
-        if answer == Answer::Broken {
-            self.lose_link();
-            self.ended_in_a_row += 1;
-            if self.ended_in_a_row <= RETRIES_AT_ONCE {
+    async fn handle_info_reply(&mut self, mut reply: RedisReply, queried_at: Instant) -> Duration {
+        if reply == RedisReply::Disconnected {
+            self.drop_connection();
+            self.consecutive_disconnects += 1;
+            if self.consecutive_disconnects <= MAX_IMMEDIATE_RETRIES {
                 return Duration::ZERO;
             }
-            if !self.crowded {
-                self.tell_once(RedisView::Silent).await;
-                self.problem(Some(Problem::new(Code::RedisCloses, &[&self.dialer.endpoint])));
+            if !self.near_max_clients {
+                self.report_state_throttled(RedisState::Silent).await;
+                self.publish_problems(Some(Problem::new(
+                    Code::RedisCloses,
+                    &[&self.connector.endpoint],
+                )));
                 return self.heartbeat / 4;
             }
             // Over TLS, a Redis without free connections closes a new one without an error. A dead
             // one refuses it.
-            answer = Answer::Busy(Busy::Full);
+            reply = RedisReply::Busy(BusyReason::MaxClients);
         } else {
-            self.ended_in_a_row = 0;
+            self.consecutive_disconnects = 0;
         }
-        let (mut view, mut info, problem) = view_of(&answer);
+        let (mut state, mut info, problem) = classify_reply(&reply);
         if let Some(info) = &mut info {
-            self.size.steady(&mut info.passport);
-            view = RedisView::Up(info.passport);
+            self.size_filter.smooth(&mut info.replication);
+            state = RedisState::Up(info.replication);
         }
         let mut problem =
-            problem.map(|(code, why)| Problem::new(code, &[&self.dialer.endpoint, &why]));
+            problem.map(|(code, reason)| Problem::new(code, &[&self.connector.endpoint, &reason]));
         if let Some(info) = &info {
-            self.watch_resyncs(info).await;
-            let refuses = self.refuses_writes(info);
-            problem = problem.or_else(|| Some(Problem::new(refuses?, &[])));
+            self.check_resyncs(info).await;
+            let code = self.write_problem(info);
+            problem = problem.or_else(|| Some(Problem::new(code?, &[])));
         }
-        self.problem(problem);
+        self.publish_problems(problem);
         match info {
             Some(info) => {
-                if !self.meet(&info, asked).await {
+                if !self.record_info(&info, queried_at).await {
                     return Duration::ZERO;
                 }
-                self.tell(view).await;
-                self.next_beat = asked + self.heartbeat;
-                let pause = self.work().await;
+                self.report_state(state).await;
+                self.next_report_at = queried_at + self.heartbeat;
+                let delay = self.run_orders().await;
                 // Requests that came during the question are handled first.
-                if self.grant_wishes().await.is_ok() { pause } else { Duration::ZERO }
+                if self.apply_pending_settings().await.is_ok() { delay } else { Duration::ZERO }
             }
-            None if view == RedisView::Busy => {
-                self.extend_job();
-                self.tell_once(view).await;
-                self.pause_from(asked)
+            None if state == RedisState::Busy => {
+                self.extend_order_deadline();
+                self.report_state_throttled(state).await;
+                self.next_poll_delay(queried_at)
             }
             None => {
-                self.lose_link();
-                self.tell(view).await;
-                self.fail_job(OrderError::Refused("this is not a Redis that can be used".into()))
+                self.drop_connection();
+                self.report_state(state).await;
+                self.fail_order(OrderError::Refused("this is not a Redis that can be used".into()))
                     .await;
-                UNFIT_AGAIN
+                UNUSABLE_RETRY_INTERVAL
             }
         }
     }
 
     /// Why this Redis answers writes with an error, although it is the master.
-    fn refuses_writes(&mut self, info: &Info) -> Option<Code> {
-        let master = info.passport.role == RedisRole::Master;
-        if master && info.memory.is_full() {
-            self.full = Some(Instant::now());
+    fn write_problem(&mut self, info: &RedisInfo) -> Option<Code> {
+        let is_master = info.replication.role == RedisRole::Master;
+        if is_master && info.memory.is_full() {
+            self.memory_full_at = Some(Instant::now());
         }
         // The buffers of clients change all the time.
-        let is_full = master && self.full.is_some_and(|at| at.elapsed() < FULL_SHOWN);
-        if !info.saves_ok && self.persistent() {
+        let is_full = is_master
+            && self.memory_full_at.is_some_and(|at| at.elapsed() < MEMORY_FULL_REPORT_PERIOD);
+        if !info.saves_ok && self.is_persistent() {
             return Some(Code::MisConf);
         }
         is_full.then_some(Code::MemoryFull)
     }
 
     /// Records which Redis answered. Returns `false` if the connection was lost.
-    async fn meet(&mut self, info: &Info, asked: Instant) -> bool {
-        let run = info.passport.run_id;
-        self.run = Some(run);
-        self.passport = Some(info.passport);
-        self.crowded = info.is_crowded();
-        let asked = asked.into_std();
-        let crowd = info.clients.map(|clients| Crowd { run_id: run, clients, asked });
-        self.board.crowd(crowd, matches!(self.charge, Charge::Local(_)));
-        self.note_access();
-        if !self.read_kept(run).await {
+    async fn record_info(&mut self, info: &RedisInfo, queried_at: Instant) -> bool {
+        let run_id = info.replication.run_id;
+        self.run_id = Some(run_id);
+        self.replication = Some(info.replication);
+        self.near_max_clients = info.is_near_max_clients();
+        let queried_at = queried_at.into_std();
+        let client_counts =
+            info.clients.map(|clients| RedisClientCounts { run_id, clients, queried_at });
+        self.registry.set_client_counts(client_counts, matches!(self.target, TaskTarget::Local(_)));
+        self.report_login();
+        if !self.read_metadata_once(run_id).await {
             return false;
         }
-        let Charge::Local(local) = &mut self.charge else { return true };
-        if self.met == Some(run) {
-            self.board.count(info);
-            return self.check_again(info).await;
+        let TaskTarget::Local(local) = &mut self.target else { return true };
+        if self.checked_run == Some(run_id) {
+            self.registry.record_info(info);
+            return self.recheck_settings(info).await;
         }
-        local.stale = Stale::Refused;
-        let (Some(link), timeout) = (self.link.clone(), local.redis_timeout) else { return false };
-        let (access, info) = (self.dialer.access.clone(), info.clone());
-        let (masterauth, _) = access.replication();
-        let look = async move {
-            crate::settings::checks::first_contact(&link, &access, &info, timeout).await
+        local.serve_stale = ServeStaleState::Disabled;
+        let (Some(connection), timeout) = (self.connection.clone(), local.redis_timeout) else {
+            return false;
         };
-        match self.await_answer(look).await {
-            Attended::Done(Some(met)) => {
-                (self.met, self.plain) = (Some(run), None);
-                self.checked = Checked::now(&met.facts.warnings);
-                self.renewal.begin_run(masterauth, met.locked_out);
-                self.board.meet(met.facts);
+        let (access, info) = (self.connector.access.clone(), info.clone());
+        let (masterauth_generation, _) = access.replication_password();
+        let check = async move {
+            crate::settings::checks::check_settings(&connection, &access, &info, timeout).await
+        };
+        match self.await_reply(check).await {
+            WaitResult::Done(Some(result)) => {
+                (self.checked_run, self.plaintext_run) = (Some(run_id), None);
+                self.last_check = LastSettingsCheck::new(&result.status.warnings);
+                self.credential_rotation
+                    .start_run(masterauth_generation, result.masterauth_refused);
+                self.registry.record_new_run(result.status);
             }
             // It became busy or silent: its settings are checked next time.
-            Attended::Done(None) | Attended::Late | Attended::Interrupted => {}
-            Attended::Stop => return false,
+            WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => {}
+            WaitResult::Stopped => return false,
         }
         true
     }
 
-    pub async fn fail_job(&mut self, error: OrderError) {
-        self.drop_saving();
-        if let Some(job) = self.job.take() {
-            self.report_end(job, Err(error)).await;
+    pub async fn fail_order(&mut self, error: OrderError) {
+        self.cancel_rescue();
+        if let Some(pending) = self.pending_order.take() {
+            self.report_order_result(pending, Err(error)).await;
         }
     }
 
     /// Reports the result of an order.
-    pub async fn report_end(&mut self, job: Job, outcome: Result<Passport, OrderError>) {
-        self.lasts_until = None;
-        self.send(Input::Done { id: job.id, outcome }).await;
+    pub async fn report_order_result(
+        &mut self,
+        pending: PendingOrder,
+        result: Result<ReplicationInfo, OrderError>,
+    ) {
+        self.linger_until = None;
+        self.send_input(Input::OrderDone { id: pending.id, result }).await;
     }
 
     /// Redis has answered, so the time limit of the order starts again, unless this process was suspended.
-    pub fn extend_job(&mut self) {
-        if let Some(job) = self.job.as_mut().filter(|job| !job.limit.is_overdue()) {
-            job.limit = Limit::start();
+    pub fn extend_order_deadline(&mut self) {
+        if let Some(pending) =
+            self.pending_order.as_mut().filter(|pending| !pending.deadline.is_overdue())
+        {
+            pending.deadline = OrderDeadline::start();
         }
     }
 
-    pub fn lose_link(&mut self) {
-        self.link = None;
-        self.run = None;
+    pub fn drop_connection(&mut self) {
+        self.connection = None;
+        self.run_id = None;
     }
 
     /// The time until the next question, which is short while an order waits for a busy Redis, and while a replica
     /// connects to its new master: clients may wait for that.
-    pub fn pause_from(&self, asked: Instant) -> Duration {
-        let beat = Instant::from(self.board.beat_after(asked.into_std(), self.heartbeat));
-        let connects = self.follows_since.filter(|_| self.passport.is_some_and(|it| !it.link_up));
-        let next = match (self.job, connects) {
-            (Some(_), _) => asked + BUSY_AGAIN,
+    pub fn next_poll_delay(&self, queried_at: Instant) -> Duration {
+        let next_tick =
+            Instant::from(self.registry.next_tick_after(queried_at.into_std(), self.heartbeat));
+        let connecting_since =
+            self.following_since.filter(|_| self.replication.is_some_and(|it| !it.link_up));
+        let next_poll_at = match (self.pending_order, connecting_since) {
+            (Some(_), _) => queried_at + BUSY_RETRY_INTERVAL,
             // Most replicas need a few milliseconds. One that takes longer is asked less and less often.
-            (None, Some(since)) => {
-                beat.min(asked + LINK_POLL.max(asked.saturating_duration_since(since) / 2))
-            }
-            (None, None) => beat,
+            (None, Some(since)) => next_tick.min(
+                queried_at
+                    + LINK_POLL_INTERVAL.max(queried_at.saturating_duration_since(since) / 2),
+            ),
+            (None, None) => next_tick,
         };
-        next.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+        next_poll_at.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
     }
 
-    fn persistent(&self) -> bool {
-        matches!(self.charge, Charge::Local(_)) && self.board.persistent()
+    fn is_persistent(&self) -> bool {
+        matches!(self.target, TaskTarget::Local(_)) && self.registry.is_persistent()
     }
 
-    pub(crate) fn problem(&mut self, problem: Option<Problem>) {
-        if let Charge::Local(_) = self.charge {
-            let all = problem.into_iter().chain(self.trouble.clone());
-            let all = all.chain(self.renewal.problems()).chain(self.carry.problems());
-            self.board.problems(all.collect());
+    pub(crate) fn publish_problems(&mut self, problem: Option<Problem>) {
+        if let TaskTarget::Local(_) = self.target {
+            let problems = problem.into_iter().chain(self.resync_problem.clone());
+            let problems = problems
+                .chain(self.credential_rotation.problems())
+                .chain(self.settings_sync.problems());
+            self.registry.set_problems(problems.collect());
         }
     }
 }
 
 /// Waits for this future, or for ever if there is none.
-async fn settled(what: Option<impl Future<Output = ()>>) {
-    match what {
-        Some(what) => what.await,
+async fn wait_or_pending(future: Option<impl Future<Output = ()>>) {
+    match future {
+        Some(future) => future.await,
         None => std::future::pending().await,
     }
 }

@@ -1,59 +1,62 @@
 //! Asks a Redis for its state at every heartbeat, and opens extra connections while it is silent.
 
-use hive_election::RedisView;
+use hive_election::RedisState;
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
-use super::attend::Attended;
-use super::keeper::Keeper;
-use crate::client::{Answer, DialError};
-use crate::probes::contact::{BoxFuture, Contact, ask, contact};
-use crate::timing::{ANSWER_TIMEOUT, SPARE_KEPT};
+use super::attend::WaitResult;
+use super::keeper::ConnectionTask;
+use crate::client::{ConnectError, RedisReply};
+use crate::probes::contact::{BoxFuture, InfoQueryResult, connect_and_query_info, query_info};
+use crate::timing::{REPLY_TIMEOUT, SPARE_CONNECTION_TIMEOUT};
 
-impl Keeper {
+impl ConnectionTask {
     /// Asks Redis for its state, over the existing connection or a new one. Returns `None` if the
     /// keeper was stopped.
-    pub(crate) async fn question(&mut self) -> Option<Contact> {
-        let link = self.link.clone().filter(|link| !link.is_over());
-        if link.is_none() {
-            self.lose_link();
+    pub(crate) async fn query_info(&mut self) -> Option<InfoQueryResult> {
+        let connection = self.connection.clone().filter(|connection| !connection.is_closed());
+        if connection.is_none() {
+            self.drop_connection();
         }
-        let mut question = match link {
-            Some(link) => ask(link),
-            None => contact(self.dialer.clone()),
+        let mut query = match connection {
+            Some(connection) => query_info(connection),
+            None => connect_and_query_info(self.connector.clone()),
         };
-        let mut until = Instant::now() + ANSWER_TIMEOUT;
-        let mut spare: Option<BoxFuture<Contact>> = None;
+        let mut deadline = Instant::now() + REPLY_TIMEOUT;
+        let mut spare: Option<BoxFuture<InfoQueryResult>> = None;
         loop {
-            let either = async {
+            let race = async {
                 match spare.as_mut() {
-                    None => (true, question.as_mut().await),
+                    None => (true, query.as_mut().await),
                     Some(spare) => tokio::select! { biased;
-                        first = question.as_mut() => (true, first),
-                        second = spare.as_mut() => (false, second),
+                        result = query.as_mut() => (true, result),
+                        result = spare.as_mut() => (false, result),
                     },
                 }
             };
-            match self.attend(until, either).await {
-                Attended::Stop => return None,
-                Attended::Interrupted => {}
-                Attended::Late => {
-                    self.tell(RedisView::Silent).await;
-                    self.problem(Some(Problem::new(Code::RedisHangs, &[&self.dialer.endpoint])));
-                    spare = Some(contact(self.dialer.clone()));
-                    until = Instant::now() + SPARE_KEPT;
+            match self.wait_until(deadline, race).await {
+                WaitResult::Stopped => return None,
+                WaitResult::Interrupted => {}
+                WaitResult::TimedOut => {
+                    self.report_state(RedisState::Silent).await;
+                    self.publish_problems(Some(Problem::new(
+                        Code::RedisHangs,
+                        &[&self.connector.endpoint],
+                    )));
+                    spare = Some(connect_and_query_info(self.connector.clone()));
+                    deadline = Instant::now() + SPARE_CONNECTION_TIMEOUT;
                 }
-                Attended::Done((true, found)) => return Some(found),
-                Attended::Done((
+                WaitResult::Done((true, result)) => return Some(result),
+                WaitResult::Done((
                     false,
-                    Err(DialError::Unreachable | DialError::Failed(Answer::Broken))
-                    | Ok((_, Answer::Broken)),
+                    Err(ConnectError::Unreachable | ConnectError::Failed(RedisReply::Disconnected))
+                    | Ok((_, RedisReply::Disconnected)),
                 )) => {
                     // Keep the silent connection; open the next extra one after a heartbeat.
                     spare = None;
-                    until = Instant::now() + self.heartbeat;
+                    deadline = Instant::now() + self.heartbeat;
                 }
-                Attended::Done((false, found)) => return Some(found),
+                WaitResult::Done((false, result)) => return Some(result),
             }
         }
     }

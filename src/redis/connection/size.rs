@@ -4,31 +4,31 @@
 
 use std::collections::VecDeque;
 
-use hive_election::{Passport, RunId};
+use hive_election::{ReplicationInfo, RunId};
 
 /// Number of answers. With a heartbeat of 200 ms they cover more than the second that Redis needs.
-const ANSWERS: usize = 9;
+const SIZE_SAMPLES: usize = 9;
 
 #[derive(Debug, Default)]
-pub(crate) struct Size {
-    run: Option<RunId>,
-    recent: VecDeque<u64>,
+pub(crate) struct DatasetSizeFilter {
+    run_id: Option<RunId>,
+    samples: VecDeque<u64>,
 }
 
-impl Size {
+impl DatasetSizeFilter {
     /// Replaces the size in the newest copy state by the median of the last ones. While Redis loads
     /// a copy, its own value is used.
-    pub fn steady(&mut self, passport: &mut Passport) {
-        if self.run != Some(passport.run_id) || passport.loading || passport.syncing {
-            self.run = Some(passport.run_id);
-            self.recent.clear();
+    pub fn smooth(&mut self, replication: &mut ReplicationInfo) {
+        if self.run_id != Some(replication.run_id) || replication.loading || replication.syncing {
+            self.run_id = Some(replication.run_id);
+            self.samples.clear();
         }
-        self.recent.truncate(ANSWERS - 1);
-        self.recent.push_front(passport.dataset_bytes);
-        let mut sizes: Vec<u64> = self.recent.iter().copied().collect();
+        self.samples.truncate(SIZE_SAMPLES - 1);
+        self.samples.push_front(replication.dataset_bytes);
+        let mut sizes: Vec<u64> = self.samples.iter().copied().collect();
         sizes.sort_unstable();
-        if let Some(middle) = sizes.get((sizes.len() - 1) / 2) {
-            passport.dataset_bytes = *middle;
+        if let Some(median) = sizes.get((sizes.len() - 1) / 2) {
+            replication.dataset_bytes = *median;
         }
     }
 }
@@ -36,32 +36,33 @@ impl Size {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::Info;
+    use crate::info::RedisInfo;
 
-    fn sizes(said: &[u64]) -> Vec<u64> {
+    fn smoothed_sizes(reported: &[u64]) -> Vec<u64> {
         let text = include_str!("../../../tests/corpus/info/redis-6-2-master");
-        let mut passport = Info::parse(text).expect("readable").passport;
-        let mut size = Size::default();
-        let steady = |said: &u64| {
-            passport.dataset_bytes = *said;
-            size.steady(&mut passport);
-            passport.dataset_bytes
+        let mut replication = RedisInfo::parse(text).expect("readable").replication;
+        let mut filter = DatasetSizeFilter::default();
+        let smooth = |reported: &u64| {
+            replication.dataset_bytes = *reported;
+            filter.smooth(&mut replication);
+            replication.dataset_bytes
         };
-        said.iter().map(steady).collect()
+        reported.iter().map(smooth).collect()
     }
 
     /// As Redis 6.2 said it of 1 MB of data, in MiB, while clients read it in pipelines; 0 where it underflowed.
     #[test]
-    fn what_clients_read_adds_nothing_to_the_size() {
-        let said = [2, 0, 0, 0, 0, 0, 0, 0, 84, 0, 0, 0, 0, 76, 0, 0, 0, 0, 81, 0, 94, 0, 0, 0, 48];
-        assert!(sizes(&said).iter().all(|size| *size <= 2));
+    fn client_buffers_do_not_inflate_the_size() {
+        let reported =
+            [2, 0, 0, 0, 0, 0, 0, 0, 84, 0, 0, 0, 0, 76, 0, 0, 0, 0, 81, 0, 94, 0, 0, 0, 48];
+        assert!(smoothed_sizes(&reported).iter().all(|size| *size <= 2));
     }
 
     #[test]
     fn a_set_that_grows_is_followed() {
-        assert_eq!(sizes(&[150]), [150], "one answer is enough");
-        assert_eq!(sizes(&[10; 9])[8], 10);
+        assert_eq!(smoothed_sizes(&[150]), [150], "one answer is enough");
+        assert_eq!(smoothed_sizes(&[10; 9])[8], 10);
         let grown: Vec<u64> = [1; 9].into_iter().chain([150; 5]).collect();
-        assert_eq!(sizes(&grown).last(), Some(&150));
+        assert_eq!(smoothed_sizes(&grown).last(), Some(&150));
     }
 }

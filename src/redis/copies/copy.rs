@@ -2,182 +2,194 @@
 
 use std::time::Duration;
 
-use hive_election::Id;
+use hive_election::HexId;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::shelf::Title;
-use crate::client::{Dialer, Wire, WireError, foreign};
-use crate::rdb::Part;
-use crate::timing::{COPY_AGAIN, COPY_LINGERS, COPY_STALLED};
+use super::shelf::FullSyncHeader;
+use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
+use crate::rdb::RdbChunk;
+use crate::timing::{COPY_CLOSE_TIMEOUT, COPY_RETRY_INTERVAL, COPY_STALL_TIMEOUT};
 
 /// Number of pieces in the queue between socket and disk.
-const PIECES: usize = 4;
+const CHUNK_QUEUE_LEN: usize = 4;
 /// Length of the marker that ends a copy of unknown length.
-const MARK: usize = 40;
+const EOF_MARK_LEN: usize = 40;
 
 /// How a copy ends.
-enum End {
+enum RdbFraming {
     /// After this many bytes.
     Length(u64),
     /// With this marker, which does not belong to the copy.
-    Mark(Vec<u8>),
+    EofMark(Vec<u8>),
 }
 
 /// A copy that begins.
-struct Opened {
-    wire: Wire,
-    title: Title,
-    end: End,
+struct RdbTransfer {
+    connection: StreamingConnection,
+    header: FullSyncHeader,
+    framing: RdbFraming,
     /// Redis closes the connection after the copy.
-    closes: bool,
+    server_closes: bool,
 }
 
 /// Receives a copy of this Redis, as long as data arrives. `write` gets it in a thread that may
 /// block, and has `last` for the time after the last byte. Returns its result, or an error.
-pub(crate) async fn receive<T: Send + 'static>(
-    dialer: Dialer,
-    last: Duration,
-    write: impl FnOnce(Title, mpsc::Receiver<Part>) -> Result<T, String> + Send + 'static,
+pub(crate) async fn receive_rdb<T: Send + 'static>(
+    connector: Connector,
+    finish_timeout: Duration,
+    write: impl FnOnce(FullSyncHeader, mpsc::Receiver<RdbChunk>) -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    let began = Instant::now();
-    let opened = loop {
-        match open(&dialer).await {
-            Err(WireError::Busy) if began.elapsed() < COPY_STALLED => sleep(COPY_AGAIN).await,
-            other => break other,
+    let started = Instant::now();
+    let transfer = loop {
+        match request_full_sync(&connector).await {
+            Err(StreamingError::Busy) if started.elapsed() < COPY_STALL_TIMEOUT => {
+                sleep(COPY_RETRY_INTERVAL).await
+            }
+            result => break result,
         }
     };
-    let Opened { mut wire, title, end, closes } = opened.map_err(reason)?;
-    let (parts, receiver) = mpsc::channel(PIECES);
-    let writer = spawn_blocking(move || write(title, receiver));
-    match pass_on(&mut wire, end, parts).await {
+    let RdbTransfer { mut connection, header, framing, server_closes } =
+        transfer.map_err(describe_transfer_error)?;
+    let (sender, receiver) = mpsc::channel(CHUNK_QUEUE_LEN);
+    let writer = spawn_blocking(move || write(header, receiver));
+    match forward_rdb(&mut connection, framing, sender).await {
         Ok(()) => {
-            if closes {
-                tokio::spawn(timeout(COPY_LINGERS, read_rest(wire)));
+            if server_closes {
+                tokio::spawn(timeout(COPY_CLOSE_TIMEOUT, drain_until_closed(connection)));
             } else {
                 // Redis would soon count it as a replica.
-                drop(wire);
+                drop(connection);
             }
-            written(writer, last).await
+            join_writer(writer, finish_timeout).await
         }
-        Err(Stop::Wire(error)) => {
-            drop(wire);
+        Err(TransferError::Connection(error)) => {
+            drop(connection);
             // Without an end marker the writer deletes the file.
-            let _ = written(writer, COPY_STALLED).await;
-            Err(reason(error))
+            let _ = join_writer(writer, COPY_STALL_TIMEOUT).await;
+            Err(describe_transfer_error(error))
         }
-        Err(Stop::Writer) => {
-            drop(wire);
-            let written = written(writer, COPY_STALLED).await;
-            written.and_then(|_| Err("the disk does not respond".to_owned()))
+        Err(TransferError::Writer) => {
+            drop(connection);
+            let result = join_writer(writer, COPY_STALL_TIMEOUT).await;
+            result.and_then(|_| Err("the disk does not respond".to_owned()))
         }
     }
 }
 
-async fn written<T>(writer: JoinHandle<Result<T, String>>, limit: Duration) -> Result<T, String> {
-    match timeout(limit, writer).await {
-        Ok(Ok(written)) => written,
+async fn join_writer<T>(
+    writer: JoinHandle<Result<T, String>>,
+    max_wait: Duration,
+) -> Result<T, String> {
+    match timeout(max_wait, writer).await {
+        Ok(Ok(result)) => result,
         Ok(Err(_)) | Err(_) => Err("the disk does not respond".to_owned()),
     }
 }
 
-fn reason(error: WireError) -> String {
+fn describe_transfer_error(error: StreamingError) -> String {
     match error {
-        WireError::Busy => "Redis is busy".to_owned(),
-        WireError::Refused(text) if text.starts_with("NOMASTERLINK") => {
+        StreamingError::Busy => "Redis is busy".to_owned(),
+        StreamingError::Refused(text) if text.starts_with("NOMASTERLINK") => {
             "a replica without a link to its master sends no copies".to_owned()
         }
-        WireError::Refused(text) if text.starts_with("MASTERDOWN") => {
+        StreamingError::Refused(text) if text.starts_with("MASTERDOWN") => {
             "a replica that refuses stale data sends no copies while its master is out of reach"
                 .to_owned()
         }
-        WireError::Refused(text) => format!("Redis refused it: {text}"),
-        WireError::Broken(text) => text,
+        StreamingError::Refused(text) => format!("Redis refused it: {text}"),
+        StreamingError::Failed(text) => text,
     }
 }
 
 /// Requests a full copy, and reads everything before its first byte.
-async fn open(dialer: &Dialer) -> Result<Opened, WireError> {
-    let mut wire = Wire::open(dialer, COPY_STALLED).await?;
+async fn request_full_sync(connector: &Connector) -> Result<RdbTransfer, StreamingError> {
+    let mut connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
     // Without `capa eof` Redis would first write a file. No port is announced, so that this
     // connection does not count as a replica.
-    wire.ask(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
+    connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
     // Then Redis keeps no later writes for this connection. Version 6.2 does not know it.
-    let closes = match wire.ask(&["REPLCONF", "rdb-only", "1"]).await {
+    let server_closes = match connection.query(&["REPLCONF", "rdb-only", "1"]).await {
         Ok(_) => true,
-        Err(WireError::Refused(_)) => false,
+        Err(StreamingError::Refused(_)) => false,
         Err(error) => return Err(error),
     };
-    let answer = wire.ask(&["PSYNC", "?", "-1"]).await?;
-    let mut words = answer.split(' ');
-    let title = match (words.next(), words.next().and_then(Id::parse), words.next()) {
+    let reply = connection.query(&["PSYNC", "?", "-1"]).await?;
+    let mut fields = reply.split(' ');
+    let header = match (fields.next(), fields.next().and_then(HexId::parse), fields.next()) {
         (Some("+FULLRESYNC"), Some(replid), Some(offset)) => {
-            Title { replid, offset: offset.parse().map_err(|_| foreign())? }
+            FullSyncHeader { replid, offset: offset.parse().map_err(|_| protocol_error())? }
         }
-        _ => return Err(foreign()),
+        _ => return Err(protocol_error()),
     };
-    let head = wire.line().await?;
-    let end = match head.strip_prefix("$EOF:") {
-        Some(mark) if mark.len() == MARK => End::Mark(mark.as_bytes().to_vec()),
-        Some(_) => return Err(foreign()),
+    let length_line = connection.read_line().await?;
+    let framing = match length_line.strip_prefix("$EOF:") {
+        Some(eof_mark) if eof_mark.len() == EOF_MARK_LEN => {
+            RdbFraming::EofMark(eof_mark.as_bytes().to_vec())
+        }
+        Some(_) => return Err(protocol_error()),
         None => {
-            let length = head.strip_prefix('$').and_then(|length| length.parse().ok());
-            End::Length(length.ok_or_else(foreign)?)
+            let length = length_line.strip_prefix('$').and_then(|length| length.parse().ok());
+            RdbFraming::Length(length.ok_or_else(protocol_error)?)
         }
     };
-    Ok(Opened { wire, title, end, closes })
+    Ok(RdbTransfer { connection, header, framing, server_closes })
 }
 
 /// The side that stopped.
-enum Stop {
-    Wire(WireError),
+enum TransferError {
+    Connection(StreamingError),
     Writer,
 }
 
-async fn pass_on(wire: &mut Wire, end: End, parts: mpsc::Sender<Part>) -> Result<(), Stop> {
-    match end {
-        End::Length(mut left) => {
-            while left > 0 {
-                let piece = wire.piece().await.map_err(Stop::Wire)?;
-                let count = piece.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-                let bytes = piece.get(..count).unwrap_or_default().to_vec();
-                hand_on(&parts, Part::Bytes(bytes)).await?;
-                wire.take(count);
-                left -= count as u64;
+async fn forward_rdb(
+    connection: &mut StreamingConnection,
+    framing: RdbFraming,
+    sender: mpsc::Sender<RdbChunk>,
+) -> Result<(), TransferError> {
+    match framing {
+        RdbFraming::Length(mut remaining) => {
+            while remaining > 0 {
+                let chunk = connection.fill_buf().await.map_err(TransferError::Connection)?;
+                let count = chunk.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
+                let bytes = chunk.get(..count).unwrap_or_default().to_vec();
+                send_chunk(&sender, RdbChunk::Bytes(bytes)).await?;
+                connection.consume(count);
+                remaining -= count as u64;
             }
         }
-        End::Mark(mark) => {
+        RdbFraming::EofMark(eof_mark) => {
             // The last bytes are held back, because they may be the marker.
-            let mut held = Vec::new();
-            while held != mark {
-                let piece = wire.piece().await.map_err(Stop::Wire)?;
-                let count = piece.len();
-                held.extend_from_slice(piece);
-                wire.take(count);
-                let rest = held.split_off(held.len().saturating_sub(MARK));
-                let bytes = std::mem::replace(&mut held, rest);
+            let mut tail = Vec::new();
+            while tail != eof_mark {
+                let chunk = connection.fill_buf().await.map_err(TransferError::Connection)?;
+                let count = chunk.len();
+                tail.extend_from_slice(chunk);
+                connection.consume(count);
+                let rest = tail.split_off(tail.len().saturating_sub(EOF_MARK_LEN));
+                let bytes = std::mem::replace(&mut tail, rest);
                 if !bytes.is_empty() {
-                    hand_on(&parts, Part::Bytes(bytes)).await?;
+                    send_chunk(&sender, RdbChunk::Bytes(bytes)).await?;
                 }
             }
         }
     }
-    hand_on(&parts, Part::End).await
+    send_chunk(&sender, RdbChunk::End).await
 }
 
 /// Waits until Redis closes the connection. If this side closed it first, Redis would end its child
 /// process early, and log a lost replica.
-async fn read_rest(mut wire: Wire) {
-    while let Ok(piece) = wire.piece().await {
-        let count = piece.len();
-        wire.take(count);
+async fn drain_until_closed(mut connection: StreamingConnection) {
+    while let Ok(chunk) = connection.fill_buf().await {
+        let count = chunk.len();
+        connection.consume(count);
     }
 }
 
-async fn hand_on(parts: &mpsc::Sender<Part>, part: Part) -> Result<(), Stop> {
-    match timeout(COPY_STALLED, parts.send(part)).await {
+async fn send_chunk(sender: &mpsc::Sender<RdbChunk>, chunk: RdbChunk) -> Result<(), TransferError> {
+    match timeout(COPY_STALL_TIMEOUT, sender.send(chunk)).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) | Err(_) => Err(Stop::Writer),
+        Ok(Err(_)) | Err(_) => Err(TransferError::Writer),
     }
 }

@@ -11,101 +11,111 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::copy::receive;
-use super::shelf::{Room, Shelf};
-use crate::client::{Answer, Dialer};
-use crate::connection::attend::Attended;
-use crate::connection::keeper::{Job, Keeper};
-use crate::timing::{COPY_STALLED, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEWED};
+use super::copy::receive_rdb;
+use super::shelf::{RescueDirectory, SpacePolicy};
+use crate::client::{Connector, RedisReply};
+use crate::connection::attend::WaitResult;
+use crate::connection::keeper::{ConnectionTask, PendingOrder};
+use crate::timing::{COPY_STALL_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL};
 
 /// A save that belongs to an order. Dropping it cancels the save.
-pub(crate) struct Saving {
-    order: u64,
+pub(crate) struct RescueTask {
+    order_id: u64,
     /// The save was over when the time limit of its order was last checked.
-    over: bool,
-    paused: Instant,
-    outcome: Option<oneshot::Receiver<Result<String, String>>>,
+    was_finished: bool,
+    paused_at: Instant,
+    result_rx: Option<oneshot::Receiver<Result<String, String>>>,
     /// Cancelled when the result is available.
     pub finished: CancellationToken,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Saving {
-    fn begin(order: u64, dialer: Dialer, shelf: Shelf) -> Saving {
-        let (told, outcome) = oneshot::channel();
+impl RescueTask {
+    fn spawn(order_id: u64, connector: Connector, rescue_dir: RescueDirectory) -> RescueTask {
+        let (result_tx, result_rx) = oneshot::channel();
         let finished = CancellationToken::new();
-        let ended = finished.clone().drop_guard();
+        let finished_guard = finished.clone().drop_guard();
         let task = async move {
-            let write = move |title, parts| shelf.write(title, Room::Made, parts);
-            let _ = told.send(receive(dialer, COPY_STALLED, write).await);
-            drop(ended);
+            let write =
+                move |header, chunks| rescue_dir.write(header, SpacePolicy::EvictOldest, chunks);
+            let _ = result_tx.send(receive_rdb(connector, COPY_STALL_TIMEOUT, write).await);
+            drop(finished_guard);
         };
         let _task = AbortOnDropHandle::new(tokio::spawn(task));
-        let paused = Instant::now();
-        Saving { order, over: false, paused, outcome: Some(outcome), finished, _task }
+        let paused_at = Instant::now();
+        RescueTask {
+            order_id,
+            was_finished: false,
+            paused_at,
+            result_rx: Some(result_rx),
+            finished,
+            _task,
+        }
     }
 
     /// Whether the time limit of the order is suspended: during the save, and for one more check.
-    pub fn takes_its_time(&mut self) -> bool {
-        let over = !self.goes_on();
-        !std::mem::replace(&mut self.over, over)
+    pub fn poll_extends_deadline(&mut self) -> bool {
+        let is_finished = !self.is_running();
+        !std::mem::replace(&mut self.was_finished, is_finished)
     }
 
     /// Whether more data may arrive.
-    pub fn goes_on(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         !self.finished.is_cancelled()
     }
 }
 
-impl Keeper {
+impl ConnectionTask {
     /// Continues a rescue order on a Redis that has just answered. Returns the time to wait, or
     /// `None` when Redis is to be detached.
-    pub(crate) async fn rescue(&mut self, job: Job) -> Option<Duration> {
-        let shelf = self.shelf.clone().filter(|_| job.order == RedisOrder::Rescue)?;
-        let begun = self.saving.as_ref().is_some_and(|saving| saving.order == job.id);
-        if !begun {
+    pub(crate) async fn poll_rescue(&mut self, pending: PendingOrder) -> Option<Duration> {
+        let rescue_dir = self.rescue_dir.clone().filter(|_| pending.order == RedisOrder::Rescue)?;
+        let started = self.rescue_task.as_ref().is_some_and(|rescue| rescue.order_id == pending.id);
+        if !started {
             if !self.pause_writes().await {
                 return Some(Duration::ZERO);
             }
-            let mut dialer = self.dialer.clone();
-            dialer.client_name = format!("{}-rescue", dialer.client_name);
-            self.saving = Some(Saving::begin(job.id, dialer, shelf));
+            let mut connector = self.connector.clone();
+            connector.client_name = format!("{}-rescue", connector.client_name);
+            self.rescue_task = Some(RescueTask::spawn(pending.id, connector, rescue_dir));
         }
-        let saving = self.saving.as_mut()?;
-        if saving.goes_on() {
-            if saving.paused.elapsed() >= RESCUE_PAUSE_RENEWED {
+        let rescue = self.rescue_task.as_mut()?;
+        if rescue.is_running() {
+            if rescue.paused_at.elapsed() >= RESCUE_PAUSE_RENEW_INTERVAL {
                 if !self.pause_writes().await {
                     return Some(Duration::ZERO);
                 }
-                if let Some(saving) = &mut self.saving {
-                    saving.paused = Instant::now();
+                if let Some(rescue) = &mut self.rescue_task {
+                    rescue.paused_at = Instant::now();
                 }
             }
-            self.extend_job();
+            self.extend_order_deadline();
             return Some(self.heartbeat);
         }
-        self.tell_saved();
+        self.report_rescue_result();
         None
     }
 
     /// Reports the result of a save, once.
-    fn tell_saved(&mut self) {
-        let ended = self.saving.as_mut().filter(|saving| !saving.goes_on());
-        let Some(mut outcome) = ended.and_then(|saving| saving.outcome.take()) else { return };
-        match outcome.try_recv().unwrap_or_else(|_| Err("it was cancelled".to_owned())) {
-            Ok(file) => self.board.rescued(file),
+    fn report_rescue_result(&mut self) {
+        let finished = self.rescue_task.as_mut().filter(|rescue| !rescue.is_running());
+        let Some(mut result_rx) = finished.and_then(|rescue| rescue.result_rx.take()) else {
+            return;
+        };
+        match result_rx.try_recv().unwrap_or_else(|_| Err("it was cancelled".to_owned())) {
+            Ok(file) => self.registry.record_rescue(file),
             Err(reason) => {
-                let parts: [&dyn std::fmt::Display; 2] = [&self.dialer.endpoint, &reason];
-                self.board.warn(Problem::new(Code::RescueFails, &parts));
+                let parts: [&dyn std::fmt::Display; 2] = [&self.connector.endpoint, &reason];
+                self.registry.add_warning(Problem::new(Code::RescueFails, &parts));
             }
         }
     }
 
     /// The order has ended or was replaced: cancels a running save.
-    pub(crate) fn drop_saving(&mut self) {
-        self.tell_saved();
-        if self.saving.take().is_some_and(|saving| saving.goes_on()) {
-            let redis = &self.dialer.endpoint;
+    pub(crate) fn cancel_rescue(&mut self) {
+        self.report_rescue_result();
+        if self.rescue_task.take().is_some_and(|rescue| rescue.is_running()) {
+            let redis = &self.connector.endpoint;
             tracing::warn!(
                 event = "copy_not_saved", %redis,
                 "the copy was not saved completely: another order came first"
@@ -115,24 +125,28 @@ impl Keeper {
 
     /// Pauses the writes of a master. Returns `false` if Redis has to be checked again first.
     async fn pause_writes(&mut self) -> bool {
-        let Some(link) = self.link.clone() else { return false };
-        if self.passport.is_none_or(|it| it.role != RedisRole::Master) {
+        let Some(connection) = self.connection.clone() else { return false };
+        if self.replication.is_none_or(|it| it.role != RedisRole::Master) {
             return true;
         }
-        self.paused_here = true;
-        let pause =
-            crate::connection::orders::command(RedisOrder::PauseWrites { ms: RESCUE_PAUSE_MS });
-        let asked = async move { link.ask(&pause).await };
-        match self.await_answer(asked).await {
-            Attended::Done(Answer::Error(text) | Answer::Denied(text)) => {
-                self.board.warn(Problem::new(Code::RescueUnpaused, &[&text]));
+        self.paused_for_rescue = true;
+        let command = crate::connection::orders::order_command(RedisOrder::PauseWrites {
+            ms: RESCUE_PAUSE_MS,
+        });
+        let query = async move { connection.query(&command).await };
+        match self.await_reply(query).await {
+            WaitResult::Done(RedisReply::Error(text) | RedisReply::Denied(text)) => {
+                self.registry.add_warning(Problem::new(Code::RescueUnpaused, &[&text]));
                 true
             }
-            Attended::Done(Answer::Text(_)) => {
-                self.board.withdraw(|problem| problem.code == Code::RescueUnpaused);
+            WaitResult::Done(RedisReply::Text(_)) => {
+                self.registry.remove_warnings(|problem| problem.code == Code::RescueUnpaused);
                 true
             }
-            Attended::Done(_) | Attended::Late | Attended::Interrupted | Attended::Stop => false,
+            WaitResult::Done(_)
+            | WaitResult::TimedOut
+            | WaitResult::Interrupted
+            | WaitResult::Stopped => false,
         }
     }
 }

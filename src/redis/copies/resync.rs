@@ -4,121 +4,145 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hive_election::{Passport, RedisAddr, RedisRole, RunId};
+use hive_election::{RedisAddr, RedisRole, ReplicationInfo, RunId};
 use tokio::time::Instant;
 
-use crate::info::{Attached, Info};
-use crate::timing::{LINK_EXPECTED, REPLICA_FORGOTTEN, RESYNC_SETTLED};
+use crate::info::{AttachedReplica, RedisInfo};
+use crate::timing::{FORGET_REPLICA_AFTER, LINK_DOWN_TIMEOUT, RESYNC_STABLE_AFTER};
 
 /// Maximum number of replicas that are followed.
-const REPLICAS: usize = 64;
+const MAX_TRACKED_REPLICAS: usize = 64;
 /// Number of failed attempts that are reported as a problem.
-const TRIES: u32 = 2;
+const FAILURES_TO_REPORT: u32 = 2;
 
 /// A repeated failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub(crate) struct ResyncFailure {
     /// The replica as its master names it; `None`: this Redis is the replica.
     pub replica: Option<String>,
     /// Number of failed attempts; 0: the link is down and no attempt was seen, because the transfer
     /// of a small copy takes less time than passes between two `INFO`s.
-    pub tries: u32,
+    pub attempts: u32,
     /// How long nothing had arrived when the last one ended. A master does not see that: then this is the whole duration.
-    pub silent: Duration,
+    pub silence: Duration,
     /// The replica is known to have ended after an earlier one, and was started again.
-    pub ended: bool,
+    pub restarted: bool,
 }
 
 /// The attempts that have not succeeded permanently.
 #[derive(Default)]
-pub(crate) struct Resync {
-    run: Option<RunId>,
+pub(crate) struct ResyncTracker {
+    run_id: Option<RunId>,
     /// This run had a copy.
     had_copy: bool,
     /// How many runs in a row have ended before they had one.
-    ended: u32,
-    own: Own,
+    consecutive_crashes: u32,
+    local: LocalReplicaTracker,
     /// How many full copies it had begun to send, as a master.
-    sent: Option<u64>,
-    replicas: BTreeMap<String, Replica>,
+    full_syncs: Option<u64>,
+    replicas: BTreeMap<String, TrackedReplica>,
 }
 
-impl Resync {
+impl ResyncTracker {
     /// Processes an `INFO`. Returns the attempts that it shows as failed.
-    pub fn see(&mut self, info: &Info, now: Instant) -> Vec<Failure> {
-        if self.run != Some(info.passport.run_id) {
-            let ended = self.ended + u32::from(!self.had_copy && self.own.waits_for_copy());
-            *self = Resync { run: Some(info.passport.run_id), ended, ..Resync::default() };
+    pub fn observe(&mut self, info: &RedisInfo, now: Instant) -> Vec<ResyncFailure> {
+        if self.run_id != Some(info.replication.run_id) {
+            let consecutive_crashes =
+                self.consecutive_crashes + u32::from(!self.had_copy && self.local.waits_for_copy());
+            *self = ResyncTracker {
+                run_id: Some(info.replication.run_id),
+                consecutive_crashes,
+                ..ResyncTracker::default()
+            };
         }
-        if info.passport.link_up || info.passport.role == RedisRole::Master {
-            (self.had_copy, self.ended) = (true, 0);
+        if info.replication.link_up || info.replication.role == RedisRole::Master {
+            (self.had_copy, self.consecutive_crashes) = (true, 0);
         }
-        match info.passport.role {
+        match info.replication.role {
             RedisRole::Replica => {
                 self.replicas.clear();
-                self.own.see(info, now).into_iter().collect()
+                self.local.observe(info, now).into_iter().collect()
             }
             RedisRole::Master => {
-                self.own = Own::default();
-                let sent = info.syncs.map(|syncs| syncs.full);
-                let copies = std::mem::replace(&mut self.sent, sent) != sent || sent.is_none();
-                self.see_replicas(&info.attached, copies, now)
+                self.local = LocalReplicaTracker::default();
+                let full_syncs = info.syncs.map(|syncs| syncs.full);
+                let new_full_sync = std::mem::replace(&mut self.full_syncs, full_syncs)
+                    != full_syncs
+                    || full_syncs.is_none();
+                self.observe_replicas(&info.attached_replicas, new_full_sync, now)
             }
         }
     }
 
     /// Whether the local Redis ends each time it receives a copy.
-    pub fn ends_again(&self) -> bool {
-        self.ended >= TRIES
+    pub fn is_crash_looping(&self) -> bool {
+        self.consecutive_crashes >= FAILURES_TO_REPORT
     }
 
     /// Whether the local Redis, as a replica, has had a link for long enough after its last copy.
-    pub fn is_settled(&self) -> bool {
-        self.own.syncing.is_none() && self.own.up.is_none() && self.own.down.is_none()
+    pub fn is_stable(&self) -> bool {
+        self.local.syncing.is_none()
+            && self.local.up_since.is_none()
+            && self.local.down_since.is_none()
     }
 
     /// Whether there were several failures without a permanent success.
-    pub fn troubled(&self) -> bool {
-        self.ends_again()
-            || self.own.failed >= TRIES
-            || self.replicas.values().any(|it| it.failed >= TRIES)
+    pub fn has_repeated_failures(&self) -> bool {
+        self.is_crash_looping()
+            || self.local.failures >= FAILURES_TO_REPORT
+            || self.replicas.values().any(|it| it.failures >= FAILURES_TO_REPORT)
     }
 
     /// A replica that asks for a copy again after a failed attempt, with the time since then.
-    pub fn returned(&mut self) -> Option<(String, Duration)> {
+    pub fn take_returned_replica(&mut self) -> Option<(String, Duration)> {
         self.replicas.iter_mut().find_map(|(name, replica)| {
-            let away = replica.returned.take()?;
-            Some((name.clone(), away))
+            let absence = replica.returned_after.take()?;
+            Some((name.clone(), absence))
         })
     }
 
     /// Whether this replica has ended since its last attempt, and was started again.
-    pub fn note(&mut self, name: &str, ended: bool) {
+    pub fn record_restart(&mut self, name: &str, restarted: bool) {
         if let Some(replica) = self.replicas.get_mut(name) {
-            replica.ended = ended;
+            replica.restarted = restarted;
         }
     }
 
     /// `copies`: a full copy may have begun since the last `INFO`.
-    fn see_replicas(&mut self, attached: &[Attached], copies: bool, now: Instant) -> Vec<Failure> {
+    fn observe_replicas(
+        &mut self,
+        attached: &[AttachedReplica],
+        new_full_sync: bool,
+        now: Instant,
+    ) -> Vec<ResyncFailure> {
         let mut failures = Vec::new();
         self.replicas.retain(|name, replica| {
-            let seen = attached.iter().filter(|it| it.name == *name);
+            let observed = attached.iter().filter(|it| it.name == *name);
             // If several replicas have the same name, the replica furthest behind counts.
-            let syncs = copies || matches!(replica.phase, Phase::Syncing { .. });
-            let state = seen.map(|it| it.state(syncs)).min();
-            if let Some(silent) = replica.see(state, now)
-                && replica.failed >= TRIES
+            let syncs = new_full_sync || matches!(replica.phase, ReplicaPhase::Syncing { .. });
+            let state = observed.map(|it| it.sync_state(syncs)).min();
+            if let Some(silence) = replica.observe(state, now)
+                && replica.failures >= FAILURES_TO_REPORT
             {
-                let (tries, ended) = (replica.failed, replica.ended);
-                failures.push(Failure { replica: Some(name.clone()), tries, silent, ended });
+                let (attempts, restarted) = (replica.failures, replica.restarted);
+                failures.push(ResyncFailure {
+                    replica: Some(name.clone()),
+                    attempts,
+                    silence,
+                    restarted,
+                });
             }
-            !replica.forgotten(now)
+            !replica.can_forget(now)
         });
-        for new in attached.iter().filter(|it| it.state(copies) != State::Fed) {
-            if self.replicas.len() < REPLICAS && !self.replicas.contains_key(&new.name) {
-                let phase = Phase::Syncing { since: now, state: new.state(copies) };
-                let replica = Replica { failed: 0, phase, returned: None, ended: false };
+        for new in
+            attached.iter().filter(|it| it.sync_state(new_full_sync) != ReplicaSyncState::Streaming)
+        {
+            if self.replicas.len() < MAX_TRACKED_REPLICAS && !self.replicas.contains_key(&new.name)
+            {
+                let phase =
+                    ReplicaPhase::Syncing { since: now, state: new.sync_state(new_full_sync) };
+                let replica =
+                    TrackedReplica { failures: 0, phase, returned_after: None, restarted: false };
                 self.replicas.insert(new.name.clone(), replica);
             }
         }
@@ -128,180 +152,194 @@ impl Resync {
 
 /// The state of a replica, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum ReplicaSyncState {
     /// The copy is being created or sent.
-    Copied,
+    Transferring,
     /// The copy was sent, and the replica has not confirmed it yet.
     Loading,
     /// The replica acknowledges the stream.
-    Fed,
+    Streaming,
 }
 
-impl Attached {
+impl AttachedReplica {
     /// `syncs`: it may have got a full copy. One that continues its stream has acknowledged nothing either, for up to a second.
-    fn state(&self, syncs: bool) -> State {
-        match (self.online, self.acknowledged) {
-            (false, _) => State::Copied,
-            (true, 0) if syncs => State::Loading,
-            (true, _) => State::Fed,
+    fn sync_state(&self, syncs: bool) -> ReplicaSyncState {
+        match (self.online, self.ack_offset) {
+            (false, _) => ReplicaSyncState::Transferring,
+            (true, 0) if syncs => ReplicaSyncState::Loading,
+            (true, _) => ReplicaSyncState::Streaming,
         }
     }
 }
 
 /// A replica, as its master sees it.
-struct Replica {
-    failed: u32,
-    phase: Phase,
+struct TrackedReplica {
+    failures: u32,
+    phase: ReplicaPhase,
     /// It has just returned after this time.
-    returned: Option<Duration>,
+    returned_after: Option<Duration>,
     /// It has ended in the meantime.
-    ended: bool,
+    restarted: bool,
 }
 
-enum Phase {
-    Syncing { since: Instant, state: State },
-    Fed { since: Instant },
-    Away { since: Instant, counted: bool },
+enum ReplicaPhase {
+    Syncing { since: Instant, state: ReplicaSyncState },
+    Streaming { since: Instant },
+    Absent { since: Instant, counted: bool },
 }
 
-impl Replica {
+impl TrackedReplica {
     /// Returns the duration of an attempt that has failed.
-    fn see(&mut self, seen: Option<State>, now: Instant) -> Option<Duration> {
-        let (failed, next) = match (&self.phase, seen) {
-            (Phase::Syncing { since, .. }, None) => {
-                (Some(now - *since), Phase::Away { since: now, counted: true })
+    fn observe(&mut self, observed: Option<ReplicaSyncState>, now: Instant) -> Option<Duration> {
+        let (failed, next) = match (&self.phase, observed) {
+            (ReplicaPhase::Syncing { since, .. }, None) => {
+                (Some(now - *since), ReplicaPhase::Absent { since: now, counted: true })
             }
-            (Phase::Syncing { .. }, Some(State::Fed)) => (None, Phase::Fed { since: now }),
-            (Phase::Syncing { since, state: before }, Some(state)) if state < *before => {
-                (Some(now - *since), Phase::Syncing { since: now, state })
+            (ReplicaPhase::Syncing { .. }, Some(ReplicaSyncState::Streaming)) => {
+                (None, ReplicaPhase::Streaming { since: now })
             }
-            (Phase::Syncing { since, .. }, Some(state)) => {
-                (None, Phase::Syncing { since: *since, state })
-            }
-            (Phase::Fed { since }, Some(State::Fed)) => (None, Phase::Fed { since: *since }),
-            // The link was up for a moment, and the replica needs a full copy again.
-            (Phase::Fed { since } | Phase::Away { since, counted: false }, Some(state))
-                if state != State::Fed =>
+            (ReplicaPhase::Syncing { since, state: previous }, Some(state))
+                if state < *previous =>
             {
-                (Some(now - *since), Phase::Syncing { since: now, state })
+                (Some(now - *since), ReplicaPhase::Syncing { since: now, state })
             }
-            (Phase::Fed { .. }, _) => (None, Phase::Away { since: now, counted: false }),
-            (Phase::Away { .. }, Some(State::Fed)) => (None, Phase::Fed { since: now }),
-            (Phase::Away { since, .. }, Some(state)) => {
-                self.returned = Some(now - *since);
-                (None, Phase::Syncing { since: now, state })
+            (ReplicaPhase::Syncing { since, .. }, Some(state)) => {
+                (None, ReplicaPhase::Syncing { since: *since, state })
             }
-            (Phase::Away { since, counted }, None) => {
-                (None, Phase::Away { since: *since, counted: *counted })
+            (ReplicaPhase::Streaming { since }, Some(ReplicaSyncState::Streaming)) => {
+                (None, ReplicaPhase::Streaming { since: *since })
+            }
+            // The link was up for a moment, and the replica needs a full copy again.
+            (
+                ReplicaPhase::Streaming { since } | ReplicaPhase::Absent { since, counted: false },
+                Some(state),
+            ) if state != ReplicaSyncState::Streaming => {
+                (Some(now - *since), ReplicaPhase::Syncing { since: now, state })
+            }
+            (ReplicaPhase::Streaming { .. }, _) => {
+                (None, ReplicaPhase::Absent { since: now, counted: false })
+            }
+            (ReplicaPhase::Absent { .. }, Some(ReplicaSyncState::Streaming)) => {
+                (None, ReplicaPhase::Streaming { since: now })
+            }
+            (ReplicaPhase::Absent { since, .. }, Some(state)) => {
+                self.returned_after = Some(now - *since);
+                (None, ReplicaPhase::Syncing { since: now, state })
+            }
+            (ReplicaPhase::Absent { since, counted }, None) => {
+                (None, ReplicaPhase::Absent { since: *since, counted: *counted })
             }
         };
         self.phase = next;
-        self.failed += u32::from(failed.is_some());
+        self.failures += u32::from(failed.is_some());
         failed
     }
 
-    fn forgotten(&self, now: Instant) -> bool {
+    fn can_forget(&self, now: Instant) -> bool {
         match self.phase {
-            Phase::Syncing { .. } => false,
-            Phase::Fed { since } => now - since >= RESYNC_SETTLED,
-            Phase::Away { since, .. } => now - since >= REPLICA_FORGOTTEN,
+            ReplicaPhase::Syncing { .. } => false,
+            ReplicaPhase::Streaming { since } => now - since >= RESYNC_STABLE_AFTER,
+            ReplicaPhase::Absent { since, .. } => now - since >= FORGET_REPLICA_AFTER,
         }
     }
 }
 
 /// This Redis as a replica.
 #[derive(Default)]
-struct Own {
+struct LocalReplicaTracker {
     upstream: Option<RedisAddr>,
-    failed: u32,
+    failures: u32,
     /// The progress of a copy, and since when it has been the same.
-    syncing: Option<(Instant, Coming)>,
-    up: Option<Instant>,
+    syncing: Option<(Instant, SyncProgress)>,
+    up_since: Option<Instant>,
     /// Since when the link has been down, or was last reported as down.
-    down: Option<Instant>,
+    down_since: Option<Instant>,
 }
 
 /// The progress of a copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Coming {
+struct SyncProgress {
     bytes: u64,
     loading: bool,
 }
 
-impl Coming {
+impl SyncProgress {
     /// Whether this belongs to a new copy. After the load of a copy has ended, nothing more is read
     /// for it. Valkey resets the number of received bytes when it loads, so the number may decrease
     /// then.
-    fn begins_anew(self, before: Coming) -> bool {
-        match (before.loading, self.loading) {
+    fn is_new_sync(self, previous: SyncProgress) -> bool {
+        match (previous.loading, self.loading) {
             (true, false) => true,
             (false, true) => false,
-            _ => self.bytes < before.bytes,
+            _ => self.bytes < previous.bytes,
         }
     }
 }
 
-impl Own {
-    fn see(&mut self, info: &Info, now: Instant) -> Option<Failure> {
-        let it = &info.passport;
-        if self.upstream != it.upstream || it.parked() {
-            *self = Own { upstream: it.upstream, ..Own::default() };
+impl LocalReplicaTracker {
+    fn observe(&mut self, info: &RedisInfo, now: Instant) -> Option<ResyncFailure> {
+        let it = &info.replication;
+        if self.upstream != it.upstream || it.is_detached() {
+            *self = LocalReplicaTracker { upstream: it.upstream, ..LocalReplicaTracker::default() };
         }
-        let coming = Coming { bytes: it.loaded_bytes, loading: it.loading };
-        let silent = match (self.syncing, it.syncing) {
+        let progress = SyncProgress { bytes: it.loaded_bytes, loading: it.loading };
+        let silence = match (self.syncing, it.syncing) {
             (None, true) => {
-                self.syncing = Some((now, coming));
+                self.syncing = Some((now, progress));
                 // The link was up for a moment, and this Redis receives a full copy again.
-                self.up.take().map(|since| now - since)
+                self.up_since.take().map(|since| now - since)
             }
-            (Some((since, before)), true) => {
-                self.syncing = Some((if coming == before { since } else { now }, coming));
-                coming.begins_anew(before).then(|| now - since)
+            (Some((since, previous)), true) => {
+                self.syncing = Some((if progress == previous { since } else { now }, progress));
+                progress.is_new_sync(previous).then(|| now - since)
             }
             (Some((since, _)), false) => {
                 self.syncing = None;
-                self.up = it.link_up.then_some(now);
+                self.up_since = it.link_up.then_some(now);
                 (!it.link_up).then(|| now - since)
             }
             (None, false) => {
-                if it.link_up && self.failed > 0 {
+                if it.link_up && self.failures > 0 {
                     // The copy may have come between two answers.
-                    self.up.get_or_insert(now);
+                    self.up_since.get_or_insert(now);
                 } else if !it.link_up {
                     // Only time with a link counts.
-                    self.up = self.up.map(|_| now);
+                    self.up_since = self.up_since.map(|_| now);
                 }
-                if self.up.is_some_and(|since| now - since >= RESYNC_SETTLED) {
-                    self.failed = 0;
-                    self.up = None;
+                if self.up_since.is_some_and(|since| now - since >= RESYNC_STABLE_AFTER) {
+                    self.failures = 0;
+                    self.up_since = None;
                 }
                 None
             }
         };
-        self.failed += u32::from(silent.is_some());
-        match silent.filter(|_| self.failed >= TRIES) {
-            Some(silent) => {
-                Some(Failure { replica: None, tries: self.failed, silent, ended: false })
-            }
-            None => self.unseen(it, now),
+        self.failures += u32::from(silence.is_some());
+        match silence.filter(|_| self.failures >= FAILURES_TO_REPORT) {
+            Some(silence) => Some(ResyncFailure {
+                replica: None,
+                attempts: self.failures,
+                silence,
+                restarted: false,
+            }),
+            None => self.check_link_down(it, now),
         }
     }
 
     /// It has a master, and no link to it.
     fn waits_for_copy(&self) -> bool {
-        self.syncing.is_some() || self.down.is_some()
+        self.syncing.is_some() || self.down_since.is_some()
     }
 
-    fn unseen(&mut self, it: &Passport, now: Instant) -> Option<Failure> {
+    fn check_link_down(&mut self, it: &ReplicationInfo, now: Instant) -> Option<ResyncFailure> {
         // The sidecar, which passes on data of another server, waits for that one.
-        if it.link_up || it.syncing || it.parked() || it.takes_file() {
-            self.down = None;
+        if it.link_up || it.syncing || it.is_detached() || it.is_loading_from_sidecar() {
+            self.down_since = None;
             return None;
         }
-        let silent = now - *self.down.get_or_insert(now);
-        (silent >= LINK_EXPECTED).then(|| {
-            self.down = Some(now);
-            Failure { replica: None, tries: 0, silent, ended: false }
+        let silence = now - *self.down_since.get_or_insert(now);
+        (silence >= LINK_DOWN_TIMEOUT).then(|| {
+            self.down_since = Some(now);
+            ResyncFailure { replica: None, attempts: 0, silence, restarted: false }
         })
     }
 }
@@ -310,96 +348,122 @@ impl Own {
 mod tests {
     use super::*;
 
-    fn states(steps: &[(u64, Option<State>)]) -> (u32, bool) {
+    fn run_states(steps: &[(u64, Option<ReplicaSyncState>)]) -> (u32, bool) {
         let start = Instant::now();
-        let phase = Phase::Syncing { since: start, state: State::Copied };
-        let mut replica = Replica { failed: 0, phase, returned: None, ended: false };
+        let phase = ReplicaPhase::Syncing { since: start, state: ReplicaSyncState::Transferring };
+        let mut replica =
+            TrackedReplica { failures: 0, phase, returned_after: None, restarted: false };
         let mut now = start;
         for (seconds, state) in steps {
             now += Duration::from_secs(*seconds);
-            replica.see(*state, now);
+            replica.observe(*state, now);
         }
-        (replica.failed, replica.forgotten(now))
+        (replica.failures, replica.can_forget(now))
     }
 
     #[test]
-    fn a_later_copy_is_told_from_the_load_of_the_same() {
-        let coming = |bytes, loading| Coming { bytes, loading };
-        assert!(!coming(20, false).begins_anew(coming(10, false)));
-        assert!(!coming(2, true).begins_anew(coming(10, false)));
-        assert!(coming(2, true).begins_anew(coming(10, true)));
-        assert!(coming(2, false).begins_anew(coming(10, false)));
-        assert!(coming(20, false).begins_anew(coming(10, true)));
+    fn a_new_sync_is_distinguished_from_loading_the_same_one() {
+        let progress = |bytes, loading| SyncProgress { bytes, loading };
+        assert!(!progress(20, false).is_new_sync(progress(10, false)));
+        assert!(!progress(2, true).is_new_sync(progress(10, false)));
+        assert!(progress(2, true).is_new_sync(progress(10, true)));
+        assert!(progress(2, false).is_new_sync(progress(10, false)));
+        assert!(progress(20, false).is_new_sync(progress(10, true)));
     }
 
     /// `repl-timeout` limits the silence, not the duration.
     #[test]
     fn a_copy_that_breaks_off_while_data_arrives_was_not_silent() {
-        let mut info = Info::parse(include_str!("../../../tests/corpus/info/redis-8-2-master"));
+        let mut info =
+            RedisInfo::parse(include_str!("../../../tests/corpus/info/redis-8-2-master"));
         let info = info.as_mut().expect("an INFO");
-        let (mut resync, mut now) = (Resync::default(), Instant::now());
-        let mut see = |syncing, bytes| {
+        let (mut resync, mut now) = (ResyncTracker::default(), Instant::now());
+        let mut observe = |syncing, bytes| {
             now += Duration::from_secs(30);
-            info.passport.role = RedisRole::Replica;
-            (info.passport.syncing, info.passport.loaded_bytes) = (syncing, bytes);
-            resync.see(info, now).first().map(|it| (it.tries, it.silent.as_secs()))
+            info.replication.role = RedisRole::Replica;
+            (info.replication.syncing, info.replication.loaded_bytes) = (syncing, bytes);
+            resync.observe(info, now).first().map(|it| (it.attempts, it.silence.as_secs()))
         };
-        let moving = [10, 20, 30, 5, 15, 25].map(|bytes| see(true, bytes));
-        assert_eq!(moving, [None; 6], "one failure is none");
-        assert_eq!(see(false, 0), Some((2, 30)));
-        let still = [10, 10, 10].map(|bytes| see(true, bytes));
-        assert_eq!(still, [None; 3]);
-        assert_eq!(see(false, 0), Some((3, 90)));
+        let progressing = [10, 20, 30, 5, 15, 25].map(|bytes| observe(true, bytes));
+        assert_eq!(progressing, [None; 6], "one failure is none");
+        assert_eq!(observe(false, 0), Some((2, 30)));
+        let stalled = [10, 10, 10].map(|bytes| observe(true, bytes));
+        assert_eq!(stalled, [None; 3]);
+        assert_eq!(observe(false, 0), Some((3, 90)));
     }
 
     /// A small copy is complete before anybody looks again.
     #[test]
     fn failures_are_forgotten_also_if_the_last_copy_was_never_seen() {
-        let mut info = Info::parse(include_str!("../../../tests/corpus/info/redis-8-2-master"));
+        let mut info =
+            RedisInfo::parse(include_str!("../../../tests/corpus/info/redis-8-2-master"));
         let info = info.as_mut().expect("an INFO");
-        info.passport.role = RedisRole::Replica;
-        let (mut resync, mut now) = (Resync::default(), Instant::now());
-        let mut see = |syncing, link_up| {
+        info.replication.role = RedisRole::Replica;
+        let (mut resync, mut now) = (ResyncTracker::default(), Instant::now());
+        let mut observe = |syncing, link_up| {
             now += Duration::from_secs(3);
-            (info.passport.syncing, info.passport.link_up) = (syncing, link_up);
-            resync.see(info, now);
-            (resync.troubled(), resync.is_settled())
+            (info.replication.syncing, info.replication.link_up) = (syncing, link_up);
+            resync.observe(info, now);
+            (resync.has_repeated_failures(), resync.is_stable())
         };
         for syncing in [true, false, true, false] {
-            see(syncing, false);
+            observe(syncing, false);
         }
-        assert_eq!([(); 4].map(|()| see(false, true).0), [true, true, false, false]);
-        assert_eq!(see(false, true), (false, true));
+        assert_eq!([(); 4].map(|()| observe(false, true).0), [true, true, false, false]);
+        assert_eq!(observe(false, true), (false, true));
     }
 
     #[test]
     fn a_replica_that_continues_its_stream_makes_no_attempt() {
-        let tries = |copies_each_time: u64| {
+        let attempts = |syncs_per_connect: u64| {
             let text = include_str!("../../../tests/corpus/info/redis-8-2-master");
-            let mut info = Info::parse(text).expect("an INFO");
+            let mut info = RedisInfo::parse(text).expect("an INFO");
             let name = "10.0.0.2:6379".to_owned();
-            let new = Attached { name, online: true, acknowledged: 0, ack_age: None };
-            let (mut resync, now) = (Resync::default(), Instant::now());
+            let new = AttachedReplica { name, online: true, ack_offset: 0, ack_age: None };
+            let (mut resync, now) = (ResyncTracker::default(), Instant::now());
             let mut failures = Vec::new();
-            for is_there in [true, false, true, true, false, true, false] {
-                info.syncs.get_or_insert_default().full += copies_each_time * u64::from(is_there);
-                info.attached = is_there.then(|| new.clone()).into_iter().collect();
-                failures.extend(resync.see(&info, now).iter().map(|it| it.tries));
+            for is_attached in [true, false, true, true, false, true, false] {
+                info.syncs.get_or_insert_default().full +=
+                    syncs_per_connect * u64::from(is_attached);
+                info.attached_replicas = is_attached.then(|| new.clone()).into_iter().collect();
+                failures.extend(resync.observe(&info, now).iter().map(|it| it.attempts));
             }
             failures
         };
-        assert_eq!([tries(0), tries(1)], [vec![], vec![2, 3]]);
+        assert_eq!([attempts(0), attempts(1)], [vec![], vec![2, 3]]);
     }
 
     #[test]
     fn a_replica_that_comes_and_goes_has_failed_and_one_that_stays_is_forgotten() {
-        let (copied, loading, fed) = (Some(State::Copied), Some(State::Loading), Some(State::Fed));
-        assert_eq!(states(&[(1, loading), (1, fed), (6, fed)]), (0, true));
-        assert_eq!(states(&[(1, None), (1, copied), (1, loading), (1, None)]), (2, false));
-        assert_eq!(states(&[(1, loading), (1, copied), (1, loading), (1, copied)]), (2, false));
-        assert_eq!(states(&[(1, fed), (1, None), (1, copied), (1, fed), (1, loading)]), (2, false));
+        let (transferring, loading, streaming) = (
+            Some(ReplicaSyncState::Transferring),
+            Some(ReplicaSyncState::Loading),
+            Some(ReplicaSyncState::Streaming),
+        );
+        assert_eq!(run_states(&[(1, loading), (1, streaming), (6, streaming)]), (0, true));
+        assert_eq!(
+            run_states(&[(1, None), (1, transferring), (1, loading), (1, None)]),
+            (2, false)
+        );
+        assert_eq!(
+            run_states(&[(1, loading), (1, transferring), (1, loading), (1, transferring)]),
+            (2, false)
+        );
+        assert_eq!(
+            run_states(&[
+                (1, streaming),
+                (1, None),
+                (1, transferring),
+                (1, streaming),
+                (1, loading)
+            ]),
+            (2, false)
+        );
         // A short break of the link that needs no copy is none.
-        assert_eq!(states(&[(1, fed), (1, None), (1, fed), (6, fed)]), (0, true));
-        assert_eq!(states(&[(1, None), (61, None)]), (1, true));
+        assert_eq!(
+            run_states(&[(1, streaming), (1, None), (1, streaming), (6, streaming)]),
+            (0, true)
+        );
+        assert_eq!(run_states(&[(1, None), (61, None)]), (1, true));
     }
 }

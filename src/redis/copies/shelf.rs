@@ -5,21 +5,21 @@ use std::time::SystemTime;
 use std::{fs, io};
 
 use hive_election::ReplId;
-use hive_status::dates::{seconds, utc};
+use hive_status::dates::{format_compact_utc, parse_compact_utc};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::Rescue;
-use crate::rdb::{Part, UNFINISHED, Unfinished};
-use crate::timing::{DRAFT_ABANDONED, DRAFTS_SWEPT};
+use crate::rdb::{RdbChunk, TEMP_SUFFIX, TempFile};
+use crate::timing::{TEMP_FILE_CLEANUP_INTERVAL, TEMP_FILE_MAX_IDLE};
 
-const PREFIX: &str = "redis-hive_";
-const SUFFIX: &str = ".rdb";
+const RESCUE_PREFIX: &str = "redis-hive_";
+const RESCUE_SUFFIX: &str = ".rdb";
 
 /// Facts about a copy that are known before its first byte.
 #[derive(Clone, Copy, Debug)]
-pub struct Title {
+pub struct FullSyncHeader {
     /// The id of its replication stream.
     pub replid: ReplId,
     /// Its replication offset.
@@ -28,57 +28,58 @@ pub struct Title {
 
 /// Where the room for a copy comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum SpacePolicy {
     /// The oldest copies are deleted when this one is complete, or when the disk is full.
-    Made,
+    EvictOldest,
     /// Nothing is deleted, also not for the copy that the master saves afterwards. If that is not possible, there is no copy.
-    Free,
+    FreeSpaceOnly,
 }
 
 /// The directory of one node.
 #[derive(Clone, Debug)]
-pub(crate) struct Shelf {
-    rescue: Rescue,
+pub(crate) struct RescueDirectory {
+    config: Rescue,
     /// The node as it appears in file names.
     node: String,
     /// The same with its port, for unfinished files: two hives on one machine can share the directory.
-    draft: String,
+    temp_name: String,
 }
 
-impl Shelf {
-    pub fn new(rescue: Rescue, node_name: &str) -> Shelf {
+impl RescueDirectory {
+    pub fn new(config: Rescue, node_name: &str) -> RescueDirectory {
         // The port is not useful in the name, which must not contain `:` or `_`.
         let ip = node_name.rsplit_once(':').map_or(node_name, |(ip, _)| ip);
-        let plain = |name: &str| -> String {
-            let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
-            name.chars().filter(|c| !matches!(c, '[' | ']')).map(plain).collect()
+        let sanitize = |name: &str| -> String {
+            let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
+            name.chars().filter(|c| !matches!(c, '[' | ']')).map(sanitize).collect()
         };
-        Shelf { rescue, node: plain(ip), draft: plain(node_name) }
+        RescueDirectory { config, node: sanitize(ip), temp_name: sanitize(node_name) }
     }
 
     /// Deletes what killed nodes have left, for as long as this node runs: new pods have new addresses, so a node cannot
     /// rely on the next one with its address.
-    pub async fn keep_tidy(self) {
-        let mut starts = true;
+    pub async fn run_cleanup(self) {
+        let mut at_startup = true;
         loop {
-            let shelf = self.clone();
-            let _ = spawn_blocking(move || shelf.sweep(starts)).await;
-            starts = false;
-            sleep(DRAFTS_SWEPT).await;
+            let rescue_dir = self.clone();
+            let _ = spawn_blocking(move || rescue_dir.remove_abandoned(at_startup)).await;
+            at_startup = false;
+            sleep(TEMP_FILE_CLEANUP_INTERVAL).await;
         }
     }
 
     /// Deletes abandoned unfinished files. A node that `starts` saves nothing yet, so all of its own are. Blocks.
-    fn sweep(&self, starts: bool) {
-        let own = format!("{PREFIX}{}.", self.draft);
-        let Ok(entries) = fs::read_dir(&self.rescue.dir) else { return };
+    fn remove_abandoned(&self, at_startup: bool) {
+        let own_prefix = format!("{RESCUE_PREFIX}{}.", self.temp_name);
+        let Ok(entries) = fs::read_dir(&self.config.dir) else { return };
         for entry in entries.flatten() {
             let name = entry.file_name();
             let name = name.to_string_lossy();
-            let changed = entry.metadata().and_then(|data| data.modified()).ok();
-            let idle = changed.and_then(|at| at.elapsed().ok()).unwrap_or_default();
-            let abandoned = idle >= DRAFT_ABANDONED || (starts && name.starts_with(&own));
-            if abandoned && name.starts_with(PREFIX) && name.ends_with(UNFINISHED) {
+            let modified = entry.metadata().and_then(|metadata| metadata.modified()).ok();
+            let idle = modified.and_then(|time| time.elapsed().ok()).unwrap_or_default();
+            let abandoned =
+                idle >= TEMP_FILE_MAX_IDLE || (at_startup && name.starts_with(&own_prefix));
+            if abandoned && name.starts_with(RESCUE_PREFIX) && name.ends_with(TEMP_SUFFIX) {
                 // Another node may do the same.
                 let _ = fs::remove_file(entry.path());
             }
@@ -89,68 +90,73 @@ impl Shelf {
     /// error, the file is deleted. Blocks.
     pub fn write(
         &self,
-        title: Title,
-        room: Room,
-        parts: mpsc::Receiver<Part>,
+        header: FullSyncHeader,
+        policy: SpacePolicy,
+        chunks: mpsc::Receiver<RdbChunk>,
     ) -> Result<String, String> {
-        let draft = self.path(&format!("{PREFIX}{}", self.draft));
-        let mut draft = Unfinished::create(draft).map_err(told)?;
-        self.fill(&mut draft, room, parts)?;
-        let name = self.name(title, SystemTime::now());
-        draft.finish(&self.path(&name)).map_err(told)?;
-        self.make_room(0, Some(&name));
+        let temp = self.path(&format!("{RESCUE_PREFIX}{}", self.temp_name));
+        let mut temp = TempFile::create(temp).map_err(error_text)?;
+        self.write_chunks(&mut temp, policy, chunks)?;
+        let name = self.file_name(header, SystemTime::now());
+        temp.persist(&self.path(&name)).map_err(error_text)?;
+        self.evict_oldest(0, Some(&name));
         Ok(name)
     }
 
     /// The path of a file in the directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.rescue.dir.join(name)
+        self.config.dir.join(name)
     }
 
-    fn fill(
+    fn write_chunks(
         &self,
-        draft: &mut Unfinished,
-        room: Room,
-        mut parts: mpsc::Receiver<Part>,
+        temp: &mut TempFile,
+        policy: SpacePolicy,
+        mut chunks: mpsc::Receiver<RdbChunk>,
     ) -> Result<(), String> {
-        let max = self.rescue.max_bytes;
-        let kept: u64 = match room {
-            Room::Made => 0,
-            Room::Free => self.saved().map_err(told)?.iter().map(|it| it.bytes).sum(),
+        let max = self.config.max_bytes;
+        let existing_bytes: u64 = match policy {
+            SpacePolicy::EvictOldest => 0,
+            SpacePolicy::FreeSpaceOnly => {
+                self.list().map_err(error_text)?.iter().map(|it| it.bytes).sum()
+            }
         };
         let mut size: u64 = 0;
         loop {
-            match parts.blocking_recv() {
-                Some(Part::Bytes(bytes)) => {
+            match chunks.blocking_recv() {
+                Some(RdbChunk::Bytes(bytes)) => {
                     size += bytes.len() as u64;
                     if size > max {
                         return Err(format!("it is larger than --rescue-max-bytes {max}"));
                     }
-                    if room == Room::Free && kept > 0 && kept + 2 * size > max {
-                        return Err(self.is_full(kept));
+                    if policy == SpacePolicy::FreeSpaceOnly
+                        && existing_bytes > 0
+                        && existing_bytes + 2 * size > max
+                    {
+                        return Err(self.no_space_message(existing_bytes));
                     }
-                    match draft.write(&bytes) {
+                    match temp.write(&bytes) {
                         Err(error)
-                            if is_full(&error)
-                                && room == Room::Made
-                                && self.make_room(size, None) =>
+                            if is_disk_full(&error)
+                                && policy == SpacePolicy::EvictOldest
+                                && self.evict_oldest(size, None) =>
                         {
-                            draft.write(&bytes).map_err(told)?;
+                            temp.write(&bytes).map_err(error_text)?;
                         }
-                        written => written.map_err(told)?,
+                        written => written.map_err(error_text)?,
                     }
                 }
-                Some(Part::End) => return Ok(()),
+                Some(RdbChunk::End) => return Ok(()),
                 None => return Err("it was cancelled".to_owned()),
             }
         }
     }
 
-    fn is_full(&self, kept: u64) -> String {
-        let Rescue { dir, max_bytes } = &self.rescue;
+    fn no_space_message(&self, existing_bytes: u64) -> String {
+        let Rescue { dir, max_bytes } = &self.config;
         format!(
             "this node and the master save one copy each, and --rescue-max-bytes {max_bytes} has no room for both \
-             beside the {kept} bytes of saved copies in {}: raise it, or move these files to another place",
+             beside the {existing_bytes} bytes of saved copies in {}: raise it, or move these files to another place",
             dir.display()
         )
     }
@@ -159,12 +165,12 @@ impl Shelf {
     ///
     /// `newest`: the copy that was just saved. Only older ones are deleted: of two nodes that save at the same time, each would
     /// delete the copy of the other one.
-    fn make_room(&self, coming: u64, newest: Option<&str>) -> bool {
-        let saved = self.saved().unwrap_or_default();
-        let mut all = coming + saved.iter().map(|it| it.bytes).sum::<u64>();
+    fn evict_oldest(&self, incoming: u64, newest: Option<&str>) -> bool {
+        let saved = self.list().unwrap_or_default();
+        let mut total = incoming + saved.iter().map(|it| it.bytes).sum::<u64>();
         let mut deleted = false;
         for old in saved.iter().take_while(|it| Some(&*it.name) != newest) {
-            if all <= self.rescue.max_bytes {
+            if total <= self.config.max_bytes {
                 break;
             }
             let path = self.path(&old.name);
@@ -178,24 +184,28 @@ impl Shelf {
                 // It is tried again after the next copy.
                 Err(_) => continue,
             }
-            all -= old.bytes;
+            total -= old.bytes;
             deleted = true;
         }
         deleted
     }
 
     /// All saved copies of all nodes, oldest first.
-    fn saved(&self) -> io::Result<Vec<Saved>> {
+    fn list(&self) -> io::Result<Vec<RescueFile>> {
         let mut saved = Vec::new();
-        for entry in fs::read_dir(&self.rescue.dir)? {
+        for entry in fs::read_dir(&self.config.dir)? {
             let entry = entry?;
             let name = entry.file_name();
             if let Some(name) = name.to_str()
-                && let Some(at) = time_in(name)
-                && let Ok(data) = entry.metadata()
-                && data.is_file()
+                && let Some(timestamp) = rescue_timestamp(name)
+                && let Ok(metadata) = entry.metadata()
+                && metadata.is_file()
             {
-                saved.push(Saved { at: at.to_owned(), name: name.to_owned(), bytes: data.len() });
+                saved.push(RescueFile {
+                    timestamp: timestamp.to_owned(),
+                    name: name.to_owned(),
+                    bytes: metadata.len(),
+                });
             }
         }
         // All nodes see the same order, also of copies with the same time.
@@ -203,35 +213,40 @@ impl Shelf {
         Ok(saved)
     }
 
-    fn name(&self, title: Title, now: SystemTime) -> String {
-        let Title { replid, offset } = title;
-        format!("{PREFIX}{}_{replid}_{offset}_{}{SUFFIX}", self.node, utc(now))
+    fn file_name(&self, header: FullSyncHeader, now: SystemTime) -> String {
+        let FullSyncHeader { replid, offset } = header;
+        format!(
+            "{RESCUE_PREFIX}{}_{replid}_{offset}_{}{RESCUE_SUFFIX}",
+            self.node,
+            format_compact_utc(now)
+        )
     }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Saved {
-    at: String,
+struct RescueFile {
+    timestamp: String,
     name: String,
     bytes: u64,
 }
 
-fn told(error: io::Error) -> String {
+fn error_text(error: io::Error) -> String {
     error.to_string()
 }
 
 /// The time in the name of a saved copy; `None` for other files.
-fn time_in(name: &str) -> Option<&str> {
-    let parts: Vec<&str> = name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split('_').collect();
-    let [node, replid, offset, at] = parts[..] else { return None };
-    let ours = !node.is_empty()
+fn rescue_timestamp(name: &str) -> Option<&str> {
+    let fields: Vec<&str> =
+        name.strip_prefix(RESCUE_PREFIX)?.strip_suffix(RESCUE_SUFFIX)?.split('_').collect();
+    let [node, replid, offset, timestamp] = fields[..] else { return None };
+    let is_ours = !node.is_empty()
         && ReplId::parse(replid).is_some()
         && offset.parse::<u64>().is_ok()
-        && seconds(at).is_some();
-    ours.then_some(at)
+        && parse_compact_utc(timestamp).is_some();
+    is_ours.then_some(timestamp)
 }
 
-fn is_full(error: &io::Error) -> bool {
+fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -241,14 +256,14 @@ mod tests {
     use std::thread;
     use std::time::{Duration, UNIX_EPOCH};
 
-    use hive_election::Id;
+    use hive_election::HexId;
 
     use super::*;
-    use crate::rdb::folder::Folder;
+    use crate::rdb::folder::TestDir;
 
     /// A directory with files of these lengths, whose last change was so long ago.
-    fn folder(files: &[(&str, usize, Duration)]) -> Folder {
-        let folder = Folder::new();
+    fn dir_with_files(files: &[(&str, usize, Duration)]) -> TestDir {
+        let folder = TestDir::new();
         for (name, bytes, age) in files {
             let path = folder.0.join(name);
             fs::write(&path, vec![0; *bytes]).expect("a file");
@@ -258,76 +273,85 @@ mod tests {
         folder
     }
 
-    fn shelf(folder: &Folder, node: &str) -> Shelf {
-        Shelf::new(Rescue { dir: folder.0.clone(), max_bytes: 1000 }, node)
+    fn rescue_dir(folder: &TestDir, node: &str) -> RescueDirectory {
+        RescueDirectory::new(Rescue { dir: folder.0.clone(), max_bytes: 1000 }, node)
     }
 
     #[test]
-    fn two_nodes_make_room_at_the_same_time() {
-        let old = format!("{PREFIX}10.0.0.9_{}_42_19700101T000000Z.rdb", "07".repeat(20));
-        let folder = folder(&[(&old, 900, Duration::ZERO)]);
-        let begin = |node| {
-            let (parts, received) = mpsc::channel(1);
-            let shelf = shelf(&folder, node);
-            let title = Title { replid: Id([7; 20]), offset: 42 };
-            let writer = thread::spawn(move || shelf.write(title, Room::Made, received));
-            parts.blocking_send(Part::Bytes(vec![0])).expect("it writes");
-            (parts, writer)
+    fn two_nodes_evict_at_the_same_time() {
+        let old = format!("{RESCUE_PREFIX}10.0.0.9_{}_42_19700101T000000Z.rdb", "07".repeat(20));
+        let folder = dir_with_files(&[(&old, 900, Duration::ZERO)]);
+        let start_writer = |node| {
+            let (chunks, receiver) = mpsc::channel(1);
+            let rescue_dir = rescue_dir(&folder, node);
+            let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
+            let writer =
+                thread::spawn(move || rescue_dir.write(header, SpacePolicy::EvictOldest, receiver));
+            chunks.blocking_send(RdbChunk::Bytes(vec![0])).expect("it writes");
+            (chunks, writer)
         };
-        let both = [begin("10.0.0.1:6390"), begin("10.0.0.2:6390")];
-        let saved = both.map(|(parts, writer)| {
+        let both = [start_writer("10.0.0.1:6390"), start_writer("10.0.0.2:6390")];
+        let saved = both.map(|(chunks, writer)| {
             // An error ends the writer, which is what counts.
-            let _ = parts.blocking_send(Part::Bytes(vec![0; 400]));
-            let _ = parts.blocking_send(Part::End);
+            let _ = chunks.blocking_send(RdbChunk::Bytes(vec![0; 400]));
+            let _ = chunks.blocking_send(RdbChunk::End);
             writer.join().expect("no panic").expect("saved")
         });
-        assert_eq!(folder.names(), saved);
+        assert_eq!(folder.file_names(), saved);
     }
 
     /// Saves a copy of this size.
-    fn save(folder: &Folder, room: Room, bytes: usize) -> Result<String, String> {
-        let (parts, received) = mpsc::channel(3);
+    fn save(folder: &TestDir, policy: SpacePolicy, bytes: usize) -> Result<String, String> {
+        let (chunks, receiver) = mpsc::channel(3);
         // The limit is also exceeded in the middle of a copy.
-        for part in [Part::Bytes(vec![0; bytes / 2]), Part::Bytes(vec![0; bytes - bytes / 2])] {
-            parts.try_send(part).expect("room");
+        for chunk in
+            [RdbChunk::Bytes(vec![0; bytes / 2]), RdbChunk::Bytes(vec![0; bytes - bytes / 2])]
+        {
+            chunks.try_send(chunk).expect("room");
         }
-        parts.try_send(Part::End).expect("room");
+        chunks.try_send(RdbChunk::End).expect("room");
         // Copies of one second have different names.
-        let title = Title { replid: Id([7; 20]), offset: bytes as u64 };
-        shelf(folder, "10.0.0.1:6390").write(title, room, received)
+        let header = FullSyncHeader { replid: HexId([7; 20]), offset: bytes as u64 };
+        rescue_dir(folder, "10.0.0.1:6390").write(header, policy, receiver)
     }
 
-    fn of_day(day: u32) -> String {
-        format!("{PREFIX}10.0.0.9_{}_42_197001{day:02}T000000Z.rdb", "07".repeat(20))
+    fn file_of_day(day: u32) -> String {
+        format!("{RESCUE_PREFIX}10.0.0.9_{}_42_197001{day:02}T000000Z.rdb", "07".repeat(20))
     }
 
     #[test]
     fn a_copy_that_cannot_be_saved_deletes_no_other_one() {
-        let folder =
-            folder(&[(&of_day(1), 400, Duration::ZERO), (&of_day(2), 400, Duration::ZERO)]);
-        let before = folder.names();
-        assert!(save(&folder, Room::Made, 1001).is_err_and(|why| why.contains("larger")));
-        let (parts, received) = mpsc::channel(1);
-        parts.try_send(Part::Bytes(vec![0; 900])).expect("room");
-        drop(parts);
-        let title = Title { replid: Id([7; 20]), offset: 42 };
-        let cut = shelf(&folder, "10.0.0.1:6390").write(title, Room::Made, received);
-        assert_eq!(cut, Err("it was cancelled".to_owned()));
-        assert_eq!(folder.names(), before);
-        let saved = save(&folder, Room::Made, 300).expect("saved");
-        assert_eq!(folder.names(), [saved, of_day(2)]);
+        let folder = dir_with_files(&[
+            (&file_of_day(1), 400, Duration::ZERO),
+            (&file_of_day(2), 400, Duration::ZERO),
+        ]);
+        let before = folder.file_names();
+        assert!(
+            save(&folder, SpacePolicy::EvictOldest, 1001)
+                .is_err_and(|reason| reason.contains("larger"))
+        );
+        let (chunks, receiver) = mpsc::channel(1);
+        chunks.try_send(RdbChunk::Bytes(vec![0; 900])).expect("room");
+        drop(chunks);
+        let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
+        let cancelled =
+            rescue_dir(&folder, "10.0.0.1:6390").write(header, SpacePolicy::EvictOldest, receiver);
+        assert_eq!(cancelled, Err("it was cancelled".to_owned()));
+        assert_eq!(folder.file_names(), before);
+        let saved = save(&folder, SpacePolicy::EvictOldest, 300).expect("saved");
+        assert_eq!(folder.file_names(), [saved, file_of_day(2)]);
     }
 
     /// The master saves its copy soon, which must not delete another one either.
     #[test]
-    fn a_copy_that_a_person_asked_for_needs_free_room_for_two() {
-        let folder = folder(&[(&of_day(1), 400, Duration::ZERO)]);
-        let refused = save(&folder, Room::Free, 301).expect_err("no room");
+    fn a_manual_rescue_needs_free_space_for_two_copies() {
+        let folder = dir_with_files(&[(&file_of_day(1), 400, Duration::ZERO)]);
+        let refused = save(&folder, SpacePolicy::FreeSpaceOnly, 301).expect_err("no room");
         assert!(refused.contains("beside the 400 bytes of saved copies"), "{refused}");
-        assert_eq!(folder.names(), [of_day(1)]);
-        let own = save(&folder, Room::Free, 300).expect("saved");
-        let masters = save(&folder, Room::Made, 299).expect("saved");
-        assert_eq!(folder.names(), [masters, own, of_day(1)]);
+        assert_eq!(folder.file_names(), [file_of_day(1)]);
+        let own = save(&folder, SpacePolicy::FreeSpaceOnly, 300).expect("saved");
+        let master_copy = save(&folder, SpacePolicy::EvictOldest, 299).expect("saved");
+        assert_eq!(folder.file_names(), [master_copy, own, file_of_day(1)]);
     }
 
     #[test]
@@ -339,22 +363,22 @@ mod tests {
             "notes.part",
         ];
         let new = Duration::ZERO;
-        let files = [(busy, 1, new), (killed, 1, DRAFT_ABANDONED), (own, 1, new)];
-        let folder = folder(&[&files[..], &[(other, 1, DRAFT_ABANDONED)]].concat());
-        let shelf = shelf(&folder, "10.0.0.1:6390");
-        shelf.sweep(false);
-        assert_eq!(folder.names(), [other, own, busy]);
-        shelf.sweep(true);
-        assert_eq!(folder.names(), [other, busy]);
+        let files = [(busy, 1, new), (killed, 1, TEMP_FILE_MAX_IDLE), (own, 1, new)];
+        let folder = dir_with_files(&[&files[..], &[(other, 1, TEMP_FILE_MAX_IDLE)]].concat());
+        let rescue_dir = rescue_dir(&folder, "10.0.0.1:6390");
+        rescue_dir.remove_abandoned(false);
+        assert_eq!(folder.file_names(), [other, own, busy]);
+        rescue_dir.remove_abandoned(true);
+        assert_eq!(folder.file_names(), [other, busy]);
     }
 
     #[test]
     fn only_the_names_of_saved_copies_are_ours() {
         let rescue = Rescue { dir: PathBuf::new(), max_bytes: 0 };
         for node in ["10.0.0.1:6390", "[fd00::1]:6390", "odd_name"] {
-            let title = Title { replid: Id([7; 20]), offset: 42 };
-            let name = Shelf::new(rescue.clone(), node).name(title, UNIX_EPOCH);
-            assert_eq!(time_in(&name), Some("19700101T000000Z"), "{name}");
+            let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
+            let name = RescueDirectory::new(rescue.clone(), node).file_name(header, UNIX_EPOCH);
+            assert_eq!(rescue_timestamp(&name), Some("19700101T000000Z"), "{name}");
         }
         let id = "07".repeat(20);
         for name in [
@@ -366,7 +390,7 @@ mod tests {
             format!("redis-hive_{id}_42_19700101T000000Z.rdb"),
             "redis-hive_notes_about_old_copies.rdb".to_owned(),
         ] {
-            assert_eq!(time_in(&name), None, "{name}");
+            assert_eq!(rescue_timestamp(&name), None, "{name}");
         }
     }
 }

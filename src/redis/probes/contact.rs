@@ -5,30 +5,33 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::RedisView;
+use hive_election::RedisState;
 use hive_status::problem::{Code, Problem};
 use tokio::time::timeout;
 
-use crate::CHECK_NAME;
-use crate::client::{Access, Answer, Busy, DialError, Dialer, Endpoint, Link, Who};
-use crate::info::{Info, InfoError};
+use crate::CHECK_CLIENT_NAME;
+use crate::client::{
+    BusyReason, ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,
+    ServerKind,
+};
+use crate::info::{InfoError, RedisInfo};
 
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The answer to `INFO`, with its connection.
-pub(crate) type Contact = Result<(Arc<Link>, Answer), DialError>;
+pub(crate) type InfoQueryResult = Result<(Arc<RedisConnection>, RedisReply), ConnectError>;
 
 /// Asks over an existing connection.
-pub(crate) fn ask(link: Arc<Link>) -> BoxFuture<Contact> {
+pub(crate) fn query_info(connection: Arc<RedisConnection>) -> BoxFuture<InfoQueryResult> {
     Box::pin(async move {
-        let answer = link.info().await;
-        Ok((link, answer))
+        let reply = connection.info().await;
+        Ok((connection, reply))
     })
 }
 
 /// Connects and asks.
-pub fn contact(dialer: Dialer) -> BoxFuture<Contact> {
-    Box::pin(async move { dialer.contact().await })
+pub fn connect_and_query_info(connector: Connector) -> BoxFuture<InfoQueryResult> {
+    Box::pin(async move { connector.connect_and_info().await })
 }
 
 /// Asks the local Redis for its state as a node does, for `check`. Returns the connection too.
@@ -36,73 +39,83 @@ pub fn contact(dialer: Dialer) -> BoxFuture<Contact> {
 /// # Errors
 ///
 /// Why a node cannot use this Redis.
-pub async fn ask_local(
-    access: &Access,
+pub async fn query_local_redis(
+    access: &RedisAccess,
     local: Endpoint,
-    limit: Duration,
-) -> Result<(Arc<Link>, Info), Problem> {
-    let client_name = CHECK_NAME.to_owned();
-    let (access, who) = (access.clone(), Some(Who::Local));
-    let dialer = Dialer { endpoint: local.clone(), access, who, client_name };
+    max_wait: Duration,
+) -> Result<(Arc<RedisConnection>, RedisInfo), Problem> {
+    let client_name = CHECK_CLIENT_NAME.to_owned();
+    let (access, server) = (access.clone(), Some(ServerKind::Local));
+    let connector = Connector { endpoint: local.clone(), access, server, client_name };
     let problem = |code| Err(Problem::new(code, &[&local]));
-    let Ok(contact) = timeout(limit, contact(dialer)).await else {
+    let Ok(result) = timeout(max_wait, connect_and_query_info(connector)).await else {
         return problem(Code::RedisHangs);
     };
-    let (link, answer) = match contact {
-        Err(DialError::Refused) => return problem(Code::RedisAbsent),
-        Err(DialError::Unreachable) => return problem(Code::RedisUnreachable),
-        Err(DialError::Failed(answer)) => (None, answer),
-        Ok((link, answer)) => (Some(link), answer),
+    let (connection, reply) = match result {
+        Err(ConnectError::Refused) => return problem(Code::RedisAbsent),
+        Err(ConnectError::Unreachable) => return problem(Code::RedisUnreachable),
+        Err(ConnectError::Failed(reply)) => (None, reply),
+        Ok((connection, reply)) => (Some(connection), reply),
     };
-    match (view_of(&answer), link) {
-        ((_, Some(info), _), Some(link)) => Ok((link, info)),
-        ((_, _, Some((code, why))), _) => Err(Problem::new(code, &[&local, &why])),
+    match (classify_reply(&reply), connection) {
+        ((_, Some(info), _), Some(connection)) => Ok((connection, info)),
+        ((_, _, Some((code, reason))), _) => Err(Problem::new(code, &[&local, &reason])),
         _ => problem(Code::RedisCloses),
     }
 }
 
 /// Why a Redis cannot be used: the problem, and the text after the address.
-pub(crate) type Unfit = (Code, String);
+pub(crate) type UnusableReason = (Code, String);
 
-fn busy(why: Busy) -> Unfit {
-    let busy = |with: &str| (Code::RedisBusy, with.to_owned());
-    match why {
-        Busy::Script => busy("a script"),
-        Busy::Loading => busy("loading its data"),
-        Busy::Stale => busy("waiting for its master"),
-        Busy::Full => (Code::RedisFull, "all that maxclients allows are in use".to_owned()),
+fn busy_problem(reason: BusyReason) -> UnusableReason {
+    let busy = |activity: &str| (Code::RedisBusy, activity.to_owned());
+    match reason {
+        BusyReason::Script => busy("a script"),
+        BusyReason::Loading => busy("loading its data"),
+        BusyReason::MasterDown => busy("waiting for its master"),
+        BusyReason::MaxClients => {
+            (Code::RedisFull, "all that maxclients allows are in use".to_owned())
+        }
     }
 }
 
 /// What an answer to `INFO` means, with the reason if this Redis cannot be used.
-pub fn view_of(answer: &Answer) -> (RedisView, Option<Info>, Option<Unfit>) {
-    let unfit = |code, reason: String| (RedisView::Unfit, None, Some((code, reason)));
-    let unusable = |reason: String| unfit(Code::RedisUnusable, reason);
-    match answer {
-        Answer::Busy(why) => (RedisView::Busy, None, Some(busy(*why))),
-        Answer::Protected => unfit(Code::RedisProtected, "protected mode is on".to_owned()),
-        Answer::Broken => (RedisView::Silent, None, None),
-        Answer::Denied(text) => unfit(Code::RedisLogin, text.clone()),
-        Answer::Untrusted(reason) => unfit(Code::RedisTls, reason.to_string()),
-        Answer::Foreign | Answer::List(_) => unusable("what answers there is no Redis".to_owned()),
-        Answer::Error(text) => unusable(format!("it refuses INFO: {text}")),
-        Answer::Text(text) => match Info::parse(text) {
-            Err(error @ InfoError::TooOld(_)) => unfit(Code::RedisOld, error.to_string()),
+pub fn classify_reply(
+    reply: &RedisReply,
+) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
+    let unusable_with = |code, reason: String| (RedisState::Unusable, None, Some((code, reason)));
+    let unusable = |reason: String| unusable_with(Code::RedisUnusable, reason);
+    match reply {
+        RedisReply::Busy(reason) => (RedisState::Busy, None, Some(busy_problem(*reason))),
+        RedisReply::ProtectedMode => {
+            unusable_with(Code::RedisProtected, "protected mode is on".to_owned())
+        }
+        RedisReply::Disconnected => (RedisState::Silent, None, None),
+        RedisReply::Denied(text) => unusable_with(Code::RedisLogin, text.clone()),
+        RedisReply::TlsRefused(reason) => unusable_with(Code::RedisTls, reason.to_string()),
+        RedisReply::Unexpected | RedisReply::List(_) => {
+            unusable("what answers there is no Redis".to_owned())
+        }
+        RedisReply::Error(text) => unusable(format!("it refuses INFO: {text}")),
+        RedisReply::Text(text) => match RedisInfo::parse(text) {
+            Err(error @ InfoError::TooOld(_)) => unusable_with(Code::RedisOld, error.to_string()),
             Err(error) => unusable(error.to_string()),
-            Ok(info) if info.cluster => unfit(
+            Ok(info) if info.cluster_enabled => unusable_with(
                 Code::RedisCluster,
                 "it is a node of a Redis Cluster; a hive needs a plain Redis".to_owned(),
             ),
-            Ok(info) => (RedisView::Up(info.passport), Some(info), None),
+            Ok(info) => (RedisState::Up(info.replication), Some(info), None),
         },
     }
 }
 
 /// The same for a Redis that could not be asked.
-pub(crate) fn view_at(contact: &Contact) -> (RedisView, Option<Info>, Option<Unfit>) {
-    match contact {
-        Err(DialError::Refused) => (RedisView::Gone, None, None),
-        Err(DialError::Unreachable) => (RedisView::Silent, None, None),
-        Err(DialError::Failed(answer)) | Ok((_, answer)) => view_of(answer),
+pub(crate) fn classify_result(
+    result: &InfoQueryResult,
+) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
+    match result {
+        Err(ConnectError::Refused) => (RedisState::Gone, None, None),
+        Err(ConnectError::Unreachable) => (RedisState::Silent, None, None),
+        Err(ConnectError::Failed(reply)) | Ok((_, reply)) => classify_reply(reply),
     }
 }

@@ -4,79 +4,91 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hive_election::{Input, Kept, RedisAddr, RedisRole, RedisView, RunId};
+use hive_election::{Input, RedisAddr, RedisRole, RedisState, RunId, StoredMetadata};
 use hive_net::lock;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::contact::{contact, view_at};
-use crate::client::Dialer;
+use super::contact::{classify_result, connect_and_query_info};
+use crate::client::Connector;
 use crate::settings::kept;
 
 /// Maximum number of simultaneous probes. Further ones wait, within their own time limit.
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT_PROBES: usize = 64;
 /// Maximum number of addresses with a running probe. Further questions count as unanswered.
-const ADDRESSES: usize = 1024;
+const MAX_PROBED_ADDRESSES: usize = 1024;
 
-pub(crate) struct Probes {
-    deadline: Duration,
+pub(crate) struct RedisProber {
+    timeout: Duration,
     inputs: mpsc::Sender<Input>,
-    end: CancellationToken,
-    slots: Arc<Semaphore>,
-    asking: Arc<Mutex<BTreeSet<RedisAddr>>>,
+    shutdown: CancellationToken,
+    permits: Arc<Semaphore>,
+    in_flight: Arc<Mutex<BTreeSet<RedisAddr>>>,
 }
 
-impl Probes {
-    pub fn new(deadline: Duration, inputs: mpsc::Sender<Input>, end: CancellationToken) -> Probes {
-        let slots = Arc::new(Semaphore::new(AT_ONCE));
-        Probes { deadline, inputs, end, slots, asking: Arc::default() }
+impl RedisProber {
+    pub fn new(
+        timeout: Duration,
+        inputs: mpsc::Sender<Input>,
+        shutdown: CancellationToken,
+    ) -> RedisProber {
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES));
+        RedisProber { timeout, inputs, shutdown, permits, in_flight: Arc::default() }
     }
 
     /// Probes this address. If a probe is already running, its answer serves both.
-    pub fn begin(&self, dialer: Dialer, addr: RedisAddr) {
-        let full = {
-            let mut asking = lock(&self.asking);
-            let full = asking.len() >= ADDRESSES;
-            if !full && !asking.insert(addr) {
+    pub fn start(&self, connector: Connector, addr: RedisAddr) {
+        let at_capacity = {
+            let mut in_flight = lock(&self.in_flight);
+            let at_capacity = in_flight.len() >= MAX_PROBED_ADDRESSES;
+            if !at_capacity && !in_flight.insert(addr) {
                 return;
             }
-            full
+            at_capacity
         };
-        let (slots, asking) = (self.slots.clone(), self.asking.clone());
-        let (inputs, deadline) = (self.inputs.clone(), self.deadline);
+        let (permits, in_flight) = (self.permits.clone(), self.in_flight.clone());
+        let (inputs, probe_timeout) = (self.inputs.clone(), self.timeout);
         let probe = async move {
-            let (view, kept) = if full {
-                (RedisView::Silent, None)
+            let (state, metadata) = if at_capacity {
+                (RedisState::Silent, None)
             } else {
-                let asked = timeout(deadline, async {
-                    let _slot = slots.acquire().await;
-                    look_closer(dialer, deadline / 4).await
+                let query = timeout(probe_timeout, async {
+                    let _permit = permits.acquire().await;
+                    probe_with_metadata(connector, probe_timeout / 4).await
                 });
-                let found = asked.await.unwrap_or((RedisView::Silent, None));
-                lock(&asking).remove(&addr);
-                found
+                let result = query.await.unwrap_or((RedisState::Silent, None));
+                lock(&in_flight).remove(&addr);
+                result
             };
-            if let Some((run_id, kept)) = kept {
-                let _ = inputs.send(Input::Kept { run_id, kept: Some(kept), own: false }).await;
+            if let Some((run_id, metadata)) = metadata {
+                let _ = inputs
+                    .send(Input::MetadataRead { run_id, metadata: Some(metadata), is_local: false })
+                    .await;
             }
             // Without a receiver the node is stopping.
-            let _ = inputs.send(Input::Probed { addr, view }).await;
+            let _ = inputs.send(Input::ProbeResult { addr, state }).await;
         };
-        tokio::spawn(self.end.clone().run_until_cancelled_owned(probe));
+        tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(probe));
     }
 }
 
 /// What is at this address; of a master also its stored text, which shows the rank of its copy when its own node
 /// does not.
-async fn look_closer(dialer: Dialer, most: Duration) -> (RedisView, Option<(RunId, Kept)>) {
-    let contact = contact(dialer).await;
-    let (view, _, _) = view_at(&contact);
-    let (Ok((link, _)), RedisView::Up(passport)) = (contact, view) else { return (view, None) };
-    if passport.role != RedisRole::Master {
-        return (view, None);
+async fn probe_with_metadata(
+    connector: Connector,
+    metadata_timeout: Duration,
+) -> (RedisState, Option<(RunId, StoredMetadata)>) {
+    let result = connect_and_query_info(connector).await;
+    let (state, _, _) = classify_result(&result);
+    let (Ok((connection, _)), RedisState::Up(replication)) = (result, state) else {
+        return (state, None);
+    };
+    if replication.role != RedisRole::Master {
+        return (state, None);
     }
-    let kept = timeout(most, kept::read(&link, passport.run_id)).await;
-    let kept = kept.ok().flatten().flatten();
-    (view, kept.map(|kept| (passport.run_id, kept)))
+    let metadata =
+        timeout(metadata_timeout, kept::read_metadata(&connection, replication.run_id)).await;
+    let metadata = metadata.ok().flatten().flatten();
+    (state, metadata.map(|metadata| (replication.run_id, metadata)))
 }

@@ -1,18 +1,18 @@
 //! The checksum of RDB files: CRC-64 with the polynomial of Jones, reflected.
 
-const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
+const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
 /// Eight bytes are processed at once, each with a table of its own.
-static TABLES: [[u64; 256]; 8] = tables();
+static CRC64_TABLES: [[u64; 256]; 8] = build_crc64_tables();
 
-const fn tables() -> [[u64; 256]; 8] {
+const fn build_crc64_tables() -> [[u64; 256]; 8] {
     let mut tables = [[0; 256]; 8];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = byte as u64;
         let mut bit = 0;
         while bit < 8 {
-            crc = if crc & 1 == 1 { (crc >> 1) ^ POLYNOMIAL } else { crc >> 1 };
+            crc = if crc & 1 == 1 { (crc >> 1) ^ CRC64_POLYNOMIAL } else { crc >> 1 };
             bit += 1;
         }
         tables[0][byte] = crc;
@@ -22,8 +22,8 @@ const fn tables() -> [[u64; 256]; 8] {
     while table < 8 {
         let mut byte = 0;
         while byte < 256 {
-            let before = tables[table - 1][byte];
-            tables[table][byte] = (before >> 8) ^ tables[0][(before & 0xff) as usize];
+            let previous = tables[table - 1][byte];
+            tables[table][byte] = (previous >> 8) ^ tables[0][(previous & 0xff) as usize];
             byte += 1;
         }
         table += 1;
@@ -32,17 +32,17 @@ const fn tables() -> [[u64; 256]; 8] {
 }
 
 /// Continues the checksum `crc` with these bytes. The first value is 0.
-pub(super) fn update(mut crc: u64, bytes: &[u8]) -> u64 {
-    let (eights, rest) = bytes.as_chunks::<8>();
-    for eight in eights {
-        let mixed = (crc ^ u64::from_le_bytes(*eight)).to_le_bytes();
-        crc = TABLES
+pub(super) fn update_crc64(mut crc: u64, bytes: &[u8]) -> u64 {
+    let (blocks, rest) = bytes.as_chunks::<8>();
+    for block in blocks {
+        let mixed = (crc ^ u64::from_le_bytes(*block)).to_le_bytes();
+        crc = CRC64_TABLES
             .iter()
             .rev()
             .zip(mixed)
             .fold(0, |sum, (table, byte)| sum ^ table[usize::from(byte)]);
     }
-    rest.iter().fold(crc, |crc, byte| (crc >> 8) ^ TABLES[0][usize::from(crc as u8 ^ byte)])
+    rest.iter().fold(crc, |crc, byte| (crc >> 8) ^ CRC64_TABLES[0][usize::from(crc as u8 ^ byte)])
 }
 
 #[cfg(test)]
@@ -52,15 +52,15 @@ mod tests {
     /// The check value of this CRC, which Redis tests too.
     #[test]
     fn the_checksum_is_that_of_redis() {
-        assert_eq!(update(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+        assert_eq!(update_crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);
     }
 
     #[test]
-    fn pieces_give_the_same_sum_as_the_whole() {
+    fn checksum_does_not_depend_on_chunking() {
         let bytes: Vec<u8> = (0..=255).cycle().take(1000).collect();
-        let whole = update(0, &bytes);
+        let expected = update_crc64(0, &bytes);
         for at in [0, 1, 7, 8, 9, 500, 1000] {
-            assert_eq!(update(update(0, &bytes[..at]), &bytes[at..]), whole, "{at}");
+            assert_eq!(update_crc64(update_crc64(0, &bytes[..at]), &bytes[at..]), expected, "{at}");
         }
     }
 }

@@ -9,35 +9,35 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 
-use super::reader::{Fault, Reader, check};
+use super::reader::{RdbError, RdbValidator, validate_rdb};
 
 /// Suffix of unfinished files.
-pub const UNFINISHED: &str = ".part";
+pub const TEMP_SUFFIX: &str = ".part";
 /// After this many bytes the disk is synchronized, so that the end does not take long.
-const SYNC_EVERY: u64 = 32 << 20;
+const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
 /// It is synchronized at least this often: a file server shows other nodes that the file is being written, or they would
 /// delete it as abandoned.
-const SHOWN_EVERY: Duration = Duration::from_secs(5);
+const TOUCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A file under a temporary name. Dropping it deletes the file.
 #[derive(Debug)]
-pub struct Unfinished {
+pub struct TempFile {
     path: PathBuf,
     file: File,
     length: u64,
     /// Length and time of the last synchronization.
-    synced: (u64, Instant),
-    finished: bool,
+    last_sync: (u64, Instant),
+    persisted: bool,
 }
 
-impl Unfinished {
+impl TempFile {
     /// Creates a file with this beginning of its name, which only its owner can read. A number makes the name unique in this
     /// process: a cancelled writer may end, and delete its file, after the next one has begun.
-    pub fn create(beginning: PathBuf) -> io::Result<Unfinished> {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let mut path = beginning.into_os_string();
-        path.push(format!(".{number}{UNFINISHED}"));
+    pub fn create(prefix: PathBuf) -> io::Result<TempFile> {
+        static NEXT_ID: AtomicU32 = AtomicU32::new(0);
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        let mut path = prefix.into_os_string();
+        path.push(format!(".{id}{TEMP_SUFFIX}"));
         let path = PathBuf::from(path);
         // An earlier process may have left one.
         match fs::remove_file(&path) {
@@ -45,27 +45,27 @@ impl Unfinished {
             _ => {}
         }
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        Ok(Unfinished { path, file, length: 0, synced: (0, Instant::now()), finished: false })
+        Ok(TempFile { path, file, length: 0, last_sync: (0, Instant::now()), persisted: false })
     }
 
     /// Adds bytes. After [`io::ErrorKind::StorageFull`] the same bytes can be written again. Blocks.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all_at(bytes, self.length)?;
         self.length += bytes.len() as u64;
-        let (length, at) = self.synced;
-        if self.length - length >= SYNC_EVERY || at.elapsed() >= SHOWN_EVERY {
+        let (length, synced_at) = self.last_sync;
+        if self.length - length >= SYNC_INTERVAL_BYTES || synced_at.elapsed() >= TOUCH_INTERVAL {
             // A failed synchronization may have lost earlier bytes too.
             self.file.sync_data().map_err(io::Error::other)?;
-            self.synced = (self.length, Instant::now());
+            self.last_sync = (self.length, Instant::now());
         }
         Ok(())
     }
 
     /// Gives the file its name, when its data is on the disk. Blocks.
-    pub fn finish(mut self, name: &Path) -> io::Result<()> {
+    pub fn persist(mut self, name: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, name)?;
-        self.finished = true;
+        self.persisted = true;
         // The name is only durable when the directory is synchronized.
         let dir = name.parent().filter(|dir| !dir.as_os_str().is_empty());
         sync_directory(dir.unwrap_or(Path::new(".")))
@@ -77,13 +77,13 @@ impl Unfinished {
 fn sync_directory(dir: &Path) -> io::Result<()> {
     match File::open(dir)?.sync_all() {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        synced => synced,
+        result => result,
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TempFile {
     fn drop(&mut self) {
-        if !self.finished {
+        if !self.persisted {
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -91,19 +91,19 @@ impl Drop for Unfinished {
 
 /// An RDB file under a temporary name. Dropping it deletes the file.
 #[derive(Debug)]
-pub struct Draft {
-    to: Unfinished,
-    reader: Reader,
+pub struct RdbWriter {
+    temp: TempFile,
+    validator: RdbValidator,
 }
 
-impl Draft {
+impl RdbWriter {
     /// Creates a file with this beginning of its name, which only its owner can read.
     ///
     /// # Errors
     ///
     /// The directory is missing or not writable.
-    pub fn create(beginning: PathBuf) -> io::Result<Draft> {
-        Ok(Draft { to: Unfinished::create(beginning)?, reader: Reader::default() })
+    pub fn create(prefix: PathBuf) -> io::Result<RdbWriter> {
+        Ok(RdbWriter { temp: TempFile::create(prefix)?, validator: RdbValidator::default() })
     }
 
     /// Adds bytes. Blocks.
@@ -112,13 +112,13 @@ impl Draft {
     ///
     /// The disk is full, or the bytes are not an RDB file.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let ready = self.reader.read(bytes).map_err(invalid)?;
-        self.to.write(&ready)
+        let validated = self.validator.push(bytes).map_err(invalid_data)?;
+        self.temp.write(&validated)
     }
 
     /// Number of bytes that were written.
     pub fn length(&self) -> u64 {
-        self.reader.length()
+        self.validator.length()
     }
 
     /// Checks the data, reads the file once more from the disk, and gives it its name. Returns its
@@ -128,42 +128,42 @@ impl Draft {
     ///
     /// The file is not complete, or the disk has an error. The file is deleted.
     pub fn finish(mut self, name: &Path) -> io::Result<u64> {
-        self.to.write(&self.reader.end().map_err(invalid)?)?;
-        self.to.file.sync_all()?;
-        let length = check(InWork::open(&self.to.path)?)?;
-        self.to.finish(name)?;
+        self.temp.write(&self.validator.finish().map_err(invalid_data)?)?;
+        self.temp.file.sync_all()?;
+        let length = validate_rdb(TouchingReader::open(&self.temp.path)?)?;
+        self.temp.persist(name)?;
         Ok(length)
     }
 }
 
 /// Reads an unfinished file, and shows other nodes that somebody works with it.
-struct InWork {
+struct TouchingReader {
     file: File,
-    shown: Option<Instant>,
+    touched_at: Option<Instant>,
 }
 
-impl InWork {
-    fn open(path: &Path) -> io::Result<InWork> {
-        Ok(InWork { file: File::open(path)?, shown: None })
+impl TouchingReader {
+    fn open(path: &Path) -> io::Result<TouchingReader> {
+        Ok(TouchingReader { file: File::open(path)?, touched_at: None })
     }
 }
 
-impl Read for InWork {
-    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-        if self.shown.is_none_or(|at| at.elapsed() >= SHOWN_EVERY) {
-            self.shown = Some(Instant::now());
+impl Read for TouchingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.touched_at.is_none_or(|touched_at| touched_at.elapsed() >= TOUCH_INTERVAL) {
+            self.touched_at = Some(Instant::now());
             // The clock of the file system, which may be the one of a file server.
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let now = Timestamps { last_access: now, last_modification: now };
             // If a file system refuses it, only large files are in danger.
             let _ = futimens(&self.file, &now);
         }
-        self.file.read(to)
+        self.file.read(buffer)
     }
 }
 
-fn invalid(fault: Fault) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, fault)
+fn invalid_data(error: RdbError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 #[cfg(test)]
@@ -171,37 +171,39 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::rdb::folder::Folder;
+    use crate::rdb::folder::TestDir;
 
     #[test]
     fn a_file_that_is_read_does_not_look_abandoned() {
-        let folder = Folder::new();
-        let mut draft = Unfinished::create(folder.0.join("draft")).expect("a file");
-        draft.write(&[0; 9]).expect("written");
+        let folder = TestDir::new();
+        let mut temp = TempFile::create(folder.0.join("draft")).expect("a file");
+        temp.write(&[0; 9]).expect("written");
         let hour = Duration::from_secs(3600);
-        draft.file.set_modified(SystemTime::now() - hour).expect("an older file");
-        let read = InWork::open(&draft.path).and_then(|mut it| io::copy(&mut it, &mut io::sink()));
+        temp.file.set_modified(SystemTime::now() - hour).expect("an older file");
+        let read =
+            TouchingReader::open(&temp.path).and_then(|mut it| io::copy(&mut it, &mut io::sink()));
         assert_eq!(read.expect("readable"), 9);
-        let changed = draft.file.metadata().and_then(|data| data.modified()).expect("a time");
-        assert!(changed > SystemTime::now() - hour / 2);
+        let modified =
+            temp.file.metadata().and_then(|metadata| metadata.modified()).expect("a time");
+        assert!(modified > SystemTime::now() - hour / 2);
     }
 
     #[test]
     fn a_file_system_without_synchronized_directories_is_good_enough() {
-        let refused = File::open("/proc").and_then(|dir| dir.sync_all());
-        assert_eq!(refused.map_err(|error| error.kind()), Err(io::ErrorKind::InvalidInput));
+        let result = File::open("/proc").and_then(|dir| dir.sync_all());
+        assert_eq!(result.map_err(|error| error.kind()), Err(io::ErrorKind::InvalidInput));
         sync_directory(Path::new("/proc")).expect("no error");
     }
 
     /// A slow disk delays the end of a cancelled backup.
     #[test]
     fn a_cancelled_writer_does_not_touch_the_file_of_the_next_one() {
-        let folder = Folder::new();
-        let begin = || Unfinished::create(folder.0.join("draft")).expect("a file");
-        let (cancelled, mut next) = (begin(), begin());
+        let folder = TestDir::new();
+        let create = || TempFile::create(folder.0.join("draft")).expect("a file");
+        let (cancelled, mut next) = (create(), create());
         next.write(b"whole").expect("written");
         drop(cancelled);
-        next.finish(&folder.0.join("done")).expect("finished");
+        next.persist(&folder.0.join("done")).expect("finished");
         assert_eq!(fs::read(folder.0.join("done")).expect("the file"), b"whole");
     }
 }

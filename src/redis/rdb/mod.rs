@@ -10,9 +10,9 @@ mod reader;
 
 use std::path::PathBuf;
 
-pub use draft::{Draft, UNFINISHED, Unfinished};
-pub use facts::{FACTS_MAX, Facts};
-pub use reader::{Fault, Reader, Version, check};
+pub use draft::{RdbWriter, TEMP_SUFFIX, TempFile};
+pub use facts::{MAX_METADATA_BYTES, RdbMetadata};
+pub use reader::{RdbError, RdbValidator, RdbVersion, validate_rdb};
 use tokio::sync::mpsc;
 
 /// Where diverged copies are saved.
@@ -26,7 +26,7 @@ pub struct Rescue {
 
 /// A part of a copy on its way.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum RdbChunk {
     /// The next bytes.
     Bytes(Vec<u8>),
     /// The copy is complete. If the channel closes without this, the copy is not usable.
@@ -35,16 +35,16 @@ pub enum Part {
 
 /// Why a copy was not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Stopped {
+pub enum ForwardRdbError {
     /// It is not a whole RDB file.
     #[error("{0}")]
-    Damaged(#[from] Fault),
+    Damaged(#[from] RdbError),
     /// The sender has left.
     #[error("the copy was not complete")]
     Incomplete,
     /// The receiver has left.
     #[error("the client has left")]
-    Unwanted,
+    ReceiverClosed,
 }
 
 /// Checks a copy while it passes on to `to`. Blocks.
@@ -52,17 +52,20 @@ pub enum Stopped {
 /// # Errors
 ///
 /// As the end of a sentence.
-pub fn pass_on(mut parts: mpsc::Receiver<Part>, to: &mpsc::Sender<Part>) -> Result<(), Stopped> {
-    let mut reader = Reader::default();
-    let send = |part| to.blocking_send(part).map_err(|_| Stopped::Unwanted);
+pub fn forward_validated(
+    mut chunks: mpsc::Receiver<RdbChunk>,
+    sender: &mpsc::Sender<RdbChunk>,
+) -> Result<(), ForwardRdbError> {
+    let mut validator = RdbValidator::default();
+    let send = |chunk| sender.blocking_send(chunk).map_err(|_| ForwardRdbError::ReceiverClosed);
     loop {
-        match parts.blocking_recv() {
-            Some(Part::Bytes(bytes)) => send(Part::Bytes(reader.read(&bytes)?))?,
-            Some(Part::End) => {
-                send(Part::Bytes(reader.end()?.to_vec()))?;
-                return send(Part::End);
+        match chunks.blocking_recv() {
+            Some(RdbChunk::Bytes(bytes)) => send(RdbChunk::Bytes(validator.push(&bytes)?))?,
+            Some(RdbChunk::End) => {
+                send(RdbChunk::Bytes(validator.finish()?.to_vec()))?;
+                return send(RdbChunk::End);
             }
-            None => return Err(Stopped::Incomplete),
+            None => return Err(ForwardRdbError::Incomplete),
         }
     }
 }

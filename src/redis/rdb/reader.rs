@@ -5,65 +5,65 @@ use std::io::{self, Read};
 use super::crc64;
 
 /// `REDIS0011`, or `VALKEY080` of Valkey 9.
-const HEAD: usize = 9;
+const HEADER_LEN: usize = 9;
 /// Files have a checksum since this version. Redis 6.2, the oldest that a hive uses, writes 9.
-const VERSION_MIN: u32 = 5;
+const MIN_RDB_VERSION: u32 = 5;
 /// The length of the checksum at the end.
-const SUM: usize = 8;
+const CHECKSUM_LEN: usize = 8;
 /// The byte before the checksum.
-const END: u8 = 0xff;
+const OPCODE_EOF: u8 = 0xff;
 /// The size of one read from a file.
-const PIECE: usize = 256 << 10;
+const CHECK_CHUNK_SIZE: usize = 256 << 10;
 
 /// Why bytes are not an RDB file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum RdbError {
     /// It does not begin like one.
     #[error("it is not an RDB file")]
-    Foreign,
+    NotRdb,
     /// Its version has no checksum.
     #[error("its RDB version {0} is too old")]
-    Old(u32),
+    TooOld(u32),
     /// The mark before the checksum is missing.
     #[error("its end is missing")]
-    Cut,
+    Truncated,
     /// The checksum does not match the data.
     #[error("its checksum does not match its data")]
-    Damaged,
+    ChecksumMismatch,
 }
 
 /// Checks a file while it passes through.
 #[derive(Debug, Default)]
-pub struct Reader {
-    head: Vec<u8>,
+pub struct RdbValidator {
+    header: Vec<u8>,
     /// The last bytes, which may be the checksum.
-    held: Vec<u8>,
+    tail: Vec<u8>,
     crc: u64,
     /// The last byte before `held`.
-    last: u8,
+    last_byte: u8,
     length: u64,
 }
 
-impl Reader {
+impl RdbValidator {
     /// Takes the next bytes, and returns the ones that can be forwarded.
     ///
     /// # Errors
     ///
     /// It does not begin like an RDB file.
-    pub fn read(&mut self, piece: &[u8]) -> Result<Vec<u8>, Fault> {
-        if self.head.len() < HEAD {
-            self.head.extend(piece.iter().take(HEAD - self.head.len()));
-            if self.head.len() == HEAD {
-                version(&self.head)?;
+    pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<u8>, RdbError> {
+        if self.header.len() < HEADER_LEN {
+            self.header.extend(chunk.iter().take(HEADER_LEN - self.header.len()));
+            if self.header.len() == HEADER_LEN {
+                parse_rdb_version(&self.header)?;
             }
         }
-        self.length += piece.len() as u64;
-        self.held.extend_from_slice(piece);
-        let rest = self.held.split_off(self.held.len().saturating_sub(SUM));
-        let ready = std::mem::replace(&mut self.held, rest);
-        self.crc = crc64::update(self.crc, &ready);
-        self.last = ready.last().copied().unwrap_or(self.last);
-        Ok(ready)
+        self.length += chunk.len() as u64;
+        self.tail.extend_from_slice(chunk);
+        let rest = self.tail.split_off(self.tail.len().saturating_sub(CHECKSUM_LEN));
+        let validated = std::mem::replace(&mut self.tail, rest);
+        self.crc = crc64::update_crc64(self.crc, &validated);
+        self.last_byte = validated.last().copied().unwrap_or(self.last_byte);
+        Ok(validated)
     }
 
     /// Checks the end, and returns the last bytes, which are the checksum. A server with
@@ -72,17 +72,17 @@ impl Reader {
     /// # Errors
     ///
     /// Why this is not a whole RDB file.
-    pub fn end(self) -> Result<[u8; SUM], Fault> {
-        if self.head.len() < HEAD {
-            return Err(Fault::Foreign);
+    pub fn finish(self) -> Result<[u8; CHECKSUM_LEN], RdbError> {
+        if self.header.len() < HEADER_LEN {
+            return Err(RdbError::NotRdb);
         }
-        let sum: [u8; SUM] = self.held.try_into().map_err(|_| Fault::Cut)?;
-        if self.last != END {
-            return Err(Fault::Cut);
+        let checksum: [u8; CHECKSUM_LEN] = self.tail.try_into().map_err(|_| RdbError::Truncated)?;
+        if self.last_byte != OPCODE_EOF {
+            return Err(RdbError::Truncated);
         }
-        let stated = u64::from_le_bytes(sum);
-        if stated != 0 && stated != self.crc {
-            return Err(Fault::Damaged);
+        let stored = u64::from_le_bytes(checksum);
+        if stored != 0 && stored != self.crc {
+            return Err(RdbError::ChecksumMismatch);
         }
         Ok(self.crc.to_le_bytes())
     }
@@ -95,7 +95,7 @@ impl Reader {
 
 /// The version of the format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Version {
+pub enum RdbVersion {
     /// `REDIS0011`, which Valkey reads up to this version too.
     Redis(u32),
     /// `VALKEY080`, which only Valkey reads.
@@ -103,20 +103,20 @@ pub enum Version {
 }
 
 /// Reads the version, and returns it with the rest of the bytes.
-pub(super) fn version(start: &[u8]) -> Result<(Version, &[u8]), Fault> {
-    let (head, rest) = start.split_at_checked(HEAD).ok_or(Fault::Foreign)?;
-    let (digits, redis) = match (head.strip_prefix(b"REDIS"), head.strip_prefix(b"VALKEY")) {
+pub(super) fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
+    let (header, rest) = input.split_at_checked(HEADER_LEN).ok_or(RdbError::NotRdb)?;
+    let (digits, is_redis) = match (header.strip_prefix(b"REDIS"), header.strip_prefix(b"VALKEY")) {
         (Some(digits), _) => (digits, true),
         (None, Some(digits)) => (digits, false),
-        (None, None) => return Err(Fault::Foreign),
+        (None, None) => return Err(RdbError::NotRdb),
     };
     let digits = std::str::from_utf8(digits).ok();
     let digits = digits.filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
-        None => Err(Fault::Foreign),
-        Some(version) if version < VERSION_MIN => Err(Fault::Old(version)),
-        Some(version) if redis => Ok((Version::Redis(version), rest)),
-        Some(version) => Ok((Version::Valkey(version), rest)),
+        None => Err(RdbError::NotRdb),
+        Some(version) if version < MIN_RDB_VERSION => Err(RdbError::TooOld(version)),
+        Some(version) if is_redis => Ok((RdbVersion::Redis(version), rest)),
+        Some(version) => Ok((RdbVersion::Valkey(version), rest)),
     }
 }
 
@@ -124,22 +124,22 @@ pub(super) fn version(start: &[u8]) -> Result<(Version, &[u8]), Fault> {
 ///
 /// # Errors
 ///
-/// An error of the disk, or a [`Fault`] as `InvalidData`.
-pub fn check(mut file: impl Read) -> io::Result<u64> {
-    let invalid = |fault: Fault| io::Error::new(io::ErrorKind::InvalidData, fault);
-    let (mut reader, mut piece) = (Reader::default(), vec![0; PIECE]);
+/// An error of the disk, or a [`RdbError`] as `InvalidData`.
+pub fn validate_rdb(mut file: impl Read) -> io::Result<u64> {
+    let invalid = |error: RdbError| io::Error::new(io::ErrorKind::InvalidData, error);
+    let (mut validator, mut chunk) = (RdbValidator::default(), vec![0; CHECK_CHUNK_SIZE]);
     loop {
-        match file.read(&mut piece) {
+        match file.read(&mut chunk) {
             Ok(0) => break,
             Ok(count) => {
-                reader.read(piece.get(..count).unwrap_or_default()).map_err(invalid)?;
+                validator.push(chunk.get(..count).unwrap_or_default()).map_err(invalid)?;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
     }
-    let length = reader.length();
-    reader.end().map_err(invalid)?;
+    let length = validator.length();
+    validator.finish().map_err(invalid)?;
     Ok(length)
 }
 
@@ -150,70 +150,71 @@ mod tests {
     use super::*;
 
     /// A file with this content, and a checksum if `sum`.
-    fn file(head: &str, content: &[u8], sum: bool) -> Vec<u8> {
-        let mut file = [head.as_bytes(), content, &[END]].concat();
-        let sum = if sum { crc64::update(0, &file) } else { 0 };
-        file.extend(sum.to_le_bytes());
+    fn rdb_file(header: &str, content: &[u8], checksum: bool) -> Vec<u8> {
+        let mut file = [header.as_bytes(), content, &[OPCODE_EOF]].concat();
+        let checksum = if checksum { crc64::update_crc64(0, &file) } else { 0 };
+        file.extend(checksum.to_le_bytes());
         file
     }
 
-    fn read(pieces: &[&[u8]]) -> Result<Vec<u8>, Fault> {
-        let (mut reader, mut out) = (Reader::default(), Vec::new());
-        for piece in pieces {
-            out.extend(reader.read(piece)?);
+    fn validate_chunks(chunks: &[&[u8]]) -> Result<Vec<u8>, RdbError> {
+        let (mut validator, mut out) = (RdbValidator::default(), Vec::new());
+        for chunk in chunks {
+            out.extend(validator.push(chunk)?);
         }
-        out.extend(reader.end()?);
+        out.extend(validator.finish()?);
         Ok(out)
     }
 
     #[test]
     fn files_of_both_servers_are_accepted() {
-        for head in ["REDIS0009", "REDIS0012", "VALKEY080"] {
-            let file = file(head, b"data", true);
-            assert_eq!(read(&[&file]), Ok(file));
+        for header in ["REDIS0009", "REDIS0012", "VALKEY080"] {
+            let file = rdb_file(header, b"data", true);
+            assert_eq!(validate_chunks(&[&file]), Ok(file));
         }
     }
 
     #[test]
-    fn odd_files_are_refused_with_the_reason() {
-        let whole = file("REDIS0011", b"data", true);
-        let mut unended = whole.clone();
-        let at = unended.len() - SUM - 1;
-        unended[at] = 0;
-        let longer = [&whole[..], b"more"].concat();
-        for (odd, fault) in [
-            (&b""[..], Fault::Foreign),
-            (b"REDIS001", Fault::Foreign),
-            (b"REDIS00x1 and more of it", Fault::Foreign),
-            (b"-ERR no such command, sorry", Fault::Foreign),
-            (b"REDIS0004 and more of it", Fault::Old(4)),
-            (b"REDIS0011", Fault::Cut),
-            (b"REDIS0011\xff", Fault::Cut),
-            (&unended, Fault::Cut),
-            (&longer, Fault::Cut),
+    fn invalid_files_are_refused_with_the_reason() {
+        let valid = rdb_file("REDIS0011", b"data", true);
+        let mut without_eof = valid.clone();
+        let at = without_eof.len() - CHECKSUM_LEN - 1;
+        without_eof[at] = 0;
+        let longer = [&valid[..], b"more"].concat();
+        for (input, expected) in [
+            (&b""[..], RdbError::NotRdb),
+            (b"REDIS001", RdbError::NotRdb),
+            (b"REDIS00x1 and more of it", RdbError::NotRdb),
+            (b"-ERR no such command, sorry", RdbError::NotRdb),
+            (b"REDIS0004 and more of it", RdbError::TooOld(4)),
+            (b"REDIS0011", RdbError::Truncated),
+            (b"REDIS0011\xff", RdbError::Truncated),
+            (&without_eof, RdbError::Truncated),
+            (&longer, RdbError::Truncated),
         ] {
-            assert_eq!(read(&[odd]), Err(fault), "{odd:?}");
+            assert_eq!(validate_chunks(&[input]), Err(expected), "{input:?}");
         }
     }
 
     #[test]
     fn a_missing_checksum_is_filled_in() {
-        let (without, with) = (file("REDIS0011", b"x", false), file("REDIS0011", b"x", true));
-        assert_eq!(read(&[&without]), Ok(with));
+        let (without, with) =
+            (rdb_file("REDIS0011", b"x", false), rdb_file("REDIS0011", b"x", true));
+        assert_eq!(validate_chunks(&[&without]), Ok(with));
     }
 
     proptest! {
         #[test]
-        fn any_pieces_of_a_file_give_the_file(
+        fn any_chunking_of_a_file_gives_the_same_file(
             content in proptest::collection::vec(any::<u8>(), 0..200),
             cuts in proptest::collection::vec(any::<prop::sample::Index>(), 0..6),
         ) {
-            let file = file("REDIS0011", &content, true);
+            let file = rdb_file("REDIS0011", &content, true);
             let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(file.len())).collect();
             cuts.extend([0, file.len()]);
             cuts.sort_unstable();
-            let pieces: Vec<&[u8]> = cuts.windows(2).map(|cut| &file[cut[0]..cut[1]]).collect();
-            prop_assert_eq!(read(&pieces), Ok(file.clone()));
+            let chunks: Vec<&[u8]> = cuts.windows(2).map(|cut| &file[cut[0]..cut[1]]).collect();
+            prop_assert_eq!(validate_chunks(&chunks), Ok(file.clone()));
         }
 
         #[test]
@@ -222,19 +223,19 @@ mod tests {
             at in any::<prop::sample::Index>(),
             change in 1..=255_u8,
         ) {
-            let file = file("REDIS0011", &content, true);
+            let file = rdb_file("REDIS0011", &content, true);
             let at = at.index(file.len());
             let mut changed = file.clone();
             changed[at] ^= change;
-            prop_assert!(read(&[&changed]).is_err(), "byte {} of {:?}", at, changed);
-            prop_assert!(read(&[&file[..at]]).is_err(), "cut at {}", at);
+            prop_assert!(validate_chunks(&[&changed]).is_err(), "byte {} of {:?}", at, changed);
+            prop_assert!(validate_chunks(&[&file[..at]]).is_err(), "cut at {}", at);
         }
 
         #[test]
-        fn no_input_causes_a_panic(pieces in proptest::collection::vec(any::<Vec<u8>>(), 0..5)) {
-            let mut reader = Reader::default();
-            if pieces.iter().all(|piece| reader.read(piece).is_ok()) {
-                let _ = reader.end();
+        fn no_input_causes_a_panic(chunks in proptest::collection::vec(any::<Vec<u8>>(), 0..5)) {
+            let mut validator = RdbValidator::default();
+            if chunks.iter().all(|chunk| validator.push(chunk).is_ok()) {
+                let _ = validator.finish();
             }
         }
     }

@@ -4,52 +4,58 @@
 use hive_status::problem::Problem;
 use tokio::time::Instant;
 
-use super::checks::first_contact;
-use crate::connection::attend::Attended;
-use crate::connection::keeper::{Charge, Keeper};
-use crate::info::Info;
-use crate::timing::SETTINGS_CHECKED;
+use super::checks::check_settings;
+use crate::connection::attend::WaitResult;
+use crate::connection::keeper::{ConnectionTask, TaskTarget};
+use crate::info::RedisInfo;
+use crate::timing::SETTINGS_CHECK_INTERVAL;
 
 /// What the last check has reported.
 #[derive(Default)]
-pub(crate) struct Checked {
-    found: Vec<Problem>,
-    at: Option<Instant>,
+pub(crate) struct LastSettingsCheck {
+    warnings: Vec<Problem>,
+    checked_at: Option<Instant>,
 }
 
-impl Checked {
+impl LastSettingsCheck {
     /// These warnings were found just now.
-    pub fn now(found: &[Problem]) -> Checked {
-        Checked { found: found.to_vec(), at: Some(Instant::now()) }
+    pub fn new(warnings: &[Problem]) -> LastSettingsCheck {
+        LastSettingsCheck { warnings: warnings.to_vec(), checked_at: Some(Instant::now()) }
     }
 
     fn is_due(&self) -> bool {
-        !self.found.is_empty() && self.at.is_none_or(|at| at.elapsed() >= SETTINGS_CHECKED)
+        !self.warnings.is_empty()
+            && self
+                .checked_at
+                .is_none_or(|checked_at| checked_at.elapsed() >= SETTINGS_CHECK_INTERVAL)
     }
 }
 
-impl Keeper {
+impl ConnectionTask {
     /// Returns `false` if the connection is no longer needed.
-    pub(crate) async fn check_again(&mut self, info: &Info) -> bool {
+    pub(crate) async fn recheck_settings(&mut self, info: &RedisInfo) -> bool {
         // An import needs other settings.
-        let imports = self.plain.is_some() || info.passport.takes_file();
-        if !self.checked.is_due() || self.job.is_some() || imports {
+        let is_importing =
+            self.plaintext_run.is_some() || info.replication.is_loading_from_sidecar();
+        if !self.last_check.is_due() || self.pending_order.is_some() || is_importing {
             return true;
         }
-        let Charge::Local(local) = &self.charge else { return true };
-        let (Some(link), timeout) = (self.link.clone(), local.redis_timeout) else { return true };
-        self.checked.at = Some(Instant::now());
-        let (access, info) = (self.dialer.access.clone(), info.clone());
-        let check = async move { first_contact(&link, &access, &info, timeout).await };
-        match self.await_answer(check).await {
-            Attended::Done(Some(met)) => {
-                let checked = Checked::now(&met.facts.warnings);
-                let before = std::mem::replace(&mut self.checked, checked);
-                self.board.checked_again(&before.found, met.facts);
+        let TaskTarget::Local(local) = &self.target else { return true };
+        let (Some(connection), timeout) = (self.connection.clone(), local.redis_timeout) else {
+            return true;
+        };
+        self.last_check.checked_at = Some(Instant::now());
+        let (access, info) = (self.connector.access.clone(), info.clone());
+        let check = async move { check_settings(&connection, &access, &info, timeout).await };
+        match self.await_reply(check).await {
+            WaitResult::Done(Some(result)) => {
+                let checked = LastSettingsCheck::new(&result.status.warnings);
+                let previous = std::mem::replace(&mut self.last_check, checked);
+                self.registry.record_recheck(&previous.warnings, result.status);
                 true
             }
-            Attended::Done(None) | Attended::Late | Attended::Interrupted => true,
-            Attended::Stop => false,
+            WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => true,
+            WaitResult::Stopped => false,
         }
     }
 }

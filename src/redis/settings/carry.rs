@@ -16,280 +16,328 @@ use std::time::Duration;
 use hive_election::{RedisAddr, RedisRole, RunId, Version};
 use hive_net::lock;
 use hive_status::problem::{Code, Problem};
-use list::{ALL, CARRIED, common};
-use memory::{Memory, Seen, Successor};
+use list::{ALL_SETTINGS_PATTERNS, COPIED_SETTINGS, portable_value};
+use memory::{SettingsSnapshot, SettingsTracker, SuccessorId};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use users::Question;
+use users::UserQuery;
 
-use super::values::{Values, read, set};
-use crate::client::{Answer, Dialer, Link, short};
-use crate::connection::attend::{Attended, Interrupted};
-use crate::connection::keeper::{Charge, Keeper};
-use crate::info::Info;
+use super::values::{RedisConfigValues, read_settings, set_setting};
+use crate::client::{Connector, RedisConnection, RedisReply, sanitize_text};
+use crate::connection::attend::{WaitInterrupted, WaitResult};
+use crate::connection::keeper::{ConnectionTask, TaskTarget};
+use crate::info::RedisInfo;
 use crate::timing::{
-    SETTINGS_COMPARED, SETTINGS_READ, SUCCESSOR_LAST_VISIT, SUCCESSOR_VISIT, SUCCESSORS_COMPARED,
+    FINAL_SETTINGS_SYNC_TIMEOUT, SETTINGS_READ_INTERVAL, SETTINGS_SYNC_TIMEOUT,
+    SUCCESSOR_COMPARE_INTERVAL, USERS_READ_INTERVAL,
 };
 
 /// Maximum number of names in a problem.
-const NAMED: usize = 10;
+const MAX_NAMES_IN_PROBLEM: usize = 10;
 
 /// The possible next masters, as the node sets them.
-pub(crate) type Successors = Arc<Mutex<Vec<Successor>>>;
+pub(crate) type SharedSuccessors = Arc<Mutex<Vec<SuccessorId>>>;
 
 /// The state of the connection task of the local Redis.
 #[derive(Default)]
-pub(crate) struct Carry {
-    pub successors: Successors,
-    run: Option<RunId>,
-    memory: Memory,
+pub(crate) struct SettingsSync {
+    pub successors: SharedSuccessors,
+    run_id: Option<RunId>,
+    tracker: SettingsTracker,
     /// When the settings were last read.
-    looked: Option<Instant>,
+    settings_read_at: Option<Instant>,
     /// When the users were last read.
-    listed: Option<Instant>,
+    users_read_at: Option<Instant>,
     /// When the possible next masters were last compared.
-    compared: Option<Instant>,
-    visits: BTreeMap<Successor, AbortOnDropHandle<Option<Visited>>>,
+    compared_at: Option<Instant>,
+    tasks: BTreeMap<SuccessorId, AbortOnDropHandle<Option<SuccessorSyncResult>>>,
     /// What the rights allow to ask about users. This is checked once for each run of Redis.
-    question: Option<Question>,
+    user_query: Option<UserQuery>,
 }
 
 /// What a possible next master accepted, and its values of settings that are not copied.
-struct Visited {
-    taken: Values,
-    seen: Option<Seen>,
+struct SuccessorSyncResult {
+    applied: RedisConfigValues,
+    snapshot: Option<SettingsSnapshot>,
 }
 
-impl Carry {
+impl SettingsSync {
     /// What a change of the master would change for clients.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
-        let found = self.memory.differences();
-        let told = [(Code::SettingsStay, &found.settings), (Code::UsersDiffer, &found.users)];
-        told.into_iter().filter(|(_, all)| !all.is_empty()).map(|(code, all)| {
-            let named: Vec<&str> = all.iter().take(NAMED).map(String::as_str).collect();
-            Problem::new(code, &[&short(&named.join(", "))])
+        let differences = self.tracker.differences();
+        let kinds =
+            [(Code::SettingsStay, &differences.settings), (Code::UsersDiffer, &differences.users)];
+        kinds.into_iter().filter(|(_, names)| !names.is_empty()).map(|(code, names)| {
+            let listed: Vec<&str> =
+                names.iter().take(MAX_NAMES_IN_PROBLEM).map(String::as_str).collect();
+            Problem::new(code, &[&sanitize_text(&listed.join(", "))])
         })
     }
 
     /// The local Redis is a replica. If it becomes master again, it compares at once.
-    fn rest(&mut self) {
-        self.memory.rest();
-        self.visits.clear();
-        (self.listed, self.compared) = (None, None);
+    fn reset_for_replica(&mut self) {
+        self.tracker.clear_comparisons();
+        self.tasks.clear();
+        (self.users_read_at, self.compared_at) = (None, None);
     }
 
-    fn is_due(last: Option<Instant>, every: Duration) -> bool {
-        last.is_none_or(|last| last.elapsed() >= every)
+    fn is_due(last: Option<Instant>, interval: Duration) -> bool {
+        last.is_none_or(|last| last.elapsed() >= interval)
     }
 
-    fn successors(&self) -> Vec<Successor> {
+    fn successors(&self) -> Vec<SuccessorId> {
         lock(&self.successors).clone()
     }
 
     /// Processes the results of finished visits.
-    async fn take_visits(&mut self) {
-        let finished = self.visits.iter().filter(|(_, visit)| visit.is_finished());
-        for at in finished.map(|(at, _)| *at).collect::<Vec<_>>() {
-            if let Some(visit) = self.visits.remove(&at)
-                && let Ok(Some(visited)) = visit.await
+    async fn collect_finished_tasks(&mut self) {
+        let finished = self.tasks.iter().filter(|(_, task)| task.is_finished());
+        for successor in finished.map(|(successor, _)| *successor).collect::<Vec<_>>() {
+            if let Some(task) = self.tasks.remove(&successor)
+                && let Ok(Some(result)) = task.await
             {
-                note(&mut self.memory, at, visited);
+                record_sync_result(&mut self.tracker, successor, result);
             }
         }
     }
 }
 
-fn note(memory: &mut Memory, at: Successor, visited: Visited) {
-    memory.took(at, visited.taken);
-    if let Some(seen) = visited.seen {
-        memory.compare(at, seen);
+fn record_sync_result(
+    tracker: &mut SettingsTracker,
+    successor: SuccessorId,
+    result: SuccessorSyncResult,
+) {
+    tracker.record_applied(successor, result.applied);
+    if let Some(snapshot) = result.snapshot {
+        tracker.record_successor(successor, snapshot);
     }
 }
 
-impl Keeper {
+impl ConnectionTask {
     /// Reads and copies the settings of the local Redis, which has just answered.
-    pub(crate) async fn carry_over(&mut self) -> Result<(), Interrupted> {
-        let (Charge::Local(_), Some(run), Some(passport)) = (&self.charge, self.run, self.passport)
+    pub(crate) async fn sync_settings(&mut self) -> Result<(), WaitInterrupted> {
+        let (TaskTarget::Local(_), Some(run_id), Some(replication)) =
+            (&self.target, self.run_id, self.replication)
         else {
             return Ok(());
         };
-        self.carry.take_visits().await;
-        let master = passport.role == RedisRole::Master;
-        if !master {
-            self.carry.rest();
+        self.settings_sync.collect_finished_tasks().await;
+        let is_master = replication.role == RedisRole::Master;
+        if !is_master {
+            self.settings_sync.reset_for_replica();
         }
-        let Some(link) = self.link.clone().filter(|_| !passport.loading) else { return Ok(()) };
-        if self.carry.run != Some(run) {
-            return self.begin_run(run, link, passport.version).await;
+        let Some(connection) = self.connection.clone().filter(|_| !replication.loading) else {
+            return Ok(());
+        };
+        if self.settings_sync.run_id != Some(run_id) {
+            return self.start_settings_sync(run_id, connection, replication.version).await;
         }
-        if self.carry.question.is_none() {
-            self.learn_rights(link.clone()).await?;
+        if self.settings_sync.user_query.is_none() {
+            self.detect_user_query(connection.clone()).await?;
         }
-        let rights = self.carry.question.unwrap_or(Question::Nothing);
-        if !master || !Carry::is_due(self.carry.looked, SETTINGS_READ) {
+        let allowed_query = self.settings_sync.user_query.unwrap_or(UserQuery::Nothing);
+        if !is_master
+            || !SettingsSync::is_due(self.settings_sync.settings_read_at, SETTINGS_READ_INTERVAL)
+        {
             return Ok(());
         }
-        let list = Carry::is_due(self.carry.listed, SETTINGS_COMPARED);
-        let question = if list { rights } else { Question::Nothing };
-        let names = if list { ALL } else { CARRIED };
-        let look = async move { look(&link, passport.version, names, question).await };
-        let Some(seen) = self.ask(look).await?.flatten() else { return Ok(()) };
-        self.carry.looked = Some(Instant::now());
-        self.note_master(seen, question);
-        if list {
-            self.carry.listed = Some(Instant::now());
+        let read_all = SettingsSync::is_due(self.settings_sync.users_read_at, USERS_READ_INTERVAL);
+        let user_query = if read_all { allowed_query } else { UserQuery::Nothing };
+        let names = if read_all { ALL_SETTINGS_PATTERNS } else { COPIED_SETTINGS };
+        let read =
+            async move { read_snapshot(&connection, replication.version, names, user_query).await };
+        let Some(snapshot) = self.try_query(read).await?.flatten() else { return Ok(()) };
+        self.settings_sync.settings_read_at = Some(Instant::now());
+        self.record_master_snapshot(snapshot, user_query);
+        if read_all {
+            self.settings_sync.users_read_at = Some(Instant::now());
         }
-        let compare = list
-            && (self.carry.memory.has_news()
-                || Carry::is_due(self.carry.compared, SUCCESSORS_COMPARED));
-        self.visit_successors(compare.then_some((rights, passport.version)));
+        let compare = read_all
+            && (self.settings_sync.tracker.needs_comparison()
+                || SettingsSync::is_due(
+                    self.settings_sync.compared_at,
+                    SUCCESSOR_COMPARE_INTERVAL,
+                ));
+        self.sync_successors(compare.then_some((allowed_query, replication.version)));
         Ok(())
     }
 
     /// Remembers how another run of the local Redis was started, and gives it back what the one before had been given.
-    async fn begin_run(
+    async fn start_settings_sync(
         &mut self,
-        run: RunId,
-        link: Arc<Link>,
+        run_id: RunId,
+        connection: Arc<RedisConnection>,
         version: Version,
-    ) -> Result<(), Interrupted> {
+    ) -> Result<(), WaitInterrupted> {
         // Soon, because what clients change before counts as configuration.
-        let asked = link.clone();
-        let look = async move { look(&asked, version, ALL, Question::Nothing).await };
-        let Some(first) = self.ask(look).await?.flatten() else { return Ok(()) };
-        let lost = self.carry.memory.begin_run(first);
-        (self.carry.run, self.carry.question) = (Some(run), None);
+        let task_connection = connection.clone();
+        let read = async move {
+            read_snapshot(&task_connection, version, ALL_SETTINGS_PATTERNS, UserQuery::Nothing)
+                .await
+        };
+        let Some(initial) = self.try_query(read).await?.flatten() else { return Ok(()) };
+        let lost = self.settings_sync.tracker.start_run(initial);
+        (self.settings_sync.run_id, self.settings_sync.user_query) = (Some(run_id), None);
         if !lost.is_empty() {
-            let asked = link.clone();
-            self.ask(async move { give(&asked, lost).await }).await?;
+            let task_connection = connection.clone();
+            self.try_query(async move { apply_settings(&task_connection, lost).await }).await?;
         }
-        self.learn_rights(link).await
+        self.detect_user_query(connection).await
     }
 
     /// A named user has only the documented rights, and Redis logs every refusal.
-    async fn learn_rights(&mut self, link: Arc<Link>) -> Result<(), Interrupted> {
-        let question = match self.dialer.access.username() {
-            None | Some("default") => Question::Rules,
-            Some(_) => Question::Names,
+    async fn detect_user_query(
+        &mut self,
+        connection: Arc<RedisConnection>,
+    ) -> Result<(), WaitInterrupted> {
+        let user_query = match self.connector.access.username() {
+            None | Some("default") => UserQuery::Rules,
+            Some(_) => UserQuery::Names,
         };
-        let read = async move { users::read(&link, question).await };
-        let users = self.ask(read).await?.flatten();
-        self.carry.question = users.map(|users| Question::answered(&users));
+        let read = async move { users::read_users(&connection, user_query).await };
+        let users = self.try_query(read).await?.flatten();
+        self.settings_sync.user_query = users.map(|users| UserQuery::supported_by(&users));
         Ok(())
     }
 
-    fn note_master(&mut self, seen: Seen, question: Question) {
-        let seen = self.carry.memory.complete(seen, question != Question::Nothing);
-        self.carry.memory.see(seen);
+    fn record_master_snapshot(&mut self, snapshot: SettingsSnapshot, user_query: UserQuery) {
+        let snapshot = self
+            .settings_sync
+            .tracker
+            .merge_with_current(snapshot, user_query != UserQuery::Nothing);
+        self.settings_sync.tracker.observe(snapshot);
     }
 
     /// Gives every possible next master what it lacks, beside everything else. `compare`: also compares the rest with what this
     /// version has.
-    fn visit_successors(&mut self, compare: Option<(Question, Version)>) {
-        let successors = self.carry.successors();
-        self.carry.memory.keep(&successors);
-        self.carry.visits.retain(|at, _| successors.contains(at));
+    fn sync_successors(&mut self, compare: Option<(UserQuery, Version)>) {
+        let successors = self.settings_sync.successors();
+        self.settings_sync.tracker.retain_successors(&successors);
+        self.settings_sync.tasks.retain(|successor, _| successors.contains(successor));
         if compare.is_some() && !successors.is_empty() {
-            self.carry.memory.begin_comparison();
-            self.carry.compared = Some(Instant::now());
+            self.settings_sync.tracker.start_comparison();
+            self.settings_sync.compared_at = Some(Instant::now());
         }
-        for at in successors {
-            let owed = self.carry.memory.owed(at);
-            if at.1 == self.carry.run.unwrap_or(at.1)
-                || self.carry.visits.contains_key(&at)
-                || (owed.is_empty() && compare.is_none())
+        for successor in successors {
+            let pending = self.settings_sync.tracker.pending_for(successor);
+            if successor.1 == self.settings_sync.run_id.unwrap_or(successor.1)
+                || self.settings_sync.tasks.contains_key(&successor)
+                || (pending.is_empty() && compare.is_none())
             {
                 continue;
             }
-            let dialer = self.dialer_to(at.0, "settings");
-            let visit = timeout(SUCCESSOR_VISIT, visit(dialer, at, owed, compare));
-            let visit = tokio::spawn(async move { visit.await.unwrap_or(None) });
-            self.carry.visits.insert(at, AbortOnDropHandle::new(visit));
+            let connector = self.connector_to(successor.0, "settings");
+            let task = timeout(
+                SETTINGS_SYNC_TIMEOUT,
+                sync_successor(connector, successor, pending, compare),
+            );
+            let task = tokio::spawn(async move { task.await.unwrap_or(None) });
+            self.settings_sync.tasks.insert(successor, AbortOnDropHandle::new(task));
         }
     }
 
     /// A connection to another Redis of the hive, for a short question.
-    pub(crate) fn dialer_to(&self, at: RedisAddr, purpose: &str) -> Dialer {
-        let client_name = format!("{}-{purpose}", self.dialer.client_name);
-        let access = self.dialer.access.clone();
-        Dialer { endpoint: at.into(), access, who: None, client_name }
+    pub(crate) fn connector_to(&self, addr: RedisAddr, purpose: &str) -> Connector {
+        let client_name = format!("{}-{purpose}", self.connector.client_name);
+        let access = self.connector.access.clone();
+        Connector { endpoint: addr.into(), access, server: None, client_name }
     }
 
     /// The part that a switchover waits for. Clients are held, so their settings are final. The
     /// rest continues in the background.
-    pub(crate) async fn carry_last(&mut self, link: Arc<Link>) -> Attended<()> {
-        let (Charge::Local(_), Some(passport)) = (&self.charge, self.passport) else {
-            return Attended::Done(());
+    pub(crate) async fn sync_settings_for_switchover(
+        &mut self,
+        connection: Arc<RedisConnection>,
+    ) -> WaitResult<()> {
+        let (TaskTarget::Local(_), Some(replication)) = (&self.target, self.replication) else {
+            return WaitResult::Done(());
         };
-        if self.carry.run != Some(passport.run_id) {
-            return Attended::Done(());
+        if self.settings_sync.run_id != Some(replication.run_id) {
+            return WaitResult::Done(());
         }
-        let look = async move { look(&link, passport.version, CARRIED, Question::Nothing).await };
-        match self.wait(SUCCESSOR_LAST_VISIT, look).await {
-            Attended::Done(Some(seen)) => self.note_master(seen, Question::Nothing),
-            Attended::Done(None) | Attended::Late => return Attended::Done(()),
-            Attended::Interrupted => return Attended::Interrupted,
-            Attended::Stop => return Attended::Stop,
+        let read = async move {
+            read_snapshot(&connection, replication.version, COPIED_SETTINGS, UserQuery::Nothing)
+                .await
+        };
+        match self.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT, read).await {
+            WaitResult::Done(Some(snapshot)) => {
+                self.record_master_snapshot(snapshot, UserQuery::Nothing)
+            }
+            WaitResult::Done(None) | WaitResult::TimedOut => return WaitResult::Done(()),
+            WaitResult::Interrupted => return WaitResult::Interrupted,
+            WaitResult::Stopped => return WaitResult::Stopped,
         }
-        self.carry.looked = Some(Instant::now());
-        let successors = self.carry.successors().into_iter();
-        let owed = successors.map(|at| (at, self.carry.memory.owed(at)));
-        let owed: Vec<_> =
-            owed.filter(|(at, it)| at.1 != passport.run_id && !it.is_empty()).collect();
-        if owed.is_empty() {
-            return Attended::Done(());
+        self.settings_sync.settings_read_at = Some(Instant::now());
+        let successors = self.settings_sync.successors().into_iter();
+        let pending = successors
+            .map(|successor| (successor, self.settings_sync.tracker.pending_for(successor)));
+        let pending: Vec<_> = pending
+            .filter(|(successor, it)| successor.1 != replication.run_id && !it.is_empty())
+            .collect();
+        if pending.is_empty() {
+            return WaitResult::Done(());
         }
-        let visits = owed.into_iter().map(|(at, owed)| {
-            let dialer = self.dialer_to(at.0, "settings");
-            tokio::spawn(timeout(SUCCESSOR_LAST_VISIT, async move {
-                (at, visit(dialer, at, owed, None).await)
+        let tasks = pending.into_iter().map(|(successor, pending)| {
+            let connector = self.connector_to(successor.0, "settings");
+            tokio::spawn(timeout(FINAL_SETTINGS_SYNC_TIMEOUT, async move {
+                (successor, sync_successor(connector, successor, pending, None).await)
             }))
         });
-        let visits: Vec<_> = visits.collect();
-        let all = async {
-            let mut ended = Vec::new();
-            for visit in visits {
-                if let Ok(Ok((at, Some(visited)))) = visit.await {
-                    ended.push((at, visited));
+        let tasks: Vec<_> = tasks.collect();
+        let join_all = async {
+            let mut results = Vec::new();
+            for task in tasks {
+                if let Ok(Ok((successor, Some(result)))) = task.await {
+                    results.push((successor, result));
                 }
             }
-            ended
+            results
         };
-        match self.wait(SUCCESSOR_LAST_VISIT * 2, all).await {
-            Attended::Done(ended) => {
-                ended.into_iter().for_each(|(at, it)| note(&mut self.carry.memory, at, it));
-                Attended::Done(())
+        match self.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT * 2, join_all).await {
+            WaitResult::Done(results) => {
+                results.into_iter().for_each(|(successor, it)| {
+                    record_sync_result(&mut self.settings_sync.tracker, successor, it)
+                });
+                WaitResult::Done(())
             }
-            Attended::Late => Attended::Done(()),
-            Attended::Interrupted => Attended::Interrupted,
-            Attended::Stop => Attended::Stop,
+            WaitResult::TimedOut => WaitResult::Done(()),
+            WaitResult::Interrupted => WaitResult::Interrupted,
+            WaitResult::Stopped => WaitResult::Stopped,
         }
     }
 }
 
 /// Reads settings with these names, and what is asked about users. `None` without an answer.
-async fn look(link: &Link, version: Version, names: &[&str], question: Question) -> Option<Seen> {
+async fn read_snapshot(
+    connection: &RedisConnection,
+    version: Version,
+    names: &[&str],
+    user_query: UserQuery,
+) -> Option<SettingsSnapshot> {
     // Without the right to read settings nothing is copied. The first contact has reported that.
-    let values = read(link, version, names).await?.unwrap_or_default().into_iter();
+    let values = read_settings(connection, version, names).await?.unwrap_or_default().into_iter();
     let values = values
         .map(|(name, value)| {
-            let value = common(&name, value);
+            let value = portable_value(&name, value);
             (name, value)
         })
         .collect();
-    let users = users::read(link, question).await?;
-    Some(Seen { values, users })
+    let users = users::read_users(connection, user_query).await?;
+    Some(SettingsSnapshot { values, users })
 }
 
 /// Changes these settings. Refused ones count as accepted, because the same server would refuse
 /// them again.
-async fn give(link: &Link, values: Values) -> Option<Values> {
+async fn apply_settings(
+    connection: &RedisConnection,
+    values: RedisConfigValues,
+) -> Option<RedisConfigValues> {
     for (name, value) in &values {
-        if let Err(reason) = set(link, name, value).await? {
+        if let Err(reason) = set_setting(connection, name, value).await? {
             tracing::warn!(
                 event = "setting_not_copied",
                 name,
-                value = short(value),
+                value = sanitize_text(value),
                 reason,
                 "a possible next master refused a setting"
             );
@@ -300,30 +348,36 @@ async fn give(link: &Link, values: Values) -> Option<Values> {
 
 /// Sets the missing settings on a replica. `compare`: also reads its settings and users, to compare them with a master of this
 /// version. `None` if it could not be asked, has restarted, or is a master now.
-async fn visit(
-    dialer: Dialer,
-    at: Successor,
-    owed: Values,
-    compare: Option<(Question, Version)>,
-) -> Option<Visited> {
-    let (link, Answer::Text(text)) = dialer.contact().await.ok()? else { return None };
-    let passport = Info::parse(&text).ok()?.passport;
-    if passport.run_id != at.1 || passport.role != RedisRole::Replica {
+async fn sync_successor(
+    connector: Connector,
+    successor: SuccessorId,
+    pending: RedisConfigValues,
+    compare: Option<(UserQuery, Version)>,
+) -> Option<SuccessorSyncResult> {
+    let (connection, RedisReply::Text(text)) = connector.connect_and_info().await.ok()? else {
+        return None;
+    };
+    let replication = RedisInfo::parse(&text).ok()?.replication;
+    if replication.run_id != successor.1 || replication.role != RedisRole::Replica {
         return None;
     }
-    let names: Vec<&str> = owed.keys().map(String::as_str).collect();
+    let names: Vec<&str> = pending.keys().map(String::as_str).collect();
     if !names.is_empty() {
         let names = names.join(", ");
         tracing::info!(
-            event = "settings_copied", redis = %at.0, names,
+            event = "settings_copied", redis = %successor.0, names,
             "copied settings to a possible next master"
         );
     }
-    let taken = give(&link, owed).await?;
-    let Some((question, version)) = compare else { return Some(Visited { taken, seen: None }) };
+    let applied = apply_settings(&connection, pending).await?;
+    let Some((user_query, version)) = compare else {
+        return Some(SuccessorSyncResult { applied, snapshot: None });
+    };
     // Another version writes the same rules in other words.
-    let alike = (passport.version.major, passport.version.minor) == (version.major, version.minor);
-    let question = if alike { question } else { question.without_rules() };
-    let seen = look(&link, passport.version, ALL, question).await?;
-    Some(Visited { taken, seen: Some(seen) })
+    let same_version =
+        (replication.version.major, replication.version.minor) == (version.major, version.minor);
+    let user_query = if same_version { user_query } else { user_query.without_rules() };
+    let snapshot =
+        read_snapshot(&connection, replication.version, ALL_SETTINGS_PATTERNS, user_query).await?;
+    Some(SuccessorSyncResult { applied, snapshot: Some(snapshot) })
 }

@@ -8,14 +8,14 @@ use hive_status::problem::{Code, Problem};
 use secrecy::{ExposeSecret, SecretString};
 use zeroize::Zeroizing;
 
-use super::values::{Values, read, set, text_of};
-use crate::client::{Access, Answer, Link, short};
-use crate::facts::{BootFence, Facts};
-use crate::info::Info;
-use crate::timing::JUST_STARTED;
+use super::values::{RedisConfigValues, read_settings, set_setting, try_get_setting};
+use crate::client::{RedisAccess, RedisConnection, RedisReply, sanitize_text};
+use crate::facts::{BootFenceState, LocalRedisStatus};
+use crate::info::RedisInfo;
+use crate::timing::MAX_BOOT_FENCE_UPTIME;
 
 /// Settings that can be corrected on a running Redis, with their required values.
-pub const LIVE: [(&str, &str); 6] = [
+pub const REQUIRED_SETTINGS: [(&str, &str); 6] = [
     ("replica-read-only", "yes"),
     ("repl-diskless-sync", "yes"),
     ("repl-diskless-sync-delay", "0"),
@@ -25,205 +25,224 @@ pub const LIVE: [(&str, &str); 6] = [
 ];
 
 /// Whether replicas dial their master over TLS.
-pub(super) const TLS_REPLICATION: &str = "tls-replication";
+pub(super) const TLS_REPLICATION_SETTING: &str = "tls-replication";
 
 /// `replica-serve-stale-data`, which is `no` at the start and `yes` once the copy was current.
-pub(crate) const STALE: &str = "replica-serve-stale-data";
+pub(crate) const SERVE_STALE_SETTING: &str = "replica-serve-stale-data";
 
 /// Persistence, with the values that turn it off.
-const PERSISTENCE: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
+const PERSISTENCE_OFF: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
 /// The setting after which a script makes Redis answer `-BUSY`, in milliseconds, and its name before 7.0.
-const BUSY_THRESHOLD: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
+const BUSY_THRESHOLD_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 /// Settings that are judged and not corrected.
-pub const READ: [&str; 5] =
-    [STALE, PERSISTENCE[0].0, PERSISTENCE[1].0, BUSY_THRESHOLD[0], BUSY_THRESHOLD[1]];
+pub const INSPECTED_SETTINGS: [&str; 5] = [
+    SERVE_STALE_SETTING,
+    PERSISTENCE_OFF[0].0,
+    PERSISTENCE_OFF[1].0,
+    BUSY_THRESHOLD_SETTINGS[0],
+    BUSY_THRESHOLD_SETTINGS[1],
+];
 
 /// Before this version a fenced Redis that refuses stale data still answers `PING`. A replica that
 /// connects to it then sends `PSYNC`, receives `-MASTERDOWN` and discards its own backlog, after
 /// which its copy looks like an empty one. For these versions the setting is `yes` from the first
 /// contact.
-const NO_STALE_PING: Version = Version { major: 7, minor: 0, patch: 0 };
+const NO_STALE_PING_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
 /// The result of the first contact.
-pub(crate) struct Met {
-    pub facts: Facts,
+pub(crate) struct SettingsCheckResult {
+    pub status: LocalRedisStatus,
     /// It refused the password that replicas use for their master.
-    pub locked_out: bool,
+    pub masterauth_refused: bool,
 }
 
 /// Compares the settings with the required ones and corrects the ones with another value. Returns `None` if
 /// the connection broke or Redis became busy; the caller then tries again.
-pub(crate) async fn first_contact(
-    link: &Link,
-    access: &Access,
-    info: &Info,
+pub(crate) async fn check_settings(
+    connection: &RedisConnection,
+    access: &RedisAccess,
+    info: &RedisInfo,
     redis_timeout: Duration,
-) -> Option<Met> {
-    let mut locked_out = false;
-    let mut facts = Facts {
-        run_id: Some(info.passport.run_id),
-        version: Some(info.passport.version),
+) -> Option<SettingsCheckResult> {
+    let mut masterauth_refused = false;
+    let mut status = LocalRedisStatus {
+        run_id: Some(info.replication.run_id),
+        version: Some(info.replication.version),
         valkey: info.valkey,
-        boot_fence: boot_fence(info),
-        changes: info.changes,
+        boot_fence: detect_boot_fence(info),
+        changes_since_save: info.changes_since_save,
         syncs: info.syncs,
         memory: info.memory,
-        ..Facts::default()
+        ..LocalRedisStatus::default()
     };
     // An earlier sidecar may have promoted it, so its role does not show how it was started.
-    if facts.boot_fence == BootFence::Missing && was_ordered(link).await? {
-        facts.boot_fence = BootFence::Unknown;
+    if status.boot_fence == BootFenceState::Missing && has_received_replicaof(connection).await? {
+        status.boot_fence = BootFenceState::Unknown;
     }
-    if facts.boot_fence == BootFence::Missing {
-        facts.missing_flags.push("--replicaof 127.0.0.1 1".to_owned());
+    if status.boot_fence == BootFenceState::Missing {
+        status.missing_flags.push("--replicaof 127.0.0.1 1".to_owned());
     }
-    let mut wanted = LIVE.to_vec();
-    if info.passport.version < NO_STALE_PING {
-        wanted.push((STALE, "yes"));
+    let mut required = REQUIRED_SETTINGS.to_vec();
+    if info.replication.version < NO_STALE_PING_SINCE {
+        required.push((SERVE_STALE_SETTING, "yes"));
     }
     if access.uses_tls() {
-        if info.passport.takes_file() {
+        if info.replication.is_loading_from_sidecar() {
             // An earlier sidecar switched it off, and not the command line of Redis.
-            let _ = set(link, TLS_REPLICATION, "yes").await?;
+            let _ = set_setting(connection, TLS_REPLICATION_SETTING, "yes").await?;
         }
-        wanted.push((TLS_REPLICATION, "yes"));
+        required.push((TLS_REPLICATION_SETTING, "yes"));
     }
-    let (_, password) = access.replication();
+    let (_, password) = access.replication_password();
     if password.is_some() {
-        wanted.push(("masteruser", access.username().unwrap_or_default()));
+        required.push(("masteruser", access.username().unwrap_or_default()));
     }
-    let names: Vec<&str> = wanted.iter().map(|(name, _)| *name).chain(READ).collect();
-    match read(link, info.passport.version, &names).await? {
+    let names: Vec<&str> =
+        required.iter().map(|(name, _)| *name).chain(INSPECTED_SETTINGS).collect();
+    match read_settings(connection, info.replication.version, &names).await? {
         Ok(values) => {
-            for wanted in wanted {
-                correct(link, &mut facts, values.get(wanted.0), wanted).await?;
+            for required in required {
+                correct_setting(connection, &mut status, values.get(required.0), required).await?;
             }
-            judge(&mut facts, &values, redis_timeout);
+            record_setting_warnings(&mut status, &values, redis_timeout);
         }
         Err(text) => {
-            let name = LIVE[0].0;
-            facts.warnings.push(Problem::new(Code::SettingUnknown, &[&name, &text]));
+            let name = REQUIRED_SETTINGS[0].0;
+            status.warnings.push(Problem::new(Code::SettingUnknown, &[&name, &text]));
         }
     }
     if let Some(password) = password {
-        match set_masterauth(link, &password).await? {
-            Ok(true) => facts.changed.push(MASTERAUTH_SET.to_owned()),
+        match set_masterauth(connection, &password).await? {
+            Ok(true) => status.changed_settings.push(MASTERAUTH_SET_MESSAGE.to_owned()),
             Ok(false) => {}
-            Err(Refused) => locked_out = true,
+            Err(MasterauthRefused) => masterauth_refused = true,
         }
     }
-    Some(Met { facts, locked_out })
+    Some(SettingsCheckResult { status, masterauth_refused })
 }
 
 /// Adds what is not corrected.
-fn judge(facts: &mut Facts, values: &Values, redis_timeout: Duration) {
-    let stale = values.get(STALE).is_some_and(|stale| stale != "no");
-    let shown = facts.version >= Some(NO_STALE_PING) && facts.boot_fence != BootFence::Unknown;
-    if stale && shown {
-        facts.missing_flags.push(format!("--{STALE} no"));
+fn record_setting_warnings(
+    status: &mut LocalRedisStatus,
+    values: &RedisConfigValues,
+    redis_timeout: Duration,
+) {
+    let serves_stale =
+        values.get(SERVE_STALE_SETTING).is_some_and(|serves_stale| serves_stale != "no");
+    let shows_start_flags =
+        status.version >= Some(NO_STALE_PING_SINCE) && status.boot_fence != BootFenceState::Unknown;
+    if serves_stale && shows_start_flags {
+        status.missing_flags.push(format!("--{SERVE_STALE_SETTING} no"));
     }
-    facts.busy_threshold = busy_threshold(values);
-    for (name, problem) in oddities(values, redis_timeout) {
-        if let Some((flag, usual)) = PERSISTENCE.iter().find(|(flag, _)| *flag == name) {
-            facts.persistent = true;
-            let usual = if usual.is_empty() { "\"\"" } else { usual };
-            facts.missing_flags.push(format!("--{flag} {usual}"));
+    status.busy_threshold = parse_busy_threshold(values);
+    for (name, problem) in setting_warnings(values, redis_timeout) {
+        if let Some((flag, off_value)) = PERSISTENCE_OFF.iter().find(|(flag, _)| *flag == name) {
+            status.persistent = true;
+            let off_value = if off_value.is_empty() { "\"\"" } else { off_value };
+            status.missing_flags.push(format!("--{flag} {off_value}"));
         }
-        facts.warnings.push(problem);
+        status.warnings.push(problem);
     }
 }
 
-fn boot_fence(info: &Info) -> BootFence {
-    let fresh = info.uptime.is_some_and(|uptime| uptime <= JUST_STARTED);
-    match (info.passport.role, fresh) {
-        _ if info.passport.parked() && fresh => BootFence::Present,
-        (RedisRole::Master, true) => BootFence::Missing,
-        _ => BootFence::Unknown,
+fn detect_boot_fence(info: &RedisInfo) -> BootFenceState {
+    let just_started = info.uptime.is_some_and(|uptime| uptime <= MAX_BOOT_FENCE_UPTIME);
+    match (info.replication.role, just_started) {
+        _ if info.replication.is_detached() && just_started => BootFenceState::Present,
+        (RedisRole::Master, true) => BootFenceState::Missing,
+        _ => BootFenceState::Unknown,
     }
 }
 
 /// Whether this process ever received `REPLICAOF`.
-async fn was_ordered(link: &Link) -> Option<bool> {
-    match link.ask(&["INFO", "commandstats"]).await {
-        Answer::Text(text) => {
-            let ordered = ["cmdstat_replicaof:", "cmdstat_slaveof:"];
-            Some(text.lines().any(|line| ordered.iter().any(|command| line.starts_with(command))))
+async fn has_received_replicaof(connection: &RedisConnection) -> Option<bool> {
+    match connection.query(&["INFO", "commandstats"]).await {
+        RedisReply::Text(text) => {
+            let prefixes = ["cmdstat_replicaof:", "cmdstat_slaveof:"];
+            Some(text.lines().any(|line| prefixes.iter().any(|command| line.starts_with(command))))
         }
-        Answer::Error(_) | Answer::Denied(_) => Some(false),
+        RedisReply::Error(_) | RedisReply::Denied(_) => Some(false),
         _ => None,
     }
 }
 
 /// Sets a setting that differs.
-async fn correct(
-    link: &Link,
-    facts: &mut Facts,
+async fn correct_setting(
+    connection: &RedisConnection,
+    status: &mut LocalRedisStatus,
     old: Option<&String>,
     (name, value): (&str, &str),
 ) -> Option<()> {
     let Some(old) = old else {
-        facts.warnings.push(Problem::new(Code::SettingUnknown, &[&name, &"it has none"]));
+        status.warnings.push(Problem::new(Code::SettingUnknown, &[&name, &"it has none"]));
         return Some(());
     };
     if old == value {
         return Some(());
     }
-    if name == TLS_REPLICATION || LIVE.iter().any(|(live, _)| *live == name) {
-        facts.missing_flags.push(format!("--{name} {value}"));
+    if name == TLS_REPLICATION_SETTING
+        || REQUIRED_SETTINGS.iter().any(|(required, _)| *required == name)
+    {
+        status.missing_flags.push(format!("--{name} {value}"));
     }
-    match set(link, name, value).await? {
-        Ok(()) => facts.changed.push(format!("{name}: {} -> {value}", short(old))),
+    match set_setting(connection, name, value).await? {
+        Ok(()) => {
+            status.changed_settings.push(format!("{name}: {} -> {value}", sanitize_text(old)))
+        }
         Err(text) => {
-            let what = format!("{name} {value}");
-            facts.warnings.push(Problem::new(Code::SettingRefused, &[&"Redis", &what, &text]));
+            let setting = format!("{name} {value}");
+            status.warnings.push(Problem::new(Code::SettingRefused, &[&"Redis", &setting, &text]));
         }
     }
     Some(())
 }
 
 /// The text about a changed password, which contains neither the old nor the new one.
-pub(crate) const MASTERAUTH_SET: &str = "masterauth: set";
+pub(crate) const MASTERAUTH_SET_MESSAGE: &str = "masterauth: set";
 
 /// Redis refused the value. Its error could quote the arguments, so it is not repeated.
-pub(crate) struct Refused;
+pub(crate) struct MasterauthRefused;
 
 /// Sets `masterauth` if it differs, and returns whether it did. `None` if Redis did not answer.
 pub(crate) async fn set_masterauth(
-    link: &Link,
+    connection: &RedisConnection,
     password: &SecretString,
-) -> Option<Result<bool, Refused>> {
+) -> Option<Result<bool, MasterauthRefused>> {
     let name = "masterauth";
-    if let Some(old) = text_of(link, name).await?
+    if let Some(old) = try_get_setting(connection, name).await?
         && Zeroizing::new(old).as_str() == password.expose_secret()
     {
         return Some(Ok(false));
     }
-    let set = set(link, name, password.expose_secret()).await?;
-    Some(set.map(|()| true).map_err(|_| Refused))
+    let result = set_setting(connection, name, password.expose_secret()).await?;
+    Some(result.map(|()| true).map_err(|_| MasterauthRefused))
 }
 
 /// Settings that are the operator's choice and unusual, each with the flag to change.
-pub fn oddities(values: &Values, redis_timeout: Duration) -> Vec<(&'static str, Problem)> {
-    let mut found = Vec::new();
-    for (name, usual) in PERSISTENCE {
-        if let Some(value) = values.get(name).filter(|value| *value != usual) {
-            let how = short(&format!("{name} {value}"));
-            found.push((name, Problem::new(Code::Persistent, &[&how])));
+pub fn setting_warnings(
+    values: &RedisConfigValues,
+    redis_timeout: Duration,
+) -> Vec<(&'static str, Problem)> {
+    let mut warnings = Vec::new();
+    for (name, off_value) in PERSISTENCE_OFF {
+        if let Some(value) = values.get(name).filter(|value| *value != off_value) {
+            let setting = sanitize_text(&format!("{name} {value}"));
+            warnings.push((name, Problem::new(Code::Persistent, &[&setting])));
         }
     }
     // With 0, Redis never answers `-BUSY` during a script.
-    if let Some(threshold) = busy_threshold(values)
+    if let Some(threshold) = parse_busy_threshold(values)
         && (threshold.is_zero() || threshold + Duration::from_secs(1) > redis_timeout)
     {
-        let spans: [&dyn std::fmt::Display; 2] =
+        let millis: [&dyn std::fmt::Display; 2] =
             [&threshold.as_millis(), &redis_timeout.as_millis()];
-        found.push(("redis-timeout", Problem::new(Code::BusyThreshold, &spans)));
+        warnings.push(("redis-timeout", Problem::new(Code::BusyThreshold, &millis)));
     }
-    found
+    warnings
 }
 
-fn busy_threshold(values: &Values) -> Option<Duration> {
-    let [name, older] = BUSY_THRESHOLD;
-    let text = values.get(name).or_else(|| values.get(older))?;
+fn parse_busy_threshold(values: &RedisConfigValues) -> Option<Duration> {
+    let [name, legacy_name] = BUSY_THRESHOLD_SETTINGS;
+    let text = values.get(name).or_else(|| values.get(legacy_name))?;
     text.parse().ok().map(Duration::from_millis)
 }

@@ -3,51 +3,60 @@
 
 use std::fmt::Write as _;
 
-use hive_election::{Epoch, Id, Input, Kept, KeptCopy, KeptSync, RunId, Term};
+use hive_election::{
+    Epoch, HexId, Input, RunId, StoredCopy, StoredMetadata, StoredSyncState, Term,
+};
 use hive_status::problem::{Code, Problem};
 
 use super::values;
-use crate::client::Link;
-use crate::connection::attend::{Attended, Interrupted};
-use crate::connection::keeper::{Charge, Keeper};
+use crate::client::RedisConnection;
+use crate::connection::attend::{WaitInterrupted, WaitResult};
+use crate::connection::keeper::{ConnectionTask, TaskTarget};
 
 /// The second one is for Redis 6.2, which lacks the first. Newer servers limit its length.
-const SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
-const FORMAT: &str = "redis-hive-1";
+const METADATA_SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
+const METADATA_FORMAT: &str = "redis-hive-1";
 /// The most characters of a host name.
-const TEXT_MAX: usize = 255;
+const MAX_METADATA_LEN: usize = 255;
 /// The first number after `sync`: the copy counts, and no other one does. 0: it counts; 1: it does not.
-const ALONE: u32 = 2;
+const SYNC_ALONE: u32 = 2;
 /// How often the question is put again when something else comes in between.
-const TRIES: u32 = 8;
+const MAX_READ_ATTEMPTS: u32 = 8;
 
 /// The text to store in a Redis, valid for one run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keep {
+pub(crate) struct PendingMetadata {
     pub run_id: RunId,
-    pub kept: Kept,
+    pub metadata: StoredMetadata,
 }
 
 /// `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas` also `.sync-0-1-1`. A host name
 /// has letters, digits, dots and hyphens. Readers ignore what they do not know.
-fn write(run_id: RunId, kept: &Kept) -> String {
-    let mut text = format!("{FORMAT}.run-{run_id}.epoch-{}", kept.epoch);
-    for (name, copy) in [("copy", kept.copy), ("next", kept.next)] {
-        if let Some(KeptCopy { replid, term, .. }) = copy {
-            let _ = write!(text, ".{name}-{replid}-{}", term.number());
+fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
+    let mut text = format!("{METADATA_FORMAT}.run-{run_id}.epoch-{}", metadata.epoch);
+    for (name, copy) in [("copy", metadata.copy), ("next", metadata.next_copy)] {
+        if let Some(StoredCopy { replid, term, .. }) = copy {
+            let _ = write!(text, ".{name}-{replid}-{}", term.to_number());
         }
     }
-    if let Some(KeptSync { lost, alone, spared, needed }) = kept.sync {
-        let counts = if alone { ALONE } else { u32::from(lost) };
-        let _ = write!(text, ".sync-{counts}-{spared}-{needed}");
+    if let Some(StoredSyncState {
+        lost,
+        only_copy: alone,
+        tolerated_losses: spared,
+        required_copies: needed,
+    }) = metadata.sync
+    {
+        let sync_state = if alone { SYNC_ALONE } else { u32::from(lost) };
+        let _ = write!(text, ".sync-{sync_state}-{spared}-{needed}");
     }
-    let root = |copy: Option<KeptCopy>| copy.and_then(|copy| copy.root);
-    let (present, next) = (root(kept.copy), root(kept.next));
+    let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
+    let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
     // Nearly always both are the same. If there is room for one only, the present copy is about to be replaced.
-    let roots = [("onto", next.filter(|_| next != present)), ("root", present)];
-    for (name, root) in roots.into_iter().filter_map(|(name, root)| Some((name, root?))) {
-        let field = format!(".{name}-{}", short(root));
-        if text.len() + field.len() > TEXT_MAX {
+    let lineages = [("onto", next.filter(|_| next != current)), ("root", current)];
+    for (name, lineage) in lineages.into_iter().filter_map(|(name, lineage)| Some((name, lineage?)))
+    {
+        let field = format!(".{name}-{}", encode_base32_id(lineage));
+        if text.len() + field.len() > MAX_METADATA_LEN {
             break;
         }
         text += &field;
@@ -56,94 +65,110 @@ fn write(run_id: RunId, kept: &Kept) -> String {
 }
 
 /// `None`: not such a text, or one of another run, because `CONFIG REWRITE` saves it with the other settings.
-fn parse(text: &str, run_id: RunId) -> Option<Kept> {
+fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     let mut parts = text.split('.');
-    if parts.next() != Some(FORMAT) {
+    if parts.next() != Some(METADATA_FORMAT) {
         return None;
     }
     let fields: Vec<(&str, &str)> = parts.filter_map(|part| part.split_once('-')).collect();
-    let find = |name| fields.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
+    let find = |name| fields.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
     let epoch = |text: &str| text.parse().ok().map(Epoch).filter(|epoch| *epoch < Epoch::MAX);
-    let copy = |name, root| {
+    let copy = |name, lineage| {
         let (id, term) = find(name)?.split_once('-')?;
-        Some(KeptCopy { replid: Id::parse(id)?, term: Term::of(term.parse().ok()?), root })
+        Some(StoredCopy {
+            replid: HexId::parse(id)?,
+            term: Term::from_number(term.parse().ok()?),
+            lineage,
+        })
     };
-    let same = find("run").and_then(Id::parse) == Some(run_id);
+    let same_run = find("run").and_then(HexId::parse) == Some(run_id);
     let sync = || {
         let mut numbers = find("sync")?.split('-').map(|text| text.parse::<u32>().ok());
         let mut next = || numbers.next().flatten();
-        let counts = next()?;
-        let (lost, alone) = (![0, ALONE].contains(&counts), counts == ALONE);
-        Some(KeptSync { lost, alone, spared: next()?, needed: next()? })
+        let sync_state = next()?;
+        let (lost, alone) = (![0, SYNC_ALONE].contains(&sync_state), sync_state == SYNC_ALONE);
+        Some(StoredSyncState {
+            lost,
+            only_copy: alone,
+            tolerated_losses: next()?,
+            required_copies: next()?,
+        })
     };
-    let root = find("root").and_then(long);
-    let (copy, next) = (copy("copy", root), copy("next", find("onto").and_then(long).or(root)));
-    let kept = Kept { epoch: epoch(find("epoch")?)?, copy, next, sync: sync() };
-    same.then_some(kept)
+    let lineage = find("root").and_then(decode_base32_id);
+    let (copy, next) =
+        (copy("copy", lineage), copy("next", find("onto").and_then(decode_base32_id).or(lineage)));
+    let metadata =
+        StoredMetadata { epoch: epoch(find("epoch")?)?, copy, next_copy: next, sync: sync() };
+    same_run.then_some(metadata)
 }
 
 /// The digits of a shortened id: five bits each.
-const RADIX: u32 = 32;
-/// So many bytes of an id make [`DIGITS`] whole digits.
-const BYTES: usize = 5;
-const DIGITS: usize = 8;
+const ID_RADIX: u32 = 32;
+/// So many bytes of an id make [`ID_GROUP_DIGITS`] whole digits.
+const ID_GROUP_BYTES: usize = 5;
+const ID_GROUP_DIGITS: usize = 8;
 
 /// An id in 32 characters instead of 40.
-fn short(id: Id) -> String {
-    let digits = id.0.chunks_exact(BYTES).flat_map(|bytes| {
+fn encode_base32_id(id: HexId) -> String {
+    let digits = id.0.chunks_exact(ID_GROUP_BYTES).flat_map(|bytes| {
         let number = bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        (0..DIGITS).rev().map(move |at| (number >> (at * 5)) as u32 % RADIX)
+        (0..ID_GROUP_DIGITS).rev().map(move |index| (number >> (index * 5)) as u32 % ID_RADIX)
     });
-    digits.filter_map(|digit| char::from_digit(digit, RADIX)).collect()
+    digits.filter_map(|digit| char::from_digit(digit, ID_RADIX)).collect()
 }
 
-fn long(text: &str) -> Option<Id> {
-    let mut id = Id::NONE;
+fn decode_base32_id(text: &str) -> Option<HexId> {
+    let mut id = HexId::NONE;
     let digits = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let whole = digits && text.len() == id.0.len() / BYTES * DIGITS;
-    for (at, bytes) in id.0.chunks_exact_mut(BYTES).enumerate().filter(|_| whole) {
-        let digits = text.get(at * DIGITS..(at + 1) * DIGITS)?;
-        let number = u64::from_str_radix(digits, RADIX).ok()?;
-        bytes.copy_from_slice(number.to_be_bytes().get(size_of::<u64>() - BYTES..)?);
+    let is_valid = digits && text.len() == id.0.len() / ID_GROUP_BYTES * ID_GROUP_DIGITS;
+    for (index, bytes) in id.0.chunks_exact_mut(ID_GROUP_BYTES).enumerate().filter(|_| is_valid) {
+        let digits = text.get(index * ID_GROUP_DIGITS..(index + 1) * ID_GROUP_DIGITS)?;
+        let number = u64::from_str_radix(digits, ID_RADIX).ok()?;
+        bytes.copy_from_slice(number.to_be_bytes().get(size_of::<u64>() - ID_GROUP_BYTES..)?);
     }
-    whole.then_some(id)
+    is_valid.then_some(id)
 }
 
 /// The text in the Redis of this run. The outer `None`: no answer came.
-pub async fn read(link: &Link, run_id: RunId) -> Option<Option<Kept>> {
-    for setting in SETTINGS {
-        if let Some(text) = values::text_of(link, setting).await? {
-            return Some(parse(&text, run_id));
+pub async fn read_metadata(
+    connection: &RedisConnection,
+    run_id: RunId,
+) -> Option<Option<StoredMetadata>> {
+    for setting in METADATA_SETTINGS {
+        if let Some(text) = values::try_get_setting(connection, setting).await? {
+            return Some(parse_metadata(&text, run_id));
         }
     }
     Some(None)
 }
 
-async fn store(link: &Link, text: &str) -> Option<Result<(), String>> {
-    let [setting, older] = SETTINGS;
-    match values::set(link, setting, text).await? {
+async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Result<(), String>> {
+    let [setting, legacy_setting] = METADATA_SETTINGS;
+    match values::set_setting(connection, setting, text).await? {
         Ok(()) => Some(Ok(())),
-        Err(_) => values::set(link, older, text).await,
+        Err(_) => values::set_setting(connection, legacy_setting, text).await,
     }
 }
 
-impl Keeper {
+impl ConnectionTask {
     /// Reads the text of a new run before anything else is reported of it. `false`: the keeper was stopped.
-    pub(crate) async fn read_kept(&mut self, run_id: RunId) -> bool {
-        for _ in 0..TRIES {
-            let Some(link) = self.link.clone().filter(|_| self.kept_of != Some(run_id)) else {
+    pub(crate) async fn read_metadata_once(&mut self, run_id: RunId) -> bool {
+        for _ in 0..MAX_READ_ATTEMPTS {
+            let Some(connection) =
+                self.connection.clone().filter(|_| self.metadata_read_run != Some(run_id))
+            else {
                 return true;
             };
-            let ask = async move { read(&link, run_id).await };
-            match self.await_answer(ask).await {
-                Attended::Done(Some(kept)) => {
-                    self.kept_of = Some(run_id);
-                    let own = matches!(self.charge, Charge::Local(_));
-                    self.send(Input::Kept { run_id, kept, own }).await;
+            let query = async move { read_metadata(&connection, run_id).await };
+            match self.await_reply(query).await {
+                WaitResult::Done(Some(metadata)) => {
+                    self.metadata_read_run = Some(run_id);
+                    let is_local = matches!(self.target, TaskTarget::Local(_));
+                    self.send_input(Input::MetadataRead { run_id, metadata, is_local }).await;
                 }
-                Attended::Interrupted => {}
-                Attended::Done(None) | Attended::Late => return true,
-                Attended::Stop => return false,
+                WaitResult::Interrupted => {}
+                WaitResult::Done(None) | WaitResult::TimedOut => return true,
+                WaitResult::Stopped => return false,
             }
         }
         true
@@ -151,28 +176,35 @@ impl Keeper {
 
     /// Stores the wanted text in this run. If Redis refuses, this is not repeated: a restarted sidecar then knows no
     /// terms, and copies are compared by offset.
-    pub(crate) async fn set_kept(&mut self) -> Result<(), Interrupted> {
-        let Some(keep) = self.keep.filter(|keep| self.run == Some(keep.run_id)) else {
+    pub(crate) async fn store_pending_metadata(&mut self) -> Result<(), WaitInterrupted> {
+        let Some(pending) =
+            self.pending_metadata.filter(|pending| self.run_id == Some(pending.run_id))
+        else {
             return Ok(());
         };
-        let refused = self.keeps_nothing == Some(keep.run_id);
-        let Some(link) = self.link.clone().filter(|_| !refused) else { return Ok(()) };
-        let text = write(keep.run_id, &keep.kept);
-        let set = async move { store(&link, &text).await };
-        let Some(result) = self.ask(set).await?.flatten() else { return Ok(()) };
+        let refused = self.metadata_refused_run == Some(pending.run_id);
+        let Some(connection) = self.connection.clone().filter(|_| !refused) else { return Ok(()) };
+        let text = encode_metadata(pending.run_id, &pending.metadata);
+        let write = async move { write_metadata(&connection, &text).await };
+        let Some(result) = self.try_query(write).await?.flatten() else { return Ok(()) };
         if let Err(reason) = result {
             tracing::debug!(%reason, "this Redis does not keep the term of its copy");
-            if keep.kept.sync.is_some() {
-                let redis = format!("The Redis at {}", self.dialer.endpoint);
-                let parts: [&dyn std::fmt::Display; 3] = [&redis, &SETTINGS[0], &reason];
-                self.board.warn(Problem::new(Code::SettingRefused, &parts));
+            if pending.metadata.sync.is_some() {
+                let redis = format!("The Redis at {}", self.connector.endpoint);
+                let parts: [&dyn std::fmt::Display; 3] = [&redis, &METADATA_SETTINGS[0], &reason];
+                self.registry.add_warning(Problem::new(Code::SettingRefused, &parts));
             }
-            self.keeps_nothing = Some(keep.run_id);
-        } else if keep.kept.sync.is_some() && matches!(self.charge, Charge::Local(_)) {
-            let kept = Some(keep.kept);
-            self.send(Input::Kept { run_id: keep.run_id, kept, own: true }).await;
+            self.metadata_refused_run = Some(pending.run_id);
+        } else if pending.metadata.sync.is_some() && matches!(self.target, TaskTarget::Local(_)) {
+            let metadata = Some(pending.metadata);
+            self.send_input(Input::MetadataRead {
+                run_id: pending.run_id,
+                metadata,
+                is_local: true,
+            })
+            .await;
         }
-        self.keep = None;
+        self.pending_metadata = None;
         Ok(())
     }
 }
@@ -181,43 +213,61 @@ impl Keeper {
 mod tests {
     use super::*;
 
-    const fn id(byte: u8) -> Id {
-        Id([byte; 20])
+    const fn id(byte: u8) -> HexId {
+        HexId([byte; 20])
     }
 
-    fn copy(byte: u8, term: Term, root: Option<Id>) -> Option<KeptCopy> {
-        Some(KeptCopy { replid: id(byte), term, root })
+    fn copy(byte: u8, term: Term, lineage: Option<HexId>) -> Option<StoredCopy> {
+        Some(StoredCopy { replid: id(byte), term, lineage })
     }
 
     #[test]
-    fn what_is_written_is_read_for_the_same_run_only() {
-        let (here, there) = (Some(id(200)), Some(id(9)));
+    fn metadata_round_trips_for_the_same_run_only() {
+        let (lineage_a, lineage_b) = (Some(id(200)), Some(id(9)));
         let restored = Term { restores: 2, epoch: Epoch(7) };
-        let whole = Kept {
+        let full = StoredMetadata {
             epoch: Epoch(7),
-            copy: copy(2, Term::of(6), here),
-            next: copy(3, restored, here),
-            sync: Some(KeptSync { lost: true, alone: false, spared: 1, needed: 2 }),
+            copy: copy(2, Term::from_number(6), lineage_a),
+            next_copy: copy(3, restored, lineage_a),
+            sync: Some(StoredSyncState {
+                lost: true,
+                only_copy: false,
+                tolerated_losses: 1,
+                required_copies: 2,
+            }),
         };
-        for kept in [
-            whole,
-            Kept { copy: copy(2, Term::of(6), None), next: None, ..whole },
-            Kept { next: copy(3, Term::of(7), there), sync: None, ..whole },
-            Kept { copy: copy(2, Term::of(6), None), next: copy(3, restored, there), ..whole },
-            Kept { copy: None, next: None, sync: None, ..whole },
-            Kept {
-                sync: Some(KeptSync { lost: false, alone: true, spared: 1, needed: 1 }),
-                ..whole
+        for metadata in [
+            full,
+            StoredMetadata { copy: copy(2, Term::from_number(6), None), next_copy: None, ..full },
+            StoredMetadata {
+                next_copy: copy(3, Term::from_number(7), lineage_b),
+                sync: None,
+                ..full
+            },
+            StoredMetadata {
+                copy: copy(2, Term::from_number(6), None),
+                next_copy: copy(3, restored, lineage_b),
+                ..full
+            },
+            StoredMetadata { copy: None, next_copy: None, sync: None, ..full },
+            StoredMetadata {
+                sync: Some(StoredSyncState {
+                    lost: false,
+                    only_copy: true,
+                    tolerated_losses: 1,
+                    required_copies: 1,
+                }),
+                ..full
             },
         ] {
-            let text = write(id(1), &kept);
-            assert_eq!(parse(&text, id(1)), Some(kept), "{text}");
-            assert_eq!(parse(&text, id(9)), None, "{text}");
+            let text = encode_metadata(id(1), &metadata);
+            assert_eq!(parse_metadata(&text, id(1)), Some(metadata), "{text}");
+            assert_eq!(parse_metadata(&text, id(9)), None, "{text}");
         }
-        for strange in
+        for invalid in
             ["", "10.0.0.1", "redis-hive-1", "redis-hive-1.run-.epoch-1", "redis-hive-2.run"]
         {
-            assert_eq!(parse(strange, id(1)), None);
+            assert_eq!(parse_metadata(invalid, id(1)), None);
         }
     }
 
@@ -225,28 +275,43 @@ mod tests {
     #[test]
     fn a_text_without_a_lineage_is_read() {
         let text = format!("redis-hive-1.run-{}.epoch-7.copy-{}-6", id(1), id(2));
-        let kept = parse(&text, id(1)).and_then(|kept| kept.copy);
-        assert_eq!(kept, copy(2, Term::of(6), None));
-        for strange in ["", "0", &"z".repeat(32), &"é".repeat(16), &"+1234567".repeat(4)] {
-            assert_eq!(long(strange), None, "{strange}");
+        let metadata = parse_metadata(&text, id(1)).and_then(|metadata| metadata.copy);
+        assert_eq!(metadata, copy(2, Term::from_number(6), None));
+        for invalid in ["", "0", &"z".repeat(32), &"é".repeat(16), &"+1234567".repeat(4)] {
+            assert_eq!(decode_base32_id(invalid), None, "{invalid}");
         }
     }
 
     /// Servers refuse a longer one.
     #[test]
     fn the_longest_text_fits_a_host_name() {
-        let most = Epoch(u64::MAX);
-        let sync = Some(KeptSync { lost: true, alone: false, spared: u32::MAX, needed: u32::MAX });
-        let (old, new) = (Term::of(u64::MAX), Term { restores: 999, epoch: Epoch(999_999_999) });
-        let kept = |epoch, term, sync| {
+        let max_epoch = Epoch(u64::MAX);
+        let sync = Some(StoredSyncState {
+            lost: true,
+            only_copy: false,
+            tolerated_losses: u32::MAX,
+            required_copies: u32::MAX,
+        });
+        let (old, new) =
+            (Term::from_number(u64::MAX), Term { restores: 999, epoch: Epoch(999_999_999) });
+        let metadata = |epoch, term, sync| {
             let copy = copy(255, term, Some(id(255)));
-            let text = write(id(255), &Kept { epoch, copy, next: copy, sync });
-            assert!(text.len() <= TEXT_MAX, "{}", text.len());
+            let text =
+                encode_metadata(id(255), &StoredMetadata { epoch, copy, next_copy: copy, sync });
+            assert!(text.len() <= MAX_METADATA_LEN, "{}", text.len());
             assert!(text.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c)), "{text}");
             text
         };
-        kept(most, old, sync);
-        let sync = Some(KeptSync { lost: true, alone: false, spared: 99, needed: 99 });
-        assert!(kept(new.epoch, new, sync).contains(".root-"), "a lineage fits after 999 restores");
+        metadata(max_epoch, old, sync);
+        let sync = Some(StoredSyncState {
+            lost: true,
+            only_copy: false,
+            tolerated_losses: 99,
+            required_copies: 99,
+        });
+        assert!(
+            metadata(new.epoch, new, sync).contains(".root-"),
+            "a lineage fits after 999 restores"
+        );
     }
 }

@@ -8,144 +8,159 @@ use hive_status::problem::{Code, Problem};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::checks::{MASTERAUTH_SET, set_masterauth};
-use super::values::{get_text, set};
-use crate::client::{Answer, Credentials, DialError, Link, Used, Who};
-use crate::connection::attend::Interrupted;
-use crate::connection::keeper::{Charge, Keeper};
-use crate::probes::contact::Contact;
-use crate::timing::{CREDENTIALS_CHECKED, TRIAL_AGAIN, TRIAL_TIMEOUT};
+use super::checks::{MASTERAUTH_SET_MESSAGE, set_masterauth};
+use super::values::{get_setting, set_setting};
+use crate::client::{
+    ConnectError, Credentials, RedisConnection, RedisLogin, RedisReply, ServerKind,
+};
+use crate::connection::attend::WaitInterrupted;
+use crate::connection::keeper::{ConnectionTask, TaskTarget};
+use crate::probes::contact::InfoQueryResult;
+use crate::timing::{
+    CREDENTIAL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CREDENTIAL_TEST_TIMEOUT,
+};
 
 /// Setting this makes Redis reload all its certificates, even if the value is the same.
-const CERTIFICATE: &str = "tls-cert-file";
+const CERTIFICATE_SETTING: &str = "tls-cert-file";
 
 /// The running test, and the last results.
 #[derive(Default)]
-pub(crate) struct Renewal {
-    trial: Option<Trial>,
+pub(crate) struct CredentialRotation {
+    test: Option<CredentialTest>,
     /// The last tested credentials, and the time of the test.
-    tried: Option<(u64, Instant)>,
+    last_test: Option<(u64, Instant)>,
     /// The credentials with which the local Redis last reloaded its certificates, and the time.
-    reloaded: Option<(u64, Instant)>,
+    last_reload: Option<(u64, Instant)>,
     /// Why this run of Redis could not reload them, until it succeeds.
-    unread: Option<Problem>,
+    reload_problem: Option<Problem>,
     /// The last reported connection, with its credentials and its password.
-    noted: Option<(Weak<Link>, u64, Option<usize>)>,
+    reported_login: Option<(Weak<RedisConnection>, u64, Option<usize>)>,
     /// Number of the `masterauth` that the local Redis has.
-    masterauth: Option<u64>,
+    masterauth_generation: Option<u64>,
     /// Number of the `masterauth` that it refused, and the time.
-    locked_out: Option<(u64, Instant)>,
+    masterauth_refused: Option<(u64, Instant)>,
 }
 
-struct Trial {
+struct CredentialTest {
     generation: u64,
-    task: AbortOnDropHandle<Contact>,
+    task: AbortOnDropHandle<InfoQueryResult>,
 }
 
-impl Renewal {
+impl CredentialRotation {
     /// A new run of the local Redis: it has just read its files, and has received its `masterauth`.
-    pub fn begin_run(&mut self, masterauth: u64, locked_out: bool) {
-        self.unread = None;
-        self.note_masterauth(masterauth, locked_out);
+    pub fn start_run(&mut self, generation: u64, refused: bool) {
+        self.reload_problem = None;
+        self.record_masterauth(generation, refused);
     }
 
     /// The current problems.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
-        let locked_out = self.locked_out.map(|_| Problem::new(Code::MasterAuth, &[]));
-        self.unread.clone().into_iter().chain(locked_out)
+        let refused = self.masterauth_refused.map(|_| Problem::new(Code::MasterAuth, &[]));
+        self.reload_problem.clone().into_iter().chain(refused)
     }
 
-    fn note_masterauth(&mut self, number: u64, locked_out: bool) {
-        self.masterauth = (!locked_out).then_some(number);
-        self.locked_out = locked_out.then(|| (number, Instant::now()));
+    fn record_masterauth(&mut self, generation: u64, refused: bool) {
+        self.masterauth_generation = (!refused).then_some(generation);
+        self.masterauth_refused = refused.then(|| (generation, Instant::now()));
     }
 
-    fn is_masterauth_due(&self, number: u64) -> bool {
-        self.masterauth != Some(number) && has_rested(self.locked_out, number, CREDENTIALS_CHECKED)
+    fn is_masterauth_due(&self, generation: u64) -> bool {
+        self.masterauth_generation != Some(generation)
+            && is_retry_due(self.masterauth_refused, generation, CREDENTIAL_CHECK_INTERVAL)
     }
 }
 
-impl Keeper {
+impl ConnectionTask {
     /// Reports the credentials of the open connection.
-    pub(crate) fn note_access(&mut self) {
-        let Some(link) = self.link.clone() else { return };
-        let used = link.used();
-        let (this, at) = (Arc::downgrade(&link), (used.with.generation, used.line));
-        let noted = self.renewal.noted.as_ref();
-        if noted
-            .is_some_and(|(of, generation, line)| of.ptr_eq(&this) && (*generation, *line) == at)
-        {
+    pub(crate) fn report_login(&mut self) {
+        let Some(connection) = self.connection.clone() else { return };
+        let login = connection.login();
+        let (current, login_key) =
+            (Arc::downgrade(&connection), (login.credentials.generation, login.password_index));
+        let reported = self.credential_rotation.reported_login.as_ref();
+        if reported.is_some_and(|(reported_connection, generation, password_index)| {
+            reported_connection.ptr_eq(&current) && (*generation, *password_index) == login_key
+        }) {
             return;
         }
-        self.dialer.access.accepted(self.who(), &self.dialer.endpoint, &used);
-        self.renewal.noted = Some((this, at.0, at.1));
+        self.connector.access.record_accepted(self.server_kind(), &self.connector.endpoint, &login);
+        self.credential_rotation.reported_login = Some((current, login_key.0, login_key.1));
     }
 
     /// Continues with new credentials, on a Redis that has just answered.
-    pub(crate) async fn renew(&mut self) -> Result<(), Interrupted> {
-        if let Some(tried) = self.tried_well().await {
+    pub(crate) async fn rotate_credentials(&mut self) -> Result<(), WaitInterrupted> {
+        if let Some(tested) = self.take_tested_login().await {
             // Earlier complaints about the open connection no longer apply.
-            self.renewal.noted = None;
-            if self.is_better(&tried) {
-                self.authenticate(tried.with).await?;
+            self.credential_rotation.reported_login = None;
+            if self.is_newer_login(&tested) {
+                self.reauthenticate(tested.credentials).await?;
             }
         }
-        self.note_access();
-        let trial = self.is_trial_due();
-        if (trial || self.renewal.unread.is_some()) && self.is_reload_due() {
+        self.report_login();
+        let test_due = self.is_credential_test_due();
+        if (test_due || self.credential_rotation.reload_problem.is_some()) && self.is_reload_due() {
             self.reload_certificates().await?;
         }
-        if trial {
-            self.begin_trial();
+        if test_due {
+            self.start_credential_test();
         }
-        self.renew_masterauth().await
+        self.update_masterauth().await
     }
 
-    fn who(&self) -> Who {
-        match self.charge {
-            Charge::Local(_) => Who::Local,
-            Charge::Watched(_) => Who::Watched,
+    fn server_kind(&self) -> ServerKind {
+        match self.target {
+            TaskTarget::Local(_) => ServerKind::Local,
+            TaskTarget::Watched(_) => ServerKind::Watched,
         }
     }
 
-    fn is_trial_due(&self) -> bool {
-        let newest = self.dialer.access.newest().generation;
-        let Some(link) = self.link.as_ref().filter(|_| self.renewal.trial.is_none()) else {
+    fn is_credential_test_due(&self) -> bool {
+        let newest = self.connector.access.newest().generation;
+        let Some(connection) =
+            self.connection.as_ref().filter(|_| self.credential_rotation.test.is_none())
+        else {
             return false;
         };
-        let rested = |span| has_rested(self.renewal.tried, newest, span);
-        let used = link.used();
-        if used.with.generation != newest || used.is_older() {
-            return rested(TRIAL_AGAIN);
+        let is_due = |interval| is_retry_due(self.credential_rotation.last_test, newest, interval);
+        let login = connection.login();
+        if login.credentials.generation != newest || login.used_fallback_password() {
+            return is_due(CREDENTIAL_RETRY_INTERVAL);
         }
-        self.dialer.access.is_doubtful(self.who(), SystemTime::now()) && rested(CREDENTIALS_CHECKED)
+        self.connector.access.needs_recheck(self.server_kind(), SystemTime::now())
+            && is_due(CREDENTIAL_CHECK_INTERVAL)
     }
 
-    fn begin_trial(&mut self) {
-        let mut dialer = self.dialer.clone();
-        dialer.client_name = format!("{}-trial", dialer.client_name);
-        let with = dialer.access.newest();
-        let generation = with.generation;
-        self.renewal.tried = Some((generation, Instant::now()));
+    fn start_credential_test(&mut self) {
+        let mut connector = self.connector.clone();
+        connector.client_name = format!("{}-trial", connector.client_name);
+        let credentials = connector.access.newest();
+        let generation = credentials.generation;
+        self.credential_rotation.last_test = Some((generation, Instant::now()));
         let task = tokio::spawn(async move {
-            let contact = timeout(TRIAL_TIMEOUT, dialer.contact_with(&with)).await;
-            contact.unwrap_or(Err(DialError::Unreachable))
+            let result =
+                timeout(CREDENTIAL_TEST_TIMEOUT, connector.connect_and_info_with(&credentials))
+                    .await;
+            result.unwrap_or(Err(ConnectError::Unreachable))
         });
-        self.renewal.trial = Some(Trial { generation, task: AbortOnDropHandle::new(task) });
+        self.credential_rotation.test =
+            Some(CredentialTest { generation, task: AbortOnDropHandle::new(task) });
     }
 
     /// The credentials of a successful test.
-    async fn tried_well(&mut self) -> Option<Used> {
-        let trial = self.renewal.trial.take_if(|trial| trial.task.is_finished())?;
-        let tried = trial.generation;
-        match trial.task.await.ok()? {
-            Ok((link, Answer::Text(_))) => Some(link.used()),
-            Err(DialError::Failed(Answer::Denied(reason) | Answer::Untrusted(reason)))
-            | Ok((_, Answer::Denied(reason) | Answer::Untrusted(reason))) => {
-                let link = self.link.as_ref();
-                let in_use = link.is_some_and(|link| link.used().with.generation == tried);
-                let endpoint = &self.dialer.endpoint;
-                self.dialer.access.refused(self.who(), endpoint, &reason, in_use);
+    async fn take_tested_login(&mut self) -> Option<RedisLogin> {
+        let test = self.credential_rotation.test.take_if(|test| test.task.is_finished())?;
+        let tested = test.generation;
+        match test.task.await.ok()? {
+            Ok((connection, RedisReply::Text(_))) => Some(connection.login()),
+            Err(ConnectError::Failed(
+                RedisReply::Denied(reason) | RedisReply::TlsRefused(reason),
+            ))
+            | Ok((_, RedisReply::Denied(reason) | RedisReply::TlsRefused(reason))) => {
+                let connection = self.connection.as_ref();
+                let in_use = connection
+                    .is_some_and(|connection| connection.login().credentials.generation == tested);
+                let endpoint = &self.connector.endpoint;
+                self.connector.access.record_refused(self.server_kind(), endpoint, &reason, in_use);
                 None
             }
             // The test has no result.
@@ -154,59 +169,72 @@ impl Keeper {
     }
 
     /// Whether these credentials are newer than the credentials of the open connection.
-    fn is_better(&self, tried: &Used) -> bool {
-        self.link.as_ref().is_some_and(|link| {
-            let used = link.used();
-            tried.with.generation != used.with.generation || tried.line < used.line
+    fn is_newer_login(&self, tested: &RedisLogin) -> bool {
+        self.connection.as_ref().is_some_and(|connection| {
+            let login = connection.login();
+            tested.credentials.generation != login.credentials.generation
+                || tested.password_index < login.password_index
         })
     }
 
     /// Logs in again on the open connection.
-    async fn authenticate(&mut self, with: Arc<Credentials>) -> Result<(), Interrupted> {
-        let Some(link) = self.link.clone() else { return Ok(()) };
-        self.ask(async move { link.authenticate(&with).await }).await.map(|_| ())
+    async fn reauthenticate(
+        &mut self,
+        credentials: Arc<Credentials>,
+    ) -> Result<(), WaitInterrupted> {
+        let Some(connection) = self.connection.clone() else { return Ok(()) };
+        self.try_query(async move { connection.authenticate(&credentials).await }).await.map(|_| ())
     }
 
     /// Whether to make the local Redis reload its certificates: once after each change of the
     /// sidecar's own files, which change together with the files of Redis, and later at intervals.
     fn is_reload_due(&self) -> bool {
-        let access = &self.dialer.access;
-        matches!(self.charge, Charge::Local(_))
+        let access = &self.connector.access;
+        matches!(self.target, TaskTarget::Local(_))
             && access.uses_tls()
-            && has_rested(self.renewal.reloaded, access.newest().generation, CREDENTIALS_CHECKED)
+            && is_retry_due(
+                self.credential_rotation.last_reload,
+                access.newest().generation,
+                CREDENTIAL_CHECK_INTERVAL,
+            )
     }
 
     /// Makes Redis reload its certificates, because it does not watch its files.
-    async fn reload_certificates(&mut self) -> Result<(), Interrupted> {
-        let Some(link) = self.link.clone() else { return Ok(()) };
+    async fn reload_certificates(&mut self) -> Result<(), WaitInterrupted> {
+        let Some(connection) = self.connection.clone() else { return Ok(()) };
         let reload = async move {
-            let name = get_text(&link, CERTIFICATE).await.filter(|name| !name.is_empty())?;
-            set(&link, CERTIFICATE, &name).await
+            let name = get_setting(&connection, CERTIFICATE_SETTING)
+                .await
+                .filter(|name| !name.is_empty())?;
+            set_setting(&connection, CERTIFICATE_SETTING, &name).await
         };
-        let Some(outcome) = self.ask(reload).await? else { return Ok(()) };
-        let generation = self.dialer.access.newest().generation;
-        self.renewal.reloaded = Some((generation, Instant::now()));
-        if let Some(outcome) = outcome {
-            let told = |text| Problem::new(Code::CertificatesUnread, &[&text]);
-            self.renewal.unread = outcome.err().map(told);
+        let Some(result) = self.try_query(reload).await? else { return Ok(()) };
+        let generation = self.connector.access.newest().generation;
+        self.credential_rotation.last_reload = Some((generation, Instant::now()));
+        if let Some(result) = result {
+            let to_problem = |text| Problem::new(Code::CertificatesUnread, &[&text]);
+            self.credential_rotation.reload_problem = result.err().map(to_problem);
         }
         Ok(())
     }
 
     /// Sets a changed `masterauth` on the local Redis.
-    async fn renew_masterauth(&mut self) -> Result<(), Interrupted> {
-        let (number, password) = self.dialer.access.replication();
-        let (Charge::Local(_), Some(link)) = (&self.charge, self.link.clone()) else {
+    async fn update_masterauth(&mut self) -> Result<(), WaitInterrupted> {
+        let (generation, password) = self.connector.access.replication_password();
+        let (TaskTarget::Local(_), Some(connection)) = (&self.target, self.connection.clone())
+        else {
             return Ok(());
         };
-        let Some(password) = password.filter(|_| self.renewal.is_masterauth_due(number)) else {
+        let Some(password) =
+            password.filter(|_| self.credential_rotation.is_masterauth_due(generation))
+        else {
             return Ok(());
         };
-        let renew = async move { set_masterauth(&link, &password).await };
-        if let Some(outcome) = self.ask(renew).await?.flatten() {
-            self.renewal.note_masterauth(number, outcome.is_err());
-            if let Ok(true) = outcome {
-                self.board.changed(MASTERAUTH_SET.to_owned());
+        let update = async move { set_masterauth(&connection, &password).await };
+        if let Some(result) = self.try_query(update).await?.flatten() {
+            self.credential_rotation.record_masterauth(generation, result.is_err());
+            if let Ok(true) = result {
+                self.registry.record_setting_change(MASTERAUTH_SET_MESSAGE.to_owned());
             }
         }
         Ok(())
@@ -214,8 +242,8 @@ impl Keeper {
 }
 
 /// Whether this was not done yet for the newest credentials, or not for this long.
-fn has_rested(done: Option<(u64, Instant)>, newest: u64, span: Duration) -> bool {
-    done.is_none_or(|(generation, at)| generation != newest || at.elapsed() >= span)
+fn is_retry_due(last_attempt: Option<(u64, Instant)>, newest: u64, interval: Duration) -> bool {
+    last_attempt.is_none_or(|(generation, at)| generation != newest || at.elapsed() >= interval)
 }
 
 #[cfg(test)]
@@ -223,15 +251,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_redis_did_not_take_is_given_again_after_a_rest() {
-        let mut renewal = Renewal::default();
-        assert!(renewal.is_masterauth_due(1));
-        renewal.begin_run(1, true);
-        assert_eq!(renewal.problems().collect::<Vec<_>>(), [Problem::new(Code::MasterAuth, &[])]);
-        assert!(!renewal.is_masterauth_due(1) && renewal.is_masterauth_due(2), "a new one at once");
-        renewal.locked_out = Instant::now().checked_sub(CREDENTIALS_CHECKED).map(|then| (1, then));
-        assert!(renewal.is_masterauth_due(1));
-        renewal.note_masterauth(1, false);
-        assert!(!renewal.is_masterauth_due(1) && renewal.problems().next().is_none());
+    fn a_refused_masterauth_is_retried_after_a_delay() {
+        let mut rotation = CredentialRotation::default();
+        assert!(rotation.is_masterauth_due(1));
+        rotation.start_run(1, true);
+        assert_eq!(rotation.problems().collect::<Vec<_>>(), [Problem::new(Code::MasterAuth, &[])]);
+        assert!(
+            !rotation.is_masterauth_due(1) && rotation.is_masterauth_due(2),
+            "a new one at once"
+        );
+        rotation.masterauth_refused =
+            Instant::now().checked_sub(CREDENTIAL_CHECK_INTERVAL).map(|refused_at| (1, refused_at));
+        assert!(rotation.is_masterauth_due(1));
+        rotation.record_masterauth(1, false);
+        assert!(!rotation.is_masterauth_due(1) && rotation.problems().next().is_none());
     }
 }

@@ -3,20 +3,20 @@
 use std::fmt::Write;
 
 /// The beginning of every name.
-const PREFIX: &str = "redis_hive";
+const METRIC_PREFIX: &str = "redis_hive";
 
 /// Keys and values.
 pub type Labels = Vec<(&'static str, String)>;
 
 /// Several labels.
-pub fn labelled<'a, T: AsRef<str> + ?Sized + 'a>(
+pub fn to_labels<'a, T: AsRef<str> + ?Sized + 'a>(
     pairs: impl IntoIterator<Item = (&'static str, &'a T)>,
 ) -> Labels {
     pairs.into_iter().map(|(key, value)| (key, value.as_ref().to_owned())).collect()
 }
 
 /// A sample for each value of this label.
-pub fn by<K: Into<String>, V>(
+pub fn by_label<K: Into<String>, V>(
     label: &'static str,
     samples: impl IntoIterator<Item = (K, V)>,
 ) -> impl Iterator<Item = (Labels, V)> {
@@ -24,37 +24,37 @@ pub fn by<K: Into<String>, V>(
 }
 
 /// A sample without labels, if there is a value.
-pub fn one<V>(value: Option<V>) -> Option<(Labels, V)> {
+pub fn unlabelled<V>(value: Option<V>) -> Option<(Labels, V)> {
     value.map(|value| (Labels::new(), value))
 }
 
 /// What a family is.
-pub struct About {
+pub struct MetricFamily {
     name: &'static str,
     help: &'static str,
     unit: Option<&'static str>,
 }
 
-impl About {
+impl MetricFamily {
     /// Without a unit. `name` lacks the prefix, the unit and `_total`, which are written behind it.
-    pub fn of(name: &'static str, help: &'static str) -> About {
-        About { name, help, unit: None }
+    pub fn new(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily { name, help, unit: None }
     }
 
     /// In seconds.
-    pub fn seconds(name: &'static str, help: &'static str) -> About {
-        About { name, help, unit: Some("seconds") }
+    pub fn seconds(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily { name, help, unit: Some("seconds") }
     }
 
     /// In bytes.
-    pub fn bytes(name: &'static str, help: &'static str) -> About {
-        About { name, help, unit: Some("bytes") }
+    pub fn bytes(name: &'static str, help: &'static str) -> MetricFamily {
+        MetricFamily { name, help, unit: Some("bytes") }
     }
 }
 
 /// A histogram.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Buckets {
+pub struct HistogramBuckets {
     /// The upper bound of each bucket, and the number of values in it, not cumulative. The last bound is infinite.
     pub counts: Vec<(f64, u64)>,
     /// The sum of all values.
@@ -62,19 +62,19 @@ pub struct Buckets {
 }
 
 /// A number in a sample.
-pub trait Value {
+pub trait MetricValue {
     /// The number as text.
-    fn text(self) -> String;
+    fn format(self) -> String;
 }
 
-impl Value for u64 {
-    fn text(self) -> String {
+impl MetricValue for u64 {
+    fn format(self) -> String {
         self.to_string()
     }
 }
 
-impl Value for f64 {
-    fn text(self) -> String {
+impl MetricValue for f64 {
+    fn format(self) -> String {
         if self == f64::INFINITY {
             return "+Inf".to_owned();
         }
@@ -84,83 +84,98 @@ impl Value for f64 {
 
 /// A page of metrics.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct MetricsPage {
     text: String,
     /// The format is OpenMetrics, not the older text format 0.0.4.
-    open: bool,
+    open_metrics: bool,
 }
 
-impl Page {
-    pub fn new(open: bool) -> Page {
-        Page { text: String::new(), open }
+impl MetricsPage {
+    pub fn new(open_metrics: bool) -> MetricsPage {
+        MetricsPage { text: String::new(), open_metrics }
     }
 
     /// The whole page.
-    pub fn end(self) -> String {
-        self.text + if self.open { "# EOF\n" } else { "" }
+    pub fn finish(self) -> String {
+        self.text + if self.open_metrics { "# EOF\n" } else { "" }
     }
 
     /// A gauge without labels or a unit.
-    pub fn single(&mut self, name: &'static str, help: &'static str, value: u64) {
-        self.gauge(About::of(name, help), one(Some(value)));
+    pub fn simple_gauge(&mut self, name: &'static str, help: &'static str, value: u64) {
+        self.gauge(MetricFamily::new(name, help), unlabelled(Some(value)));
     }
 
     /// A gauge.
-    pub fn gauge<V: Value>(
+    pub fn gauge<V: MetricValue>(
         &mut self,
-        about: About,
+        family: MetricFamily,
         samples: impl IntoIterator<Item = (Labels, V)>,
     ) {
-        let name = self.describe(&about, "gauge");
-        samples.into_iter().for_each(|(labels, value)| self.sample(&name, &labels, value));
+        let name = self.write_header(&family, "gauge");
+        samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
     }
 
     /// A counter.
-    pub fn counter(&mut self, about: About, samples: impl IntoIterator<Item = (Labels, u64)>) {
-        let name = self.describe(&about, "counter") + "_total";
-        samples.into_iter().for_each(|(labels, value)| self.sample(&name, &labels, value));
+    pub fn counter(
+        &mut self,
+        family: MetricFamily,
+        samples: impl IntoIterator<Item = (Labels, u64)>,
+    ) {
+        let name = self.write_header(&family, "counter") + "_total";
+        samples.into_iter().for_each(|(labels, value)| self.write_sample(&name, &labels, value));
     }
 
     /// A histogram.
     pub fn histogram(
         &mut self,
-        about: About,
-        samples: impl IntoIterator<Item = (Labels, Buckets)>,
+        family: MetricFamily,
+        samples: impl IntoIterator<Item = (Labels, HistogramBuckets)>,
     ) {
-        let name = self.describe(&about, "histogram");
-        for (labels, Buckets { counts, sum }) in samples {
-            self.sample(&format!("{name}_sum"), &labels, sum);
-            let all: u64 = counts.iter().map(|(_, count)| count).sum();
-            self.sample(&format!("{name}_count"), &labels, all);
-            let (name, mut below) = (format!("{name}_bucket"), 0);
+        let name = self.write_header(&family, "histogram");
+        for (labels, HistogramBuckets { counts, sum }) in samples {
+            self.write_sample(&format!("{name}_sum"), &labels, sum);
+            let total: u64 = counts.iter().map(|(_, count)| count).sum();
+            self.write_sample(&format!("{name}_count"), &labels, total);
+            let (name, mut cumulative) = (format!("{name}_bucket"), 0);
             for (bound, count) in counts {
-                below += count;
-                self.sample(&name, &[&[("le", bound.text())], &*labels].concat(), below);
+                cumulative += count;
+                self.write_sample(
+                    &name,
+                    &[&[("le", bound.format())], &*labels].concat(),
+                    cumulative,
+                );
             }
         }
     }
 
     /// Begins a family, and returns its name.
-    fn describe(&mut self, About { name, help, unit }: &About, kind: &str) -> String {
-        let unit_of = unit.map_or(String::new(), |unit| format!("_{unit}"));
-        let name = format!("{PREFIX}_{name}{unit_of}");
+    fn write_header(
+        &mut self,
+        MetricFamily { name, help, unit }: &MetricFamily,
+        kind: &str,
+    ) -> String {
+        let unit_suffix = unit.map_or(String::new(), |unit| format!("_{unit}"));
+        let name = format!("{METRIC_PREFIX}_{name}{unit_suffix}");
         // Only the older format describes a counter by its whole name.
-        let total = if kind == "counter" && !self.open { "_total" } else { "" };
+        let total_suffix = if kind == "counter" && !self.open_metrics { "_total" } else { "" };
         // Writing to a String does not fail.
-        let _ = write!(self.text, "# HELP {name}{total} {help}\n# TYPE {name}{total} {kind}\n");
-        if let Some(unit) = unit.filter(|_| self.open) {
+        let _ = write!(
+            self.text,
+            "# HELP {name}{total_suffix} {help}\n# TYPE {name}{total_suffix} {kind}\n"
+        );
+        if let Some(unit) = unit.filter(|_| self.open_metrics) {
             let _ = writeln!(self.text, "# UNIT {name} {unit}");
         }
         name
     }
 
-    fn sample(&mut self, name: &str, labels: &[(&str, String)], value: impl Value) {
+    fn write_sample(&mut self, name: &str, labels: &[(&str, String)], value: impl MetricValue) {
         self.text.push_str(name);
-        for (at, (key, value)) in labels.iter().enumerate() {
+        for (index, (key, value)) in labels.iter().enumerate() {
             let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-            let _ = write!(self.text, "{}{key}=\"{value}\"", if at == 0 { '{' } else { ',' });
+            let _ = write!(self.text, "{}{key}=\"{value}\"", if index == 0 { '{' } else { ',' });
         }
         let end = if labels.is_empty() { "" } else { "}" };
-        let _ = writeln!(self.text, "{end} {}", value.text());
+        let _ = writeln!(self.text, "{end} {}", value.format());
     }
 }

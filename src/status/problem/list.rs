@@ -3,7 +3,7 @@
 //! The most severe problem comes first, because the position in the list is the rank. Sentences have no full
 //! stop at their end.
 
-use super::{Entry, Level};
+use super::{ProblemInfo, Severity};
 
 macro_rules! problems {
     ($(
@@ -20,27 +20,27 @@ macro_rules! problems {
             $(#[doc = $says] $code,)+
         }
 
-        const ENTRIES: &[Entry] = &[$(Entry {
+        const ENTRIES: &[ProblemInfo] = &[$(ProblemInfo {
             code: Code::$code,
-            word: $word,
-            level: Level::$level,
-            says: $says,
-            means: $means,
+            id: $word,
+            severity: Severity::$level,
+            template: $says,
+            meaning: $means,
             advice: $advice,
-            see: concat!("" $(, $see)?),
+            docs_link: concat!("" $(, $see)?),
             causes: &[$($(Code::$cause),+)?],
         },)+];
 
         impl Code {
             /// The entry of this problem.
-            pub fn entry(self) -> &'static Entry {
+            pub fn entry(self) -> &'static ProblemInfo {
                 match self {
                     $(Code::$code => const { &ENTRIES[Code::$code as usize] },)+
                 }
             }
 
             /// The whole list, the most severe first.
-            pub fn entries() -> &'static [Entry] {
+            pub fn entries() -> &'static [ProblemInfo] {
                 ENTRIES
             }
         }
@@ -311,167 +311,167 @@ problems! {
 
     // No risk yet.
 
-    MissingFlag "missing-flag" Care
+    MissingFlag "missing-flag" Notice
         says "the local Redis was started without {}"
         means "the node sets it on the running server; after a restart of Redis it is missing again"
         advice "start Redis with the start script of the manifests, or with this option"
         because NoBootFence;
-    Persistent "persistent" Care
+    Persistent "persistent" Notice
         says "Redis writes its data to disk ({}): after a restart it loads old data"
         means "the old data would take part in elections"
         advice "start Redis with `--save \"\" --appendonly no`";
-    BusyThreshold "busy-threshold" Care
+    BusyThreshold "busy-threshold" Notice
         says "A script may block Redis for {} ms (busy-reply-threshold) before Redis reports that it is busy, and after {} ms without an answer (--redis-timeout) Redis counts as hung: make --redis-timeout at least 1 s longer than busy-reply-threshold"
         means "a master that only runs a long script could be replaced"
         advice "raise `--redis-timeout` or lower `busy-reply-threshold`";
-    SettingRefused "setting-refused" Care
+    SettingRefused "setting-refused" Notice
         says "{} refused CONFIG SET {}: {}"
         means "`CONFIG` is renamed or forbidden"
         advice "give the user the rights in docs/security.md, and remove `rename-command`"
         see "security.md#the-redis-user-of-the-hive";
-    SettingUnknown "setting-unknown" Care
+    SettingUnknown "setting-unknown" Notice
         says "cannot read the setting {} of Redis: {}"
         means "`CONFIG` is renamed or forbidden, or the server does not have this setting"
         advice "give the user the rights in docs/security.md, and remove `rename-command`"
         see "security.md#the-redis-user-of-the-hive";
-    SettingsStay "settings-stay" Care
+    SettingsStay "settings-stay" Notice
         says "changed at run time on the master, and missing on the next master: {}"
         means "redis-hive copies settings to the next master, except settings that belong to one server"
         advice "make the change on every Redis, and in its configuration"
         see "endpoints.md#settings-made-at-run-time";
-    UsersDiffer "users-differ" Care
+    UsersDiffer "users-differ" Notice
         says "the next master has other users than the master: {}"
         means "after a change of the master these users cannot log in, can log in again, or have other rights. redis-hive does not copy users, because users that were removed on purpose could return"
         advice "run the same `ACL SETUSER` or `ACL DELUSER` on every Redis, and change its ACL file"
         see "endpoints.md#settings-made-at-run-time";
-    MasterAuth "master-auth" Care
+    MasterAuth "master-auth" Notice
         says "Redis refused CONFIG SET masterauth: it cannot replicate from a master with a password"
         means "this Redis cannot log in to a master, so it receives no copy. The node tries again every minute"
         advice "give the user the rights in docs/security.md, and remove `rename-command`"
         see "security.md#the-redis-user-of-the-hive";
-    RedisOpen "redis-open" Care
+    RedisOpen "redis-open" Notice
         says "the Redis at {} accepts clients without a login"
         means "the nodes log in, but anyone who reaches the port can read the data, and may be able to change it: the user `default` has no password"
         advice "on every Redis, give `default` a password (`ACL SETUSER default resetpass >PASSWORD`) or switch it off (`ACL SETUSER default off`), and write the same into its ACL file"
         see "security.md#the-redis-user-of-the-hive";
-    RescueUnpaused "rescue-unpaused" Care
+    RescueUnpaused "rescue-unpaused" Notice
         says "Writes continue while the copy is saved: {}"
         means "the saved file may lack writes that clients made during the save"
         advice "give the user the rights in docs/security.md"
         see "security.md#the-redis-user-of-the-hive";
-    RescueFails "rescue-fails" Care
+    RescueFails "rescue-fails" Notice
         says "The copy of the Redis at {} could not be saved before it is discarded: {}"
         means "`--rescue-dir` is full or not writable, or the copy is larger than `--rescue-max-bytes`"
         advice "free space in `--rescue-dir`, or raise `--rescue-max-bytes`"
         see "operations.md#restore-from-rescued-copies";
-    OldServerClosed "old-server-closed" Care
+    OldServerClosed "old-server-closed" Notice
         says "the server {} refuses writes, and the hive does not have its data, because {} was lost in the cutover"
         means "clients of that server cannot write. It still has all its data"
         advice "if that node is lost for good, run `REPLICAOF NO ONE` and `CLIENT UNPAUSE` at the old server, and import again"
         see "migrate.md#when-something-fails";
-    BackupFails "backup-fails" Care
+    BackupFails "backup-fails" Notice
         says "{} cannot write a backup: {}"
         means "`--backup-dir` is full, missing or not writable, or the copy broke off. Older backups stay, and another node that can write one does so"
         advice "free space or lower `--backup-keep`; let the user of the sidecar write there (`fsGroup` in Kubernetes)"
         see "backup.md#when-backups-fail";
-    BackupAhead "backup-ahead" Care
+    BackupAhead "backup-ahead" Notice
         says "{} has a backup with a time in the future: {}"
         means "a clock was wrong when the file was written, or is wrong on this node. New backups are written, but a hive that begins with its newest backup would take this one"
         advice "correct the clock (NTP), and write the right time into the name of the file"
         see "backup.md#when-backups-fail";
-    BackupElsewhere "backup-elsewhere" Care
+    BackupElsewhere "backup-elsewhere" Notice
         says "the backups of {} need attention: `status` of that node has the reason"
         means "`--backup-dir` of that node cannot be used, its last copy broke off, or a file there has a time in the future"
         advice "run `redis-hive status` in the pod of that node"
         see "backup.md#when-backups-fail";
-    SettingsElsewhere "settings-elsewhere" Care
+    SettingsElsewhere "settings-elsewhere" Notice
         says "the settings of the Redis of {} need attention: `status` of that node lists them"
         means "that Redis was started without a flag, has an unsuitable setting, or has settings or users that the next master lacks"
         advice "run `redis-hive status` in the pod of that node";
-    MemoryShort "memory-short" Care
+    MemoryShort "memory-short" Notice
         says "the Redis of {} uses more than 60 % of its memory: a full resync may need as much again"
         means "for a full copy Redis forks, and then holds every page twice that is written during the copy. The memory that Redis can use is `--redis-memory-limit` (the manifests set it to the limit of the container) or the memory of the machine, whichever is smaller; `redis.memory` in `status --json` of that node has the numbers"
         advice "add memory or reduce the data; keep `maxmemory` at half of the limit";
-    FileUnusable "file-unusable" Care
+    FileUnusable "file-unusable" Notice
         says "{}: {}; the previous content stays in use"
         means "a file with passwords or certificates cannot be read, is empty, or its parts do not match"
         advice "correct the file, or the Secret that it comes from; nothing is lost";
-    NewLoginRefused "new-login-refused" Care
+    NewLoginRefused "new-login-refused" Notice
         says "The Redis at {} does not accept the new content of --redis-password-file or --redis-cert ({}): the previous content is still used"
         means "the files have a new password or certificate that this Redis does not accept yet"
         advice "do the missing step of the rotation"
         see "security.md#a-new-password";
-    OldLoginUsed "old-login-used" Care
+    OldLoginUsed "old-login-used" Notice
         says "The Redis at {} refuses the first password of --redis-password-file and accepted an older one: let Redis accept the first password before you remove the older one"
         means "a rotation has stopped halfway. Without the old password the node could not log in"
         advice "let Redis accept the first password too, then remove the older one"
         see "security.md#a-new-password";
-    LoginEnds "login-ends" Care
+    LoginEnds "login-ends" Notice
         says "A new connection to the Redis at {} would fail: {}"
         means "the open connection works, but its login is no longer valid: a certificate has expired, or a password was removed. The node checks again every minute"
         advice "renew what the reason names, before the connection breaks"
         see "security.md#new-certificates";
-    CertificateEnds "certificate-ends" Care
+    CertificateEnds "certificate-ends" Notice
         says "The certificate {} {}: replace it"
         means "the certificate expires within 14 days, has expired, or is not valid yet"
         advice "renew it; redis-hive and Redis read the new file without a restart"
         see "security.md#new-certificates";
-    CertificatesUnread "certificates-unread" Care
+    CertificatesUnread "certificates-unread" Notice
         says "Redis could not reload its certificates: {}"
         means "the files in the container `redis` are broken or missing"
         advice "correct the Secret with the certificates"
         see "security.md#new-certificates";
-    LoginElsewhere "login-elsewhere" Care
+    LoginElsewhere "login-elsewhere" Notice
         says "passwords or certificates for Redis need attention at {}: `status` of that node lists them"
         means "a file there cannot be used, is refused by a Redis, or expires soon"
         advice "run `redis-hive status` in the pod of that node";
-    DnsFailing "dns-failing" Care
+    DnsFailing "dns-failing" Notice
         says "DNS: the last lookup by {} failed, completely or in part"
         means "known nodes are kept, but new ones are not found. This does no harm until a node is added or replaced"
         advice "check the DNS of the pod, and the NetworkPolicy (port 53)";
-    SecretFile "secret-file" Care
+    SecretFile "secret-file" Notice
         says "--secret-file: {}; the previous secrets stay in force"
         means "the file has new content that cannot be used: unreadable, too short, or not visible ASCII"
         advice "correct the file, or the Secret that it comes from; nothing is lost";
-    SecretFileElsewhere "secret-file-elsewhere" Care
+    SecretFileElsewhere "secret-file-elsewhere" Notice
         says "the --secret-file of {} cannot be used; the previous secrets stay in force"
         means "the file has new content that cannot be used: unreadable, too short, or not visible ASCII"
         advice "correct the file, or the Secret that it comes from; nothing is lost";
-    NoSecret "no-secret" Care
+    NoSecret "no-secret" Notice
         says "no secret (--secret-file) at {}: anyone who reaches the peer port can read the state and become the leader"
         means "the nodes run without a secret"
         advice "set `--secret-file`, with the same secret on all nodes"
         see "kubernetes.md#install";
-    SyncPending "sync-pending" Care
+    SyncPending "sync-pending" Notice
         says "--sync-replicas is not yet in force: not all data members have confirmed it"
         means "an acknowledged write may be lost if its master dies"
         advice "start all members, with the same `--sync-replicas`"
         see "data-safety.md#--sync-replicas";
-    MembersPending "members-pending" Care
+    MembersPending "members-pending" Notice
         says "--members is not yet in force: {} has no list"
         means "while a node in reach has no list, addresses count for the quorum instead of names"
         advice "give every node the same `--members`"
         see "data-safety.md#members";
-    MemberUnlisted "member-unlisted" Care
+    MemberUnlisted "member-unlisted" Notice
         says "{} ({}) is not listed in --members: it does not count for the quorum"
         means "it follows and holds a copy. It is a new node, or its name is written differently in the list"
         advice "compare the list with the host name of that node, or its `--member-name`"
         see "data-safety.md#members";
-    ClocksDiffer "clocks-differ" Care
+    ClocksDiffer "clocks-differ" Notice
         says "the clock of {} is {} s ahead of the clock of {}"
         means "you cannot compare times in the logs of two nodes, and among equal copies a less suitable one may win an election. No data is at risk"
         advice "synchronize the clocks of the machines (NTP)";
-    VersionsDiffer "versions-differ" Care
+    VersionsDiffer "versions-differ" Notice
         says "nodes of several versions run: {}"
         means "an upgrade is in progress or was not finished. `older` is a node that does not report its version"
         advice "finish the rollout, or roll back"
         see "upgrade.md#upgrade";
-    RankedByOffset "ranked-by-offset" Care
+    RankedByOffset "ranked-by-offset" Notice
         says "a node of an older version takes part: copies are compared by their offset alone"
         means "an upgrade is under way, or one was left in the middle. After a partition the longer copy wins, even if replicas confirmed the writes of the other one"
         advice "end the rollout"
         see "upgrade.md#upgrade";
-    ServersDiffer "servers-differ" Care
+    ServersDiffer "servers-differ" Notice
         says "Redis servers of several versions run: {}"
         means "an upgrade is in progress or was not finished"
         advice "finish the rollout, or roll back"

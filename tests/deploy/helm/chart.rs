@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-use hive_test_support::tools::{root, run, tool};
+use hive_test_support::tools::{find_tool, repo_root, run_command};
 use serde_json::Value;
 
 use crate::render::parse_yaml;
@@ -14,11 +14,11 @@ use crate::render::parse_yaml;
 pub const RELEASE: &str = "redis-hive";
 
 /// A Kubernetes with native sidecars.
-pub const KUBERNETES: &str = "1.33.0";
+pub const KUBE_VERSION: &str = "1.33.0";
 
 /// Where the chart is.
-pub fn dir() -> PathBuf {
-    root().join("deploy/helm/redis-hive")
+pub fn chart_dir() -> PathBuf {
+    repo_root().join("deploy/helm/redis-hive")
 }
 
 /// A file of the chart.
@@ -26,15 +26,15 @@ pub fn dir() -> PathBuf {
 /// # Panics
 ///
 /// There is none of this name.
-pub fn file(name: &str) -> String {
-    let path = dir().join(name);
+pub fn chart_file(name: &str) -> String {
+    let path = chart_dir().join(name);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Every Helm that the chart is held against: the last one of version 3, and 4. What is missing is
 /// told and left out, see [`tool`].
-pub fn helms() -> Vec<PathBuf> {
-    ["helm-3", "helm-4"].into_iter().filter_map(tool).collect()
+pub fn helm_binaries() -> Vec<PathBuf> {
+    ["helm-3", "helm-4"].into_iter().filter_map(find_tool).collect()
 }
 
 /// What Helm renders of the chart with these values for this version of Kubernetes. It is asked once: several tests use
@@ -43,63 +43,67 @@ pub fn helms() -> Vec<PathBuf> {
 /// # Errors
 ///
 /// What Helm says when it refuses them.
-pub fn render(helm: &Path, values: &str, kubernetes: &str) -> Result<String, String> {
-    type Made = BTreeMap<(PathBuf, String, String), Result<String, String>>;
-    static MADE: Mutex<Made> = Mutex::new(BTreeMap::new());
-    let key = (helm.to_owned(), values.to_owned(), kubernetes.to_owned());
-    let made = MADE.lock().expect("the other tests only read and insert").get(&key).cloned();
-    made.unwrap_or_else(|| {
-        let made = render_as([RELEASE, "default"], helm, values, kubernetes);
-        MADE.lock().expect("the other tests only read and insert").insert(key, made.clone());
-        made
+pub fn try_render_chart(helm: &Path, values: &str, kube_version: &str) -> Result<String, String> {
+    type RenderCache = BTreeMap<(PathBuf, String, String), Result<String, String>>;
+    static RENDER_CACHE: Mutex<RenderCache> = Mutex::new(BTreeMap::new());
+    let key = (helm.to_owned(), values.to_owned(), kube_version.to_owned());
+    let result =
+        RENDER_CACHE.lock().expect("the other tests only read and insert").get(&key).cloned();
+    result.unwrap_or_else(|| {
+        let result = try_render_release([RELEASE, "default"], helm, values, kube_version);
+        RENDER_CACHE
+            .lock()
+            .expect("the other tests only read and insert")
+            .insert(key, result.clone());
+        result
     })
 }
 
-/// As [`render`], for a release of this name in this namespace.
+/// As [`try_render_chart`], for a release of this name in this namespace.
 ///
 /// # Errors
 ///
 /// What Helm says when it refuses them.
-pub fn render_as(
+pub fn try_render_release(
     [release, namespace]: [&str; 2],
     helm: &Path,
     values: &str,
-    kubernetes: &str,
+    kube_version: &str,
 ) -> Result<String, String> {
     let mut command = Command::new(helm);
-    command.args(["template", release]).arg(dir()).args(["--values", "-"]);
-    command.args(["--namespace", namespace, "--kube-version", kubernetes]);
-    let output = run(&mut command, values.as_bytes());
+    command.args(["template", release]).arg(chart_dir()).args(["--values", "-"]);
+    command.args(["--namespace", namespace, "--kube-version", kube_version]);
+    let output = run_command(&mut command, values.as_bytes());
     let text = |bytes| String::from_utf8(bytes).expect("Helm writes text");
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// As [`render`], of values that are right.
+/// As [`try_render_chart`], of values that are right.
 ///
 /// # Panics
 ///
 /// Helm refuses them.
-pub fn rendered(helm: &Path, values: &str, kubernetes: &str) -> String {
-    render(helm, values, kubernetes).unwrap_or_else(|error| panic!("{values}\n{error}"))
+pub fn render_chart(helm: &Path, values: &str, kube_version: &str) -> String {
+    try_render_chart(helm, values, kube_version).unwrap_or_else(|error| panic!("{values}\n{error}"))
 }
 
-/// As [`rendered`], parsed.
-pub fn objects(helm: &Path, values: &str, kubernetes: &str) -> Vec<Value> {
-    parse_yaml(&rendered(helm, values, kubernetes))
+/// As [`render_chart`], parsed.
+pub fn chart_objects(helm: &Path, values: &str, kube_version: &str) -> Vec<Value> {
+    parse_yaml(&render_chart(helm, values, kube_version))
         .expect("there is a parser where there is a Helm")
 }
 
 /// The examples of values, each with its name; the defaults are `("defaults", "")`.
-pub fn examples() -> Vec<(String, String)> {
-    let mut found = vec![("defaults".to_owned(), String::new())];
-    for entry in std::fs::read_dir(dir().join("examples")).expect("a folder") {
+pub fn example_values() -> Vec<(String, String)> {
+    let mut examples = vec![("defaults".to_owned(), String::new())];
+    for entry in std::fs::read_dir(chart_dir().join("examples")).expect("a folder") {
         let path = entry.expect("an entry").path();
         let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        found.push((name, std::fs::read_to_string(path).expect("an example is text")));
+        examples.push((name, std::fs::read_to_string(path).expect("an example is text")));
     }
-    found.sort();
-    found
+    examples.sort();
+    examples
 }
 
 /// Values that turn on all that the chart can do, for checks of what comes out.
-pub const EVERYTHING: &str = include_str!("everything.yaml");
+pub const ALL_FEATURES_VALUES: &str = include_str!("everything.yaml");

@@ -2,181 +2,182 @@
 
 use serde_json::Value;
 
-use super::chart::{EVERYTHING, KUBERNETES, helms, objects};
+use super::chart::{ALL_FEATURES_VALUES, KUBE_VERSION, chart_objects, helm_binaries};
 
-const DATA: &str = "Deployment/redis-hive/spec";
-const POD: &str = "Deployment/redis-hive/spec/template/spec";
+const DATA_DEPLOYMENT_SPEC: &str = "Deployment/redis-hive/spec";
+const DATA_POD_SPEC: &str = "Deployment/redis-hive/spec/template/spec";
 
 /// Values, the version of Kubernetes, and what is then where. The first two parts of a place are kind
 /// and name of an object; `[NAME]` is the element of a list with that name. `null` is for nothing.
-type Effect = (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
+type ValueEffect =
+    (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
 
 #[rustfmt::skip]
-const EFFECTS: &[Effect] = &[
-    ("{}", KUBERNETES, &[
-        (POD, "/initContainers/[redis]/restartPolicy", "\"Always\""),
-        (POD, "/containers/[hive]/image", "\"redis-hive:0.1.0\""),
-        (DATA, "/strategy/rollingUpdate/maxSurge", "1"),
+const VALUE_EFFECTS: &[ValueEffect] = &[
+    ("{}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\""),
+        (DATA_POD_SPEC, "/containers/[hive]/image", "\"redis-hive:0.1.0\""),
+        (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "1"),
         ("StatefulSet/redis-hive-witness", "", "null"),
-        (POD, "/topologySpreadConstraints/0/matchLabelKeys", r#"["pod-template-hash"]"#),
-        (POD, "/topologySpreadConstraints/1/matchLabelKeys", r#"["pod-template-hash"]"#),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", r#"["pod-template-hash"]"#),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/1/matchLabelKeys", r#"["pod-template-hash"]"#),
         ("Secret/redis-hive", "", "null"),
     ]),
     // A distribution adds to the version.
-    ("{}", "1.29.1-gke.1575000", &[(POD, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
+    ("{}", "1.29.1-gke.1575000", &[(DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
     ("{}", "1.28.9", &[
-        (POD, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
-        (POD, "/initContainers", "null"),
-        (POD, "/containers/[redis]/restartPolicy", "null"),
-        (POD, "/containers/[redis]/lifecycle/preStop/exec/command/1", "\"/etc/redis-hive/wait-for-hive.sh\""),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
+        (DATA_POD_SPEC, "/initContainers", "null"),
+        (DATA_POD_SPEC, "/containers/[redis]/restartPolicy", "null"),
+        (DATA_POD_SPEC, "/containers/[redis]/lifecycle/preStop/exec/command/1", "\"/etc/redis-hive/wait-for-hive.sh\""),
     ]),
-    ("nativeSidecar: never", KUBERNETES, &[(POD, "/initContainers", "null")]),
-    ("nativeSidecar: always", "1.28.9", &[(POD, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
+    ("nativeSidecar: never", KUBE_VERSION, &[(DATA_POD_SPEC, "/initContainers", "null")]),
+    ("nativeSidecar: always", "1.28.9", &[(DATA_POD_SPEC, "/initContainers/[redis]/restartPolicy", "\"Always\"")]),
     ("{}", "1.26.0", &[("PodDisruptionBudget/redis-hive/spec", "/unhealthyPodEvictionPolicy", "null")]),
-    ("quorum: 2", KUBERNETES, &[
+    ("quorum: 2", KUBE_VERSION, &[
         ("StatefulSet/redis-hive/spec", "/replicas", "3"),
         ("StatefulSet/redis-hive/spec/template/spec", "/topologySpreadConstraints/0/matchLabelKeys", "null"),
         ("Deployment/redis-hive", "", "null"),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_QUORUM", "\"2\""),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "\"redis-hive-0,redis-hive-1,redis-hive-2\""),
     ]),
-    ("{quorum: 3, replicas: 4, witness: {enabled: true}, fullnameOverride: cache}", KUBERNETES, &[
+    ("{quorum: 3, replicas: 4, witness: {enabled: true}, fullnameOverride: cache}", KUBE_VERSION, &[
         ("ConfigMap/cache-settings/data", "/HIVE_MEMBERS", "\"cache-0,cache-1,cache-2,cache-3,cache-witness-0:witness\""),
     ]),
-    ("{quorum: 2, syncReplicas: 1, hive: {settings: {sync-reads: on}}}", KUBERNETES, &[
+    ("{quorum: 2, syncReplicas: 1, hive: {settings: {sync-reads: on}}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SYNC_REPLICAS", "\"1\""),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SYNC_READS", "\"on\""),
     ]),
-    ("auth: {keys: {viewSecret: look}}", KUBERNETES, &[
+    ("auth: {keys: {viewSecret: look}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_VIEW_SECRET_FILE", "\"/etc/redis-hive-view/view-secret\""),
-        (POD, "/volumes/[hive-secrets]/secret/items/2", "null"),
-        (POD, "/volumes/[view-secrets]/secret/items/0", r#"{"key":"look","path":"view-secret"}"#),
-        (POD, "/containers/[hive]/volumeMounts/[view-secrets]/mountPath", "\"/etc/redis-hive-view\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/2", "null"),
+        (DATA_POD_SPEC, "/volumes/[view-secrets]/secret/items/0", r#"{"key":"look","path":"view-secret"}"#),
+        (DATA_POD_SPEC, "/containers/[hive]/volumeMounts/[view-secrets]/mountPath", "\"/etc/redis-hive-view\""),
     ]),
     // Nobody here knows the names of the others.
-    ("{quorum: 2, sites: {peers: [192.0.2.10]}}", KUBERNETES, &[
+    ("{quorum: 2, sites: {peers: [192.0.2.10]}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "null"),
     ]),
-    ("{quorum: 2, sites: {peers: [192.0.2.10], prefix: x-, members: [x-a, y-b, z:witness]}}", KUBERNETES, &[
+    ("{quorum: 2, sites: {peers: [192.0.2.10], prefix: x-, members: [x-a, y-b, z:witness]}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "\"x-a,y-b,z:witness\""),
         ("StatefulSet/redis-hive/spec/template/spec", "/containers/[hive]/env/[HIVE_MEMBER_NAME]/value", "\"x-$(HIVE_POD_NAME)\""),
     ]),
-    ("{replicas: 2, witness: {enabled: true}}", KUBERNETES, &[
+    ("{replicas: 2, witness: {enabled: true}}", KUBE_VERSION, &[
         ("StatefulSet/redis-hive/spec", "/replicas", "2"),
         ("StatefulSet/redis-hive-witness/spec", "/replicas", "1"),
     ]),
     // What was chosen is kept, and a machine that is not heard from keeps its pod. Its pods have no fixed names.
-    ("{quorum: 2, kind: Deployment, tolerations: [{key: mine, operator: Exists}]}", KUBERNETES, &[
-        (DATA, "/strategy/rollingUpdate/maxSurge", "0"),
+    ("{quorum: 2, kind: Deployment, tolerations: [{key: mine, operator: Exists}]}", KUBE_VERSION, &[
+        (DATA_DEPLOYMENT_SPEC, "/strategy/rollingUpdate/maxSurge", "0"),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MEMBERS", "null"),
-        (POD, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
-        (POD, "/tolerations/0/key", "\"mine\""),
-        (POD, "/tolerations/2", r#"{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"}"#),
+        (DATA_POD_SPEC, "/topologySpreadConstraints/0/matchLabelKeys", "null"),
+        (DATA_POD_SPEC, "/tolerations/0/key", "\"mine\""),
+        (DATA_POD_SPEC, "/tolerations/2", r#"{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"}"#),
     ]),
-    ("kind: StatefulSet", KUBERNETES, &[("StatefulSet/redis-hive/spec", "/serviceName", "\"redis-hive-peers\"")]),
-    ("auth: {existingSecret: mine, keys: {redisPassword: password, hiveSecret: hive}}", KUBERNETES, &[
-        (POD, "/volumes/[redis-secrets]/secret/secretName", "\"mine\""),
-        (POD, "/volumes/[hive-secrets]/secret/items/0/key", "\"password\""),
-        (POD, "/volumes/[hive-secrets]/secret/items/0/path", "\"redis-password\""),
-        (POD, "/volumes/[hive-secrets]/secret/items/1/key", "\"hive\""),
+    ("kind: StatefulSet", KUBE_VERSION, &[("StatefulSet/redis-hive/spec", "/serviceName", "\"redis-hive-peers\"")]),
+    ("auth: {existingSecret: mine, keys: {redisPassword: password, hiveSecret: hive}}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[redis-secrets]/secret/secretName", "\"mine\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/0/key", "\"password\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/0/path", "\"redis-password\""),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]/secret/items/1/key", "\"hive\""),
     ]),
-    ("auth: {redisPassword: 'p\"w', hiveSecret: 0123456789abcdef}", KUBERNETES, &[
+    ("auth: {redisPassword: 'p\"w', hiveSecret: 0123456789abcdef}", KUBE_VERSION, &[
         ("Secret/redis-hive", "/stringData/redis-password", r#""p\"w""#),
         ("Secret/redis-hive", "/stringData/hive-secret", "\"0123456789abcdef\""),
     ]),
     // As a file ends that was made by `echo`.
-    ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true}}", KUBERNETES, &[
+    ("{auth: {redisPassword: \"p \\r\\n\", hiveSecret: 0123456789abcdef}, exporter: {enabled: true}}", KUBE_VERSION, &[
         ("Secret/redis-hive", "/stringData/redis-password", "\"p \""),
         ("Secret/redis-hive", "/stringData/exporter-passwords.json", r#""{\"redis://127.0.0.1:6379\":\"p \"}""#),
     ]),
-    ("{applicationProxies: {enabled: true, secret: mine, key: one}, auth: {enabled: false}, witness: {enabled: true}}", KUBERNETES, &[
+    ("{applicationProxies: {enabled: true, secret: mine, key: one}, auth: {enabled: false}, witness: {enabled: true}}", KUBE_VERSION, &[
         ("StatefulSet/redis-hive/spec/template/spec", "/volumes/[client-secrets]/secret/secretName", "\"mine\""),
         ("StatefulSet/redis-hive-witness/spec/template/spec", "/volumes/[client-secrets]/secret/items/0/key", "\"one\""),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_CLIENT_SECRET_FILE", "\"/etc/redis-hive-client/client-secret\""),
     ]),
-    ("applicationProxies: {enabled: true}", KUBERNETES, &[
-        (POD, "/volumes/[client-secrets]", "null"),
+    ("applicationProxies: {enabled: true}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[client-secrets]", "null"),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_CLIENT_SECRET_FILE", "null"),
         ("NetworkPolicy/redis-hive/spec", "/ingress/3/ports/2/port", "6391"),
     ]),
-    ("auth: {enabled: false}", KUBERNETES, &[
-        (POD, "/volumes/[redis-secrets]", "null"),
-        (POD, "/volumes/[hive-secrets]", "null"),
-        (POD, "/initContainers/[redis]/env", "null"),
-        (POD, "/containers/[hive]/env/[HIVE_REDIS_PASSWORD_FILE]", "null"),
+    ("auth: {enabled: false}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[redis-secrets]", "null"),
+        (DATA_POD_SPEC, "/volumes/[hive-secrets]", "null"),
+        (DATA_POD_SPEC, "/initContainers/[redis]/env", "null"),
+        (DATA_POD_SPEC, "/containers/[hive]/env/[HIVE_REDIS_PASSWORD_FILE]", "null"),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SECRET_FILE", "null"),
     ]),
-    ("security: {runAsUser: null, runAsGroup: null, fsGroup: null}", KUBERNETES, &[
-        (POD, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
+    ("security: {runAsUser: null, runAsGroup: null, fsGroup: null}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
     ]),
     // With null, Helm 3 keeps the default of a dependency.
-    ("security: {runAsUser: 0, runAsGroup: 0, fsGroup: 0}", KUBERNETES, &[
-        (POD, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
+    ("security: {runAsUser: 0, runAsGroup: 0, fsGroup: 0}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/securityContext", r#"{"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}}"#),
     ]),
-    ("security: {runAsUser: 1000680000}", KUBERNETES, &[(POD, "/securityContext/runAsUser", "1000680000")]),
-    ("networkPolicy: {clients: [], metrics: []}", KUBERNETES, &[
+    ("security: {runAsUser: 1000680000}", KUBE_VERSION, &[(DATA_POD_SPEC, "/securityContext/runAsUser", "1000680000")]),
+    ("networkPolicy: {clients: [], metrics: []}", KUBE_VERSION, &[
         ("NetworkPolicy/redis-hive/spec", "/ingress/1/from/0/podSelector/matchLabels/app.kubernetes.io~1component", "\"test\""),
         ("NetworkPolicy/redis-hive/spec", "/ingress/2", "null"),
     ]),
-    ("services: {read: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBERNETES, &[
+    ("services: {read: {type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBE_VERSION, &[
         ("NetworkPolicy/redis-hive/spec", "/ingress/4/from/0/ipBlock/cidr", "\"10.0.0.0/8\""),
         ("NetworkPolicy/redis-hive/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6379}]"#),
     ]),
-    ("services: {read: {type: LoadBalancer, throughHive: true, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBERNETES, &[
+    ("services: {read: {type: LoadBalancer, throughHive: true, loadBalancerSourceRanges: [10.0.0.0/8]}}", KUBE_VERSION, &[
         ("NetworkPolicy/redis-hive/spec", "/ingress/4/ports", r#"[{"protocol": "TCP", "port": 6381}]"#),
     ]),
-    ("networkPolicy: {enabled: false}", KUBERNETES, &[("NetworkPolicy/redis-hive", "", "null")]),
-    ("podDisruptionBudget: {enabled: false}", KUBERNETES, &[("PodDisruptionBudget/redis-hive", "", "null")]),
-    ("services: {read: {enabled: false}}", KUBERNETES, &[("Service/redis-hive-read", "", "null")]),
+    ("networkPolicy: {enabled: false}", KUBE_VERSION, &[("NetworkPolicy/redis-hive", "", "null")]),
+    ("podDisruptionBudget: {enabled: false}", KUBE_VERSION, &[("PodDisruptionBudget/redis-hive", "", "null")]),
+    ("services: {read: {enabled: false}}", KUBE_VERSION, &[("Service/redis-hive-read", "", "null")]),
     // Some namespaces admit no pod without a CPU limit.
-    ("test: {resources: {limits: {cpu: 100m}}}", KUBERNETES, &[
+    ("test: {resources: {limits: {cpu: 100m}}}", KUBE_VERSION, &[
         ("Pod/redis-hive-test/spec", "/containers/[test]/resources/limits", r#"{"cpu": "100m", "ephemeral-storage": "32Mi", "memory": "64Mi"}"#),
     ]),
-    ("test: {enabled: false}", KUBERNETES, &[("Pod/redis-hive-test", "", "null")]),
-    ("sentinel: {enabled: true}", KUBERNETES, &[
+    ("test: {enabled: false}", KUBE_VERSION, &[("Pod/redis-hive-test", "", "null")]),
+    ("sentinel: {enabled: true}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SENTINEL_PORT", "\"26379\""),
-        (POD, "/containers/[hive]/ports/[tcp-sentinel]/containerPort", "26379"),
+        (DATA_POD_SPEC, "/containers/[hive]/ports/[tcp-sentinel]/containerPort", "26379"),
         ("Service/redis-hive-sentinel/spec", "/ports/0/targetPort", "\"tcp-sentinel\""),
         ("NetworkPolicy/redis-hive/spec", "/ingress/1/ports/3/port", "26379"),
     ]),
-    ("monitoring: {scrapeAnnotations: true}", KUBERNETES, &[
+    ("monitoring: {scrapeAnnotations: true}", KUBE_VERSION, &[
         ("Deployment/redis-hive/spec/template/metadata", "/annotations/prometheus.io~1port", "\"6391\""),
         ("PodMonitor/redis-hive", "", "null"),
         ("PrometheusRule/redis-hive", "", "null"),
         ("ConfigMap/redis-hive-dashboard", "", "null"),
     ]),
-    ("fullnameOverride: cache", KUBERNETES, &[
+    ("fullnameOverride: cache", KUBE_VERSION, &[
         ("Deployment/cache/spec/template/spec", "/volumes/[redis-secrets]/secret/secretName", "\"cache\""),
         ("ConfigMap/cache-settings/data", "/HIVE_SERVICE", "\"cache-peers\""),
         ("Service/cache-peers/spec", "/clusterIP", "\"None\""),
     ]),
-    ("redis: {maxmemoryPercent: 0}", KUBERNETES, &[
+    ("redis: {maxmemoryPercent: 0}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive/data", "/redis.conf", "\"maxmemory-policy noeviction\\n\""),
     ]),
-    ("redis: {config: 'MAXMEMORY 900mb'}", KUBERNETES, &[
+    ("redis: {config: 'MAXMEMORY 900mb'}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive/data", "/redis.conf", "\"MAXMEMORY 900mb\\n\""),
     ]),
-    ("redis: {maxmemoryPercent: 75, config: '', resources: {requests: {ephemeral-storage: 3Gi}, limits: {memory: 1.5Gi, ephemeral-storage: 3Gi}}}", KUBERNETES, &[
+    ("redis: {maxmemoryPercent: 75, config: '', resources: {requests: {ephemeral-storage: 3Gi}, limits: {memory: 1.5Gi, ephemeral-storage: 3Gi}}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive/data", "/redis.conf", "\"maxmemory 1207959552\\n\""),
     ]),
-    ("redis: {maxmemoryPercent: 50, config: '', resources: {limits: {memory: 1073741824}}}", KUBERNETES, &[
+    ("redis: {maxmemoryPercent: 50, config: '', resources: {limits: {memory: 1073741824}}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive/data", "/redis.conf", "\"maxmemory 536870912\\n\""),
     ]),
-    ("backup: {keep: 7}", KUBERNETES, &[
-        (POD, "/volumes/[backup]", "null"),
-        (POD, "/containers/[hive]/env/[HIVE_BACKUP_DIR]", "null"),
+    ("backup: {keep: 7}", KUBE_VERSION, &[
+        (DATA_POD_SPEC, "/volumes/[backup]", "null"),
+        (DATA_POD_SPEC, "/containers/[hive]/env/[HIVE_BACKUP_DIR]", "null"),
     ]),
-    ("{witness: {enabled: true}, backup: {enabled: true, keep: 7, volume: {persistentVolumeClaim: {claimName: backups}}}}", KUBERNETES, &[
+    ("{witness: {enabled: true}, backup: {enabled: true, keep: 7, volume: {persistentVolumeClaim: {claimName: backups}}}}", KUBE_VERSION, &[
         ("StatefulSet/redis-hive/spec/template/spec", "/volumes/[backup]/persistentVolumeClaim/claimName", "\"backups\""),
         ("StatefulSet/redis-hive/spec/template/spec", "/containers/[hive]/env/[HIVE_BACKUP_KEEP]/value", "\"7\""),
         ("StatefulSet/redis-hive-witness/spec/template/spec", "/containers/[hive]/env/[HIVE_BACKUP_DIR]", "null"),
         ("StatefulSet/redis-hive-witness/spec/template/spec", "/volumes/[backup]", "null"),
     ]),
-    ("hive: {settings: {max-clients: 1000000, splice: off}}", KUBERNETES, &[
+    ("hive: {settings: {max-clients: 1000000, splice: off}}", KUBE_VERSION, &[
         ("ConfigMap/redis-hive-settings/data", "/HIVE_MAX_CLIENTS", "\"1000000\""),
         ("ConfigMap/redis-hive-settings/data", "/HIVE_SPLICE", "\"off\""),
     ]),
-    (EVERYTHING, KUBERNETES, &[
+    (ALL_FEATURES_VALUES, KUBE_VERSION, &[
         ("StatefulSet/redis-hive-cache/metadata", "/labels/team", "\"a\""),
         ("StatefulSet/redis-hive-cache/metadata", "/annotations/owner", "\"7\""),
         ("StatefulSet/redis-hive-cache/spec/template/metadata", "/labels/team", "\"b\""),
@@ -223,73 +224,73 @@ const EFFECTS: &[Effect] = &[
         ("NetworkPolicy/redis-hive-cache/spec", "/ingress/5/ports/0/port", "6380"),
         ("NetworkPolicy/redis-hive-cache/spec", "/egress/3/to/0/ipBlock/cidr", "\"203.0.113.0/24\""),
     ]),
-    (EVERYTHING, KUBERNETES, &[
-        (CACHE, "/priorityClassName", "\"high\""),
-        (CACHE, "/runtimeClassName", "\"gvisor\""),
-        (CACHE, "/schedulerName", "\"other\""),
-        (CACHE, "/imagePullSecrets/0/name", "\"pull\""),
-        (CACHE, "/nodeSelector/disk", "\"fast\""),
-        (CACHE, "/tolerations/0/key", "\"only\""),
-        (CACHE, "/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution/0/topologyKey", "\"kubernetes.io/hostname\""),
-        (CACHE, "/topologySpreadConstraints", "null"),
-        (CACHE, "/hostAliases/0/ip", "\"192.0.2.1\""),
-        (CACHE, "/dnsConfig/options/0/name", "\"ndots\""),
-        (CACHE, "/initContainers/0/name", "\"before\""),
-        (CACHE, "/initContainers/1/name", "\"redis\""),
-        (CACHE, "/initContainers/[redis]/image", "\"valkey/valkey:9-alpine\""),
-        (CACHE, "/initContainers/[redis]/env/[TZ]/value", "\"UTC\""),
-        (CACHE, "/initContainers/[redis]/env/[HIVE_REDIS_USERNAME]/value", "\"hive\""),
-        (CACHE, "/initContainers/[redis]/volumeMounts/[modules]/mountPath", "\"/modules\""),
-        (CACHE, "/containers/[hive]/image", "\"registry.example.com:5000/redis-hive@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\""),
-        (CACHE, "/containers/[hive]/imagePullPolicy", "\"Always\""),
-        (CACHE, "/containers/[hive]/env/[RUST_BACKTRACE]/value", "\"1\""),
-        (CACHE, "/containers/[hive]/env/[HIVE_REDIS_USERNAME]/value", "\"hive\""),
-        (CACHE, "/containers/[hive]/env/[HIVE_RESCUE_MAX_BYTES]/value", "\"2GiB\""),
-        (CACHE, "/containers/[hive]/env/[HIVE_BACKUP_DIR]/value", "\"/backup\""),
-        (CACHE, "/containers/[hive]/env/[HIVE_BACKUP_EVERY]/value", "\"1h\""),
-        (CACHE, "/containers/[hive]/volumeMounts/[backup]/mountPath", "\"/backup\""),
-        (CACHE, "/volumes/[backup]/emptyDir", "{}"),
-        (CACHE, "/containers/[hive]/envFrom/1/configMapRef/name", "\"more\""),
-        (CACHE, "/containers/[hive]/volumeMounts/[rescue]/mountPath", "\"/rescue\""),
-        (CACHE, "/containers/[exporter]/env/[REDIS_ADDR]/value", "\"rediss://127.0.0.1:6379\""),
-        (CACHE, "/containers/[exporter]/env/[REDIS_EXPORTER_LOG_FORMAT]/value", "\"json\""),
-        (CACHE, "/containers/[more]/image", "\"busybox:1\""),
-        (CACHE, "/volumes/[rescue]/emptyDir", "{}"),
-        (CACHE, "/volumes/[tls]/secret/secretName", "\"certificates\""),
-        (CACHE, "/volumes/[tls]/secret/items/0/key", "\"ca.pem\""),
-        (CACHE, "/volumes/[exporter-secrets]/secret/items/0/key", "\"exporter.json\""),
-        (CACHE, "/securityContext/runAsUser", "1001"),
-        (CACHE, "/securityContext/fsGroup", "null"),
+    (ALL_FEATURES_VALUES, KUBE_VERSION, &[
+        (CACHE_POD_SPEC, "/priorityClassName", "\"high\""),
+        (CACHE_POD_SPEC, "/runtimeClassName", "\"gvisor\""),
+        (CACHE_POD_SPEC, "/schedulerName", "\"other\""),
+        (CACHE_POD_SPEC, "/imagePullSecrets/0/name", "\"pull\""),
+        (CACHE_POD_SPEC, "/nodeSelector/disk", "\"fast\""),
+        (CACHE_POD_SPEC, "/tolerations/0/key", "\"only\""),
+        (CACHE_POD_SPEC, "/affinity/podAntiAffinity/requiredDuringSchedulingIgnoredDuringExecution/0/topologyKey", "\"kubernetes.io/hostname\""),
+        (CACHE_POD_SPEC, "/topologySpreadConstraints", "null"),
+        (CACHE_POD_SPEC, "/hostAliases/0/ip", "\"192.0.2.1\""),
+        (CACHE_POD_SPEC, "/dnsConfig/options/0/name", "\"ndots\""),
+        (CACHE_POD_SPEC, "/initContainers/0/name", "\"before\""),
+        (CACHE_POD_SPEC, "/initContainers/1/name", "\"redis\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/image", "\"valkey/valkey:9-alpine\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/env/[TZ]/value", "\"UTC\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/env/[HIVE_REDIS_USERNAME]/value", "\"hive\""),
+        (CACHE_POD_SPEC, "/initContainers/[redis]/volumeMounts/[modules]/mountPath", "\"/modules\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/image", "\"registry.example.com:5000/redis-hive@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/imagePullPolicy", "\"Always\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[RUST_BACKTRACE]/value", "\"1\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_REDIS_USERNAME]/value", "\"hive\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_RESCUE_MAX_BYTES]/value", "\"2GiB\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_BACKUP_DIR]/value", "\"/backup\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/env/[HIVE_BACKUP_EVERY]/value", "\"1h\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/volumeMounts/[backup]/mountPath", "\"/backup\""),
+        (CACHE_POD_SPEC, "/volumes/[backup]/emptyDir", "{}"),
+        (CACHE_POD_SPEC, "/containers/[hive]/envFrom/1/configMapRef/name", "\"more\""),
+        (CACHE_POD_SPEC, "/containers/[hive]/volumeMounts/[rescue]/mountPath", "\"/rescue\""),
+        (CACHE_POD_SPEC, "/containers/[exporter]/env/[REDIS_ADDR]/value", "\"rediss://127.0.0.1:6379\""),
+        (CACHE_POD_SPEC, "/containers/[exporter]/env/[REDIS_EXPORTER_LOG_FORMAT]/value", "\"json\""),
+        (CACHE_POD_SPEC, "/containers/[more]/image", "\"busybox:1\""),
+        (CACHE_POD_SPEC, "/volumes/[rescue]/emptyDir", "{}"),
+        (CACHE_POD_SPEC, "/volumes/[tls]/secret/secretName", "\"certificates\""),
+        (CACHE_POD_SPEC, "/volumes/[tls]/secret/items/0/key", "\"ca.pem\""),
+        (CACHE_POD_SPEC, "/volumes/[exporter-secrets]/secret/items/0/key", "\"exporter.json\""),
+        (CACHE_POD_SPEC, "/securityContext/runAsUser", "1001"),
+        (CACHE_POD_SPEC, "/securityContext/fsGroup", "null"),
     ]),
 ];
 
-/// The pods of [`EVERYTHING`].
-const CACHE: &str = "StatefulSet/redis-hive-cache/spec/template/spec";
+/// The pods of [`ALL_FEATURES_VALUES`].
+const CACHE_POD_SPEC: &str = "StatefulSet/redis-hive-cache/spec/template/spec";
 
 /// What is at a place; a step `[NAME]` goes to the element of a list that has this name.
-fn look<'a>(objects: &'a [Value], object: &str, at: &str) -> Option<&'a Value> {
+fn lookup_path<'a>(objects: &'a [Value], object: &str, path: &str) -> Option<&'a Value> {
     let mut parts = object.splitn(3, '/');
     let (kind, name) = (parts.next().expect("a kind"), parts.next().expect("a name"));
-    let is_it = |object: &&Value| object["kind"] == kind && object["metadata"]["name"] == name;
-    let found = objects.iter().find(is_it)?;
+    let is_match = |object: &&Value| object["kind"] == kind && object["metadata"]["name"] == name;
+    let found = objects.iter().find(is_match)?;
     let inner = parts.next().into_iter().flat_map(|inner| inner.split('/'));
-    inner.chain(at.split('/').skip(1)).try_fold(found, |value, step| {
-        match step.strip_prefix('[').and_then(|step| step.strip_suffix(']')) {
+    inner.chain(path.split('/').skip(1)).try_fold(found, |value, segment| {
+        match segment.strip_prefix('[').and_then(|segment| segment.strip_suffix(']')) {
             Some(name) => value.as_array()?.iter().find(|element| element["name"] == name),
-            None => value.pointer(&format!("/{step}")),
+            None => value.pointer(&format!("/{segment}")),
         }
     })
 }
 
 #[test]
 fn values_do_what_they_say() {
-    let Some(helm) = helms().pop() else { return };
-    for (values, kubernetes, places) in EFFECTS {
-        let objects = objects(&helm, values, kubernetes);
-        for (object, at, wanted) in *places {
-            let wanted: Value = serde_json::from_str(wanted).expect(wanted);
-            let found = look(&objects, object, at).unwrap_or(&Value::Null);
-            assert_eq!(*found, wanted, "{object}{at} with {values}");
+    let Some(helm) = helm_binaries().pop() else { return };
+    for (values, kube_version, expectations) in VALUE_EFFECTS {
+        let objects = chart_objects(&helm, values, kube_version);
+        for (object, path, expected) in *expectations {
+            let expected: Value = serde_json::from_str(expected).expect(expected);
+            let found = lookup_path(&objects, object, path).unwrap_or(&Value::Null);
+            assert_eq!(*found, expected, "{object}{path} with {values}");
         }
     }
 }
@@ -297,17 +298,17 @@ fn values_do_what_they_say() {
 /// The pod of `helm test` is locked like the others, and no Service leads to it.
 #[test]
 fn the_test_pod_is_locked() {
-    for helm in helms() {
-        let objects = objects(&helm, "{}", KUBERNETES);
-        let see = |object: &str, at: &str| look(&objects, object, at).cloned();
+    for helm in helm_binaries() {
+        let objects = chart_objects(&helm, "{}", KUBE_VERSION);
+        let value_at = |object: &str, path: &str| lookup_path(&objects, object, path).cloned();
         let test = "Pod/redis-hive-test/spec";
-        for at in ["/securityContext", "/automountServiceAccountToken", "/enableServiceLinks"] {
-            assert!(see(test, at).is_some(), "{at}");
-            assert_eq!(see(test, at), see(POD, at), "{at}");
+        for path in ["/securityContext", "/automountServiceAccountToken", "/enableServiceLinks"] {
+            assert!(value_at(test, path).is_some(), "{path}");
+            assert_eq!(value_at(test, path), value_at(DATA_POD_SPEC, path), "{path}");
         }
         let locked = "/containers/0/securityContext";
-        assert_eq!(see(test, locked), see(POD, locked));
+        assert_eq!(value_at(test, locked), value_at(DATA_POD_SPEC, locked));
         let name = "/metadata/labels/app.kubernetes.io~1name";
-        assert_eq!(see("Pod/redis-hive-test", name), Some("redis-hive-test".into()));
+        assert_eq!(value_at("Pod/redis-hive-test", name), Some("redis-hive-test".into()));
     }
 }

@@ -2,13 +2,13 @@
 
 use std::process::{Command, Output};
 
-use super::chart::dir;
-use crate::support::servers::{Server, binary};
+use super::chart::chart_dir;
+use crate::support::servers::{RedisServer, binary};
 
 const PASSWORD: &str = "a-password";
 
 /// Runs the script against this server, with a file that says this; `None` where there is no client.
-fn run(server: &Server, password_file: &str) -> Option<Output> {
+fn run_test_script(server: &RedisServer, password_file: &str) -> Option<Output> {
     if Command::new("redis-cli").arg("--version").output().is_err() {
         assert!(std::env::var("CI").as_deref() != Ok("true"), "redis-cli is missing");
         eprintln!("SKIPPED: redis-cli is missing: run deploy/local/install tls");
@@ -16,41 +16,44 @@ fn run(server: &Server, password_file: &str) -> Option<Output> {
     }
     let file = std::env::temp_dir().join(format!("redis-hive-endpoints-{}", server.addr.ip));
     std::fs::write(&file, password_file).expect("a file");
-    let at = format!("{}:{}", server.addr.ip, server.addr.port);
+    let addr = format!("{}:{}", server.addr.ip, server.addr.port);
     let mut script = Command::new("/bin/sh");
-    script.arg(dir().join("files/test.sh")).env("TRIES", "1").env("PASSWORD_FILE", &file);
-    let output = script.env("WRITE_AT", &at).env("READ_AT", &at).output().expect("a shell");
+    script.arg(chart_dir().join("files/test.sh")).env("TRIES", "1").env("PASSWORD_FILE", &file);
+    let output = script.env("WRITE_AT", &addr).env("READ_AT", &addr).output().expect("a shell");
     std::fs::remove_file(file).expect("it is there");
     Some(output)
 }
 
-fn server(flags: &[&str]) -> Option<Server> {
+fn start_server(flags: &[&str]) -> Option<RedisServer> {
     let flags = [&["--requirepass", PASSWORD], flags].concat();
-    Some(Server::start_with_password(&binary("redis-system")?, &flags, Some(PASSWORD)))
+    Some(RedisServer::start_with_password(&binary("redis-system")?, &flags, Some(PASSWORD)))
 }
 
 #[test]
 fn the_test_of_the_chart_writes_and_reads() {
-    let Some(server) = server(&[]) else { return };
+    let Some(server) = start_server(&[]) else { return };
     // With and without an end of its line, and while the next password is there already.
     for end in ["", "\n", "\r\n", "\nnext\n"] {
         let file = format!("{PASSWORD}{end}");
-        let Some(output) = run(&server, &file) else { return };
-        let told = String::from_utf8_lossy(&output.stdout);
+        let Some(output) = run_test_script(&server, &file) else { return };
+        let printed = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        assert!(told.contains("written through") && told.contains("read through"), "{told}");
+        assert!(
+            printed.contains("written through") && printed.contains("read through"),
+            "{printed}"
+        );
     }
 }
 
 #[test]
 fn the_test_of_the_chart_finds_a_fault() {
-    let Some(master) = server(&[]) else { return };
-    let Some(parked) = server(&["--replicaof", "127.0.0.1", "1"]) else { return };
-    for (server, password, word) in
-        [(&master, "wrong", "WRONGPASS"), (&parked, PASSWORD, "READONLY")]
+    let Some(master) = start_server(&[]) else { return };
+    let Some(detached) = start_server(&["--replicaof", "127.0.0.1", "1"]) else { return };
+    for (server, password, expected) in
+        [(&master, "wrong", "WRONGPASS"), (&detached, PASSWORD, "READONLY")]
     {
-        let Some(output) = run(server, password) else { return };
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && told.contains(word), "{told}");
+        let Some(output) = run_test_script(server, password) else { return };
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && printed.contains(expected), "{printed}");
     }
 }

@@ -4,32 +4,38 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use hive_test_support::tools::run;
+use hive_test_support::tools::run_command;
 use serde_json::json;
 
-use super::chart::{EVERYTHING, KUBERNETES, dir, examples, helms, objects, render_as, rendered};
-use crate::schemas::{OLD_VERSIONS, VERSIONS, distinct, validate};
+use super::chart::{
+    ALL_FEATURES_VALUES, KUBE_VERSION, chart_dir, chart_objects, example_values, helm_binaries,
+    render_chart, try_render_release,
+};
+use crate::schemas::{KUBE_VERSIONS, OLD_KUBE_VERSIONS, distinct_documents, validate};
 use crate::{rules, settings};
 
 fn lint(helm: &Path, values: &str) -> Output {
     let mut command = Command::new(helm);
-    command.args(["lint", "--strict", "--values", "-"]).arg(dir());
-    run(&mut command, values.as_bytes())
+    command.args(["lint", "--strict", "--values", "-"]).arg(chart_dir());
+    run_command(&mut command, values.as_bytes())
 }
 
 /// The examples, and values with all that the chart can do.
 fn all_values() -> Vec<(String, String)> {
-    let everything = ("everything".to_owned(), EVERYTHING.to_owned());
-    examples().into_iter().chain([everything]).collect()
+    let everything = ("everything".to_owned(), ALL_FEATURES_VALUES.to_owned());
+    example_values().into_iter().chain([everything]).collect()
 }
 
 #[test]
-fn lint_is_content() {
-    for helm in helms() {
+fn lint_passes() {
+    for helm in helm_binaries() {
         for (name, values) in all_values() {
             let output = lint(&helm, &values);
-            let told = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success() && !told.contains("[WARNING]"), "{name}: {told}");
+            let stdout_text = String::from_utf8_lossy(&output.stdout);
+            assert!(
+                output.status.success() && !stdout_text.contains("[WARNING]"),
+                "{name}: {stdout_text}"
+            );
         }
         assert!(!lint(&helm, "replicas: three").status.success(), "lint sees nothing");
     }
@@ -37,12 +43,12 @@ fn lint_is_content() {
 
 /// What holds for what one Helm makes, holds for the other.
 #[test]
-fn both_helms_make_the_same() {
-    let helms = helms();
+fn both_helm_versions_render_the_same() {
+    let helms = helm_binaries();
     let [old, new] = helms.as_slice() else { return };
     for (name, values) in all_values() {
-        let made = |helm: &Path| objects(helm, &values, KUBERNETES);
-        let mut pair = [made(old), made(new)];
+        let result = |helm: &Path| chart_objects(helm, &values, KUBE_VERSION);
+        let mut pair = [result(old), result(new)];
         // They differ in the order in which they print objects of a kind.
         for objects in &mut pair {
             objects
@@ -54,13 +60,13 @@ fn both_helms_make_the_same() {
 
 #[test]
 fn everything_fits_the_schemas_of_kubernetes() {
-    let Some(helm) = helms().pop() else { return };
-    for version in VERSIONS.iter().chain(&OLD_VERSIONS) {
+    let Some(helm) = helm_binaries().pop() else { return };
+    for version in KUBE_VERSIONS.iter().chain(&OLD_KUBE_VERSIONS) {
         let text: Vec<String> = all_values()
             .iter()
-            .map(|(_, values)| rendered(&helm, values, &format!("{version}.0")))
+            .map(|(_, values)| render_chart(&helm, values, &format!("{version}.0")))
             .collect();
-        let manifests = distinct(text.iter().map(String::as_str));
+        let manifests = distinct_documents(text.iter().map(String::as_str));
         let Some(output) = validate(version, &manifests) else { return };
         assert!(output.status.success(), "{version}: {}", String::from_utf8_lossy(&output.stderr));
     }
@@ -69,7 +75,7 @@ fn everything_fits_the_schemas_of_kubernetes() {
 /// Names that YAML reads as numbers or truth values unless they are quoted.
 #[test]
 fn names_stay_text_whatever_they_look_like() {
-    let odd = "
+    let ambiguous_values = "
 fullnameOverride: 'on'
 nameOverride: '123'
 auth: {existingSecret: '0123', keys: {redisPassword: '1', hiveSecret: '2'}, username: '3'}
@@ -81,13 +87,14 @@ runtimeClassName: '11'
 schedulerName: '12'
 ";
     let secret = "{fullnameOverride: 'on', auth: {redisPassword: '1', hiveSecret: '0123456789012345', keys: {hiveSecret: '2'}}}";
-    for helm in helms() {
-        let made =
-            |values| render_as(["7", "12345"], &helm, values, KUBERNETES).expect("right values");
-        let text = [made(odd), made(secret)].join("\n---\n");
-        let Some(output) = validate(VERSIONS[1], &text) else { return };
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{}: {said}", helm.display());
+    for helm in helm_binaries() {
+        let result = |values| {
+            try_render_release(["7", "12345"], &helm, values, KUBE_VERSION).expect("right values")
+        };
+        let text = [result(ambiguous_values), result(secret)].join("\n---\n");
+        let Some(output) = validate(KUBE_VERSIONS[1], &text) else { return };
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{}: {stderr}", helm.display());
     }
 }
 
@@ -95,16 +102,16 @@ schedulerName: '12'
 fn the_hives_take_all_settings() {
     // A ConfigMap of somebody else, which the values name.
     let foreign = json!({"kind": "ConfigMap", "metadata": {"name": "more"}, "data": {}});
-    let Some(helm) = helms().pop() else { return };
+    let Some(helm) = helm_binaries().pop() else { return };
     for (name, values) in all_values() {
-        let mut objects = objects(&helm, &values, KUBERNETES);
+        let mut objects = chart_objects(&helm, &values, KUBE_VERSION);
         objects.push(foreign.clone());
-        assert_eq!(settings::faults(&objects), [""; 0], "{name}");
+        assert_eq!(settings::settings_violations(&objects), [""; 0], "{name}");
     }
 }
 
-/// What [`EVERYTHING`] asks for against the rules: each is part of a fault.
-const ASKED_FOR: &[&str] = &[
+/// What [`ALL_FEATURES_VALUES`] asks for against the rules: each is part of a fault.
+const EXPECTED_VIOLATIONS: &[&str] = &[
     "/securityContext/fsGroup is null",
     "/topologySpreadConstraints is null",
     "Service redis-hive-cache-write: /spec/type is \"LoadBalancer\"",
@@ -118,33 +125,39 @@ const ASKED_FOR: &[&str] = &[
 
 #[test]
 fn everything_breaks_no_rules_but_those_it_is_told_to() {
-    let Some(helm) = helms().pop() else { return };
-    let mut found = rules::faults(&objects(&helm, EVERYTHING, KUBERNETES));
-    for asked in ASKED_FOR {
-        assert!(found.iter().any(|fault| fault.contains(asked)), "not asked for: {asked}");
+    let Some(helm) = helm_binaries().pop() else { return };
+    let mut found =
+        rules::manifest_violations(&chart_objects(&helm, ALL_FEATURES_VALUES, KUBE_VERSION));
+    for expected in EXPECTED_VIOLATIONS {
+        assert!(
+            found.iter().any(|violation| violation.contains(expected)),
+            "not asked for: {expected}"
+        );
     }
-    found.retain(|fault| !ASKED_FOR.iter().any(|asked| fault.contains(asked)));
+    found.retain(|violation| {
+        !EXPECTED_VIOLATIONS.iter().any(|expected| violation.contains(expected))
+    });
     assert_eq!(found, [""; 0]);
 }
 
 /// The pod of `helm test` is one of the objects, and under the same rules as all others.
 #[test]
 fn the_rules_are_about_the_test_pod_too() {
-    let Some(helm) = helms().pop() else { return };
-    let mut objects = objects(&helm, "{}", KUBERNETES);
+    let Some(helm) = helm_binaries().pop() else { return };
+    let mut objects = chart_objects(&helm, "{}", KUBE_VERSION);
     let pod = objects.iter_mut().find(|object| object["kind"] == "Pod").expect("the test pod");
     pod["spec"]["containers"][0]["securityContext"]["privileged"] = json!(true);
-    let found = rules::faults(&objects);
-    assert!(found.iter().any(|fault| fault.contains("privileged is true")), "{found:?}");
+    let found = rules::manifest_violations(&objects);
+    assert!(found.iter().any(|violation| violation.contains("privileged is true")), "{found:?}");
 }
 
 /// As for the manifests, also with a redis_exporter beside Redis.
 #[test]
 fn the_rules_are_kept() {
     let exporter = ("exporter".to_owned(), "exporter: {enabled: true}".to_owned());
-    let Some(helm) = helms().pop() else { return };
-    for (name, values) in examples().into_iter().chain([exporter]) {
-        let found = rules::faults(&objects(&helm, &values, KUBERNETES));
+    let Some(helm) = helm_binaries().pop() else { return };
+    for (name, values) in example_values().into_iter().chain([exporter]) {
+        let found = rules::manifest_violations(&chart_objects(&helm, &values, KUBE_VERSION));
         assert_eq!(found, [""; 0], "{name}");
     }
 }

@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::tools::run;
+use hive_test_support::tools::run_command;
 use serde_json::{Value, json};
 
-use super::chart::{RELEASE, dir, helms};
+use super::chart::{RELEASE, chart_dir, helm_binaries};
 
 /// The kinds that the chart makes by default, each with its group and its name in paths.
 const KINDS: [(&str, &str, &str); 8] = [
@@ -23,24 +23,24 @@ const KINDS: [(&str, &str, &str); 8] = [
 ];
 
 /// Answers as an API server in which one workload exists, named by its kind in paths. It ends with the process.
-fn api_server(exists: &'static str) -> SocketAddr {
+fn start_fake_api_server(existing_kind: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("it has one");
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             // Helm may close a connection that it does not need.
-            let _ = answer(stream, exists);
+            let _ = handle_api_request(stream, existing_kind);
         }
     });
     address
 }
 
-fn answer(mut stream: TcpStream, exists: &str) -> std::io::Result<()> {
+fn handle_api_request(mut stream: TcpStream, existing_kind: &str) -> std::io::Result<()> {
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     let request = lines.next().transpose()?.unwrap_or_default();
     while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
     let path = request.split([' ', '?']).nth(1).unwrap_or_default().to_owned();
-    let (status, body) = match object(&path, exists) {
+    let (status, body) = match api_object(&path, existing_kind) {
         Some(body) => ("200 OK", body),
         None => {
             let body = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound", "code": 404});
@@ -55,10 +55,10 @@ fn answer(mut stream: TcpStream, exists: &str) -> std::io::Result<()> {
     )
 }
 
-fn object(path: &str, exists: &str) -> Option<Value> {
+fn api_object(path: &str, existing_kind: &str) -> Option<Value> {
     let group = path.strip_prefix("/apis/").or_else(|| path.strip_prefix("/api/"));
-    let of_group = KINDS.iter().filter(|(version, ..)| Some(*version) == group);
-    let resources: Vec<Value> = of_group
+    let group_kinds = KINDS.iter().filter(|(version, ..)| Some(*version) == group);
+    let resources: Vec<Value> = group_kinds
         .map(|(_, kind, name)| json!({"name": name, "kind": kind, "namespaced": true, "verbs": ["get"]}))
         .collect();
     let versions = ["apps/v1", "networking.k8s.io/v1", "policy/v1"].map(|version| {
@@ -73,20 +73,20 @@ fn object(path: &str, exists: &str) -> Option<Value> {
             Some(json!({"kind": "APIResourceList", "groupVersion": group, "resources": resources}))
         }
         _ => {
-            let (_, kind, name) = KINDS.iter().find(|(.., name)| *name == exists)?;
-            let own = format!("/apis/apps/v1/namespaces/default/{name}/{RELEASE}");
+            let (_, kind, name) = KINDS.iter().find(|(.., name)| *name == existing_kind)?;
+            let release_path = format!("/apis/apps/v1/namespaces/default/{name}/{RELEASE}");
             // Helm takes over only what belongs to the release.
             let annotations = json!({"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": "default"});
             let labels = json!({"app.kubernetes.io/managed-by": "Helm"});
             let metadata = json!({"name": RELEASE, "namespace": "default", "labels": labels, "annotations": annotations});
-            (path == own)
+            (path == release_path)
                 .then(|| json!({"apiVersion": "apps/v1", "kind": kind, "metadata": metadata}))
         }
     }
 }
 
 /// The kind of the data pods that Helm would apply to this cluster, or `refused`.
-fn kind(helm: &Path, server: SocketAddr, values: &str) -> String {
+fn rendered_workload_kind(helm: &Path, server: SocketAddr, values: &str) -> String {
     let home = std::env::temp_dir().join(format!("redis-hive-lookup-{}", server.port()));
     std::fs::create_dir_all(&home).expect("a folder");
     let config = json!({
@@ -97,7 +97,7 @@ fn kind(helm: &Path, server: SocketAddr, values: &str) -> String {
     });
     std::fs::write(home.join("config"), config.to_string()).expect("a file");
     let mut command = Command::new(helm);
-    command.args(["template", RELEASE]).arg(dir()).args([
+    command.args(["template", RELEASE]).arg(chart_dir()).args([
         "--values",
         "-",
         "--namespace",
@@ -105,23 +105,23 @@ fn kind(helm: &Path, server: SocketAddr, values: &str) -> String {
     ]);
     command.args(["--dry-run=server", "--disable-openapi-validation"]);
     command.env("KUBECONFIG", home.join("config")).env("HOME", &home);
-    let output = run(&mut command, values.as_bytes());
+    let output = run_command(&mut command, values.as_bytes());
     std::fs::remove_dir_all(home).expect("it is there");
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains("Helm would stop all its pods"), "{values}: {error}");
         return "refused".to_owned();
     }
-    let made = String::from_utf8_lossy(&output.stdout);
-    let mut kinds = made.lines().filter_map(|line| line.strip_prefix("kind: "));
+    let manifests = String::from_utf8_lossy(&output.stdout);
+    let mut kinds = manifests.lines().filter_map(|line| line.strip_prefix("kind: "));
     let kind = kinds.find(|kind| ["Deployment", "StatefulSet"].contains(kind));
     kind.expect("a workload").to_owned()
 }
 
 #[test]
 fn an_upgrade_keeps_the_kind_there_is() {
-    for helm in helms() {
-        for (exists, values, wanted) in [
+    for helm in helm_binaries() {
+        for (existing_kind, values, expected) in [
             ("nothing", "quorum: 2", "StatefulSet"),
             ("nothing", "witness: {enabled: true}", "StatefulSet"),
             ("nothing", "{}", "Deployment"),
@@ -131,8 +131,8 @@ fn an_upgrade_keeps_the_kind_there_is() {
             ("statefulsets", "kind: StatefulSet", "StatefulSet"),
             ("statefulsets", "kind: Deployment", "refused"),
         ] {
-            let found = kind(&helm, api_server(exists), values);
-            assert_eq!(found, wanted, "{}: {values} beside {exists}", helm.display());
+            let found = rendered_workload_kind(&helm, start_fake_api_server(existing_kind), values);
+            assert_eq!(found, expected, "{}: {values} beside {existing_kind}", helm.display());
         }
     }
 }

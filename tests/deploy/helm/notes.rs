@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::tools::{stdout, tool};
+use hive_test_support::tools::{find_tool, run_for_stdout};
 
-use super::chart::{EVERYTHING, RELEASE, dir};
+use super::chart::{ALL_FEATURES_VALUES, RELEASE, chart_dir};
 
 /// Values, what is said then, and what is not.
-const NOTES: &[(&str, &[&str], &[&str])] = &[
+const NOTES_CASES: &[(&str, &[&str], &[&str])] = &[
     (
         "{}",
         &["redis://redis-hive-write.default:6379", "create secret generic redis-hive", "helm test"],
@@ -41,7 +41,7 @@ const NOTES: &[(&str, &[&str], &[&str])] = &[
     ("replicas: 1", &["WARNING: there is one replica"], &[]),
     ("witness: {enabled: true}", &["WARNING: the witness decides nothing"], &[]),
     (
-        EVERYTHING,
+        ALL_FEATURES_VALUES,
         &[
             "rediss://redis-hive-cache-write.default:6479",
             "redis-hive-cache-sentinel.default:26380",
@@ -52,24 +52,24 @@ const NOTES: &[(&str, &[&str], &[&str])] = &[
     ),
 ];
 
-fn notes(helm: &Path, values: &str) -> String {
+fn install_notes(helm: &Path, values: &str) -> String {
     let mut command = Command::new(helm);
-    command.args(["install", RELEASE]).arg(dir()).args(["--values", "-", "--dry-run=client"]);
-    let told = stdout(command.args(["--namespace", "default"]), values.as_bytes());
-    told.split_once("NOTES:").expect("there are notes").1.to_owned()
+    command.args(["install", RELEASE]).arg(chart_dir()).args(["--values", "-", "--dry-run=client"]);
+    let printed = run_for_stdout(command.args(["--namespace", "default"]), values.as_bytes());
+    printed.split_once("NOTES:").expect("there are notes").1.to_owned()
 }
 
 /// With Helm 4 only: 3 asks a cluster before it says anything.
 #[test]
 fn notes_say_what_is_to_be_done_and_what_is_odd() {
-    let Some(helm) = tool("helm-4") else { return };
-    for (values, said, unsaid) in NOTES {
-        let notes = notes(&helm, values);
-        for words in *said {
-            assert!(notes.contains(words), "{values}: no '{words}' in {notes}");
+    let Some(helm) = find_tool("helm-4") else { return };
+    for (values, expected, unexpected) in NOTES_CASES {
+        let notes = install_notes(&helm, values);
+        for phrase in *expected {
+            assert!(notes.contains(phrase), "{values}: no '{phrase}' in {notes}");
         }
-        for words in *unsaid {
-            assert!(!notes.contains(words), "{values}: '{words}' in {notes}");
+        for phrase in *unexpected {
+            assert!(!notes.contains(phrase), "{values}: '{phrase}' in {notes}");
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::chart::{KUBERNETES, helms, render, render_as};
+use super::chart::{KUBE_VERSION, helm_binaries, try_render_chart, try_render_release};
 
 /// Values that no schema may let pass, each with words that the refusal has. Both Helms name the
 /// place, each in its own way, so a path is given in parts.
-const NO_SUCH_VALUES: &[(&str, &[&str])] = &[
+const SCHEMA_VIOLATIONS: &[(&str, &[&str])] = &[
     ("replica: 3", &["replica", "not allowed"]),
     ("replicas: '3'", &["replicas", "string", "integer"]),
     ("replicas: 0", &["replicas", "1"]),
@@ -69,7 +69,7 @@ const NO_SUCH_VALUES: &[(&str, &[&str])] = &[
 ];
 
 /// Values that do not go together, each with the reason that is given.
-const NOT_TOGETHER: &[(&str, &[&str])] = &[
+const CONFLICTING_VALUES: &[(&str, &[&str])] = &[
     (
         "monitoring: {scrapeAnnotations: true, podMonitor: {enabled: true}}",
         &["monitoring.scrapeAnnotations", "twice"],
@@ -156,7 +156,7 @@ const NOT_TOGETHER: &[(&str, &[&str])] = &[
 ];
 
 /// The twins of some of the above: what differs from them only in the mistake passes.
-const PASSES: &[&str] = &[
+const VALID_VALUES: &[&str] = &[
     "{}",
     "global: {imageRegistry: registry.example.com}",
     "enabled: true",
@@ -180,16 +180,16 @@ const PASSES: &[&str] = &[
     "redis: {resources: {requests: {ephemeral-storage: 16Gi}, limits: {memory: 16Gi, ephemeral-storage: null}}}",
 ];
 
-fn are_refused(helms: &[PathBuf], cases: &[(&str, &[&str])]) {
+fn assert_all_refused(helms: &[PathBuf], cases: &[(&str, &[&str])]) {
     for helm in helms {
-        for (values, words) in cases {
-            let Err(error) = render(helm, values, KUBERNETES) else {
+        for (values, fragments) in cases {
+            let Err(error) = try_render_chart(helm, values, KUBE_VERSION) else {
                 panic!("{}: passes: {values}", helm.display());
             };
-            for word in *words {
+            for fragment in *fragments {
                 assert!(
-                    error.contains(word),
-                    "{}: {values}: no '{word}' in {error}",
+                    error.contains(fragment),
+                    "{}: {values}: no '{fragment}' in {error}",
                     helm.display()
                 );
             }
@@ -199,34 +199,39 @@ fn are_refused(helms: &[PathBuf], cases: &[(&str, &[&str])]) {
 
 #[test]
 fn the_schema_refuses_wrong_values() {
-    are_refused(&helms(), NO_SUCH_VALUES);
+    assert_all_refused(&helm_binaries(), SCHEMA_VIOLATIONS);
 }
 
 /// The reasons come from the templates, which both Helms read alike.
 #[test]
 fn values_that_do_not_go_together_are_refused_with_the_reason() {
-    let Some(helm) = helms().pop() else { return };
-    are_refused(&[helm], NOT_TOGETHER);
+    let Some(helm) = helm_binaries().pop() else { return };
+    assert_all_refused(&[helm], CONFLICTING_VALUES);
 }
 
 /// Names that Helm and other objects may have, but no Service.
 #[test]
 fn names_of_releases_that_no_service_can_have_are_refused() {
-    for helm in helms() {
+    for helm in helm_binaries() {
         for release in ["7up", "my.cache"] {
-            let made = |values| render_as([release, "default"], &helm, values, KUBERNETES);
-            let error = made("{}").expect_err("no Service can be called so");
+            let render_with =
+                |values| try_render_release([release, "default"], &helm, values, KUBE_VERSION);
+            let error = render_with("{}").expect_err("no Service can be called so");
             assert!(error.contains("Set fullnameOverride"), "{}: {error}", helm.display());
-            assert!(made("fullnameOverride: cache").is_ok(), "{}: {release}", helm.display());
+            assert!(
+                render_with("fullnameOverride: cache").is_ok(),
+                "{}: {release}",
+                helm.display()
+            );
         }
     }
 }
 
 #[test]
 fn right_values_pass() {
-    for helm in helms() {
-        for values in PASSES {
-            if let Err(error) = render(&helm, values, KUBERNETES) {
+    for helm in helm_binaries() {
+        for values in VALID_VALUES {
+            if let Err(error) = try_render_chart(&helm, values, KUBE_VERSION) {
                 panic!("{}: {values}: {error}", helm.display());
             }
         }

@@ -3,10 +3,10 @@
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use hive_test_support::tools::stdout;
+use hive_test_support::tools::run_for_stdout;
 use serde_json::{Value, json};
 
-use super::chart::{dir, helms};
+use super::chart::{chart_dir, helm_binaries};
 use crate::render::{of_kind, parse_yaml};
 
 /// Prometheus tells the hives of one release apart: alerts count the masters of each `job`.
@@ -14,7 +14,7 @@ use crate::render::{of_kind, parse_yaml};
 fn two_hives_of_one_chart_are_two_jobs() {
     let umbrella = std::env::temp_dir().join(format!("redis-hive-umbrella-{}", std::process::id()));
     std::fs::create_dir_all(umbrella.join("charts")).expect("a folder");
-    symlink(dir(), umbrella.join("charts/redis-hive")).expect("a link");
+    symlink(chart_dir(), umbrella.join("charts/redis-hive")).expect("a link");
     let hive = |alias| json!({"name": "redis-hive", "version": "0.1.0", "alias": alias});
     let chart = json!({
         "apiVersion": "v2", "name": "shop", "version": "0.1.0",
@@ -23,21 +23,22 @@ fn two_hives_of_one_chart_are_two_jobs() {
     std::fs::write(umbrella.join("Chart.yaml"), chart.to_string()).expect("a file");
     let values = json!({"monitoring": {"podMonitor": {"enabled": true}}});
     let values = json!({"cache": values, "sessions": values}).to_string();
-    for helm in helms() {
+    for helm in helm_binaries() {
         let mut command = Command::new(&helm);
         command.args(["template", "shop"]).arg(&umbrella).args(["--values", "-"]);
-        let made = parse_yaml(&stdout(&mut command, values.as_bytes())).expect("a parser");
+        let manifests =
+            parse_yaml(&run_for_stdout(&mut command, values.as_bytes())).expect("a parser");
         let job = |monitor: &Value| {
             let relabeling = &monitor["spec"]["podMetricsEndpoints"][0]["relabelings"][0];
             assert_eq!(relabeling["targetLabel"], "job", "{monitor}");
             relabeling["replacement"].clone()
         };
-        let jobs: Vec<Value> = of_kind(&made, "PodMonitor").map(job).collect();
+        let jobs: Vec<Value> = of_kind(&manifests, "PodMonitor").map(job).collect();
         assert_eq!(jobs, ["shop-cache", "shop-sessions"], "{}", helm.display());
         // The documented configuration of Prometheus goes by this label.
         let part =
             |object: &Value| object["metadata"]["labels"]["app.kubernetes.io/part-of"].clone();
-        assert!(made.iter().all(|object| part(object) == "redis-hive"), "{}", helm.display());
+        assert!(manifests.iter().all(|object| part(object) == "redis-hive"), "{}", helm.display());
     }
     std::fs::remove_dir_all(umbrella).expect("it is there");
 }

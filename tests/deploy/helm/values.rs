@@ -4,20 +4,20 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use super::chart::{dir, file};
+use super::chart::{chart_dir, chart_file};
 use crate::render::parse_yaml;
 
 /// Between these lines of the README is the table.
-const MARKS: [&str; 2] = ["<!-- values: begin -->\n", "<!-- values: end -->\n"];
+const TABLE_MARKERS: [&str; 2] = ["<!-- values: begin -->\n", "<!-- values: end -->\n"];
 
 /// With this variable set the test writes the table instead of comparing it.
-const WRITE: &str = "HIVE_WRITE_TABLE";
+const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";
 
 /// Properties that only the schema knows: what charts that use this one as a part may set in it.
 const SCHEMA_ONLY: &[&str] = &["/enabled"];
 
 /// A value with a description.
-struct Row {
+struct DocumentedValue {
     /// From the top, such as `["redis", "config"]`.
     path: Vec<String>,
     /// What the comment above it says.
@@ -25,26 +25,26 @@ struct Row {
 }
 
 /// The described values of `values.yaml`, in its order.
-fn rows(text: &str) -> Vec<Row> {
+fn documented_values(text: &str) -> Vec<DocumentedValue> {
     let mut rows = Vec::new();
     // The keys that lead to the current line, each with its indentation.
-    let mut above: Vec<(usize, String)> = Vec::new();
+    let mut ancestors: Vec<(usize, String)> = Vec::new();
     let mut description: Option<String> = None;
     for line in text.lines() {
-        let bare = line.trim_start();
-        let indent = line.len() - bare.len();
-        if let Some(start) = bare.strip_prefix("# -- ") {
+        let trimmed = line.trim_start();
+        let indent = line.len() - trimmed.len();
+        if let Some(start) = trimmed.strip_prefix("# -- ") {
             description = Some(start.to_owned());
-        } else if let Some(more) = bare.strip_prefix("# ") {
+        } else if let Some(continuation) = trimmed.strip_prefix("# ") {
             if let Some(description) = &mut description {
-                write!(description, " {more}").expect("a string takes it");
+                write!(description, " {continuation}").expect("a string takes it");
             }
-        } else if let Some((key, _)) = bare.split_once(':') {
-            above.retain(|(outer, _)| *outer < indent);
-            above.push((indent, key.to_owned()));
+        } else if let Some((key, _)) = trimmed.split_once(':') {
+            ancestors.retain(|(outer, _)| *outer < indent);
+            ancestors.push((indent, key.to_owned()));
             if let Some(description) = description.take() {
-                let path = above.iter().map(|(_, key)| key.clone()).collect();
-                rows.push(Row { path, description });
+                let path = ancestors.iter().map(|(_, key)| key.clone()).collect();
+                rows.push(DocumentedValue { path, description });
             }
         }
     }
@@ -52,23 +52,23 @@ fn rows(text: &str) -> Vec<Row> {
 }
 
 /// The values, or `None` where nothing can parse them.
-fn values() -> Option<Value> {
-    parse_yaml(&file("values.yaml")).map(|mut documents| documents.remove(0))
+fn parse_values() -> Option<Value> {
+    parse_yaml(&chart_file("values.yaml")).map(|mut documents| documents.remove(0))
 }
 
 /// The schema of the values.
 pub fn schema() -> Value {
-    serde_json::from_str(&file("values.schema.json")).expect("it is JSON")
+    serde_json::from_str(&chart_file("values.schema.json")).expect("it is JSON")
 }
 
-fn pointer(path: &[String]) -> String {
+fn json_pointer(path: &[String]) -> String {
     path.iter().fold(String::new(), |all, key| all + "/" + key)
 }
 
-fn table(rows: &[Row], values: &Value) -> String {
+fn markdown_table(rows: &[DocumentedValue], values: &Value) -> String {
     let mut table = "| value | meaning | default |\n|---|---|---|\n".to_owned();
-    for Row { path, description } in rows {
-        let default = values.pointer(&pointer(path)).expect("a described value is there");
+    for DocumentedValue { path, description } in rows {
+        let default = values.pointer(&json_pointer(path)).expect("a described value is there");
         writeln!(table, "| `{}` | {description} | `{default}` |", path.join("."))
             .expect("a string takes it");
     }
@@ -77,28 +77,28 @@ fn table(rows: &[Row], values: &Value) -> String {
 
 #[test]
 fn the_readme_lists_all_values() {
-    let Some(values) = values() else { return };
-    let table = table(&rows(&file("values.yaml")), &values);
-    let readme = file("README.md");
-    let (before, rest) = readme.split_once(MARKS[0]).expect("the table begins");
-    let (old, after) = rest.split_once(MARKS[1]).expect("the table ends");
-    if std::env::var_os(WRITE).is_some() {
-        let new = [before, MARKS[0], &table, MARKS[1], after].concat();
-        std::fs::write(dir().join("README.md"), new).expect("the README is written");
+    let Some(values) = parse_values() else { return };
+    let table = markdown_table(&documented_values(&chart_file("values.yaml")), &values);
+    let readme = chart_file("README.md");
+    let (before, rest) = readme.split_once(TABLE_MARKERS[0]).expect("the table begins");
+    let (old, after) = rest.split_once(TABLE_MARKERS[1]).expect("the table ends");
+    if std::env::var_os(WRITE_TABLE_ENV).is_some() {
+        let new = [before, TABLE_MARKERS[0], &table, TABLE_MARKERS[1], after].concat();
+        std::fs::write(chart_dir().join("README.md"), new).expect("the README is written");
     } else {
-        assert_eq!(old, table, "run with {WRITE}=1 to write the table anew");
+        assert_eq!(old, table, "run with {WRITE_TABLE_ENV}=1 to write the table anew");
     }
 }
 
 /// The values below this one that neither have a description nor are part of one that has.
-fn undescribed(value: &Value, path: &str, described: &[String], found: &mut Vec<String>) {
+fn collect_undescribed(value: &Value, path: &str, described: &[String], found: &mut Vec<String>) {
     if described.iter().any(|row| row == path) {
         return;
     }
     match value {
         Value::Object(inner) if !inner.is_empty() => {
             for (key, value) in inner {
-                undescribed(value, &format!("{path}/{key}"), described, found);
+                collect_undescribed(value, &format!("{path}/{key}"), described, found);
             }
         }
         _ => found.push(path.to_owned()),
@@ -107,25 +107,35 @@ fn undescribed(value: &Value, path: &str, described: &[String], found: &mut Vec<
 
 #[test]
 fn every_value_has_a_description() {
-    let Some(values) = values() else { return };
-    let described: Vec<String> =
-        rows(&file("values.yaml")).iter().map(|row| pointer(&row.path)).collect();
+    let Some(values) = parse_values() else { return };
+    let described: Vec<String> = documented_values(&chart_file("values.yaml"))
+        .iter()
+        .map(|row| json_pointer(&row.path))
+        .collect();
     let mut found = Vec::new();
-    undescribed(&values, "", &described, &mut found);
+    collect_undescribed(&values, "", &described, &mut found);
     assert_eq!(found, [""; 0]);
 }
 
 /// The schema of a value, with what it refers to.
-fn resolved<'a>(schema: &'a Value, all: &'a Value) -> &'a Value {
+fn resolve_ref<'a>(schema: &'a Value, root_schema: &'a Value) -> &'a Value {
     match schema.get("$ref").and_then(Value::as_str) {
-        Some(name) => all.pointer(name.trim_start_matches('#')).expect("the reference leads there"),
+        Some(name) => {
+            root_schema.pointer(name.trim_start_matches('#')).expect("the reference leads there")
+        }
         None => schema,
     }
 }
 
 /// Where the properties of the schema and the keys of `values.yaml` differ.
-fn differences(value: &Value, schema: &Value, all: &Value, path: &str, found: &mut Vec<String>) {
-    let schema = resolved(schema, all);
+fn collect_schema_differences(
+    value: &Value,
+    schema: &Value,
+    root_schema: &Value,
+    path: &str,
+    found: &mut Vec<String>,
+) {
+    let schema = resolve_ref(schema, root_schema);
     let (Some(properties), Some(keys)) =
         (schema.get("properties").and_then(Value::as_object), value.as_object())
     else {
@@ -137,7 +147,7 @@ fn differences(value: &Value, schema: &Value, all: &Value, path: &str, found: &m
     for (key, value) in keys {
         let path = format!("{path}/{key}");
         match properties.get(key) {
-            Some(schema) => differences(value, schema, all, &path, found),
+            Some(schema) => collect_schema_differences(value, schema, root_schema, &path, found),
             None => found.push(format!("{path} is not in the schema")),
         }
     }
@@ -147,7 +157,7 @@ fn differences(value: &Value, schema: &Value, all: &Value, path: &str, found: &m
 }
 
 /// Values without a default of their own: each is one of a list that the schema gives.
-fn is_free(difference: &str) -> bool {
+fn is_allowed_difference(difference: &str) -> bool {
     let free = ["/hive/settings/", "/resources/", "/requests/", "/limits/"];
     free.iter().any(|part| difference.contains(part))
         || SCHEMA_ONLY.iter().any(|path| difference == format!("{path} is not in values.yaml"))
@@ -155,17 +165,17 @@ fn is_free(difference: &str) -> bool {
 
 #[test]
 fn the_schema_knows_exactly_the_values() {
-    let Some(values) = values() else { return };
+    let Some(values) = parse_values() else { return };
     let schema = schema();
     let mut found = Vec::new();
-    differences(&values, &schema, &schema, "", &mut found);
-    found.retain(|difference| !is_free(difference));
+    collect_schema_differences(&values, &schema, &schema, "", &mut found);
+    found.retain(|difference| !is_allowed_difference(difference));
     assert_eq!(found, [""; 0]);
 }
 
 /// Flags that other values of the chart are for, or that make no sense in a pod.
 #[rustfmt::skip]
-const NO_SETTINGS: &[&str] = &[
+const EXCLUDED_FLAGS: &[&str] = &[
     "advertise", "backup-dir", "backup-every", "backup-keep", "client-secret-file", "dns-server", "http-port", "machine-name", "member-name",
     "members",
     "min-replicas-to-write", "name", "peer", "peer-port", "pod-name",
@@ -189,7 +199,7 @@ fn the_settings_are_flags() {
     for name in settings.keys() {
         assert!(flags.contains(&name.as_str()), "there is no flag --{name}");
     }
-    for flag in flags.into_iter().filter(|flag| !NO_SETTINGS.contains(flag)) {
+    for flag in flags.into_iter().filter(|flag| !EXCLUDED_FLAGS.contains(flag)) {
         assert!(settings.contains_key(flag), "hive.settings does not know --{flag}");
     }
 }

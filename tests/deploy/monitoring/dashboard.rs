@@ -5,31 +5,31 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::queries::{DASHBOARD, of_dashboard};
-use super::{Folder, said};
+use super::queries::{DASHBOARD, dashboard_queries};
+use super::{TempDir, combined_output};
 use crate::render;
 
 /// Grafana divides the width into so many columns.
-const COLUMNS: u64 = 24;
+const GRID_COLUMNS: u64 = 24;
 
 fn dashboard() -> Value {
     serde_json::from_str(DASHBOARD).expect("JSON")
 }
 
-fn list(value: &Value) -> &[Value] {
+fn as_slice(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Those that show something.
 fn panels(dashboard: &Value) -> impl Iterator<Item = &Value> {
-    list(&dashboard["panels"]).iter().filter(|panel| panel["type"] != "row")
+    as_slice(&dashboard["panels"]).iter().filter(|panel| panel["type"] != "row")
 }
 
 /// The cells that a panel covers.
-fn cells(panel: &Value) -> Vec<(u64, u64)> {
+fn grid_cells(panel: &Value) -> Vec<(u64, u64)> {
     let number = |key: &str| panel["gridPos"][key].as_u64().expect("a number");
     let (x, y, w, h) = (number("x"), number("y"), number("w"), number("h"));
-    assert!(x + w <= COLUMNS, "{}", panel["title"]);
+    assert!(x + w <= GRID_COLUMNS, "{}", panel["title"]);
     (y..y + h).flat_map(|row| (x..x + w).map(move |column| (column, row))).collect()
 }
 
@@ -37,48 +37,48 @@ fn cells(panel: &Value) -> Vec<(u64, u64)> {
 fn panels_have_their_place_and_say_what_they_show() {
     let dashboard = dashboard();
     let (mut ids, mut covered) = (BTreeSet::new(), BTreeSet::new());
-    for panel in list(&dashboard["panels"]) {
+    for panel in as_slice(&dashboard["panels"]) {
         let title = &panel["title"];
         assert!(ids.insert(panel["id"].as_u64()), "the number of {title} is used twice");
-        for cell in cells(panel) {
+        for cell in grid_cells(panel) {
             assert!(covered.insert(cell), "{title} covers another one at {cell:?}");
         }
     }
     for panel in panels(&dashboard) {
         let title = panel["title"].as_str().expect("a title");
-        let words = panel["description"].as_str().unwrap_or_default();
-        assert!(words.len() > 20 && words.ends_with('.'), "{title}: {words}");
+        let description = panel["description"].as_str().unwrap_or_default();
+        assert!(description.len() > 20 && description.ends_with('.'), "{title}: {description}");
         assert!(panel["fieldConfig"]["defaults"]["unit"].is_string(), "{title}");
         assert_eq!(panel["datasource"]["uid"], "${datasource}", "{title}");
-        assert!(!list(&panel["targets"]).is_empty(), "{title}");
-        for target in list(&panel["targets"]) {
+        assert!(!as_slice(&panel["targets"]).is_empty(), "{title}");
+        for target in as_slice(&panel["targets"]) {
             assert_eq!(target["datasource"]["uid"], "${datasource}", "{title}");
         }
     }
 }
 
 /// The table of all hives leads to the others.
-const OVERVIEW: &str = "All hives";
+const OVERVIEW_PANEL: &str = "All hives";
 
 /// Every other query is about the hive that was chosen.
 #[test]
 fn queries_are_about_one_hive() {
     let dashboard = dashboard();
-    let variables = list(&dashboard["templating"]["list"]);
+    let variables = as_slice(&dashboard["templating"]["list"]);
     let names: Vec<&str> = variables.iter().filter_map(|it| it["name"].as_str()).collect();
     assert_eq!(names, ["datasource", "namespace", "job"]);
-    assert!(of_dashboard().iter().any(|query| query.place == OVERVIEW));
-    for query in of_dashboard().into_iter().filter(|query| query.place != OVERVIEW) {
-        for selector in super::queries::named(&query.text).selectors {
+    assert!(dashboard_queries().iter().any(|query| query.location == OVERVIEW_PANEL));
+    for query in dashboard_queries().into_iter().filter(|query| query.location != OVERVIEW_PANEL) {
+        for selector in super::queries::parse_references(&query.text).selectors {
             for (label, value) in [("namespace", "$namespace"), ("job", "$job")] {
                 let chosen = (label.to_owned(), value.to_owned());
-                assert!(selector.matchers.contains(&chosen), "{}: {}", query.place, query.text);
+                assert!(selector.matchers.contains(&chosen), "{}: {}", query.location, query.text);
             }
         }
     }
 }
 
-fn recorded(queries: impl Iterator<Item = String>) -> String {
+fn as_recording_rules(queries: impl Iterator<Item = String>) -> String {
     let mut rules = "groups:\n  - name: dashboard\n    rules:\n".to_owned();
     for (number, query) in queries.enumerate() {
         let query = Value::from(query);
@@ -89,19 +89,19 @@ fn recorded(queries: impl Iterator<Item = String>) -> String {
 
 #[test]
 fn prometheus_can_read_the_queries() {
-    let folder = Folder::new("dashboard");
-    let texts = || of_dashboard().into_iter().map(|query| query.text);
-    folder.write("rules.yaml", &recorded(texts()));
+    let folder = TempDir::new("dashboard");
+    let texts = || dashboard_queries().into_iter().map(|query| query.text);
+    folder.write("rules.yaml", &as_recording_rules(texts()));
     let Some(output) = folder.promtool(&["check", "rules", "rules.yaml"]) else { return };
-    assert!(output.status.success(), "{}", said(&output));
-    folder.write("wrong.yaml", &recorded(texts().map(|text| text.replacen(')', "", 1))));
+    assert!(output.status.success(), "{}", combined_output(&output));
+    folder.write("wrong.yaml", &as_recording_rules(texts().map(|text| text.replacen(')', "", 1))));
     let Some(output) = folder.promtool(&["check", "rules", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "a parenthesis is missing, and nobody sees it");
 }
 
 /// Two hives: the master's stream grows by 100 bytes a second; the other Redis restarts and copies the
 /// data again, and its hive has not heard the other one for a minute.
-const SERIES: [(&str, &str, &str); 6] = [
+const INPUT_SERIES: [(&str, &str, &str); 6] = [
     ("redis_hive_replication_offset_bytes", "pod=\"a\", instance=\"a\"", "5000000+1500x80"),
     (
         "redis_hive_replication_offset_bytes",
@@ -124,12 +124,13 @@ const SERIES: [(&str, &str, &str); 6] = [
 
 /// Unit tests of the panels "Writes" and "Heartbeat age", for promtool.
 fn panel_tests(change: impl Fn(String) -> String) -> String {
-    let query = |place: &str| {
-        let query = of_dashboard().into_iter().find(|it| it.place == place).expect(place);
+    let query = |location: &str| {
+        let query =
+            dashboard_queries().into_iter().find(|it| it.location == location).expect(location);
         let text = query.text.replace("$namespace", "shop").replace("$job", "cache");
         change(text)
     };
-    let series = SERIES.map(|(name, labels, values)| {
+    let series = INPUT_SERIES.map(|(name, labels, values)| {
         let series = format!("{name}{{namespace=\"shop\", job=\"cache\", {labels}}}");
         json!({ "series": series, "values": values })
     });
@@ -148,19 +149,20 @@ fn panel_tests(change: impl Fn(String) -> String) -> String {
 
 #[test]
 fn a_redis_that_restarts_is_no_burst_of_writes_and_who_is_silent_is_named() {
-    let folder = Folder::new("panels");
+    let folder = TempDir::new("panels");
     folder.write("panels.yaml", &panel_tests(|query| query));
     let Some(output) = folder.promtool(&["test", "rules", "panels.yaml"]) else { return };
-    assert!(output.status.success(), "{}", said(&output));
-    let of_all = |query: String| query.replace("role=\"master\"} == 1", "role=\"master\"} >= 0");
-    folder.write("wrong.yaml", &panel_tests(of_all));
+    assert!(output.status.success(), "{}", combined_output(&output));
+    let is_overview =
+        |query: String| query.replace("role=\"master\"} == 1", "role=\"master\"} >= 0");
+    folder.write("wrong.yaml", &panel_tests(is_overview));
     let Some(output) = folder.promtool(&["test", "rules", "wrong.yaml"]) else { return };
     assert!(!output.status.success(), "the replica's restart is not seen");
 }
 
 #[test]
 fn the_config_map_holds_the_dashboard() {
-    let Some(rendered) = render::get("overlays/monitoring") else { return };
+    let Some(rendered) = render::overlay("overlays/monitoring") else { return };
     let map = render::config_map(&rendered.objects, "redis-hive-dashboard");
     assert_eq!(map["redis-hive.json"], DASHBOARD);
 }

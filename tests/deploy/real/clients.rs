@@ -14,53 +14,53 @@ use super::super::support::servers::eventually;
 use super::site::Endpoints;
 
 /// For how long a client tries again before its user hears of it.
-const RETRIES: Duration = Duration::from_secs(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// Between two writes: four writers make some thousand keys a minute.
-const THINK: Duration = Duration::from_millis(2);
+const WRITE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Connects with this password.
-pub fn connect(at: SocketAddr, password: &str) -> RedisResult<Connection> {
-    let client = redis::Client::open(format!("redis://:{password}@{at}/"))?;
+pub fn connect(addr: SocketAddr, password: &str) -> RedisResult<Connection> {
+    let client = redis::Client::open(format!("redis://:{password}@{addr}/"))?;
     let connection = client.get_connection_with_timeout(Duration::from_secs(1))?;
-    connection.set_read_timeout(Some(RETRIES))?;
-    connection.set_write_timeout(Some(RETRIES))?;
+    connection.set_read_timeout(Some(RETRY_TIMEOUT))?;
+    connection.set_write_timeout(Some(RETRY_TIMEOUT))?;
     Ok(connection)
 }
 
 /// Which of these keys a server does not have; waits until it answers.
-pub fn missing(at: SocketAddr, password: &str, keys: &[String]) -> Vec<String> {
-    eventually(&format!("{at} tells its keys"), || {
-        keys::missing(&mut connect(at, password).ok()?, keys).ok()
+pub fn missing_keys(addr: SocketAddr, password: &str, keys: &[String]) -> Vec<String> {
+    eventually(&format!("{addr} tells its keys"), || {
+        keys::missing_keys(&mut connect(addr, password).ok()?, keys).ok()
     })
 }
 
 /// A write that was answered with OK.
-pub struct Acked {
+pub struct AckedWrite {
     pub key: String,
     pub at: Instant,
 }
 
 /// What clients saw.
 #[derive(Default)]
-pub struct Seen {
-    pub acked: Vec<Acked>,
+pub struct WriteHistory {
+    pub acked: Vec<AckedWrite>,
     /// Writes that their users heard of: all attempts failed.
     pub failed: Vec<String>,
     pub retries: u64,
     /// The longest write, all its attempts together.
-    pub longest: Duration,
+    pub longest_write: Duration,
 }
 
 /// Clients that write until they are stopped.
-pub struct Clients {
+pub struct WriterPool {
     stop: Arc<AtomicBool>,
     acked: Arc<AtomicU64>,
-    threads: Vec<JoinHandle<Seen>>,
+    threads: Vec<JoinHandle<WriteHistory>>,
 }
 
-impl Clients {
+impl WriterPool {
     /// Starts so many, which write keys that begin with `prefix` through this Service.
     pub fn start(
         count: usize,
@@ -70,12 +70,12 @@ impl Clients {
         password: &str,
     ) -> Self {
         let (stop, acked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let client = |number: usize| Client {
+        let client = |number: usize| RetryingWriter {
             prefix: format!("{prefix}:{number}"),
             service: service.clone(),
             port,
             password: password.to_owned(),
-            turn: number,
+            endpoint_index: number,
             connection: None,
         };
         let thread = |number: usize| {
@@ -83,91 +83,92 @@ impl Clients {
             std::thread::spawn(move || client.run(&stop, &acked))
         };
         let threads = (0..count).map(thread).collect();
-        Clients { stop, acked, threads }
+        WriterPool { stop, acked, threads }
     }
 
     /// Waits for so many further writes of all together.
     #[track_caller]
-    pub fn wait_for(&self, more: u64) {
-        let goal = self.acked.load(Ordering::Relaxed) + more;
-        eventually(&format!("{more} more writes"), || {
-            (self.acked.load(Ordering::Relaxed) >= goal).then_some(())
+    pub fn wait_for_writes(&self, count: u64) {
+        let target = self.acked.load(Ordering::Relaxed) + count;
+        eventually(&format!("{count} more writes"), || {
+            (self.acked.load(Ordering::Relaxed) >= target).then_some(())
         });
     }
 
     /// Stops them all.
-    pub fn stop(self) -> Seen {
+    pub fn stop(self) -> WriteHistory {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Seen::default();
+        let mut merged = WriteHistory::default();
         for thread in self.threads {
-            let seen = thread.join().expect("a client");
-            all.acked.extend(seen.acked);
-            all.failed.extend(seen.failed);
-            all.retries += seen.retries;
-            all.longest = all.longest.max(seen.longest);
+            let history = thread.join().expect("a client");
+            merged.acked.extend(history.acked);
+            merged.failed.extend(history.failed);
+            merged.retries += history.retries;
+            merged.longest_write = merged.longest_write.max(history.longest_write);
         }
-        let keys: BTreeSet<&String> = all.acked.iter().map(|acked| &acked.key).collect();
-        assert_eq!(keys.len(), all.acked.len(), "every write has its own key");
-        all
+        let keys: BTreeSet<&String> = merged.acked.iter().map(|acked| &acked.key).collect();
+        assert_eq!(keys.len(), merged.acked.len(), "every write has its own key");
+        merged
     }
 }
 
-struct Client {
+struct RetryingWriter {
     prefix: String,
     service: Endpoints,
     port: u16,
     password: String,
-    turn: usize,
+    endpoint_index: usize,
     connection: Option<Connection>,
 }
 
-impl Client {
-    fn run(mut self, stop: &AtomicBool, acked: &AtomicU64) -> Seen {
-        let mut seen = Seen::default();
+impl RetryingWriter {
+    fn run(mut self, stop: &AtomicBool, acked: &AtomicU64) -> WriteHistory {
+        let mut history = WriteHistory::default();
         for number in 0_u64.. {
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            if self.write(format!("{}:{number}", self.prefix), &mut seen) {
+            if self.write_with_retries(format!("{}:{number}", self.prefix), &mut history) {
                 acked.fetch_add(1, Ordering::Relaxed);
             }
-            std::thread::sleep(THINK);
+            std::thread::sleep(WRITE_INTERVAL);
         }
-        seen
+        history
     }
 
     /// One write with its retries; whether it was acknowledged.
-    fn write(&mut self, key: String, seen: &mut Seen) -> bool {
-        let begin = Instant::now();
+    fn write_with_retries(&mut self, key: String, history: &mut WriteHistory) -> bool {
+        let started = Instant::now();
         loop {
-            let error = match self.attempt(&key) {
+            let error = match self.try_write(&key) {
                 Ok(()) => {
-                    seen.longest = seen.longest.max(begin.elapsed());
-                    seen.acked.push(Acked { key, at: Instant::now() });
+                    history.longest_write = history.longest_write.max(started.elapsed());
+                    history.acked.push(AckedWrite { key, at: Instant::now() });
                     return true;
                 }
                 Err(error) => error,
             };
-            self.turn += 1;
-            if begin.elapsed() >= RETRIES {
-                seen.failed.push(format!("{key}: {error}"));
+            self.endpoint_index += 1;
+            if started.elapsed() >= RETRY_TIMEOUT {
+                history.failed.push(format!("{key}: {error}"));
                 return false;
             }
-            seen.retries += 1;
-            std::thread::sleep(PAUSE);
+            history.retries += 1;
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
-    fn attempt(&mut self, key: &str) -> Result<(), String> {
+    fn try_write(&mut self, key: &str) -> Result<(), String> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let at = self.service.pick(self.turn, self.port).ok_or("no pod is ready")?;
-                connect(at, &self.password).map_err(|error| format!("{at}: {error}"))?
+                let addr =
+                    self.service.pick(self.endpoint_index, self.port).ok_or("no pod is ready")?;
+                connect(addr, &self.password).map_err(|error| format!("{addr}: {error}"))?
             }
         };
-        let done = redis::cmd("SET").arg(key).arg(key).exec(&mut connection);
-        done.map_err(|error| error.to_string())?;
+        let result = redis::cmd("SET").arg(key).arg(key).exec(&mut connection);
+        result.map_err(|error| error.to_string())?;
         self.connection = Some(connection);
         Ok(())
     }

@@ -4,44 +4,44 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use hive_test_support::tools::{root, run, stdout, tool};
+use hive_test_support::tools::{find_tool, repo_root, run_command, run_for_stdout};
 use serde_json::Value;
 
-use super::super::markdown::blocks;
+use super::super::markdown::code_blocks;
 use super::super::support::servers::{eventually, send};
-use super::clients::{Clients, connect, missing};
-use super::engine::{self, Engine};
+use super::clients::{WriterPool, connect, missing_keys};
+use super::engine::{self, ContainerEngine};
 use super::images;
 use super::site::Endpoints;
 
-const REDIS: &str = "localhost/redis:compose";
-const NEXT_REDIS: &str = "localhost/redis:next";
-const HIVE: &str = "localhost/redis-hive:compose";
+const REDIS_IMAGE: &str = "localhost/redis:compose";
+const NEXT_REDIS_IMAGE: &str = "localhost/redis:next";
+const HIVE_IMAGE: &str = "localhost/redis-hive:compose";
 
 /// The nodes of a copy of the project's files, in their own network.
-struct Compose<'a> {
-    engine: &'a Engine,
+struct ComposeProject<'a> {
+    engine: &'a ContainerEngine,
     program: PathBuf,
     dir: PathBuf,
 }
 
-impl Compose<'_> {
-    fn run<W: AsRef<OsStr>>(&self, redis: &str, words: &[W]) {
+impl ComposeProject<'_> {
+    fn run<W: AsRef<OsStr>>(&self, redis: &str, args: &[W]) {
         let mut command = self.engine.command(&self.program);
-        command.current_dir(&self.dir).env("REDIS_IMAGE", redis).env("HIVE_IMAGE", HIVE);
-        stdout(command.args(words), b"");
+        command.current_dir(&self.dir).env("REDIS_IMAGE", redis).env("HIVE_IMAGE", HIVE_IMAGE);
+        run_for_stdout(command.args(args), b"");
     }
 
     /// Gives a node a new image, by the commands of the README.
     fn upgrade(&self, node: u16) {
         let readme = std::fs::read_to_string(self.dir.join("README.md")).expect("a README");
-        let blocks = blocks(&readme);
+        let blocks = code_blocks(&readme);
         let block = blocks.iter().find(|block| block.text.contains("node=1")).expect("a block");
         let commands = block.text.lines().filter_map(|line| line.strip_prefix("docker compose "));
         // What it shows at the end is asked for by `status`.
         for command in commands.filter(|command| !command.starts_with("exec")) {
             let command = command.replace('"', "").replace("$node", &node.to_string());
-            self.run(NEXT_REDIS, &command.split(' ').collect::<Vec<_>>());
+            self.run(NEXT_REDIS_IMAGE, &command.split(' ').collect::<Vec<_>>());
         }
     }
 
@@ -54,20 +54,20 @@ impl Compose<'_> {
         let container = format!("redis-hive_hive-{node}_1");
         let mut command = self.engine.command("podman");
         command.args(["exec", &container, "/redis-hive", "status", "--json"]);
-        let output = run(&mut command, b"");
+        let output = run_command(&mut command, b"");
         serde_json::from_slice(&output.stdout).ok()
     }
 
     /// The node that all of these nodes follow.
-    fn leader(&self, nodes: &[u16]) -> u16 {
+    fn wait_for_leader(&self, nodes: &[u16]) -> u16 {
         eventually("they agree on a leader, and hold a copy", || {
-            let all: Vec<Value> =
+            let statuses: Vec<Value> =
                 nodes.iter().map(|node| self.status(*node)).collect::<Option<_>>()?;
-            let leader = &all[0]["leader"];
-            let agree = all.iter().all(|one| one["leader"] == *leader);
-            let current = all.iter().all(|one| one["redis"]["current"] == true);
-            let index = all.iter().position(|one| one["node"] == *leader)?;
-            (agree && current).then(|| nodes[index])
+            let leader = &statuses[0]["leader"];
+            let agree = statuses.iter().all(|status| status["leader"] == *leader);
+            let in_sync = statuses.iter().all(|status| status["redis"]["current"] == true);
+            let index = statuses.iter().position(|status| status["node"] == *leader)?;
+            (agree && in_sync).then(|| nodes[index])
         })
     }
 
@@ -79,30 +79,30 @@ impl Compose<'_> {
 }
 
 /// Copies the files that compose reads, and makes the secrets.
-fn copy_files(engine: &Engine) -> PathBuf {
+fn copy_files(engine: &ContainerEngine) -> PathBuf {
     let deploy = engine.dir().join("deploy");
     let dir = deploy.join("compose");
     let config = deploy.join("kubernetes/base");
     std::fs::create_dir_all(&config).expect("a folder");
     for (from, to) in [("deploy/compose", &deploy), ("deploy/kubernetes/base/config", &config)] {
-        stdout(Command::new("cp").arg("-r").arg(root().join(from)).arg(to), b"");
+        run_for_stdout(Command::new("cp").arg("-r").arg(repo_root().join(from)).arg(to), b"");
     }
     // It also asks Docker for containers, which has nothing to do with this engine.
     let mut secrets = engine.command("sh");
-    stdout(secrets.arg(dir.join("secrets")).env("DOCKER_HOST", "unix:///nowhere"), b"");
+    run_for_stdout(secrets.arg(dir.join("secrets")).env("DOCKER_HOST", "unix:///nowhere"), b"");
     dir
 }
 
 #[test]
 fn compose_starts_three_nodes_that_fail_over() {
-    let Some(program) = tool("podman-compose") else { return };
+    let Some(program) = find_tool("podman-compose") else { return };
     let test = "real::compose::compose_starts_three_nodes_that_fail_over";
-    let Some(engine) = engine::inside(test) else { return };
-    images::redis(&engine, REDIS);
-    images::hive(&engine, HIVE, images::FOLDER);
-    let compose = Compose { engine: &engine, program, dir: copy_files(&engine) };
-    compose.run(REDIS, &["up", "-d"]);
-    let lost = compose.leader(&[1, 2, 3]);
+    let Some(engine) = engine::enter_namespaces(test) else { return };
+    images::build_redis_image(&engine, REDIS_IMAGE);
+    images::build_hive_image(&engine, HIVE_IMAGE, images::BUILD_DIR);
+    let compose = ComposeProject { engine: &engine, program, dir: copy_files(&engine) };
+    compose.run(REDIS_IMAGE, &["up", "-d"]);
+    let lost = compose.wait_for_leader(&[1, 2, 3]);
 
     // The published ports of the other nodes.
     let others: Vec<u16> = (1..=3).filter(|node| *node != lost).collect();
@@ -115,32 +115,36 @@ fn compose_starts_three_nodes_that_fail_over() {
 
     let service = Endpoints::default();
     service.add(std::net::Ipv4Addr::LOCALHOST);
-    let clients = Clients::start(2, "compose", &service, 7000 + others[0], &password);
-    clients.wait_for(50);
+    let clients = WriterPool::start(2, "compose", &service, 7000 + others[0], &password);
+    clients.wait_for_writes(50);
     compose.kill(lost);
-    assert_ne!(compose.leader(&others), lost);
-    clients.wait_for(50);
-    let seen = clients.stop();
-    println!("{} writes, the longest took {:?}", seen.acked.len(), seen.longest);
-    assert_eq!(seen.failed, Vec::<String>::new());
-    let kept = ["before".to_owned(), seen.acked.last().expect("a write").key.clone()];
+    assert_ne!(compose.wait_for_leader(&others), lost);
+    clients.wait_for_writes(50);
+    let history = clients.stop();
+    println!("{} writes, the longest took {:?}", history.acked.len(), history.longest_write);
+    assert_eq!(history.failed, Vec::<String>::new());
+    let expected_keys = ["before".to_owned(), history.acked.last().expect("a write").key.clone()];
     for node in &others {
         for port in [7000 + *node, 7100 + *node] {
-            assert_eq!(missing(at(port), &password, &kept), [""; 0], "port {port}");
+            assert_eq!(missing_keys(at(port), &password, &expected_keys), [""; 0], "port {port}");
         }
     }
     // The lost node comes back by an upgrade, and the others follow: all copies are replaced.
-    engine.podman(&["tag", REDIS, NEXT_REDIS]);
+    engine.podman(&["tag", REDIS_IMAGE, NEXT_REDIS_IMAGE]);
     for node in [lost, others[0], others[1]] {
         compose.upgrade(node);
-        compose.leader(&[1, 2, 3]);
+        compose.wait_for_leader(&[1, 2, 3]);
     }
     for node in 1..=3 {
         let image =
             ["inspect", "--format", "{{.ImageName}}", &format!("redis-hive_redis-{node}_1")];
-        assert_eq!(engine.podman(&image), NEXT_REDIS, "node {node}");
-        assert_eq!(missing(at(7000 + node), &password, &kept), [""; 0], "node {node}");
+        assert_eq!(engine.podman(&image), NEXT_REDIS_IMAGE, "node {node}");
+        assert_eq!(
+            missing_keys(at(7000 + node), &password, &expected_keys),
+            [""; 0],
+            "node {node}"
+        );
     }
-    compose.run(NEXT_REDIS, &["down"]);
+    compose.run(NEXT_REDIS_IMAGE, &["down"]);
     assert_eq!(engine.podman(&["ps", "--all", "--quiet"]), "");
 }

@@ -6,27 +6,27 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use hive_test_support::tools::{run, stdout};
+use hive_test_support::tools::{run_command, run_for_stdout};
 
 /// Set in the process that already is where it belongs.
-const INSIDE: &str = "HIVE_DEPLOY_INSIDE";
+const IN_NAMESPACE_ENV: &str = "HIVE_DEPLOY_INSIDE";
 /// Everything of podman's, in memory.
-const DIR: &str = "/run/redis-hive";
+const PODMAN_DIR: &str = "/run/redis-hive";
 /// Where the cgroups of pods are, below each controller, and where podman puts other containers.
 pub const CGROUP: &str = "/redis-hive-deploy";
 const OTHER_CGROUP: &str = "/libpod_parent";
 /// After this many seconds a test is ended, with all it started.
-const LIMIT: &str = "1200";
+const TIMEOUT_SECONDS: &str = "1200";
 /// The code of a test that found that no container runs here.
-const NO_CONTAINERS: i32 = 77;
+const NO_CONTAINERS_EXIT_CODE: i32 = 77;
 /// Namespaces that end with their first process, which takes in orphans. Every link of this chain
 /// ends with the one before it, so that nothing outlives the test runner.
-const WAY: [&str; 15] = [
+const NAMESPACE_ARGS: [&str; 15] = [
     "--pdeathsig=KILL",
     "timeout",
     "--foreground",
     "--signal=KILL",
-    LIMIT,
+    TIMEOUT_SECONDS,
     "setpriv",
     "--pdeathsig=KILL",
     "unshare",
@@ -48,12 +48,12 @@ const STORAGE_CONF: &str = "[storage]\ndriver = \"overlay\"\n\
     graphroot = \"/run/redis-hive/images\"\nrunroot = \"/run/redis-hive/containers\"\n";
 
 /// A podman with no image, no container and no network but its own.
-pub struct Engine(());
+pub struct ContainerEngine(());
 
-impl Engine {
+impl ContainerEngine {
     /// A folder for what tests need, gone with them.
     pub fn dir(&self) -> &'static Path {
-        Path::new(DIR)
+        Path::new(PODMAN_DIR)
     }
 
     /// A program that finds this podman.
@@ -73,24 +73,27 @@ impl Engine {
     /// It failed.
     #[track_caller]
     pub fn podman<A: AsRef<std::ffi::OsStr>>(&self, arguments: &[A]) -> String {
-        stdout(self.command("podman").args(arguments), b"").trim_end().to_owned()
+        run_for_stdout(self.command("podman").args(arguments), b"").trim_end().to_owned()
     }
 
     /// The folder's files as an image, with these instructions of a Dockerfile.
     pub fn import(&self, folder: &Path, name: &str, changes: &[&str]) {
         let archive = folder.with_extension("tar");
-        stdout(Command::new("tar").arg("-cf").arg(&archive).arg("-C").arg(folder).arg("."), b"");
+        run_for_stdout(
+            Command::new("tar").arg("-cf").arg(&archive).arg("-C").arg(folder).arg("."),
+            b"",
+        );
         let mut command = self.command("podman");
         command.args(["import", "--quiet"]);
         for change in changes {
             command.args(["--change", change]);
         }
-        stdout(command.arg(&archive).arg(name), b"");
+        run_for_stdout(command.arg(&archive).arg(name), b"");
         std::fs::remove_file(archive).expect("it is there");
     }
 
     /// Ends the test here, as one that is skipped, where this image cannot be run.
-    pub fn or_skip(&self, image: &str) {
+    pub fn skip_unless_runnable(&self, image: &str) {
         let mut command = self.command("podman");
         command.args([
             "run",
@@ -102,10 +105,10 @@ impl Engine {
             "-c",
             ":",
         ]);
-        let output = run(&mut command, b"");
+        let output = run_command(&mut command, b"");
         if !output.status.success() {
             eprintln!("no container runs: {}", String::from_utf8_lossy(&output.stderr));
-            std::process::exit(NO_CONTAINERS);
+            std::process::exit(NO_CONTAINERS_EXIT_CODE);
         }
     }
 }
@@ -116,42 +119,42 @@ impl Engine {
 /// # Panics
 ///
 /// The test failed, or `CI` is `true` and a program is missing.
-pub fn inside(test: &str) -> Option<Engine> {
-    if std::env::var_os(INSIDE).is_some() {
-        return Some(prepare());
+pub fn enter_namespaces(test: &str) -> Option<ContainerEngine> {
+    if std::env::var_os(IN_NAMESPACE_ENV).is_some() {
+        return Some(prepare_engine());
     }
     // Two at once would take each other's time, and build in one folder.
-    static ONE: Mutex<()> = Mutex::new(());
-    let _one = ONE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Err(why) = possible() {
-        skip(test, &why);
+    static SERIAL_LOCK: Mutex<()> = Mutex::new(());
+    let _serial_guard = SERIAL_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Err(reason) = check_prerequisites() {
+        report_skipped(test, &reason);
         return None;
     }
     let exe = std::env::current_exe().expect("this program");
-    let mut command = way();
+    let mut command = namespace_command();
     command.arg(exe).args([test, "--exact", "--nocapture", "--test-threads=1"]);
-    let output = run(command.env(INSIDE, "1"), b"");
-    sweep();
-    let said = [output.stdout, output.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    println!("{said}");
+    let output = run_command(command.env(IN_NAMESPACE_ENV, "1"), b"");
+    remove_stale_cgroups();
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    println!("{printed}");
     match output.status.code() {
-        Some(0) => assert!(said.contains("1 passed"), "{test} is no test"),
-        Some(NO_CONTAINERS) => skip(test, &said),
+        Some(0) => assert!(printed.contains("1 passed"), "{test} is no test"),
+        Some(NO_CONTAINERS_EXIT_CODE) => report_skipped(test, &printed),
         code => panic!("{test}: {code:?}, {:?}", output.status.signal()),
     }
     None
 }
 
-fn way() -> Command {
+fn namespace_command() -> Command {
     let mut command = Command::new("setpriv");
-    command.args(WAY);
+    command.args(NAMESPACE_ARGS);
     command
 }
 
 /// Said past the test runner, which hides what passing tests print.
-fn skip(test: &str, why: &str) {
-    let line = format!("\n==== SKIPPED, NOTHING WAS TESTED: {test}: {}\n", why.trim());
+fn report_skipped(test: &str, reason: &str) {
+    let line = format!("\n==== SKIPPED, NOTHING WAS TESTED: {test}: {}\n", reason.trim());
     std::io::stderr().write_all(line.as_bytes()).expect("standard error");
 }
 
@@ -160,7 +163,7 @@ fn skip(test: &str, why: &str) {
 /// # Panics
 ///
 /// A program is missing, and `CI` is `true`.
-fn possible() -> Result<(), String> {
+fn check_prerequisites() -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
         return Err("containers with cgroups of their own need root".to_owned());
     }
@@ -172,15 +175,15 @@ fn possible() -> Result<(), String> {
         }
     }
     let mount = "mount -t tmpfs none /run && ip link set lo up";
-    let output = run(way().args(["sh", "-c", mount]), b"");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    if output.status.success() { Ok(()) } else { Err(format!("no namespaces: {said}")) }
+    let output = run_command(namespace_command().args(["sh", "-c", mount]), b"");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    if output.status.success() { Ok(()) } else { Err(format!("no namespaces: {printed}")) }
 }
 
-fn prepare() -> Engine {
-    let engine = Engine(());
-    stdout(Command::new("mount").args(["-t", "tmpfs", "redis-hive", "/run"]), b"");
-    stdout(Command::new("ip").args(["link", "set", "lo", "up"]), b"");
+fn prepare_engine() -> ContainerEngine {
+    let engine = ContainerEngine(());
+    run_for_stdout(Command::new("mount").args(["-t", "tmpfs", "redis-hive", "/run"]), b"");
+    run_for_stdout(Command::new("ip").args(["link", "set", "lo", "up"]), b"");
     for folder in ["tmp", "networks"] {
         std::fs::create_dir_all(engine.dir().join(folder)).expect("a folder");
     }
@@ -190,25 +193,25 @@ fn prepare() -> Engine {
 }
 
 /// Removes the cgroups that a killed test left: the only thing that is in no namespace.
-fn sweep() {
+fn remove_stale_cgroups() {
     let mut all: Vec<PathBuf> = vec![PathBuf::from("/sys/fs/cgroup")];
-    all.extend(folders(Path::new("/sys/fs/cgroup")));
+    all.extend(subdirectories(Path::new("/sys/fs/cgroup")));
     for controller in all {
         for name in [CGROUP, OTHER_CGROUP] {
-            remove_empty(&controller.join(name.trim_start_matches('/')));
+            remove_empty_cgroups(&controller.join(name.trim_start_matches('/')));
         }
     }
 }
 
-fn folders(of: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(of).into_iter().flatten().flatten();
+fn subdirectories(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let is_dir = |entry: &std::fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     entries.filter(is_dir).map(|entry| entry.path()).collect()
 }
 
 /// Cgroups with processes in them, which are not ours, stay.
-fn remove_empty(cgroup: &Path) {
-    folders(cgroup).iter().for_each(|below| remove_empty(below));
+fn remove_empty_cgroups(cgroup: &Path) {
+    subdirectories(cgroup).iter().for_each(|child| remove_empty_cgroups(child));
     // Most are not there.
     let _ = std::fs::remove_dir(cgroup);
 }

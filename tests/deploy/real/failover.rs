@@ -5,54 +5,55 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hive_test_support::tools::root;
+use hive_test_support::tools::repo_root;
 use serde_json::Value;
 
 use super::super::render::{self, parse_yaml, workloads};
 use super::super::support::servers::eventually;
-use super::clients::{Clients, Seen, connect, missing};
-use super::engine::{self, Engine};
+use super::clients::{WriteHistory, WriterPool, connect, missing_keys};
+use super::engine::{self, ContainerEngine};
 use super::images;
-use super::pod::{Pod, Template, confinement};
-use super::site::Site;
+use super::pod::{Pod, PodTemplate, confinement};
+use super::site::ClusterNetwork;
 
 /// What a crash may take of acknowledged writes: those of its last moment. More than a heartbeat,
 /// for a machine with other work.
-const LAST_MOMENT: Duration = Duration::from_millis(500);
+const LOSS_WINDOW: Duration = Duration::from_millis(500);
 const CLIENTS: usize = 4;
 
 /// The pods of a Deployment, in their network.
 struct Cluster<'a> {
-    engine: &'a Engine,
-    template: &'a Template<'a>,
-    site: Site,
+    engine: &'a ContainerEngine,
+    template: &'a PodTemplate<'a>,
+    site: ClusterNetwork,
     password: String,
     pods: Vec<Pod<'a>>,
-    made: Cell<u32>,
+    pods_created: Cell<u32>,
 }
 
 impl<'a> Cluster<'a> {
-    fn new(engine: &'a Engine, template: &'a Template<'a>) -> Cluster<'a> {
-        let site = Site::new(engine, template.objects);
+    fn new(engine: &'a ContainerEngine, template: &'a PodTemplate<'a>) -> Cluster<'a> {
+        let site = ClusterNetwork::new(engine, template.objects);
         let password = template.secret["redis-password"].as_str().expect("a password").to_owned();
-        Cluster { engine, template, site, password, pods: Vec::new(), made: Cell::new(0) }
+        Cluster { engine, template, site, password, pods: Vec::new(), pods_created: Cell::new(0) }
     }
 
     /// A new pod that starts, and is found by the others from now on.
-    fn begin(&self) -> Pod<'a> {
-        self.made.set(self.made.get() + 1);
-        let pod = Pod::create(self.engine, self.template, &format!("pod-{}", self.made.get()));
+    fn start_pod(&self) -> Pod<'a> {
+        self.pods_created.set(self.pods_created.get() + 1);
+        let pod =
+            Pod::create(self.engine, self.template, &format!("pod-{}", self.pods_created.get()));
         self.site.publish(pod.ip);
         pod.start();
         pod
     }
 
     /// Waits until it is ready; then Services lead to it.
-    fn join(&mut self, pod: Pod<'a>) {
-        let begin = Instant::now();
-        while !pod.ready() {
+    fn add_when_ready(&mut self, pod: Pod<'a>) {
+        let started = Instant::now();
+        while !pod.is_ready() {
             let limit = Duration::from_secs(60);
-            assert!(begin.elapsed() < limit, "not ready: {:?}\n{}", pod.status(), pod.log());
+            assert!(started.elapsed() < limit, "not ready: {:?}\n{}", pod.status(), pod.log());
             std::thread::sleep(Duration::from_millis(50));
         }
         self.site.ready.add(pod.ip);
@@ -60,34 +61,35 @@ impl<'a> Cluster<'a> {
     }
 
     /// The index of the leader that all pods agree on.
-    fn leader(&self) -> usize {
+    fn wait_for_leader(&self) -> usize {
         eventually("all agree on a leader, and hold a copy", || {
-            let all: Vec<Value> = self.pods.iter().map(Pod::status).collect::<Option<_>>()?;
-            let leader = all[0]["leader"].as_str()?;
-            let agree =
-                all.iter().all(|one| one["leader"] == leader && one["epoch"] == all[0]["epoch"]);
-            let current = all.iter().all(|one| one["redis"]["current"] == true);
-            let known = self.pods.iter().position(|pod| pod.ip.to_string() == leader)?;
-            (agree && current).then_some(known)
+            let statuses: Vec<Value> = self.pods.iter().map(Pod::status).collect::<Option<_>>()?;
+            let leader = statuses[0]["leader"].as_str()?;
+            let agree = statuses.iter().all(|status| {
+                status["leader"] == leader && status["epoch"] == statuses[0]["epoch"]
+            });
+            let in_sync = statuses.iter().all(|status| status["redis"]["current"] == true);
+            let index = self.pods.iter().position(|pod| pod.ip.to_string() == leader)?;
+            (agree && in_sync).then_some(index)
         })
     }
 
-    fn clients(&self, prefix: &str) -> Clients {
+    fn start_writers(&self, prefix: &str) -> WriterPool {
         let port = self.template.port("tcp-write");
-        let clients = Clients::start(CLIENTS, prefix, &self.site.ready, port, &self.password);
-        clients.wait_for(100);
+        let clients = WriterPool::start(CLIENTS, prefix, &self.site.ready, port, &self.password);
+        clients.wait_for_writes(100);
         clients
     }
 
-    fn redis(&self, pod: &Pod) -> SocketAddr {
+    fn redis_addr(&self, pod: &Pod) -> SocketAddr {
         (pod.ip, self.template.port("tcp-redis")).into()
     }
 
     /// Writes keys, and waits until all replicas have them.
-    fn fill(&self, count: usize) -> Vec<String> {
+    fn write_keys(&self, count: usize) -> Vec<String> {
         let keys: Vec<String> = (0..count).map(|number| format!("kept:{number}")).collect();
-        let through = self.site.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
-        let mut connection = connect(through, &self.password).expect("a connection");
+        let addr = self.site.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
+        let mut connection = connect(addr, &self.password).expect("a connection");
         let mut pipe = redis::pipe();
         for key in &keys {
             pipe.cmd("SET").arg(key).arg(key).ignore();
@@ -96,72 +98,73 @@ impl<'a> Cluster<'a> {
         let replicas = self.pods.len() - 1;
         eventually("all replicas have them", || {
             let wait = redis::cmd("WAIT").arg(replicas).arg(100).query::<usize>(&mut connection);
-            wait.is_ok_and(|have| have == replicas).then_some(())
+            wait.is_ok_and(|replica_count| replica_count == replicas).then_some(())
         });
         keys
     }
 
     /// Fails unless every pod has all the keys.
-    fn assert_kept(&self, keys: &[String]) {
+    fn assert_keys_present(&self, keys: &[String]) {
         assert!(!keys.is_empty());
         for pod in &self.pods {
             eventually(&format!("{} has all {} keys", pod.ip, keys.len()), || {
-                missing(self.redis(pod), &self.password, keys).is_empty().then_some(())
+                missing_keys(self.redis_addr(pod), &self.password, keys).is_empty().then_some(())
             });
         }
     }
 
     /// The leader's pod is deleted without a grace period, and a new one comes for it.
     fn lose_the_leader(&mut self) {
-        let clients = self.clients("crash");
-        let lost = self.pods.remove(self.leader());
-        let begin = Instant::now();
+        let clients = self.start_writers("crash");
+        let lost = self.pods.remove(self.wait_for_leader());
+        let started = Instant::now();
         lost.remove();
         let end = Instant::now();
-        self.site.forget(lost.ip);
-        clients.wait_for(200);
-        let next = self.leader();
+        self.site.unpublish(lost.ip);
+        clients.wait_for_writes(200);
+        let next = self.wait_for_leader();
         assert_ne!(self.pods[next].ip, lost.ip);
-        let new = self.begin();
-        self.join(new);
-        clients.wait_for(200);
-        let seen = report("the leader's pod was removed", clients);
-        self.leader();
+        let new = self.start_pod();
+        self.add_when_ready(new);
+        clients.wait_for_writes(200);
+        let history = stop_and_report("the leader's pod was removed", clients);
+        self.wait_for_leader();
 
-        let keys: Vec<String> = seen.acked.iter().map(|acked| acked.key.clone()).collect();
-        let master = self.redis(&self.pods[self.leader()]);
-        let gone = missing(master, &self.password, &keys);
-        println!("{} of {} acknowledged writes went with it", gone.len(), keys.len());
-        for acked in seen.acked.iter().filter(|acked| gone.contains(&acked.key)) {
-            let in_time = acked.at + LAST_MOMENT >= begin && acked.at <= end;
+        let keys: Vec<String> = history.acked.iter().map(|acked| acked.key.clone()).collect();
+        let master = self.redis_addr(&self.pods[self.wait_for_leader()]);
+        let lost_keys = missing_keys(master, &self.password, &keys);
+        println!("{} of {} acknowledged writes went with it", lost_keys.len(), keys.len());
+        for acked in history.acked.iter().filter(|acked| lost_keys.contains(&acked.key)) {
+            let in_time = acked.at + LOSS_WINDOW >= started && acked.at <= end;
             assert!(
                 in_time,
                 "{} was lost, {:?} before",
                 acked.key,
-                begin.checked_duration_since(acked.at)
+                started.checked_duration_since(acked.at)
             );
         }
-        let kept: Vec<String> = keys.into_iter().filter(|key| !gone.contains(key)).collect();
-        self.assert_kept(&kept);
+        let surviving_keys: Vec<String> =
+            keys.into_iter().filter(|key| !lost_keys.contains(key)).collect();
+        self.assert_keys_present(&surviving_keys);
     }
 
     /// All pods are replaced, one after another: a new one starts in the moment in which an old one is
     /// told to stop, as the Deployment's surge and unavailability allow.
     fn replace_all(&mut self) {
-        let clients = self.clients("rollout");
+        let clients = self.start_writers("rollout");
         for _ in 0..self.pods.len() {
             self.replace(0);
-            clients.wait_for(100);
+            clients.wait_for_writes(100);
         }
-        self.assert_all_kept("all pods were replaced", clients);
+        self.assert_no_write_lost("all pods were replaced", clients);
     }
 
     /// The same for the pod that leads.
     fn replace_the_leader(&mut self) {
-        let clients = self.clients("leader");
-        self.replace(self.leader());
-        clients.wait_for(100);
-        self.assert_all_kept("the leader's pod was replaced", clients);
+        let clients = self.start_writers("leader");
+        self.replace(self.wait_for_leader());
+        clients.wait_for_writes(100);
+        self.assert_no_write_lost("the leader's pod was replaced", clients);
     }
 
     fn replace(&mut self, index: usize) {
@@ -170,20 +173,20 @@ impl<'a> Cluster<'a> {
         self.site.ready.remove(old.ip);
         let new = std::thread::scope(|scope| {
             let stopping = scope.spawn(|| old.terminate());
-            let new = self.begin();
-            let took = stopping.join().expect("it stops");
-            println!("{} stopped within {took:?}", old.ip);
+            let new = self.start_pod();
+            let elapsed = stopping.join().expect("it stops");
+            println!("{} stopped within {elapsed:?}", old.ip);
             new
         });
-        self.site.forget(old.ip);
-        self.join(new);
-        self.leader();
+        self.site.unpublish(old.ip);
+        self.add_when_ready(new);
+        self.wait_for_leader();
     }
 
-    fn assert_all_kept(&self, what: &str, clients: Clients) {
-        let seen = report(what, clients);
-        let keys: Vec<String> = seen.acked.into_iter().map(|acked| acked.key).collect();
-        self.assert_kept(&keys);
+    fn assert_no_write_lost(&self, description: &str, clients: WriterPool) {
+        let history = stop_and_report(description, clients);
+        let keys: Vec<String> = history.acked.into_iter().map(|acked| acked.key).collect();
+        self.assert_keys_present(&keys);
     }
 
     /// The kernel holds both containers to what the manifest says.
@@ -191,15 +194,17 @@ impl<'a> Cluster<'a> {
         for pod in &self.pods {
             for container in ["redis", "hive"] {
                 let found = confinement(pod.pid(container));
-                let is = |name: &str, value: &str| {
+                let assert_field = |name: &str, value: &str| {
                     assert_eq!(found[name], value, "{container}: {name}");
                 };
-                is("Uid", "65532\t65532\t65532\t65532");
-                is("Gid", "65532\t65532\t65532\t65532");
-                ["CapEff", "CapPrm", "CapBnd"].iter().for_each(|set| is(set, "0000000000000000"));
-                is("NoNewPrivs", "1");
-                is("Seccomp", "2");
-                is("memory", &self.template.memory(container).to_string());
+                assert_field("Uid", "65532\t65532\t65532\t65532");
+                assert_field("Gid", "65532\t65532\t65532\t65532");
+                ["CapEff", "CapPrm", "CapBnd"]
+                    .iter()
+                    .for_each(|set| assert_field(set, "0000000000000000"));
+                assert_field("NoNewPrivs", "1");
+                assert_field("Seccomp", "2");
+                assert_field("memory", &self.template.memory_bytes(container).to_string());
                 assert!(found["root"].split(',').any(|option| option == "ro"), "{container}");
             }
         }
@@ -207,29 +212,29 @@ impl<'a> Cluster<'a> {
 }
 
 /// What the clients saw, none of whose users heard of it.
-fn report(what: &str, clients: Clients) -> Seen {
-    let seen = clients.stop();
+fn stop_and_report(description: &str, clients: WriterPool) -> WriteHistory {
+    let history = clients.stop();
     println!(
-        "{what}: {} writes, {} retries, the longest write took {:?}",
-        seen.acked.len(),
-        seen.retries,
-        seen.longest
+        "{description}: {} writes, {} retries, the longest write took {:?}",
+        history.acked.len(),
+        history.retries,
+        history.longest_write
     );
-    assert_eq!(seen.failed, Vec::<String>::new(), "{what}");
-    seen
+    assert_eq!(history.failed, Vec::<String>::new(), "{description}");
+    history
 }
 
 #[test]
 fn pods_of_the_base_fail_over_and_are_replaced() {
     // Rendered outside: there the tools may be missing, which skips or fails the test.
-    let Some(base) = render::get("base") else { return };
-    let Some(old) = render::get("overlays/old-clusters") else { return };
+    let Some(base) = render::overlay("base") else { return };
+    let Some(old) = render::overlay("overlays/old-clusters") else { return };
     let Some(engine) =
-        engine::inside("real::failover::pods_of_the_base_fail_over_and_are_replaced")
+        engine::enter_namespaces("real::failover::pods_of_the_base_fail_over_and_are_replaced")
     else {
         return;
     };
-    let example = root().join("deploy/kubernetes/base/secret.example.yaml");
+    let example = repo_root().join("deploy/kubernetes/base/secret.example.yaml");
     let example = std::fs::read_to_string(example).expect("the example");
     let mut secret = parse_yaml(&example).expect("the tools are there");
     // As it stands nobody can run with it: the hive refuses one that is so short.
@@ -237,25 +242,25 @@ fn pods_of_the_base_fail_over_and_are_replaced() {
     let secret = &secret[0]["stringData"];
     let [template, without_sidecars] = [base, old].map(|rendered| {
         let workload = workloads(&rendered.objects).next().expect("a Deployment");
-        Template { objects: &rendered.objects, workload, secret }
+        PodTemplate { objects: &rendered.objects, workload, secret }
     });
-    images::redis(&engine, template.image("redis"));
-    images::hive(&engine, template.image("hive"), images::FOLDER);
+    images::build_redis_image(&engine, template.image("redis"));
+    images::build_hive_image(&engine, template.image("hive"), images::BUILD_DIR);
 
     let mut cluster = Cluster::new(&engine, &template);
     let replicas = template.workload["spec"]["replicas"].as_u64().expect("a number");
-    let pods: Vec<Pod> = (0..replicas).map(|_| cluster.begin()).collect();
-    pods.into_iter().for_each(|pod| cluster.join(pod));
-    cluster.leader();
+    let pods: Vec<Pod> = (0..replicas).map(|_| cluster.start_pod()).collect();
+    pods.into_iter().for_each(|pod| cluster.add_when_ready(pod));
+    cluster.wait_for_leader();
     cluster.assert_confined();
-    let keys = cluster.fill(500);
-    cluster.assert_kept(&keys);
+    let keys = cluster.write_keys(500);
+    cluster.assert_keys_present(&keys);
     cluster.lose_the_leader();
-    cluster.assert_kept(&keys);
+    cluster.assert_keys_present(&keys);
     // Where there are no native sidecars Redis waits for the hive before it stops.
     cluster.template = &without_sidecars;
     cluster.replace_all();
-    cluster.assert_kept(&keys);
+    cluster.assert_keys_present(&keys);
     cluster.replace_the_leader();
-    cluster.assert_kept(&keys);
+    cluster.assert_keys_present(&keys);
 }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 
-use super::engine::Engine;
-use super::service::DnsServer;
+use super::engine::ContainerEngine;
+use super::service::ServiceDns;
 
 /// The network of all pods.
 pub const NETWORK: Network = Network {
@@ -27,7 +27,7 @@ pub struct Network {
 
 impl Network {
     /// What makes a pod one of it: the kubelet's `resolv.conf`, and an address.
-    pub fn of_a_pod(&self) -> Vec<String> {
+    pub fn pod_flags(&self) -> Vec<String> {
         let parents = self.domain.match_indices('.').map(|(dot, _)| &self.domain[dot + 1..]);
         let search = std::iter::once(self.domain).chain(parents.take(2));
         let mut flags: Vec<String> = search.map(|name| format!("--dns-search={name}")).collect();
@@ -38,15 +38,15 @@ impl Network {
 }
 
 /// The network with its DNS, and who may be reached by Services.
-pub struct Site {
-    dns: DnsServer,
+pub struct ClusterNetwork {
+    dns: ServiceDns,
     /// The addresses of ready pods, which a Service chooses from.
     pub ready: Endpoints,
 }
 
-impl Site {
+impl ClusterNetwork {
     /// Makes the network, and the headless Service of these objects in its DNS.
-    pub fn new(engine: &Engine, objects: &[Value]) -> Site {
+    pub fn new(engine: &ContainerEngine, objects: &[Value]) -> ClusterNetwork {
         let subnet = format!("--subnet={}", NETWORK.subnet);
         let create = ["network", "create", "--disable-dns", &subnet, NETWORK.name];
         engine.podman(&create);
@@ -56,9 +56,12 @@ impl Site {
         // So they are listed from their first moment on, as `publish` does.
         assert_eq!(service["spec"]["publishNotReadyAddresses"], true);
         let name = service["metadata"]["name"].as_str().expect("a name");
-        let at = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 53);
-        let dns = DnsServer::start_at(at, &format!("{name}.{}.", NETWORK.domain));
-        Site { dns: dns.expect("port 53 of this namespace is free"), ready: Endpoints::default() }
+        let addr = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 53);
+        let dns = ServiceDns::start_at(addr, &format!("{name}.{}.", NETWORK.domain));
+        ClusterNetwork {
+            dns: dns.expect("port 53 of this namespace is free"),
+            ready: Endpoints::default(),
+        }
     }
 
     /// A pod has an address.
@@ -67,7 +70,7 @@ impl Site {
     }
 
     /// A pod is gone.
-    pub fn forget(&self, ip: Ipv4Addr) {
+    pub fn unpublish(&self, ip: Ipv4Addr) {
         self.ready.remove(ip);
         self.dns.unlist(ip);
     }
@@ -80,21 +83,21 @@ pub struct Endpoints(Arc<Mutex<Vec<Ipv4Addr>>>);
 impl Endpoints {
     /// A pod is ready.
     pub fn add(&self, ip: Ipv4Addr) {
-        self.all().push(ip);
+        self.lock().push(ip);
     }
 
     /// A pod is ready no more, or is told to stop.
     pub fn remove(&self, ip: Ipv4Addr) {
-        self.all().retain(|other| *other != ip);
+        self.lock().retain(|other| *other != ip);
     }
 
     /// Where a Service leads the `turn`th connection.
-    pub fn pick(&self, turn: usize, port: u16) -> Option<SocketAddr> {
-        let all = self.all();
-        Some((*all.get(turn % all.len().max(1))?, port).into())
+    pub fn pick(&self, index: usize, port: u16) -> Option<SocketAddr> {
+        let all = self.lock();
+        Some((*all.get(index % all.len().max(1))?, port).into())
     }
 
-    fn all(&self) -> std::sync::MutexGuard<'_, Vec<Ipv4Addr>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Ipv4Addr>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

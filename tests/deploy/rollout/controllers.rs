@@ -1,76 +1,92 @@
 //! What the controllers of Kubernetes do in one pass over a workload.
 
-use super::Way;
-use super::world::{Pod, World};
+use super::RolloutStrategy;
+use super::world::{PodModel, RolloutModel};
 
 /// One pass of the workload's controller.
-pub fn step(world: &mut World) {
-    match world.plan.way {
-        Way::Deployment { surge, unavailable } => deployment(world, surge, unavailable),
-        Way::StatefulSet { parallel, waits_for_all } => {
-            stateful_set(world, parallel, waits_for_all)
+pub fn run_controller(model: &mut RolloutModel) {
+    match model.plan.strategy {
+        RolloutStrategy::Deployment { surge, unavailable } => {
+            reconcile_deployment(model, surge, unavailable)
+        }
+        RolloutStrategy::StatefulSet { parallel, waits_for_all } => {
+            reconcile_stateful_set(model, parallel, waits_for_all)
         }
     }
 }
 
 /// Scales the new ReplicaSet up as far as the surge allows, else the old ones down as far as enough
 /// pods stay available: first those of their pods that are not. Pods that stop count no more.
-fn deployment(world: &mut World, surge: usize, unavailable: usize) {
-    let replicas = world.plan.replicas;
-    let staying: Vec<&Pod> = world.pods.iter().filter(|pod| pod.stopping.is_none()).collect();
-    let new: Vec<&&Pod> = staying.iter().filter(|pod| pod.revision == world.revision).collect();
-    let total = staying.len();
-    let more = (replicas + surge).saturating_sub(total).min(replicas.saturating_sub(new.len()));
-    if more > 0 {
-        let next = world.pods.iter().map(|pod| pod.ordinal + 1).max().unwrap_or(0);
-        (next..next + more).for_each(|ordinal| world.make(ordinal));
+fn reconcile_deployment(model: &mut RolloutModel, surge: usize, unavailable: usize) {
+    let replicas = model.plan.replicas;
+    let active: Vec<&PodModel> =
+        model.pods.iter().filter(|pod| pod.stopping_ticks.is_none()).collect();
+    let new: Vec<&&PodModel> = active.iter().filter(|pod| pod.revision == model.revision).collect();
+    let total = active.len();
+    let to_create =
+        (replicas + surge).saturating_sub(total).min(replicas.saturating_sub(new.len()));
+    if to_create > 0 {
+        let next = model.pods.iter().map(|pod| pod.ordinal + 1).max().unwrap_or(0);
+        (next..next + to_create).for_each(|ordinal| model.create_pod(ordinal));
         return;
     }
-    let least_available = replicas.saturating_sub(unavailable);
-    let new_unavailable = new.iter().filter(|pod| !pod.available()).count();
-    let at_most = total.saturating_sub(least_available + new_unavailable);
-    if at_most == 0 {
+    let min_available = replicas.saturating_sub(unavailable);
+    let new_unavailable = new.iter().filter(|pod| !pod.is_available()).count();
+    let max_removed = total.saturating_sub(min_available + new_unavailable);
+    if max_removed == 0 {
         return;
     }
-    let available = staying.iter().filter(|pod| pod.available()).count();
-    let idle = scale_down(world, at_most, |pod| !pod.available());
-    let spare = available.saturating_sub(least_available).min(at_most.saturating_sub(idle));
-    scale_down(world, spare, |_| true);
+    let available = active.iter().filter(|pod| pod.is_available()).count();
+    let idle = scale_down(model, max_removed, |pod| !pod.is_available());
+    let spare = available.saturating_sub(min_available).min(max_removed.saturating_sub(idle));
+    scale_down(model, spare, |_| true);
 }
 
 /// Stops at most so many old pods of which this says yes; how many it were.
-fn scale_down(world: &mut World, at_most: usize, which: fn(&Pod) -> bool) -> usize {
-    let wanted = world.revision;
-    let old = |pod: &&mut Pod| pod.revision != wanted && pod.stopping.is_none() && which(pod);
-    world.pods.iter_mut().filter(old).take(at_most).map(|pod| pod.stopping = Some(0)).count()
+fn scale_down(
+    model: &mut RolloutModel,
+    max_removed: usize,
+    filter: fn(&PodModel) -> bool,
+) -> usize {
+    let target_revision = model.revision;
+    let old = |pod: &&mut PodModel| {
+        pod.revision != target_revision && pod.stopping_ticks.is_none() && filter(pod)
+    };
+    model
+        .pods
+        .iter_mut()
+        .filter(old)
+        .take(max_removed)
+        .map(|pod| pod.stopping_ticks = Some(0))
+        .count()
 }
 
 /// Makes the pods that are missing, then replaces from the highest ordinal down, one at a time.
-fn stateful_set(world: &mut World, parallel: bool, waits_for_all: bool) {
-    for ordinal in 0..world.plan.replicas {
-        if find(world, ordinal).is_none() {
-            world.make(ordinal);
+fn reconcile_stateful_set(model: &mut RolloutModel, parallel: bool, waits_for_all: bool) {
+    for ordinal in 0..model.plan.replicas {
+        if find_pod(model, ordinal).is_none() {
+            model.create_pod(ordinal);
         }
-        if !parallel && !find(world, ordinal).is_some_and(|pod| pod.available()) {
+        if !parallel && !find_pod(model, ordinal).is_some_and(|pod| pod.is_available()) {
             return;
         }
     }
-    if waits_for_all && world.pods.iter().any(|pod| !pod.available()) {
+    if waits_for_all && model.pods.iter().any(|pod| !pod.is_available()) {
         return;
     }
-    let wanted = world.revision;
-    for ordinal in (0..world.plan.replicas).rev() {
-        let Some(pod) = find(world, ordinal) else { return };
-        if pod.revision != wanted && pod.stopping.is_none() {
-            pod.stopping = Some(0);
+    let target_revision = model.revision;
+    for ordinal in (0..model.plan.replicas).rev() {
+        let Some(pod) = find_pod(model, ordinal) else { return };
+        if pod.revision != target_revision && pod.stopping_ticks.is_none() {
+            pod.stopping_ticks = Some(0);
             return;
         }
-        if !pod.available() {
+        if !pod.is_available() {
             return;
         }
     }
 }
 
-fn find(world: &mut World, ordinal: usize) -> Option<&mut Pod> {
-    world.pods.iter_mut().find(|pod| pod.ordinal == ordinal)
+fn find_pod(model: &mut RolloutModel, ordinal: usize) -> Option<&mut PodModel> {
+    model.pods.iter_mut().find(|pod| pod.ordinal == ordinal)
 }

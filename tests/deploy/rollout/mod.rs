@@ -13,28 +13,28 @@ use crate::render::{of_kind, workloads};
 
 /// How a workload replaces its pods.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub struct RolloutPlan {
     /// Pods there should be.
     pub replicas: usize,
     /// How they are replaced.
-    pub way: Way,
+    pub strategy: RolloutStrategy,
     /// Hives that must follow a leader; 1 = none.
     pub quorum: usize,
     /// Hives of other workloads and sites, which stay as they are.
-    pub elsewhere: Elsewhere,
+    pub external: ExternalNodes,
     /// The pods that fit into the cluster at once.
-    pub room: usize,
+    pub capacity: usize,
     /// Pods stay on a machine that is not heard from; else they are evicted after a while.
-    pub stays: bool,
+    pub tolerates_unreachable: bool,
     /// Which pods the scheduler counts where it spreads them.
     pub spread: Spread,
 }
 
 /// Hives that are no pods of the workload. All of them have the secret 0.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Elsewhere {
+pub struct ExternalNodes {
     /// How many there are.
-    pub hives: usize,
+    pub nodes: usize,
     /// Those of them with a current copy; the others are witnesses.
     pub copies: usize,
 }
@@ -50,7 +50,7 @@ pub enum Spread {
 
 /// Which controller, and its numbers.
 #[derive(Clone, Copy, Debug)]
-pub enum Way {
+pub enum RolloutStrategy {
     /// A Deployment's rolling update.
     Deployment {
         /// More than `replicas`.
@@ -68,40 +68,40 @@ pub enum Way {
     },
 }
 
-impl Default for Plan {
+impl Default for RolloutPlan {
     /// Three pods that a Deployment replaces.
-    fn default() -> Plan {
-        Plan {
+    fn default() -> RolloutPlan {
+        RolloutPlan {
             replicas: 3,
-            way: Way::Deployment { surge: 1, unavailable: 1 },
+            strategy: RolloutStrategy::Deployment { surge: 1, unavailable: 1 },
             quorum: 1,
-            elsewhere: Elsewhere::default(),
-            room: usize::MAX,
-            stays: false,
+            external: ExternalNodes::default(),
+            capacity: usize::MAX,
+            tolerates_unreachable: false,
             spread: Spread::All,
         }
     }
 }
 
-impl Plan {
+impl RolloutPlan {
     /// The plan of a workload whose hives have this quorum.
-    fn read(workload: &Value, quorum: usize) -> Plan {
+    fn from_workload(workload: &Value, quorum: usize) -> RolloutPlan {
         let spec = &workload["spec"];
         let number = |value: &Value| {
             usize::try_from(value.as_u64().unwrap_or_else(|| panic!("{value} is no number")))
                 .expect("small")
         };
-        let way = match workload["kind"].as_str() {
+        let strategy = match workload["kind"].as_str() {
             Some("Deployment") => {
                 let numbers = &spec["strategy"]["rollingUpdate"];
                 let [surge, unavailable] =
                     ["maxSurge", "maxUnavailable"].map(|key| number(&numbers[key]));
-                Way::Deployment { surge, unavailable }
+                RolloutStrategy::Deployment { surge, unavailable }
             }
             Some("StatefulSet") => {
                 assert_eq!(spec["updateStrategy"]["rollingUpdate"]["partition"], 0);
                 let parallel = spec["podManagementPolicy"] == "Parallel";
-                Way::StatefulSet { parallel, waits_for_all: false }
+                RolloutStrategy::StatefulSet { parallel, waits_for_all: false }
             }
             kind => panic!("{kind:?} makes no pods"),
         };
@@ -110,24 +110,37 @@ impl Plan {
             toleration["key"] == "node.kubernetes.io/unreachable"
                 && toleration["tolerationSeconds"].is_null()
         };
-        let stays = pod["tolerations"].as_array().into_iter().flatten().any(unreachable);
+        let tolerates_unreachable =
+            pod["tolerations"].as_array().into_iter().flatten().any(unreachable);
         let constraints = pod["topologySpreadConstraints"].as_array().into_iter().flatten();
-        let keys: Vec<&Value> = constraints.map(|one| &one["matchLabelKeys"]).collect();
+        let keys: Vec<&Value> =
+            constraints.map(|constraint| &constraint["matchLabelKeys"]).collect();
         let by_hash = |keys: &&Value| **keys == json!(["pod-template-hash"]);
         let spread = match keys.iter().filter(|keys| by_hash(keys)).count() {
             0 => Spread::All,
             count => {
                 assert!(count == keys.len(), "both constraints count the same pods");
-                assert!(matches!(way, Way::Deployment { .. }), "only its pods have this label");
+                assert!(
+                    matches!(strategy, RolloutStrategy::Deployment { .. }),
+                    "only its pods have this label"
+                );
                 Spread::SameRevision
             }
         };
         let replicas = number(&spec["replicas"]);
-        Plan { replicas, way, quorum, room: usize::MAX, stays, spread, ..Plan::default() }
+        RolloutPlan {
+            replicas,
+            strategy,
+            quorum,
+            capacity: usize::MAX,
+            tolerates_unreachable,
+            spread,
+            ..RolloutPlan::default()
+        }
     }
 
     /// The plans of all workloads among these objects, each with the others around it.
-    pub fn read_all(objects: &[Value]) -> Vec<Plan> {
+    pub fn from_manifests(objects: &[Value]) -> Vec<RolloutPlan> {
         let mut settings = of_kind(objects, "ConfigMap").map(|map| &map["data"]);
         let hives = settings.find(|data| data["HIVE_SERVICE"].is_string());
         let hives = hives.expect("settings of hives");
@@ -136,21 +149,24 @@ impl Plan {
         let sites = hives["HIVE_PEER"].as_str().map_or(0, |peers| peers.split(',').count());
         let plans = workloads(objects).map(|workload| {
             let labels = &workload["spec"]["template"]["metadata"]["labels"];
-            (Plan::read(workload, quorum), labels["app.kubernetes.io/component"] == "data")
+            (
+                RolloutPlan::from_workload(workload, quorum),
+                labels["app.kubernetes.io/component"] == "data",
+            )
         });
-        let plans: Vec<(Plan, bool)> = plans.collect();
+        let plans: Vec<(RolloutPlan, bool)> = plans.collect();
         let count = |kinds: &[bool]| -> usize {
             let counted = plans.iter().filter(|(_, data)| kinds.contains(data));
             counted.map(|(plan, _)| plan.replicas).sum::<usize>() + sites
         };
-        let around = |(plan, data): &(Plan, bool)| {
+        let with_external = |(plan, data): &(RolloutPlan, bool)| {
             let own_copies = if *data { plan.replicas } else { 0 };
-            let elsewhere = Elsewhere {
-                hives: count(&[true, false]) - plan.replicas,
+            let external = ExternalNodes {
+                nodes: count(&[true, false]) - plan.replicas,
                 copies: count(&[true]) - own_copies,
             };
-            Plan { elsewhere, ..*plan }
+            RolloutPlan { external, ..*plan }
         };
-        plans.iter().map(around).collect()
+        plans.iter().map(with_external).collect()
     }
 }

@@ -1,18 +1,18 @@
 //! Pods of a hive as far as a rollout is about them: who holds a copy, who is ready.
 
-use super::controllers::step;
-use super::{Elsewhere, Plan};
+use super::controllers::run_controller;
+use super::{ExternalNodes, RolloutPlan};
 
 /// A second or so of each: only the order of events matters.
 const SYNC_TICKS: u32 = 4;
 const STOP_TICKS: u32 = 2;
 const MIN_READY_TICKS: u32 = 1;
 /// A rollout that has not moved for so long hangs.
-const PATIENCE_TICKS: u32 = 60;
+const STALL_TICKS: u32 = 60;
 
 /// What a pod's template has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum PodKind {
     /// The hive runs, and knows this secret.
     Good {
         /// Hives with another one exchange nothing.
@@ -24,222 +24,235 @@ pub enum Kind {
 
 /// One pod.
 #[derive(Clone, Debug)]
-pub struct Pod {
+pub struct PodModel {
     /// Which template.
     pub revision: usize,
     /// Its place in a StatefulSet; the order of making in a Deployment.
     pub ordinal: usize,
     /// What it runs.
-    pub kind: Kind,
+    pub kind: PodKind,
     /// Its Redis holds a current copy.
-    pub copy: bool,
+    pub has_copy: bool,
     /// `/readyz` says yes, for so many ticks.
-    pub ready: Option<u32>,
+    pub ready_ticks: Option<u32>,
     /// It was told to stop so long ago.
-    pub stopping: Option<u32>,
+    pub stopping_ticks: Option<u32>,
     /// Its node is being drained.
     pub drained: bool,
     /// Which machine it is on.
     pub machine: usize,
     /// That machine has died: the pod stays listed, and nobody hears it.
     pub dead: bool,
-    synced: u32,
+    sync_ticks: u32,
 }
 
-impl Pod {
+impl PodModel {
     /// Whether controllers count on it.
-    pub fn available(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         !self.dead
-            && self.stopping.is_none()
-            && self.ready.is_some_and(|ticks| ticks >= MIN_READY_TICKS)
+            && self.stopping_ticks.is_none()
+            && self.ready_ticks.is_some_and(|ticks| ticks >= MIN_READY_TICKS)
     }
 }
 
 /// All pods of one workload.
 #[derive(Clone, Debug)]
-pub struct World {
+pub struct RolloutModel {
     /// How it replaces them.
-    pub plan: Plan,
+    pub plan: RolloutPlan,
     /// Those that exist.
-    pub pods: Vec<Pod>,
+    pub pods: Vec<PodModel>,
     /// The template that is wanted.
     pub revision: usize,
     /// Nobody reaches anybody: nothing is ready, no copy is made.
     pub outage: bool,
     /// The fewest current copies there were in pods that stay, since this was reset.
-    pub least_copies: usize,
+    pub min_copies: usize,
     /// Decides between machines that the scheduler likes equally.
-    pub chance: usize,
-    kinds: Vec<Kind>,
+    pub tie_break_seed: usize,
+    kinds: Vec<PodKind>,
 }
 
-impl World {
+impl RolloutModel {
     /// Every pod holds a copy and is ready.
-    pub fn healthy(plan: Plan) -> World {
-        let mut world = World::new(plan, Kind::Good { secret: 0 });
-        world.run();
-        assert!(world.done(), "a new hive becomes ready: {world:?}");
-        world.least_copies = world.copies();
-        world
+    pub fn healthy(plan: RolloutPlan) -> RolloutModel {
+        let mut model = RolloutModel::new(plan, PodKind::Good { secret: 0 });
+        model.run_until_stable();
+        assert!(model.is_done(), "a new hive becomes ready: {model:?}");
+        model.min_copies = model.copies();
+        model
     }
 
     /// No pod is ready, and none will be.
-    pub fn unready(plan: Plan) -> World {
-        let mut world = World::new(plan, Kind::BrokenImage);
-        world.run();
-        assert!(world.pods.len() == plan.replicas && world.pods.iter().all(|pod| !pod.available()));
-        world
+    pub fn unready(plan: RolloutPlan) -> RolloutModel {
+        let mut model = RolloutModel::new(plan, PodKind::BrokenImage);
+        model.run_until_stable();
+        assert!(
+            model.pods.len() == plan.replicas && model.pods.iter().all(|pod| !pod.is_available())
+        );
+        model
     }
 
-    fn new(plan: Plan, kind: Kind) -> World {
-        let mut world = World {
+    fn new(plan: RolloutPlan, kind: PodKind) -> RolloutModel {
+        let mut model = RolloutModel {
             plan,
             pods: Vec::new(),
             revision: 0,
             outage: false,
-            least_copies: 0,
-            chance: 0,
+            min_copies: 0,
+            tie_break_seed: 0,
             kinds: vec![kind],
         };
-        (0..plan.replicas).for_each(|ordinal| world.make(ordinal));
-        world
+        (0..plan.replicas).for_each(|ordinal| model.create_pod(ordinal));
+        model
     }
 
     /// Wants pods of this kind from now on, and lets the controller do what it does.
-    pub fn roll_out(&mut self, kind: Kind) {
+    pub fn roll_out(&mut self, kind: PodKind) {
         self.kinds.push(kind);
         self.revision = self.kinds.len() - 1;
-        self.run();
+        self.run_until_stable();
     }
 
     /// What a person does when a rollout hangs: deletes the pods of older templates.
     pub fn delete_old_pods(&mut self) {
-        let wanted = self.revision;
-        self.pods.retain(|pod| pod.revision == wanted);
-        self.run();
+        let target_revision = self.revision;
+        self.pods.retain(|pod| pod.revision == target_revision);
+        self.run_until_stable();
     }
 
     /// Whether all pods are of the wanted template and available.
-    pub fn done(&self) -> bool {
-        let right = |pod: &Pod| pod.revision == self.revision && pod.available();
-        self.pods.len() == self.plan.replicas && self.pods.iter().all(right)
+    pub fn is_done(&self) -> bool {
+        let is_updated = |pod: &PodModel| pod.revision == self.revision && pod.is_available();
+        self.pods.len() == self.plan.replicas && self.pods.iter().all(is_updated)
     }
 
     /// Pods of the wanted template.
-    pub fn moved(&self) -> usize {
+    pub fn updated_pods(&self) -> usize {
         self.pods.iter().filter(|pod| pod.revision == self.revision).count()
     }
 
     /// Current copies in pods that were not told to stop.
     pub fn copies(&self) -> usize {
-        self.pods.iter().filter(|pod| pod.copy && !pod.dead && pod.stopping.is_none()).count()
+        self.pods
+            .iter()
+            .filter(|pod| pod.has_copy && !pod.dead && pod.stopping_ticks.is_none())
+            .count()
     }
 
     /// Goes on until nothing has changed for long.
-    pub fn run(&mut self) {
-        let mut still = 0;
-        while still < PATIENCE_TICKS {
-            let before = self.sight();
+    pub fn run_until_stable(&mut self) {
+        let mut unchanged_ticks = 0;
+        while unchanged_ticks < STALL_TICKS {
+            let before = self.snapshot();
             self.tick();
-            still = if self.sight() == before { still + 1 } else { 0 };
+            unchanged_ticks = if self.snapshot() == before { unchanged_ticks + 1 } else { 0 };
         }
     }
 
     /// One step of the controller, then one of the pods.
     pub fn tick(&mut self) {
-        step(self);
-        self.live();
-        self.least_copies = self.least_copies.min(self.copies());
+        run_controller(self);
+        self.advance_pods();
+        self.min_copies = self.min_copies.min(self.copies());
     }
 
     /// Makes a pod of the wanted template.
-    pub fn make(&mut self, ordinal: usize) {
+    pub fn create_pod(&mut self, ordinal: usize) {
         let kind = self.kinds[self.revision];
         let revision = self.revision;
-        let machine = self.best_machine();
-        self.pods.push(Pod {
+        let machine = self.schedule_machine();
+        self.pods.push(PodModel {
             revision,
             ordinal,
             kind,
-            copy: false,
-            ready: None,
-            stopping: None,
+            has_copy: false,
+            ready_ticks: None,
+            stopping_ticks: None,
             drained: false,
             machine,
             dead: false,
-            synced: 0,
+            sync_ticks: 0,
         });
     }
 
-    fn sight(&self) -> Vec<(usize, usize, bool, bool, bool)> {
-        let see = |pod: &Pod| {
-            (pod.revision, pod.ordinal, pod.copy, pod.available(), pod.stopping.is_some())
+    fn snapshot(&self) -> Vec<(usize, usize, bool, bool, bool)> {
+        let summarize = |pod: &PodModel| {
+            (
+                pod.revision,
+                pod.ordinal,
+                pod.has_copy,
+                pod.is_available(),
+                pod.stopping_ticks.is_some(),
+            )
         };
-        self.pods.iter().map(see).collect()
+        self.pods.iter().map(summarize).collect()
     }
 
     /// What the hives and their Redis do.
-    fn live(&mut self) {
-        for at in 0..self.pods.len() {
-            let (copies, leads) = (self.has_master(at), self.may_lead(at));
+    fn advance_pods(&mut self) {
+        for index in 0..self.pods.len() {
+            let (copies, can_lead) = (self.has_master(index), self.may_lead(index));
             // Pods beyond the room wait for a node.
-            let placed = at < self.plan.room;
-            let pod = &mut self.pods[at];
-            if !placed || pod.dead || pod.kind == Kind::BrokenImage {
+            let is_scheduled = index < self.plan.capacity;
+            let pod = &mut self.pods[index];
+            if !is_scheduled || pod.dead || pod.kind == PodKind::BrokenImage {
                 continue;
             }
-            let route = leads && (pod.copy || copies) && !self.outage;
-            if route && pod.stopping.is_none() {
-                pod.synced += 1;
-                pod.copy |= pod.synced >= SYNC_TICKS;
-            } else if leads && !copies && self.may_start(at) {
-                self.pods[at].copy = true;
+            let route = can_lead && (pod.has_copy || copies) && !self.outage;
+            if route && pod.stopping_ticks.is_none() {
+                pod.sync_ticks += 1;
+                pod.has_copy |= pod.sync_ticks >= SYNC_TICKS;
+            } else if can_lead && !copies && self.may_start(index) {
+                self.pods[index].has_copy = true;
             }
-            let pod = &mut self.pods[at];
-            pod.ready = (route && pod.copy).then(|| pod.ready.map_or(0, |ticks| ticks + 1));
+            let pod = &mut self.pods[index];
+            pod.ready_ticks =
+                (route && pod.has_copy).then(|| pod.ready_ticks.map_or(0, |ticks| ticks + 1));
         }
-        self.stop();
+        self.advance_stopping_pods();
     }
 
     /// Those that were told to stop go, the one with the last copy when another has it.
-    fn stop(&mut self) {
-        let last = self.copies() + self.plan.elsewhere.copies == 0;
+    fn advance_stopping_pods(&mut self) {
+        let is_last_copy = self.copies() + self.plan.external.copies == 0;
         for pod in &mut self.pods {
-            let waits = pod.dead || last && pod.copy;
-            pod.stopping = pod.stopping.map(|ticks| if waits { ticks } else { ticks + 1 });
+            let waits = pod.dead || is_last_copy && pod.has_copy;
+            pod.stopping_ticks =
+                pod.stopping_ticks.map(|ticks| if waits { ticks } else { ticks + 1 });
         }
-        self.pods.retain(|pod| pod.stopping.is_none_or(|ticks| ticks < STOP_TICKS));
+        self.pods.retain(|pod| pod.stopping_ticks.is_none_or(|ticks| ticks < STOP_TICKS));
     }
 
-    fn same_hive(&self, at: usize) -> impl Iterator<Item = &Pod> {
-        let kind = self.pods[at].kind;
-        self.pods.iter().take(self.plan.room).filter(move |pod| pod.kind == kind && !pod.dead)
+    fn same_hive(&self, index: usize) -> impl Iterator<Item = &PodModel> {
+        let kind = self.pods[index].kind;
+        self.pods.iter().take(self.plan.capacity).filter(move |pod| pod.kind == kind && !pod.dead)
     }
 
     /// The hives of other workloads that this pod hears, with their copies.
-    fn elsewhere(&self, at: usize) -> Elsewhere {
-        match self.pods[at].kind {
-            Kind::Good { secret: 0 } => self.plan.elsewhere,
-            _ => Elsewhere::default(),
+    fn external_nodes(&self, index: usize) -> ExternalNodes {
+        match self.pods[index].kind {
+            PodKind::Good { secret: 0 } => self.plan.external,
+            _ => ExternalNodes::default(),
         }
     }
 
-    fn has_master(&self, at: usize) -> bool {
-        self.elsewhere(at).copies > 0 || self.same_hive(at).any(|pod| pod.copy)
+    fn has_master(&self, index: usize) -> bool {
+        self.external_nodes(index).copies > 0 || self.same_hive(index).any(|pod| pod.has_copy)
     }
 
     /// ELECTION 8: enough hives of its own, and these more than half of all that are listed.
-    fn may_lead(&self, at: usize) -> bool {
+    fn may_lead(&self, index: usize) -> bool {
         let quorum = self.plan.quorum;
-        let heard = self.same_hive(at).count() + self.elsewhere(at).hives;
-        let listed = self.pods.len() + self.plan.elsewhere.hives;
-        quorum == 1 || heard >= quorum && 2 * quorum > listed
+        let reachable = self.same_hive(index).count() + self.external_nodes(index).nodes;
+        let listed = self.pods.len() + self.plan.external.nodes;
+        quorum == 1 || reachable >= quorum && 2 * quorum > listed
     }
 
     /// ELECTION 2.7: an empty hive does not lead beside hives it cannot hear.
-    fn may_start(&self, at: usize) -> bool {
-        let kind = self.pods[at].kind;
-        self.pods.iter().all(|pod| pod.kind == kind || pod.kind == Kind::BrokenImage)
+    fn may_start(&self, index: usize) -> bool {
+        let kind = self.pods[index].kind;
+        self.pods.iter().all(|pod| pod.kind == kind || pod.kind == PodKind::BrokenImage)
             && !self.outage
     }
 }

@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use hive_test_support::tools::root;
+use hive_test_support::tools::repo_root;
 
 use crate::support::servers::{binary, eventually, send, unused_address};
 
@@ -19,7 +19,7 @@ const SERVERS: [(&str, &str); 4] = [
 pub const PASSWORD: &str = r#"a "quoted" \x41 $word 'and' more"#;
 
 /// What a container has: folders for settings, secrets and data, and few programs.
-pub struct Container {
+pub struct FakeContainer {
     /// Where they are: `bin`, `conf`, `data`, `secrets`.
     pub dir: PathBuf,
     /// The ACL user of the hive; empty: the default one.
@@ -30,23 +30,23 @@ pub struct Container {
     child: Option<Child>,
 }
 
-impl Container {
+impl FakeContainer {
     /// With this server under this name, if any.
-    pub fn new(server: Option<(&Path, &str)>) -> Container {
+    pub fn new(server: Option<(&Path, &str)>) -> FakeContainer {
         let ip = unused_address().ip.to_string();
         let dir = std::env::temp_dir().join(format!("redis-hive-start-{ip}"));
         for folder in ["bin", "conf", "data", "secrets"] {
             std::fs::create_dir_all(dir.join(folder)).expect("a folder");
         }
         for program in ["rm", "mkfifo", "sed", "tr"] {
-            let places = ["/usr/bin", "/bin"].map(|place| Path::new(place).join(program));
-            let found = places.into_iter().find(|path| path.exists()).expect("a usual program");
+            let candidates = ["/usr/bin", "/bin"].map(|bin_dir| Path::new(bin_dir).join(program));
+            let found = candidates.into_iter().find(|path| path.exists()).expect("a usual program");
             symlink(found, dir.join("bin").join(program)).expect("a link");
         }
         if let Some((binary, name)) = server {
             symlink(binary, dir.join("bin").join(name)).expect("a link");
         }
-        let container = Container { dir, username: "", ip, port: 6379, child: None };
+        let container = FakeContainer { dir, username: "", ip, port: 6379, child: None };
         container.write("conf/a.conf", &format!("bind {}\n", container.ip));
         container.write("secrets/redis-password", PASSWORD);
         container
@@ -61,7 +61,7 @@ impl Container {
     pub fn command(&self) -> Command {
         let mut command = Command::new("/bin/sh");
         command
-            .arg(script())
+            .arg(start_script())
             .env_clear()
             .env("PATH", self.dir.join("bin"))
             .env("REDIS_CONF_DIR", self.dir.join("conf"))
@@ -73,17 +73,17 @@ impl Container {
     }
 
     /// Runs it to an end that comes by itself.
-    pub fn fail(&self) -> Output {
+    pub fn run_to_exit(&self) -> Output {
         self.command().output().expect("a shell")
     }
 
     /// Starts it; what it says goes to a file `log`.
     pub fn start(&mut self) {
-        self.start_as(self.command());
+        self.start_command(self.command());
     }
 
     /// Starts this in its place.
-    pub fn start_as(&mut self, mut command: Command) {
+    pub fn start_command(&mut self, mut command: Command) {
         let log = std::fs::File::create(self.dir.join("log")).expect("a log");
         let child = command.stdout(log.try_clone().expect("the log")).stderr(log).spawn();
         self.child = Some(child.expect("a shell"));
@@ -95,7 +95,7 @@ impl Container {
     }
 
     /// Sends a command once the server answers, after AUTH with these words, if any.
-    pub fn ask(&self, login: &[&str], words: &[&str]) -> redis::RedisResult<redis::Value> {
+    pub fn query(&self, login: &[&str], args: &[&str]) -> redis::RedisResult<redis::Value> {
         let address = format!("redis://{}:{}/", self.ip, self.port);
         let client = redis::Client::open(address).expect("an address");
         let mut connection =
@@ -103,23 +103,23 @@ impl Container {
         if !login.is_empty() {
             send(&mut connection, &[&["AUTH"], login].concat())?;
         }
-        send(&mut connection, words)
+        send(&mut connection, args)
     }
 
     /// What the server has for a setting.
-    pub fn setting(&self, name: &str) -> String {
-        self.setting_as(&[PASSWORD], name)
+    pub fn config_get(&self, name: &str) -> String {
+        self.config_get_as(&[PASSWORD], name)
     }
 
     /// The same, after AUTH with these words.
-    pub fn setting_as(&self, login: &[&str], name: &str) -> String {
-        let answer = self.ask(login, &["CONFIG", "GET", name]).expect("an answer");
-        let (_, value): (String, String) = redis::from_redis_value(answer).expect("a pair");
+    pub fn config_get_as(&self, login: &[&str], name: &str) -> String {
+        let reply = self.query(login, &["CONFIG", "GET", name]).expect("an answer");
+        let (_, value): (String, String) = redis::from_redis_value(reply).expect("a pair");
         value
     }
 }
 
-impl Drop for Container {
+impl Drop for FakeContainer {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child {
             // It may have ended by itself.
@@ -131,11 +131,11 @@ impl Drop for Container {
 }
 
 /// A container of each server, started, with what it says where a check fails.
-pub fn each_server(prepare: impl Fn(&mut Container), check: impl Fn(&str, &Container)) {
+pub fn for_each_server(prepare: impl Fn(&mut FakeContainer), check: impl Fn(&str, &FakeContainer)) {
     for (name, program) in SERVERS {
         let Some(path) = binary(name) else { continue };
         let path = std::fs::canonicalize(path).expect("a program");
-        let mut container = Container::new(Some((&path, program)));
+        let mut container = FakeContainer::new(Some((&path, program)));
         prepare(&mut container);
         container.start();
         check(name, &container);
@@ -143,6 +143,6 @@ pub fn each_server(prepare: impl Fn(&mut Container), check: impl Fn(&str, &Conta
 }
 
 /// Where it is.
-pub fn script() -> PathBuf {
-    root().join("deploy/kubernetes/base/config/start-redis.sh")
+pub fn start_script() -> PathBuf {
+    repo_root().join("deploy/kubernetes/base/config/start-redis.sh")
 }

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use hive_redis::client::Passwords;
+use hive_redis::client::PasswordList;
 use hive_test_support::tools::write_script;
 use secrecy::ExposeSecret as _;
 
-use super::container::Container;
+use super::container::FakeContainer;
 
 /// What a file holds, and the passwords in it; none: it is refused.
-const FILES: &[(&str, &[&str])] = &[
+const PASSWORD_FILE_CASES: &[(&str, &[&str])] = &[
     ("one", &["one"]),
     ("one\n", &["one"]),
     ("one\r\n", &["one"]),
@@ -34,23 +34,23 @@ const FILES: &[(&str, &[&str])] = &[
 ];
 
 /// The passwords that the script gives to Redis, or why it refuses the file.
-fn given_by_the_script(file: &[u8]) -> Result<Vec<String>, String> {
-    let container = Container::new(None);
+fn script_passwords(file: &[u8]) -> Result<Vec<String>, String> {
+    let container = FakeContainer::new(None);
     // Its configuration comes on standard input.
     let server = container.dir.join("bin/redis-server");
     write_script(&server, "#!/bin/sh\nwhile IFS= read -r line; do echo \"$line\"; done\n");
     std::fs::write(container.dir.join("secrets/redis-password"), file).expect("a file");
-    let output = container.fail();
+    let output = container.run_to_exit();
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("password"), "{file:?}: {said}");
-        return Err(said);
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(stderr.contains("password"), "{file:?}: {stderr}");
+        return Err(stderr);
     }
     let config = String::from_utf8(output.stdout).expect("text");
     // No password of the table has a quote in it.
     let quoted = |line: &str| -> Vec<String> {
-        let words = line.split('"').skip(1).step_by(2);
-        words.map(|word| word.trim_start_matches('>').to_owned()).collect()
+        let fields = line.split('"').skip(1).step_by(2);
+        fields.map(|field| field.trim_start_matches('>').to_owned()).collect()
     };
     let line = |start: &str| config.lines().find(|line| line.starts_with(start)).map(quoted);
     let used = line("masterauth").expect("Redis logs in to its master");
@@ -59,19 +59,19 @@ fn given_by_the_script(file: &[u8]) -> Result<Vec<String>, String> {
     Ok(accepted)
 }
 
-fn used_by_the_hive(path: &Path) -> Vec<String> {
-    let all = Passwords::read(path).map(|found| found.all).unwrap_or_default();
+fn hive_passwords(path: &Path) -> Vec<String> {
+    let all = PasswordList::read(path).map(|found| found.passwords).unwrap_or_default();
     all.iter().map(|password| password.expose_secret().to_owned()).collect()
 }
 
 #[test]
 fn the_script_and_the_hive_read_the_same_passwords() {
-    for (file, passwords) in FILES {
-        let given = given_by_the_script(file.as_bytes()).unwrap_or_default();
-        assert_eq!(given, *passwords, "the script: {file:?}");
-        let container = Container::new(None);
+    for (file, passwords) in PASSWORD_FILE_CASES {
+        let from_script = script_passwords(file.as_bytes()).unwrap_or_default();
+        assert_eq!(from_script, *passwords, "the script: {file:?}");
+        let container = FakeContainer::new(None);
         container.write("secrets/redis-password", file);
-        let used = used_by_the_hive(&container.dir.join("secrets/redis-password"));
+        let used = hive_passwords(&container.dir.join("secrets/redis-password"));
         assert_eq!(used, *passwords, "the hive: {file:?}");
     }
 }
@@ -82,8 +82,8 @@ fn the_script_refuses_utf_16_and_says_what_to_do() {
     for text in ["\u{feff}one\r\n", "one", "\u{feff}пароль"] {
         for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
             let file: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
-            let said = given_by_the_script(&file).expect_err("it is refused");
-            assert!(said.contains("save it as UTF-8"), "{text:?}: {said}");
+            let stderr = script_passwords(&file).expect_err("it is refused");
+            assert!(stderr.contains("save it as UTF-8"), "{text:?}: {stderr}");
         }
     }
 }

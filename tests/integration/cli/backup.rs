@@ -9,19 +9,20 @@ use super::*;
 async fn ctrl_c_leaves_no_unfinished_file() {
     let dir = std::env::temp_dir().join(format!("redis-hive-cli-backup-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a directory");
-    let node = TcpListener::bind((LOCAL, 0)).await.expect("a free port");
+    let node = TcpListener::bind((LOCALHOST, 0)).await.expect("a free port");
     let addr = node.local_addr().expect("bound").to_string();
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
     command.arg("backup").arg(dir.join("dump.rdb")).args(["--http", &addr]);
     let mut child = command.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("it starts");
-    let (mut stream, _) = timeout(LONG, node.accept()).await.expect("in time").expect("a client");
+    let (mut stream, _) =
+        timeout(TIMEOUT, node.accept()).await.expect("in time").expect("a client");
     stream.read_u8().await.expect("a request");
     stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nREDIS0011 and so on").await.expect("a beginning");
     assert_eq!(std::fs::read_dir(&dir).expect("the directory").count(), 1, "an unfinished file");
 
     let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("it runs");
     kill_process(pid, Signal::INT).expect("a signal");
-    let ended = timeout(LONG, child.wait()).await.expect("it ends").expect("a status");
+    let ended = timeout(TIMEOUT, child.wait()).await.expect("it ends").expect("a status");
     let left = std::fs::read_dir(&dir).expect("the directory").count();
     std::fs::remove_dir_all(&dir).expect("it is ours");
     assert_eq!((ended.code(), left), (Some(1), 0));

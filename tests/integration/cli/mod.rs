@@ -23,70 +23,76 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::{Ask, Verdict};
-use hive_http::Http;
+use hive_election::{AdminRequest, AdminResult};
+use hive_http::HttpServer;
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
 use ports::free_ports;
 use redis_hive::cli::dev::launch::BOOT_FENCE;
-use redis_hive::node::api::Sources;
+use redis_hive::node::api::HttpSources;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-const LOCAL: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 /// Longest time for one run of the program.
-const LONG: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Ran {
+struct CliOutput {
     code: Option<i32>,
-    out: String,
-    err: String,
+    stdout: String,
+    stderr: String,
 }
 
-async fn hive(args: &[&str], env: &[(&str, &str)]) -> Ran {
+async fn run_cli(args: &[&str], env: &[(&str, &str)]) -> CliOutput {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
     command.args(args).envs(env.iter().copied()).kill_on_drop(true);
-    let output = timeout(LONG, command.output()).await.expect("in time").expect("it starts");
-    Ran {
+    let output = timeout(TIMEOUT, command.output()).await.expect("in time").expect("it starts");
+    CliOutput {
         code: output.status.code(),
-        out: String::from_utf8(output.stdout).expect("text"),
-        err: String::from_utf8(output.stderr).expect("text"),
+        stdout: String::from_utf8(output.stdout).expect("text"),
+        stderr: String::from_utf8(output.stderr).expect("text"),
     }
 }
 
-fn serve(bend: impl FnOnce(&mut Status)) -> (Http, watch::Sender<Arc<Status>>) {
-    serve_at(0, bend)
+fn serve_status(modify: impl FnOnce(&mut Status)) -> (HttpServer, watch::Sender<Arc<Status>>) {
+    serve_status_at_port(0, modify)
 }
 
-fn serve_at(port: u16, bend: impl FnOnce(&mut Status)) -> (Http, watch::Sender<Arc<Status>>) {
-    serve_on((LOCAL, port).into(), bend)
+fn serve_status_at_port(
+    port: u16,
+    modify: impl FnOnce(&mut Status),
+) -> (HttpServer, watch::Sender<Arc<Status>>) {
+    serve_status_on((LOCALHOST, port).into(), modify)
 }
 
-fn serve_on(at: SocketAddr, bend: impl FnOnce(&mut Status)) -> (Http, watch::Sender<Arc<Status>>) {
-    let mut status = status::follower();
-    bend(&mut status);
-    let (sender, seen) = watch::channel(Arc::new(status));
+fn serve_status_on(
+    addr: SocketAddr,
+    modify: impl FnOnce(&mut Status),
+) -> (HttpServer, watch::Sender<Arc<Status>>) {
+    let mut status = status::follower_status();
+    modify(&mut status);
+    let (status_tx, status_rx) = watch::channel(Arc::new(status));
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(
-        at.ip(),
-        at.port(),
-        sources::of(seen),
+        addr.ip(),
+        addr.port(),
+        sources::status_only_sources(status_rx),
         mpsc::channel(1).0,
         keyring,
     );
-    (http.expect("a free port"), sender)
+    (http.expect("a free port"), status_tx)
 }
 
 /// A server that sends the same answer to every client and closes.
-async fn talker(words: &'static [u8]) -> (String, tokio::task::JoinSet<()>) {
-    let listener = TcpListener::bind((LOCAL, 0)).await.expect("a free port");
+async fn fixed_reply_server(reply: &'static [u8]) -> (String, tokio::task::JoinSet<()>) {
+    let listener = TcpListener::bind((LOCALHOST, 0)).await.expect("a free port");
     let addr = listener.local_addr().expect("bound").to_string();
     let mut task = tokio::task::JoinSet::new();
     task.spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let _ = stream.write_all(words).await;
+            let _ = stream.write_all(reply).await;
             let _ = stream.shutdown().await;
         }
     });
@@ -94,14 +100,14 @@ async fn talker(words: &'static [u8]) -> (String, tokio::task::JoinSet<()>) {
 }
 
 /// A real server in a directory of its own; both are gone when this is dropped.
-struct Redis {
+struct RedisProcess {
     child: Child,
     dir: PathBuf,
     addr: String,
 }
 
-impl Redis {
-    async fn start(flags: &[&str]) -> Redis {
+impl RedisProcess {
+    async fn start(flags: &[&str]) -> RedisProcess {
         let [port] = free_ports();
         let dir =
             std::env::temp_dir().join(format!("redis-hive-cli-{}-{port}", std::process::id()));
@@ -120,18 +126,18 @@ impl Redis {
         });
         let child =
             server.expect("redis-server or valkey-server is needed (apt-get install redis-server)");
-        let redis = Redis { child, dir, addr: format!("127.0.0.1:{port}") };
+        let redis = RedisProcess { child, dir, addr: format!("127.0.0.1:{port}") };
         let listening = async {
             while TcpStream::connect(&redis.addr).await.is_err() {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(LONG, listening).await.expect("the server listens");
+        timeout(TIMEOUT, listening).await.expect("the server listens");
         redis
     }
 }
 
-impl Drop for Redis {
+impl Drop for RedisProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -140,9 +146,9 @@ impl Drop for Redis {
 }
 
 /// `check` against this Redis, with free ports and a DNS that lists one peer beside us.
-async fn check(redis: &str, more: &[&str], env: &[(&str, &str)]) -> Ran {
-    let dns = dns::Dns::start().await;
-    dns.set("peers.test.", dns::Zone::of(&["127.0.0.2", "127.0.0.3"]));
+async fn run_check(redis: &str, extra_args: &[&str], env: &[(&str, &str)]) -> CliOutput {
+    let dns = dns::FakeDns::start().await;
+    dns.set("peers.test.", dns::Zone::with_addresses(&["127.0.0.2", "127.0.0.3"]));
     let server = dns.addr.to_string();
     let ports: [String; 4] = free_ports().map(|port: u16| port.to_string());
     let mut args = vec![
@@ -163,103 +169,104 @@ async fn check(redis: &str, more: &[&str], env: &[(&str, &str)]) -> Ran {
         "--read-port",
         &ports[3],
     ];
-    args.extend(more);
-    let ran = hive(&args, env).await;
+    args.extend(extra_args);
+    let result = run_cli(&args, env).await;
     // Lines are broken to fit a terminal: sentences are looked for as if they were not.
-    Ran { out: ran.out.split_whitespace().collect::<Vec<_>>().join(" "), ..ran }
+    CliOutput { stdout: result.stdout.split_whitespace().collect::<Vec<_>>().join(" "), ..result }
 }
 
 #[tokio::test]
 async fn check_finds_nothing_wrong_with_a_fenced_redis() {
-    let redis = Redis::start(&BOOT_FENCE).await;
-    let ran = check(&redis.addr, &[], &[]).await;
-    assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
-    assert!(ran.out.contains("peers.test. lists 2 addresses"), "{}", ran.out);
-    assert!(ran.out.contains("the boot fence is there"), "{}", ran.out);
-    assert!(ran.out.contains("0 to fix, "), "{}", ran.out);
+    let redis = RedisProcess::start(&BOOT_FENCE).await;
+    let result = run_check(&redis.addr, &[], &[]).await;
+    assert_eq!(result.code, Some(0), "{}{}", result.stdout, result.stderr);
+    assert!(result.stdout.contains("peers.test. lists 2 addresses"), "{}", result.stdout);
+    assert!(result.stdout.contains("the boot fence is there"), "{}", result.stdout);
+    assert!(result.stdout.contains("0 to fix, "), "{}", result.stdout);
 }
 
 #[tokio::test]
-async fn check_misses_the_boot_fence_and_the_settings() {
-    let redis = Redis::start(&["--repl-backlog-ttl", "3600", "--loglevel", "warning"]).await;
-    let ran = check(&redis.addr, &[], &[]).await;
-    assert_eq!(ran.code, Some(1), "{}", ran.out);
-    assert!(ran.out.contains("has no boot fence"), "{}", ran.out);
-    assert!(ran.out.contains("started without --repl-backlog-ttl 0"), "{}", ran.out);
+async fn check_reports_a_missing_boot_fence_and_missing_settings() {
+    let redis = RedisProcess::start(&["--repl-backlog-ttl", "3600", "--loglevel", "warning"]).await;
+    let result = run_check(&redis.addr, &[], &[]).await;
+    assert_eq!(result.code, Some(1), "{}", result.stdout);
+    assert!(result.stdout.contains("has no boot fence"), "{}", result.stdout);
+    assert!(result.stdout.contains("started without --repl-backlog-ttl 0"), "{}", result.stdout);
     let ids = ["fence.missing", "setting.repl-backlog-ttl", "setting.save"];
-    assert_ids(&redis.addr, &[], &[], &ids).await;
+    assert_finding_ids(&redis.addr, &[], &[], &ids).await;
 }
 
 #[tokio::test]
-async fn check_tells_a_missing_and_a_wrong_password() {
-    let redis = Redis::start(&[BOOT_FENCE.as_slice(), &["--requirepass", "right"]].concat()).await;
-    let none = check(&redis.addr, &[], &[]).await;
+async fn check_reports_a_missing_and_a_wrong_password() {
+    let redis =
+        RedisProcess::start(&[BOOT_FENCE.as_slice(), &["--requirepass", "right"]].concat()).await;
+    let none = run_check(&redis.addr, &[], &[]).await;
     assert_eq!(none.code, Some(1));
-    assert!(none.out.contains("NOAUTH"), "{}", none.out);
-    assert_ids(&redis.addr, &[], &[], &["redis.auth"]).await;
+    assert!(none.stdout.contains("NOAUTH"), "{}", none.stdout);
+    assert_finding_ids(&redis.addr, &[], &[], &["redis.auth"]).await;
 
-    let wrong = check(&redis.addr, &[], &[("HIVE_REDIS_PASSWORD", "wr0ng-secret")]).await;
+    let wrong = run_check(&redis.addr, &[], &[("HIVE_REDIS_PASSWORD", "wr0ng-secret")]).await;
     assert_eq!(wrong.code, Some(1));
-    assert!(wrong.out.contains("does not accept the credentials"), "{}", wrong.out);
-    assert!(!format!("{}{}", wrong.out, wrong.err).contains("wr0ng-secret"));
+    assert!(wrong.stdout.contains("does not accept the credentials"), "{}", wrong.stdout);
+    assert!(!format!("{}{}", wrong.stdout, wrong.stderr).contains("wr0ng-secret"));
 
     let file = redis.dir.join("password");
     std::fs::write(&file, "right\n").expect("a file");
     let file = file.to_str().expect("text");
-    let right = check(&redis.addr, &["--redis-password-file", file], &[]).await;
-    assert_eq!(right.code, Some(0), "{}", right.out);
+    let right = run_check(&redis.addr, &["--redis-password-file", file], &[]).await;
+    assert_eq!(right.code, Some(0), "{}", right.stdout);
 }
 
 #[tokio::test]
 async fn check_names_what_an_acl_user_may_not_do() {
     let user = ["--user", "hive", "on", ">pass", "~*", "&*", "+@all", "-replicaof", "-slaveof"];
-    let redis = Redis::start(&[BOOT_FENCE.as_slice(), &user].concat()).await;
+    let redis = RedisProcess::start(&[BOOT_FENCE.as_slice(), &user].concat()).await;
     let password = [("HIVE_REDIS_PASSWORD", "pass")];
-    let ran = check(&redis.addr, &["--redis-username=hive"], &password).await;
-    assert_eq!(ran.code, Some(1), "{}", ran.out);
-    assert!(ran.out.contains("hive may not: REPLICAOF NO ONE"), "{}", ran.out);
-    assert_ids(&redis.addr, &["--redis-username=hive"], &password, &["user.rights"]).await;
+    let result = run_check(&redis.addr, &["--redis-username=hive"], &password).await;
+    assert_eq!(result.code, Some(1), "{}", result.stdout);
+    assert!(result.stdout.contains("hive may not: REPLICAOF NO ONE"), "{}", result.stdout);
+    assert_finding_ids(&redis.addr, &["--redis-username=hive"], &password, &["user.rights"]).await;
 }
 
 #[tokio::test]
 async fn check_refuses_a_cluster_node() {
-    let redis = Redis::start(&["--cluster-enabled", "yes", "--loglevel", "warning"]).await;
-    let ran = check(&redis.addr, &[], &[]).await;
-    assert_eq!(ran.code, Some(1));
-    assert!(ran.out.contains("node of a Redis Cluster"), "{}", ran.out);
-    assert_ids(&redis.addr, &[], &[], &["redis.cluster"]).await;
+    let redis = RedisProcess::start(&["--cluster-enabled", "yes", "--loglevel", "warning"]).await;
+    let result = run_check(&redis.addr, &[], &[]).await;
+    assert_eq!(result.code, Some(1));
+    assert!(result.stdout.contains("node of a Redis Cluster"), "{}", result.stdout);
+    assert_finding_ids(&redis.addr, &[], &[], &["redis.cluster"]).await;
 }
 
 #[tokio::test]
-async fn check_tells_who_is_not_there() {
+async fn check_reports_an_absent_redis_and_a_foreign_server() {
     let [port] = free_ports();
     let unused = format!("127.0.0.1:{port}");
-    let nobody = check(&unused, &[], &[]).await;
-    assert_eq!(nobody.code, Some(1));
-    assert!(nobody.out.contains("Nothing listens on 127.0.0.1"), "{}", nobody.out);
-    assert_ids(&unused, &[], &[], &["redis.refused"]).await;
+    let no_server = run_check(&unused, &[], &[]).await;
+    assert_eq!(no_server.code, Some(1));
+    assert!(no_server.stdout.contains("Nothing listens on 127.0.0.1"), "{}", no_server.stdout);
+    assert_finding_ids(&unused, &[], &[], &["redis.refused"]).await;
 
-    let (stranger, _talker) = talker(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-    let foreign = check(&stranger, &[], &[]).await;
+    let (foreign_addr, _server) = fixed_reply_server(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+    let foreign = run_check(&foreign_addr, &[], &[]).await;
     assert_eq!(foreign.code, Some(1));
-    assert!(foreign.out.contains("BAD redis"), "{}", foreign.out);
+    assert!(foreign.stdout.contains("BAD redis"), "{}", foreign.stdout);
 
-    let silent = StdListener::bind((LOCAL, 0)).expect("a free port");
+    let silent = StdListener::bind((LOCALHOST, 0)).expect("a free port");
     let addr = silent.local_addr().expect("bound").to_string();
-    let hung = check(&addr, &["--service=gone.test."], &[]).await;
+    let hung = run_check(&addr, &["--service=gone.test."], &[]).await;
     assert_eq!(hung.code, Some(1));
-    assert!(hung.out.contains(&format!("{addr} does not answer")), "{}", hung.out);
-    assert_ids(&addr, &[], &[], &["redis.silent"]).await;
-    assert!(hung.out.contains("no such name (NXDOMAIN)"), "{}", hung.out);
+    assert!(hung.stdout.contains(&format!("{addr} does not answer")), "{}", hung.stdout);
+    assert_finding_ids(&addr, &[], &[], &["redis.silent"]).await;
+    assert!(hung.stdout.contains("no such name (NXDOMAIN)"), "{}", hung.stdout);
 }
 
 #[tokio::test]
 async fn check_names_a_taken_port_by_its_flag_and_knows_a_hive() {
-    let redis = Redis::start(&BOOT_FENCE).await;
-    let taken = StdListener::bind((LOCAL, 0)).expect("a free port");
+    let redis = RedisProcess::start(&BOOT_FENCE).await;
+    let taken = StdListener::bind((LOCALHOST, 0)).expect("a free port");
     let port = taken.local_addr().expect("bound").port().to_string();
-    let ran = check(&redis.addr, &["--proxy-port", &port], &[]).await;
-    assert_eq!(ran.code, Some(64), "given twice is bad usage: {}", ran.err);
+    let result = run_check(&redis.addr, &["--proxy-port", &port], &[]).await;
+    assert_eq!(result.code, Some(64), "given twice is bad usage: {}", result.stderr);
 
     let [peer_port, http_port]: [String; 2] = free_ports().map(|port: u16| port.to_string());
     let flags = |http_port: &str| -> Vec<String> {
@@ -279,32 +286,41 @@ async fn check_names_a_taken_port_by_its_flag_and_knows_a_hive() {
         .map(str::to_owned)
         .collect()
     };
-    let given = flags(&http_port);
-    let given: Vec<&str> = given.iter().map(String::as_str).collect();
-    let ran = hive(&given, &[]).await;
-    assert_eq!(ran.code, Some(1));
-    assert!(ran.out.contains(&format!("--proxy-port {port} on 127.0.0.1")), "{}", ran.out);
+    let port_flags = flags(&http_port);
+    let port_flags: Vec<&str> = port_flags.iter().map(String::as_str).collect();
+    let result = run_cli(&port_flags, &[]).await;
+    assert_eq!(result.code, Some(1));
+    assert!(
+        result.stdout.contains(&format!("--proxy-port {port} on 127.0.0.1")),
+        "{}",
+        result.stdout
+    );
 
-    let (http, _keep) = serve(|_| {});
-    let given = flags(&http.addr.port().to_string());
-    let given: Vec<&str> = given.iter().map(String::as_str).collect();
-    let ran = hive(&given, &[]).await;
-    assert_eq!(ran.code, Some(0), "{}", ran.out);
-    assert!(ran.out.contains("a node runs here already"), "{}", ran.out);
+    let (http, _status_tx) = serve_status(|_| {});
+    let port_flags = flags(&http.addr.port().to_string());
+    let port_flags: Vec<&str> = port_flags.iter().map(String::as_str).collect();
+    let result = run_cli(&port_flags, &[]).await;
+    assert_eq!(result.code, Some(0), "{}", result.stdout);
+    assert!(result.stdout.contains("a node runs here already"), "{}", result.stdout);
 }
 
 #[tokio::test]
 async fn check_passes_on_the_warnings_of_the_settings() {
-    let redis = Redis::start(&BOOT_FENCE).await;
+    let redis = RedisProcess::start(&BOOT_FENCE).await;
     let link = [("HIVE_UNKNOWN_PORT", "x"), ("HIVE_PEER_PORT", "tcp://10.0.0.1:6390")];
-    let ran = hive(&["check", "--peer=127.0.0.9", "--redis", &redis.addr], &link).await;
-    assert!(ran.out.contains("HIVE_PEER_PORT=tcp://10.0.0.1:6390"), "{}{}", ran.out, ran.err);
+    let result = run_cli(&["check", "--peer=127.0.0.9", "--redis", &redis.addr], &link).await;
+    assert!(
+        result.stdout.contains("HIVE_PEER_PORT=tcp://10.0.0.1:6390"),
+        "{}{}",
+        result.stdout,
+        result.stderr
+    );
 }
 
 /// What `check --json` prints.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Told {
+struct JsonFinding {
     id: String,
     level: String,
     seen: String,
@@ -313,40 +329,46 @@ struct Told {
 }
 
 /// Whether programs are told these under the ids that they know.
-async fn assert_ids(redis: &str, more: &[&str], env: &[(&str, &str)], ids: &[&str]) {
-    let ran = check(redis, &[more, &["--json"]].concat(), env).await;
-    let told: Vec<Told> = serde_json::from_str(&ran.out).expect("JSON and nothing else");
+async fn assert_finding_ids(redis: &str, extra_args: &[&str], env: &[(&str, &str)], ids: &[&str]) {
+    let result = run_check(redis, &[extra_args, &["--json"]].concat(), env).await;
+    let findings: Vec<JsonFinding> =
+        serde_json::from_str(&result.stdout).expect("JSON and nothing else");
     for id in ids {
-        assert!(told.iter().any(|it| it.id == *id && it.level != "ok"), "{id}: {}", ran.out);
+        assert!(
+            findings.iter().any(|it| it.id == *id && it.level != "ok"),
+            "{id}: {}",
+            result.stdout
+        );
     }
 }
 
 #[tokio::test]
-async fn check_tells_programs_the_same() {
+async fn check_reports_the_same_findings_as_json() {
     let flags = ["--witness", "--quorum=2", "--json"];
-    let well = check("127.0.0.1:1", &flags, &[]).await;
-    let nowhere = [&flags[..], &["--service=gone.test."]].concat();
-    let ill = check("127.0.0.1:1", &nowhere, &[]).await;
-    for (ran, code) in [(well, 0), (ill, 1)] {
-        let told: Vec<Told> = serde_json::from_str(&ran.out).expect("JSON and nothing else");
-        assert!(told.len() > 5, "{}", ran.out);
-        for it in &told {
+    let healthy = run_check("127.0.0.1:1", &flags, &[]).await;
+    let unresolvable_flags = [&flags[..], &["--service=gone.test."]].concat();
+    let unhealthy = run_check("127.0.0.1:1", &unresolvable_flags, &[]).await;
+    for (result, code) in [(healthy, 0), (unhealthy, 1)] {
+        let findings: Vec<JsonFinding> =
+            serde_json::from_str(&result.stdout).expect("JSON and nothing else");
+        assert!(findings.len() > 5, "{}", result.stdout);
+        for it in &findings {
             let wrong = it.level != "ok";
             assert!(["ok", "warn", "bad"].contains(&it.level.as_str()), "{}", it.level);
             assert_eq!((it.why.is_empty(), it.mend.is_empty()), (!wrong, !wrong), "{}", it.id);
-            assert!(!it.seen.is_empty() && !it.id.is_empty(), "{}", ran.out);
+            assert!(!it.seen.is_empty() && !it.id.is_empty(), "{}", result.stdout);
         }
-        let bad = told.iter().any(|it| it.level == "bad");
-        assert_eq!((ran.code, bad), (Some(code), code == 1), "{}", ran.out);
+        let bad = findings.iter().any(|it| it.level == "bad");
+        assert_eq!((result.code, bad), (Some(code), code == 1), "{}", result.stdout);
     }
 }
 
 /// No Redis runs there, and none is asked for.
 #[tokio::test]
 async fn check_of_a_witness_asks_no_redis_and_weighs_the_quorum() {
-    let ran = check("127.0.0.1:1", &["--witness", "--quorum=2"], &[]).await;
-    assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
-    assert!(ran.out.contains("none: a witness"), "{}", ran.out);
-    assert!(ran.out.contains("--quorum 2, and 3 nodes are listed"), "{}", ran.out);
-    assert!(ran.out.contains("--redis is not used"), "{}", ran.out);
+    let result = run_check("127.0.0.1:1", &["--witness", "--quorum=2"], &[]).await;
+    assert_eq!(result.code, Some(0), "{}{}", result.stdout, result.stderr);
+    assert!(result.stdout.contains("none: a witness"), "{}", result.stdout);
+    assert!(result.stdout.contains("--quorum 2, and 3 nodes are listed"), "{}", result.stdout);
+    assert!(result.stdout.contains("--redis is not used"), "{}", result.stdout);
 }

@@ -1,12 +1,12 @@
 //! What a node reports if other machines can reach its peer port, with and without a secret.
 
-use super::witness::get;
+use super::witness::http_get;
 use super::*;
 
-const WITHOUT: &str = "no secret (--secret-file)";
+const NO_SECRET_WARNING: &str = "no secret (--secret-file)";
 
 /// The problems in `/status`, and the log.
-pub async fn said(variables: &[(&str, &str)]) -> (Vec<String>, String) {
+pub async fn problems_and_log(variables: &[(&str, &str)]) -> (Vec<String>, String) {
     let [peer, proxy, http]: [u16; 3] = free_ports();
     let name = format!("redis-hive-open-{http}-{}", std::process::id());
     let log = std::env::temp_dir().join(name);
@@ -21,16 +21,16 @@ pub async fn said(variables: &[(&str, &str)]) -> (Vec<String>, String) {
         .spawn();
     let _hive = hive.expect("it starts");
     let addr = format!("127.0.0.2:{http}");
-    let answer = async {
+    let poll_problems = async {
         loop {
             // The first status is there before the first turn.
-            match serde_json::from_str::<Status>(&get(&addr, "/status").await.1) {
+            match serde_json::from_str::<Status>(&http_get(&addr, "/status").await.1) {
                 Ok(status) if !status.problems.is_empty() => return status.problems,
                 _ => sleep(Duration::from_millis(20)).await,
             }
         }
     };
-    let problems = timeout(LONG, answer).await;
+    let problems = timeout(TIMEOUT, poll_problems).await;
     let log_text = std::fs::read_to_string(&log).unwrap_or_default();
     let _ = std::fs::remove_file(&log);
     (problems.unwrap_or_else(|_| panic!("no problems: {log_text}")), log_text)
@@ -38,14 +38,18 @@ pub async fn said(variables: &[(&str, &str)]) -> (Vec<String>, String) {
 
 #[tokio::test]
 async fn an_open_peer_port_is_a_problem_and_a_warning() {
-    let (problems, log) = said(&[]).await;
-    assert!(problems.iter().any(|problem| problem.starts_with(WITHOUT)), "{problems:?}");
-    assert!(log.lines().any(|line| line.contains("WARN") && line.contains(WITHOUT)), "{log}");
+    let (problems, log) = problems_and_log(&[]).await;
+    assert!(problems.iter().any(|problem| problem.starts_with(NO_SECRET_WARNING)), "{problems:?}");
+    assert!(
+        log.lines().any(|line| line.contains("WARN") && line.contains(NO_SECRET_WARNING)),
+        "{log}"
+    );
 }
 
 #[tokio::test]
-async fn a_locked_one_is_none() {
-    let (problems, log) = said(&[("HIVE_SECRET", "correct-horse-battery-staple")]).await;
+async fn a_peer_port_with_a_secret_is_no_problem() {
+    let (problems, log) =
+        problems_and_log(&[("HIVE_SECRET", "correct-horse-battery-staple")]).await;
     assert!(!problems.iter().any(|problem| problem.contains("secret")), "{problems:?}");
     assert!(!log.contains("secret") && !log.contains("horse"), "{log}");
 }

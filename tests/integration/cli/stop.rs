@@ -3,33 +3,33 @@
 use super::*;
 
 /// A single node with its Redis, and clients of both.
-pub struct Alone {
-    _redis: Redis,
-    pub hive: tokio::process::Child,
-    pub peer: u16,
-    pub proxy: String,
-    pub http: String,
+pub struct SingleNode {
+    _redis: RedisProcess,
+    pub sidecar: tokio::process::Child,
+    pub peer_port: u16,
+    pub proxy_addr: String,
+    pub http_addr: String,
     log: PathBuf,
 }
 
-impl Alone {
+impl SingleNode {
     /// Leads when this returns.
-    pub async fn start(flags: &[&str]) -> Alone {
+    pub async fn start(flags: &[&str]) -> SingleNode {
         let program = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
-        Alone::launch(program, flags).await
+        SingleNode::launch(program, flags).await
     }
 
     /// The same, with a limit on open files as `ulimit` takes it.
-    async fn limited(ulimit: &str, flags: &[&str]) -> Alone {
+    async fn start_with_ulimit(ulimit: &str, flags: &[&str]) -> SingleNode {
         let mut shell = tokio::process::Command::new("sh");
         shell.args(["-c", &format!("ulimit {ulimit}; exec \"$0\" \"$@\"")]);
         shell.arg(env!("CARGO_BIN_EXE_redis-hive"));
-        Alone::launch(shell, flags).await
+        SingleNode::launch(shell, flags).await
     }
 
     /// The same, started by this command, which is given the flags.
-    pub async fn launch(mut program: tokio::process::Command, flags: &[&str]) -> Alone {
-        let redis = Redis::start(&BOOT_FENCE).await;
+    pub async fn launch(mut program: tokio::process::Command, flags: &[&str]) -> SingleNode {
+        let redis = RedisProcess::start(&BOOT_FENCE).await;
         let [peer, proxy, http]: [u16; 3] = free_ports();
         let log = redis.dir.join("hive.log");
         let hive = program
@@ -45,103 +45,116 @@ impl Alone {
             .spawn()
             .expect("it starts");
         let (proxy, http) = (format!("127.0.0.1:{proxy}"), format!("127.0.0.1:{http}"));
-        let alone = Alone { _redis: redis, hive, peer, proxy, http, log };
-        alone.until("leader", "it leads").await;
-        alone
+        let node = SingleNode {
+            _redis: redis,
+            sidecar: hive,
+            peer_port: peer,
+            proxy_addr: proxy,
+            http_addr: http,
+            log,
+        };
+        node.wait_for_status("leader", "it leads").await;
+        node
     }
 
     async fn status(&self) -> String {
-        super::hive(&["status", "--json", "--http", &self.http], &[]).await.out
+        super::run_cli(&["status", "--json", "--http", &self.http_addr], &[]).await.stdout
     }
 
     /// Waits until `/status` has this role or says this.
-    async fn until(&self, words: &str, what: &str) {
-        let there = async {
-            while !self.status().await.contains(words) {
+    async fn wait_for_status(&self, text: &str, description: &str) {
+        let reached = async {
+            while !self.status().await.contains(text) {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(LONG, there).await.unwrap_or_else(|_| panic!("{what}: {}", self.told()));
+        timeout(TIMEOUT, reached)
+            .await
+            .unwrap_or_else(|_| panic!("{description}: {}", self.read_log()));
     }
 
     /// Writes a key, and waits until the node knows that it holds data.
-    async fn write(&self) {
+    async fn write_key(&self) {
         let offset = async || {
             let status = serde_json::from_str::<Status>(&self.status().await);
             status.expect("a status").redis.offset
         };
         let before = offset().await;
-        assert_eq!(client(&self.proxy, "SET key value\r\n").await, "+OK\r\n");
-        let seen = async {
+        assert_eq!(send_command(&self.proxy_addr, "SET key value\r\n").await, "+OK\r\n");
+        let offset_advanced = async {
             while offset().await <= before {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(LONG, seen).await.expect("the hive sees the write");
+        timeout(TIMEOUT, offset_advanced).await.expect("the hive sees the write");
     }
 
     fn terminate(&self) {
-        let pid = self.hive.id().expect("it runs").to_string();
+        let pid = self.sidecar.id().expect("it runs").to_string();
         let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs");
         assert!(sent.success());
     }
 
     /// The exit code, if it ends in time.
-    async fn ends(&mut self, limit: Duration) -> Option<i32> {
-        let ended = timeout(limit, self.hive.wait()).await;
-        ended.unwrap_or_else(|_| panic!("still there: {}", self.told())).expect("waited").code()
+    async fn wait_for_exit(&mut self, limit: Duration) -> Option<i32> {
+        let ended = timeout(limit, self.sidecar.wait()).await;
+        ended.unwrap_or_else(|_| panic!("still there: {}", self.read_log())).expect("waited").code()
     }
 
-    pub fn told(&self) -> String {
+    pub fn read_log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 }
 
 /// One command through a proxy, and how its answer begins.
-pub async fn client(proxy: &str, command: &str) -> String {
+pub async fn send_command(proxy: &str, command: &str) -> String {
     use tokio::io::AsyncReadExt;
     let exchange = async {
         let mut stream = TcpStream::connect(proxy).await.expect("it takes clients");
         stream.write_all(command.as_bytes()).await.expect("written");
-        let mut answer = vec![0; 64];
-        let len = stream.read(&mut answer).await.expect("an answer");
-        String::from_utf8_lossy(&answer[..len]).into_owned()
+        let mut reply = vec![0; 64];
+        let len = stream.read(&mut reply).await.expect("an answer");
+        String::from_utf8_lossy(&reply[..len]).into_owned()
     };
-    timeout(LONG, exchange).await.expect("in time")
+    timeout(TIMEOUT, exchange).await.expect("in time")
 }
 
 #[tokio::test]
 async fn the_only_copy_stays_and_says_so_every_second_until_its_time_is_over() {
-    let mut alone = Alone::start(&["--last-copy-timeout=3s", "--drain-timeout=0s"]).await;
-    alone.write().await;
-    alone.terminate();
-    alone.until("received SIGTERM and is still running: ", "says why it stays").await;
-    assert!(alone.status().await.contains("\"role\": \"draining\""));
-    assert!(client(&alone.proxy, "GET key\r\n").await.contains("value"), "it serves");
-    assert_eq!(alone.ends(LONG).await, Some(0), "{}", alone.told());
-    let said = alone.told().matches("event=\"stop_delayed\"").count();
-    assert!((2..=4).contains(&said), "said {said} times in 3 s:\n{}", alone.told());
+    let mut node = SingleNode::start(&["--last-copy-timeout=3s", "--drain-timeout=0s"]).await;
+    node.write_key().await;
+    node.terminate();
+    node.wait_for_status("received SIGTERM and is still running: ", "says why it stays").await;
+    assert!(node.status().await.contains("\"role\": \"draining\""));
+    assert!(send_command(&node.proxy_addr, "GET key\r\n").await.contains("value"), "it serves");
+    assert_eq!(node.wait_for_exit(TIMEOUT).await, Some(0), "{}", node.read_log());
+    let warning_count = node.read_log().matches("event=\"stop_delayed\"").count();
+    assert!(
+        (2..=4).contains(&warning_count),
+        "said {warning_count} times in 3 s:\n{}",
+        node.read_log()
+    );
 }
 
 #[tokio::test]
 async fn a_second_signal_ends_it_at_once() {
-    let mut alone = Alone::start(&["--last-copy-timeout=1h", "--drain-timeout=1h"]).await;
-    alone.write().await;
-    alone.terminate();
-    alone.until("received SIGTERM and is still running: ", "says why it stays").await;
-    alone.terminate();
-    assert_eq!(alone.ends(Duration::from_secs(5)).await, Some(0));
+    let mut node = SingleNode::start(&["--last-copy-timeout=1h", "--drain-timeout=1h"]).await;
+    node.write_key().await;
+    node.terminate();
+    node.wait_for_status("received SIGTERM and is still running: ", "says why it stays").await;
+    node.terminate();
+    assert_eq!(node.wait_for_exit(Duration::from_secs(5)).await, Some(0));
 }
 
 /// The first process of a container ignores signals without a handler.
 #[tokio::test]
 async fn a_signal_ends_it_while_it_waits_for_dns() {
-    let dns = tokio::net::UdpSocket::bind((LOCAL, 0)).await.expect("a silent DNS server");
+    let dns = tokio::net::UdpSocket::bind((LOCALHOST, 0)).await.expect("a silent DNS server");
     let at = dns.local_addr().expect("an address").to_string();
     let mut hive = tokio::process::Command::new(env!("CARGO_BIN_EXE_redis-hive"));
     hive.args(["run", "--bind=127.0.0.1", "--service=peers.test.", "--dns-server", &at]);
     let mut hive = hive.env_remove("POD_IP").kill_on_drop(true).spawn().expect("it starts");
-    timeout(LONG, dns.recv_from(&mut [0; 512])).await.expect("in time").expect("it asks");
+    timeout(TIMEOUT, dns.recv_from(&mut [0; 512])).await.expect("in time").expect("it asks");
     let pid = hive.id().expect("it runs").to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
     let ended = timeout(Duration::from_secs(5), hive.wait()).await;
@@ -151,56 +164,60 @@ async fn a_signal_ends_it_while_it_waits_for_dns() {
 /// An empty node stops at once, because no data can be lost.
 #[tokio::test]
 async fn an_empty_hive_does_not_stay() {
-    let mut alone = Alone::start(&["--last-copy-timeout=1h", "--drain-timeout=0s"]).await;
-    alone.terminate();
-    assert_eq!(alone.ends(Duration::from_secs(5)).await, Some(0));
-    assert!(!alone.told().contains("stop_delayed"), "{}", alone.told());
+    let mut node = SingleNode::start(&["--last-copy-timeout=1h", "--drain-timeout=0s"]).await;
+    node.terminate();
+    assert_eq!(node.wait_for_exit(Duration::from_secs(5)).await, Some(0));
+    assert!(!node.read_log().contains("stop_delayed"), "{}", node.read_log());
 }
 
 #[tokio::test]
 async fn a_hive_is_paused_and_resumed_and_has_nobody_to_switch_to() {
-    let alone = Alone::start(&[]).await;
-    let ask = async |words: &[&str]| {
-        let ran = super::hive(&[words, &["--http", &alone.http]].concat(), &[]).await;
-        let told = format!("{}{}", ran.out, ran.err);
-        assert_eq!(told.lines().count(), 2, "{told}");
-        assert!(told.lines().last().is_some_and(|line| line.contains("next: ")), "{told}");
-        ran.code
+    let node = SingleNode::start(&[]).await;
+    let run_admin = async |args: &[&str]| {
+        let output = super::run_cli(&[args, &["--http", &node.http_addr]].concat(), &[]).await;
+        let message = format!("{}{}", output.stdout, output.stderr);
+        assert_eq!(message.lines().count(), 2, "{message}");
+        assert!(message.lines().last().is_some_and(|line| line.contains("next: ")), "{message}");
+        output.code
     };
-    assert_eq!(ask(&["switchover"]).await, Some(1), "nobody is fit");
-    assert_eq!(ask(&["switchover", "--to=192.0.2.1"]).await, Some(1), "nobody is there");
-    assert_eq!(ask(&["pause"]).await, Some(0));
-    alone.until("\"paused\": true", "is paused").await;
-    let page = super::hive(&["status", "--http", &alone.http], &[]).await;
+    assert_eq!(run_admin(&["switchover"]).await, Some(1), "nobody is fit");
+    assert_eq!(run_admin(&["switchover", "--to=192.0.2.1"]).await, Some(1), "nobody is there");
+    assert_eq!(run_admin(&["pause"]).await, Some(0));
+    node.wait_for_status("\"paused\": true", "is paused").await;
+    let page = super::run_cli(&["status", "--http", &node.http_addr], &[]).await;
     assert_eq!(page.code, Some(1));
-    assert!(page.out.contains("! paused: no failover until `redis-hive resume`"), "{}", page.out);
-    assert_eq!(ask(&["switchover"]).await, Some(1), "paused");
-    assert_eq!(ask(&["resume"]).await, Some(0));
-    alone.until("\"paused\": false", "is not paused any more").await;
-    let status: Status = serde_json::from_str(&alone.status().await).expect("a status");
+    assert!(
+        page.stdout.contains("! paused: no failover until `redis-hive resume`"),
+        "{}",
+        page.stdout
+    );
+    assert_eq!(run_admin(&["switchover"]).await, Some(1), "paused");
+    assert_eq!(run_admin(&["resume"]).await, Some(0));
+    node.wait_for_status("\"paused\": false", "is not paused any more").await;
+    let status: Status = serde_json::from_str(&node.status().await).expect("a status");
     let kinds = status.transitions.iter().map(|it| it.kind.as_str());
     let kinds: Vec<&str> = kinds.filter(|kind| *kind != "requested").collect();
     assert_eq!(kinds, ["leads", "paused", "resumed"]);
 }
 
 #[tokio::test]
-async fn what_comes_again_and_again_is_counted_and_told_at_the_end() {
-    let mut alone = Alone::start(&["--drain-timeout=0s"]).await;
+async fn repeated_log_lines_are_counted_and_reported_at_exit() {
+    let mut node = SingleNode::start(&["--drain-timeout=0s"]).await;
     for _ in 0..7 {
         for (command, now) in [("pause", "\"paused\": true"), ("resume", "\"paused\": false")] {
-            let ran = super::hive(&[command, "--http", &alone.http], &[]).await;
-            assert_eq!(ran.code, Some(0), "{}", ran.err);
-            alone.until(now, command).await;
+            let output = super::run_cli(&[command, "--http", &node.http_addr], &[]).await;
+            assert_eq!(output.code, Some(0), "{}", output.stderr);
+            node.wait_for_status(now, command).await;
         }
     }
-    assert_eq!(alone.told().matches("INFO pause changed").count(), 10, "{}", alone.told());
-    alone.terminate();
-    assert_eq!(alone.ends(LONG).await, Some(0), "{}", alone.told());
+    assert_eq!(node.read_log().matches("INFO pause changed").count(), 10, "{}", node.read_log());
+    node.terminate();
+    assert_eq!(node.wait_for_exit(TIMEOUT).await, Some(0), "{}", node.read_log());
     for paused in [true, false] {
         let line = format!(
             "INFO similar lines suppressed event=\"repeated\" count=2 like=\"pause changed paused={paused}\""
         );
-        assert!(alone.told().contains(&line), "{}", alone.told());
+        assert!(node.read_log().contains(&line), "{}", node.read_log());
     }
 }
 
@@ -208,27 +225,27 @@ async fn what_comes_again_and_again_is_counted_and_told_at_the_end() {
 /// fit.
 #[tokio::test]
 async fn the_limit_on_open_files_is_raised_and_kept_to() {
-    let limits = |alone: &Alone| {
-        let pid = alone.hive.id().expect("it runs");
+    let limits = |node: &SingleNode| {
+        let pid = node.sidecar.id().expect("it runs");
         let text = std::fs::read_to_string(format!("/proc/{pid}/limits")).expect("limits");
         let line = text.lines().find(|line| line.starts_with("Max open files")).expect("a line");
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        (words[3].clone(), words[4].clone())
+        let columns: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        (columns[3].clone(), columns[4].clone())
     };
-    let alone = Alone::limited("-S -n 256", &["--max-clients=10"]).await;
-    let (soft, hard) = limits(&alone);
+    let node = SingleNode::start_with_ulimit("-S -n 256", &["--max-clients=10"]).await;
+    let (soft, hard) = limits(&node);
     assert_eq!(soft, hard);
-    assert!(!alone.told().contains("ulimit"), "{}", alone.told());
+    assert!(!node.read_log().contains("ulimit"), "{}", node.read_log());
 
-    let alone = Alone::limited("-n 256", &["--max-clients=100"]).await;
-    assert_eq!(limits(&alone), ("256".to_owned(), "256".to_owned()));
-    let told = "fitting=64 max_clients=100 open_files=256";
-    assert!(alone.told().contains(told), "{}", alone.told());
-    assert_eq!(client(&alone.proxy, "SET key value\r\n").await, "+OK\r\n");
+    let node = SingleNode::start_with_ulimit("-n 256", &["--max-clients=100"]).await;
+    assert_eq!(limits(&node), ("256".to_owned(), "256".to_owned()));
+    let message = "fitting=64 max_clients=100 open_files=256";
+    assert!(node.read_log().contains(message), "{}", node.read_log());
+    assert_eq!(send_command(&node.proxy_addr, "SET key value\r\n").await, "+OK\r\n");
 }
 
 #[tokio::test]
-async fn a_hive_with_a_secret_is_asked_with_it_or_in_vain() {
+async fn admin_requests_to_a_hive_with_a_secret_need_the_secret() {
     let dir = std::env::temp_dir().join(format!("redis-hive-secret-{}", std::process::id()));
     std::fs::create_dir_all(&dir).expect("a directory");
     let file = |name: &str, text: &str| {
@@ -236,26 +253,31 @@ async fn a_hive_with_a_secret_is_asked_with_it_or_in_vain() {
         std::fs::write(&path, text).expect("a file");
         format!("--secret-file={}", path.display())
     };
-    let of_hive = file("hive", "the-next-secret-of-this-test\nthe-secret-of-this-test\n");
+    let secret_flag = file("hive", "the-next-secret-of-this-test\nthe-secret-of-this-test\n");
     let (right, wrong) =
         (file("right", "the-secret-of-this-test\n"), file("wrong", "0123456789abcdef"));
-    let alone = Alone::start(&[&of_hive]).await;
-    let pause = ["pause", "--http", &alone.http];
+    let node = SingleNode::start(&[&secret_flag]).await;
+    let pause = ["pause", "--http", &node.http_addr];
     for args in [&pause[..], &[&pause[..], &[wrong.as_str()]].concat()] {
-        let ran = super::hive(args, &[]).await;
-        assert_eq!(ran.code, Some(1), "{}{}", ran.out, ran.err);
-        assert!(ran.err.contains("Authorization: Bearer"), "{}", ran.err);
+        let output = super::run_cli(args, &[]).await;
+        assert_eq!(output.code, Some(1), "{}{}", output.stdout, output.stderr);
+        assert!(output.stderr.contains("Authorization: Bearer"), "{}", output.stderr);
     }
-    assert!(alone.told().contains("without the secret"), "{}", alone.told());
-    assert!(!alone.status().await.contains("\"paused\": true"));
-    let ran = super::hive(&[&pause[..], &[right.as_str()]].concat(), &[]).await;
-    assert_eq!(ran.code, Some(0), "{}", ran.err);
+    assert!(node.read_log().contains("without the secret"), "{}", node.read_log());
+    assert!(!node.status().await.contains("\"paused\": true"));
+    let output = super::run_cli(&[&pause[..], &[right.as_str()]].concat(), &[]).await;
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
     let secret = [("HIVE_SECRET", "the-next-secret-of-this-test")];
-    let ran = super::hive(&["resume", "--http", &alone.http], &secret).await;
-    assert_eq!(ran.code, Some(0), "{}", ran.err);
-    let ran = super::hive(&[&pause[..], &[right.as_str()]].concat(), &secret).await;
-    assert_eq!((ran.code, ran.out.as_str()), (Some(64), ""), "two places: {}", ran.err);
-    let told = alone.told() + &alone.status().await;
-    assert!(!told.contains("secret-of-this-test"), "{told}");
+    let output = super::run_cli(&["resume", "--http", &node.http_addr], &secret).await;
+    assert_eq!(output.code, Some(0), "{}", output.stderr);
+    let output = super::run_cli(&[&pause[..], &[right.as_str()]].concat(), &secret).await;
+    assert_eq!(
+        (output.code, output.stdout.as_str()),
+        (Some(64), ""),
+        "two places: {}",
+        output.stderr
+    );
+    let message = node.read_log() + &node.status().await;
+    assert!(!message.contains("secret-of-this-test"), "{message}");
     std::fs::remove_dir_all(&dir).expect("the directory");
 }

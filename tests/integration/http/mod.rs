@@ -14,95 +14,96 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_dataset::backup::api::Wanted;
-use hive_election::{Ask, Verdict};
-use hive_http::{Asked, Http, Outcome, Pulse};
+use hive_dataset::backup::api::BackupRequest;
+use hive_election::{AdminRequest, AdminResult};
+use hive_http::{AdminCall, AdminResponseBody, HttpServer, Liveness};
 use hive_secrets::{Keyring, Secrets};
-use hive_status::history::History;
+use hive_status::history::ChartHistory;
 use hive_status::journal::Journal;
-use hive_status::metrics::Measured;
-use hive_status::{Role, Status};
+use hive_status::metrics::MetricsSource;
+use hive_status::{ReportedRole, Status};
 use hive_test_support::{sources, status};
-use redis_hive::node::api::Sources;
+use redis_hive::node::api::HttpSources;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-const LOCAL: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-struct Site {
-    http: Http,
+struct TestServer {
+    http: HttpServer,
     status: watch::Sender<Arc<Status>>,
-    pulse: Arc<Pulse>,
-    measured: watch::Sender<Arc<dyn Measured>>,
+    liveness: Arc<Liveness>,
+    metrics: watch::Sender<Arc<dyn MetricsSource>>,
     journal: Journal,
-    history: History,
-    asked: mpsc::Receiver<Asked>,
-    wanted: mpsc::Receiver<Wanted>,
+    history: ChartHistory,
+    admin_rx: mpsc::Receiver<AdminCall>,
+    backup_rx: mpsc::Receiver<BackupRequest>,
 }
 
-impl Site {
-    fn start() -> Site {
-        Site::at(LOCAL)
+impl TestServer {
+    fn start() -> TestServer {
+        TestServer::start_on(LOCALHOST)
     }
 
-    fn at(bind: IpAddr) -> Site {
-        Site::with(bind, Secrets::default())
+    fn start_on(bind: IpAddr) -> TestServer {
+        TestServer::start_with(bind, Secrets::default())
     }
 
-    fn with(bind: IpAddr, secrets: Secrets) -> Site {
-        let (status, seen) = watch::channel(Arc::new(status::follower()));
-        let pulse = Arc::new(Pulse::default());
-        let (asks, asked) = mpsc::channel(2);
-        let (backups, wanted) = mpsc::channel(2);
+    fn start_with(bind: IpAddr, secrets: Secrets) -> TestServer {
+        let (status, status_rx) = watch::channel(Arc::new(status::follower_status()));
+        let liveness = Arc::new(Liveness::default());
+        let (admin_tx, admin_rx) = mpsc::channel(2);
+        let (backup_tx, backup_rx) = mpsc::channel(2);
         let keyring = Keyring::fixed(secrets);
-        let (measured, taken) = watch::channel(Arc::new(()) as Arc<dyn Measured>);
+        let (metrics, metrics_rx) = watch::channel(Arc::new(()) as Arc<dyn MetricsSource>);
         let journal = Journal::new("00000000000000ab".to_owned());
-        let history = History::default();
-        let sources = Sources {
-            measured: taken,
+        let history = ChartHistory::default();
+        let sources = HttpSources {
+            metrics: metrics_rx,
             journal: journal.clone(),
             history: history.clone(),
-            pulse: pulse.clone(),
-            backups: hive_dataset::backup::api::Backups::new(backups),
-            ..sources::of(seen)
+            liveness: liveness.clone(),
+            backups: hive_dataset::backup::api::BackupEndpoint::new(backup_tx),
+            ..sources::status_only_sources(status_rx)
         };
         let http =
-            redis_hive::node::api::start(bind, 0, sources, asks, keyring).expect("a free port");
-        Site { http, status, pulse, measured, journal, history, asked, wanted }
+            redis_hive::node::api::start(bind, 0, sources, admin_tx, keyring).expect("a free port");
+        TestServer { http, status, liveness, metrics, journal, history, admin_rx, backup_rx }
     }
 
     /// Answers the next question with this verdict, and says what it was.
-    async fn tell(&mut self, verdict: Verdict, text: &str) -> Ask {
-        let asked = timeout(Duration::from_secs(5), self.asked.recv()).await.expect("in time");
-        let Asked { ask, reply, .. } = asked.expect("the site lives");
+    async fn answer_admin_request(&mut self, outcome: AdminResult, text: &str) -> AdminRequest {
+        let received =
+            timeout(Duration::from_secs(5), self.admin_rx.recv()).await.expect("in time");
+        let AdminCall { request, reply, .. } = received.expect("the site lives");
         let text = text.to_owned();
-        let result = if verdict == Verdict::Done { Ok(text) } else { Err((verdict, text)) };
+        let result = if outcome == AdminResult::Done { Ok(text) } else { Err((outcome, text)) };
         reply.send(result).expect("somebody waits");
-        ask
+        request
     }
 
-    fn set(&self, bend: impl FnOnce(&mut Status)) {
-        let mut status = status::follower();
-        bend(&mut status);
+    fn set_status(&self, modify: impl FnOnce(&mut Status)) {
+        let mut status = status::follower_status();
+        modify(&mut status);
         self.status.send_replace(Arc::new(status));
     }
 
     async fn get(&self, path: &str) -> (u16, String) {
-        request(self.http.addr, "GET", path).await
+        http_request(self.http.addr, "GET", path).await
     }
 
-    async fn code(&self, path: &str) -> u16 {
+    async fn status_code(&self, path: &str) -> u16 {
         self.get(path).await.0
     }
 }
 
 /// One request on a connection of its own: status code and body.
-async fn request(addr: SocketAddr, method: &str, path: &str) -> (u16, String) {
-    let asked = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    let answer = exchange(addr, asked.as_bytes()).await;
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+async fn http_request(addr: SocketAddr, method: &str, path: &str) -> (u16, String) {
+    let request = format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let response = exchange(addr, request.as_bytes()).await;
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a code");
     (code, body.to_owned())
 }
@@ -113,17 +114,17 @@ async fn exchange(addr: SocketAddr, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(addr).await.expect("it listens");
         // The server may close the connection before the request is complete.
         let _ = stream.write_all(bytes).await;
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer).await;
-        String::from_utf8_lossy(&answer).into_owned()
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response).await;
+        String::from_utf8_lossy(&response).into_owned()
     };
     timeout(Duration::from_secs(20), exchange).await.expect("in time")
 }
 
 #[tokio::test]
 async fn the_status_has_the_fields_of_the_contract() {
-    let site = Site::start();
-    let (code, body) = site.get("/status").await;
+    let server = TestServer::start();
+    let (code, body) = server.get("/status").await;
     assert_eq!(code, 200);
     let json: serde_json::Value = serde_json::from_str(&body).expect("JSON");
     for field in [
@@ -185,96 +186,105 @@ async fn the_status_has_the_fields_of_the_contract() {
     assert_eq!(json["master"], "10.0.0.1:6379");
     assert_eq!(json["route"], "forward");
     assert_eq!(json["peers"][0]["addr"], "10.0.0.1:6390");
-    let back: Status = serde_json::from_str(&body).expect("what it wrote it reads");
-    assert_eq!(back, status::follower());
+    let parsed: Status = serde_json::from_str(&body).expect("what it wrote it reads");
+    assert_eq!(parsed, status::follower_status());
 }
 
 #[tokio::test]
-async fn every_role_has_its_word() {
-    let words = ["starting", "follower", "candidate", "leader", "draining", "witness"];
-    use Role::*;
-    for (role, word) in [Starting, Follower, Candidate, Leader, Draining, Witness].iter().zip(words)
+async fn every_role_has_its_name() {
+    let names = ["starting", "follower", "candidate", "leader", "draining", "witness"];
+    use ReportedRole::*;
+    for (role, name) in [Starting, Follower, Candidate, Leader, Draining, Witness].iter().zip(names)
     {
-        assert_eq!(role.word(), word);
-        assert_eq!(serde_json::to_value(role).expect("JSON"), word);
+        assert_eq!(role.as_str(), name);
+        assert_eq!(serde_json::to_value(role).expect("JSON"), name);
     }
 }
 
 #[tokio::test]
 async fn a_probe_that_fails_says_why() {
-    let site = Site::start();
-    assert_eq!(site.get("/readyz").await, (200, "ok\n".to_owned()));
-    site.set(|status| status.readiness.was_current = false);
-    let (code, why) = site.get("/readyz").await;
+    let server = TestServer::start();
+    assert_eq!(server.get("/readyz").await, (200, "ok\n".to_owned()));
+    server.set_status(|status| status.readiness.was_current = false);
+    let (code, reason) = server.get("/readyz").await;
     assert_eq!(code, 503);
-    assert!(why.contains("has not been current"), "{why}");
-    site.set(|status| status.readiness.routeless_ms = Some(31_000));
-    assert_eq!(site.get("/readyz").await.1, "no route to a live master for 31 s\n");
-    assert_eq!(site.code("/livez").await, 200, "it lives all the same");
+    assert!(reason.contains("has not been current"), "{reason}");
+    server.set_status(|status| status.readiness.routeless_ms = Some(31_000));
+    assert_eq!(server.get("/readyz").await.1, "no route to a live master for 31 s\n");
+    assert_eq!(server.status_code("/livez").await, 200, "it lives all the same");
 }
 
 #[tokio::test]
-async fn readers_are_sent_only_to_a_current_copy() {
-    let site = Site::start();
-    assert_eq!(site.code("/readyz/read").await, 200);
-    assert_eq!(site.code("/readyz/read?max_lag_bytes=100").await, 200);
-    assert_eq!(site.code("/readyz/read?x=1&max_lag_bytes=99").await, 503);
-    assert_eq!(site.code("/readyz/read?max_lag_bytes=much").await, 400);
-    let bends: [fn(&mut Status); 3] = [
+async fn readers_are_sent_only_to_an_in_sync_copy() {
+    let server = TestServer::start();
+    assert_eq!(server.status_code("/readyz/read").await, 200);
+    assert_eq!(server.status_code("/readyz/read?max_lag_bytes=100").await, 200);
+    assert_eq!(server.status_code("/readyz/read?x=1&max_lag_bytes=99").await, 503);
+    assert_eq!(server.status_code("/readyz/read?max_lag_bytes=much").await, 400);
+    let modifiers: [fn(&mut Status); 3] = [
         |status| status.redis.up = false,
         |status| status.redis.complete = false,
         |status| status.redis.current = false,
     ];
-    for bend in bends {
-        site.set(bend);
-        assert_eq!(site.code("/readyz/read").await, 503);
+    for modify in modifiers {
+        server.set_status(modify);
+        assert_eq!(server.status_code("/readyz/read").await, 503);
     }
-    site.set(|status| status.redis.lag_bytes = None);
-    assert_eq!(site.code("/readyz/read").await, 200);
-    assert_eq!(site.code("/readyz/read?max_lag_bytes=99").await, 503);
+    server.set_status(|status| status.redis.lag_bytes = None);
+    assert_eq!(server.status_code("/readyz/read").await, 200);
+    assert_eq!(server.status_code("/readyz/read?max_lag_bytes=99").await, 503);
 }
 
 #[tokio::test]
 async fn only_known_pages_and_reading_methods() {
-    let site = Site::start();
-    assert_eq!(site.code("/status/x").await, 404);
-    assert_eq!(request(site.http.addr, "POST", "/status").await.0, 405);
-    assert_eq!(request(site.http.addr, "DELETE", "/livez").await.0, 405);
-    assert_eq!(request(site.http.addr, "HEAD", "/livez").await, (200, String::new()));
+    let server = TestServer::start();
+    assert_eq!(server.status_code("/status/x").await, 404);
+    assert_eq!(http_request(server.http.addr, "POST", "/status").await.0, 405);
+    assert_eq!(http_request(server.http.addr, "DELETE", "/livez").await.0, 405);
+    assert_eq!(http_request(server.http.addr, "HEAD", "/livez").await, (200, String::new()));
 }
 
 #[tokio::test]
-async fn a_taken_port_is_told_by_its_flag() {
-    let site = Site::start();
-    let (_keep, seen) = watch::channel(Arc::new(status::follower()));
-    let (port, asks) = (site.http.addr.port(), mpsc::channel(1).0);
+async fn a_taken_port_is_reported_with_its_flag() {
+    let server = TestServer::start();
+    let (_status_tx, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (port, admin_tx) = (server.http.addr.port(), mpsc::channel(1).0);
     let keyring = Keyring::fixed(Secrets::default());
-    let refused = redis_hive::node::api::start(LOCAL, port, sources::of(seen), asks, keyring);
-    let told = refused.expect_err("the port is taken").to_string();
-    assert!(told.starts_with(&format!("--http-port {}: ", site.http.addr.port())), "{told}");
+    let refused = redis_hive::node::api::start(
+        LOCALHOST,
+        port,
+        sources::status_only_sources(status_rx),
+        admin_tx,
+        keyring,
+    );
+    let message = refused.expect_err("the port is taken").to_string();
+    assert!(
+        message.starts_with(&format!("--http-port {}: ", server.http.addr.port())),
+        "{message}"
+    );
 }
 
 #[tokio::test]
 async fn an_unspecified_address_serves_ipv4_too() {
-    let site = Site::at(IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED));
-    let addr = SocketAddr::new(LOCAL, site.http.addr.port());
-    assert_eq!(request(addr, "GET", "/livez").await.0, 200);
+    let server = TestServer::start_on(IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED));
+    let addr = SocketAddr::new(LOCALHOST, server.http.addr.port());
+    assert_eq!(http_request(addr, "GET", "/livez").await.0, 200);
 }
 
 /// A loop that does not turn is dead, and nothing it said counts as ready.
 #[tokio::test]
 async fn a_silent_control_loop_is_not_alive() {
-    let site = Site::start();
-    site.pulse.beat();
-    assert_eq!(site.code("/livez").await, 200);
+    let server = TestServer::start();
+    server.liveness.record_turn();
+    assert_eq!(server.status_code("/livez").await, 200);
     let dies = async {
-        while site.code("/livez").await == 200 {
+        while server.status_code("/livez").await == 200 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     timeout(Duration::from_secs(10), dies).await.expect("red after 5 s without a beat");
-    assert!(site.pulse.age() >= Duration::from_secs(5));
-    assert_eq!(site.code("/readyz").await, 503);
-    site.pulse.beat();
-    assert_eq!(site.code("/livez").await, 200);
+    assert!(server.liveness.age() >= Duration::from_secs(5));
+    assert_eq!(server.status_code("/readyz").await, 503);
+    server.liveness.record_turn();
+    assert_eq!(server.status_code("/livez").await, 200);
 }

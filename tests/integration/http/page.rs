@@ -1,48 +1,50 @@
 //! The page at `/`: what it comes with, and what a browser makes of it.
 
 use hive_status::journal::Transition;
-use hive_status::problem::{Code, Problem, by_cause};
-use hive_status::{CopyState, Diagnosis, MembersStatus, PeerStatus, RouteKind, StandbyStatus};
+use hive_status::problem::{Code, Problem, sort_by_cause};
+use hive_status::{
+    Diagnosis, MembersStatus, PeerStatus, ReportedCopyState, RouteKind, StandbyStatus,
+};
 
 use super::browser::Browser;
 use super::*;
 
-pub const SOON: Duration = Duration::from_secs(15);
+pub const BROWSER_TIMEOUT: Duration = Duration::from_secs(15);
 /// What must not come to life, wherever it stands.
-const HOSTILE: &str =
+const XSS_PAYLOAD: &str =
     "<img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>";
 
 /// The diagnosis that a node sends for these problems.
-pub fn told(problems: &[Problem]) -> Vec<Diagnosis> {
-    by_cause(problems.to_vec()).iter().map(Diagnosis::from).collect()
+pub fn diagnoses(problems: &[Problem]) -> Vec<Diagnosis> {
+    sort_by_cause(problems.to_vec()).iter().map(Diagnosis::from).collect()
 }
 
-pub fn url(site: &Site) -> String {
-    format!("http://{}/", site.http.addr)
+pub fn page_url(server: &TestServer) -> String {
+    format!("http://{}/", server.http.addr)
 }
 
-async fn head(site: &Site, path: &str) -> (String, String) {
-    let asked = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    let answer = exchange(site.http.addr, asked.as_bytes()).await;
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+async fn get_head_and_body(server: &TestServer, path: &str) -> (String, String) {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    let response = exchange(server.http.addr, request.as_bytes()).await;
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     (head.to_ascii_lowercase(), body.to_owned())
 }
 
 #[tokio::test]
 async fn every_file_comes_with_the_policy() {
-    let site = Site::start();
-    let (_, html) = head(&site, "/").await;
+    let server = TestServer::start();
+    let (_, html) = get_head_and_body(&server, "/").await;
     let mut paths = vec!["/".to_owned()];
     for part in html.split(['"']).filter(|part| part.starts_with("page/")) {
         paths.push(format!("/{part}"));
     }
-    let (_, script) = head(&site, "/page/main.js").await;
+    let (_, script) = get_head_and_body(&server, "/page/main.js").await;
     for part in script.split('\'').filter(|part| part.starts_with("./")) {
         paths.push(format!("/page/{}", &part[2..]));
     }
     assert_eq!(paths.len(), 11, "{paths:?}");
     for path in paths {
-        let (head, body) = head(&site, &path).await;
+        let (head, body) = get_head_and_body(&server, &path).await;
         assert!(head.starts_with("http/1.1 200"), "{path}: {head}");
         assert!(!body.is_empty(), "{path}");
         let kind = match path.rsplit_once('.') {
@@ -62,11 +64,15 @@ async fn every_file_comes_with_the_policy() {
             assert!(head.contains(line), "{path}: no {line} in {head}");
         }
         assert!(!head.contains("unsafe"), "{path}: {head}");
-        assert_eq!(request(site.http.addr, "POST", &path).await.0, 405, "{path}");
-        assert_eq!(request(site.http.addr, "HEAD", &path).await, (200, String::new()), "{path}");
+        assert_eq!(http_request(server.http.addr, "POST", &path).await.0, 405, "{path}");
+        assert_eq!(
+            http_request(server.http.addr, "HEAD", &path).await,
+            (200, String::new()),
+            "{path}"
+        );
     }
     for path in ["/page", "/page/", "/page/none.js", "/page/../status", "/index.html"] {
-        assert_eq!(site.code(path).await, 404, "{path}");
+        assert_eq!(server.status_code(path).await, 404, "{path}");
     }
 }
 
@@ -74,16 +80,16 @@ async fn every_file_comes_with_the_policy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_comes_from_the_network_stays_text() {
     let Some(mut browser) = Browser::start() else { return };
-    let site = Site::start();
-    site.set(|status| {
+    let server = TestServer::start();
+    server.set_status(|status| {
         status.peers.clear();
-        status.diagnosis = told(&[Problem::new(Code::MissingFlag, &[&HOSTILE])]);
-        status.name = HOSTILE.to_owned();
-        status.change = HOSTILE.to_owned();
-        status.version = HOSTILE.to_owned();
+        status.diagnosis = diagnoses(&[Problem::new(Code::MissingFlag, &[&XSS_PAYLOAD])]);
+        status.name = XSS_PAYLOAD.to_owned();
+        status.change = XSS_PAYLOAD.to_owned();
+        status.version = XSS_PAYLOAD.to_owned();
     });
-    let text = || HOSTILE.to_owned();
-    site.journal.push(Transition {
+    let text = || XSS_PAYLOAD.to_owned();
+    server.journal.push(Transition {
         kind: "failover".to_owned(),
         reason: text(),
         why: text(),
@@ -91,9 +97,13 @@ async fn what_comes_from_the_network_stays_text() {
         ..Transition::default()
     });
     tokio::task::block_in_place(|| {
-        browser.open(&url(&site));
-        browser.until("document.querySelectorAll('#timeline li').length === 1", SOON);
-        browser.until("document.querySelector('#problems').innerText.includes('<img')", SOON);
+        browser.open(&page_url(&server));
+        browser
+            .wait_until("document.querySelectorAll('#timeline li').length === 1", BROWSER_TIMEOUT);
+        browser.wait_until(
+            "document.querySelector('#problems').innerText.includes('<img')",
+            BROWSER_TIMEOUT,
+        );
         // All of it is there to be read, and opened, and nothing of it is more than text.
         for selector in ["#name", "#where", "#problem-list", "#why", "#timeline .what", "#timeline"]
         {
@@ -104,48 +114,54 @@ async fn what_comes_from_the_network_stays_text() {
             );
         }
         browser.eval("document.querySelector('#timeline summary').focus()");
-        browser.press("Enter");
+        browser.press_key("Enter");
         browser.eval("document.querySelector('#timeline details').open = true");
-        browser.until("document.querySelector('.more').innerText.includes('leader')", SOON);
+        browser.wait_until(
+            "document.querySelector('.more').innerText.includes('leader')",
+            BROWSER_TIMEOUT,
+        );
         let alive = "document.querySelectorAll('img, iframe, [onerror], body script').length";
         assert_eq!(browser.eval(alive), 0);
         let title = browser.eval("document.title").to_string();
         assert!(title.contains("1 problem · <img"), "{title}");
-        assert_eq!(browser.complaints(), [] as [&str; 0]);
+        assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
 
-fn peer(status: &Status, host: u8) -> PeerStatus {
+fn sample_peer(status: &Status, host: u8) -> PeerStatus {
     let mut peer = status.peers[0].clone();
     peer.addr = SocketAddr::from(([10, 0, 1, host], 6390));
     let mut redis = status.redis.clone();
     redis.addr = Some(SocketAddr::from(([10, 0, 1, host], 6379)));
-    (peer.role, peer.reachable, peer.redis) = (Some(Role::Follower), true, Some(redis));
+    (peer.role, peer.reachable, peer.redis) = (Some(ReportedRole::Follower), true, Some(redis));
     peer
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fifty_nodes_fit_a_desk_and_a_phone() {
+async fn fifty_nodes_fit_a_desktop_and_a_phone() {
     let Some(mut browser) = Browser::start() else { return };
-    let site = Site::start();
-    site.set(|status| {
-        let peers = (1..=50).map(|host| peer(status, host)).collect();
+    let server = TestServer::start();
+    server.set_status(|status| {
+        let peers = (1..=50).map(|host| sample_peer(status, host)).collect();
         status.peers = peers;
         for (host, peer) in status.peers.iter_mut().enumerate() {
             peer.names.member = format!("redis-hive-7d9f8b6c5d-x{host}x4q");
             peer.names.machine = format!("ip-10-0-1-{host}.eu-central-1.compute.internal");
         }
         status.peers[7].reachable = false;
-        status.peers[7].role = Some(Role::Leader);
+        status.peers[7].role = Some(ReportedRole::Leader);
         status.redis.addr = Some(SocketAddr::from(([10, 0, 0, 2], 6379)));
         let long = "2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff".parse().expect("an IP");
         status.peers[8].addr.set_ip(long);
     });
     tokio::task::block_in_place(|| {
         for (width, scheme) in [(1200, "light"), (320, "dark")] {
-            browser.screen(width, 800, scheme);
-            browser.open(&url(&site));
-            browser.until("document.querySelectorAll('#nodes tr').length === 52", SOON);
+            browser.set_screen(width, 800, scheme);
+            browser.open(&page_url(&server));
+            browser.wait_until(
+                "document.querySelectorAll('#nodes tr').length === 52",
+                BROWSER_TIMEOUT,
+            );
             let wide = browser.eval("document.documentElement.scrollWidth");
             assert!(wide.as_u64().is_some_and(|wide| wide <= u64::from(width)), "{wide}");
             // A master whose sidecar is unreachable is also drawn.
@@ -159,9 +175,9 @@ async fn fifty_nodes_fit_a_desk_and_a_phone() {
                 return boxes.some((a, i) => boxes.some((b, j) => i < j && a.left < b.right \
                 && b.left < a.right && a.top < b.bottom && b.top < a.bottom)); })()";
             assert_eq!(browser.eval(overlap), false, "boxes lie on each other");
-            browser.picture(&format!("fifty-{width}"));
+            browser.screenshot(&format!("fifty-{width}"));
         }
-        assert_eq!(browser.complaints(), [] as [&str; 0]);
+        assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
 
@@ -169,18 +185,18 @@ async fn fifty_nodes_fit_a_desk_and_a_phone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_charts_begin_with_the_last_minutes() {
     let Some(mut browser) = Browser::start() else { return };
-    let site = Site::start();
-    let mut status = site.status.borrow().as_ref().clone();
+    let server = TestServer::start();
+    let mut status = server.status.borrow().as_ref().clone();
     let opened = std::time::Instant::now();
     for ago in (1..=60).rev().map(|step| Duration::from_secs(2 * step)) {
         status.redis.offset += 4_000;
         status.proxy.bytes_down += 20_000;
-        let then = opened.checked_sub(ago).expect("the machine runs for two minutes");
-        site.history.note(&status, then);
+        let sample_time = opened.checked_sub(ago).expect("the machine runs for two minutes");
+        server.history.record(&status, sample_time);
     }
-    site.status.send_replace(Arc::new(status));
+    server.status.send_replace(Arc::new(status));
     tokio::task::block_in_place(|| {
-        browser.open(&url(&site));
+        browser.open(&page_url(&server));
         let points = |key: &str, line: u8| {
             format!(
                 "document.querySelector('[data-key={key}] path.line-{line}')\
@@ -188,138 +204,156 @@ async fn the_charts_begin_with_the_last_minutes() {
             )
         };
         for (key, line) in [("lag", 0), ("lag", 1), ("writes", 0), ("traffic", 1)] {
-            browser.until(&format!("{} >= 58", points(key, line)), SOON);
+            browser.wait_until(&format!("{} >= 58", points(key, line)), BROWSER_TIMEOUT);
         }
-        let most = "document.querySelector('[data-key=traffic] svg').getAttribute('aria-label')";
-        browser.until(&format!("{most}.includes('at most 10 kB/s')"), SOON);
+        let label_script =
+            "document.querySelector('[data-key=traffic] svg').getAttribute('aria-label')";
+        browser.wait_until(&format!("{label_script}.includes('at most 10 kB/s')"), BROWSER_TIMEOUT);
         let label = browser.eval("document.querySelector('[data-key=writes] svg').ariaLabel");
         assert!(label.as_str().is_some_and(|it| it.contains("at most 2.0 kB/s")), "{label}");
-        browser.picture("opened-just-now");
-        assert_eq!(browser.complaints(), [] as [&str; 0]);
+        browser.screenshot("opened-just-now");
+        assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
 
 /// Without a seat for its events the page asks, and takes a seat when there is one again.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_events_the_page_asks() {
+async fn without_events_the_page_polls() {
     let Some(mut browser) = Browser::start() else { return };
-    let site = Site::start();
-    site.set(|status| {
+    let server = TestServer::start();
+    server.set_status(|status| {
         (status.master, status.route) = (None, RouteKind::Hold);
         let paused = Problem::new(Code::Paused, &[&"`redis-hive resume`"]);
-        status.diagnosis = told(&[Problem::new(Code::NoLeader, &[]), paused]);
+        status.diagnosis = diagnoses(&[Problem::new(Code::NoLeader, &[]), paused]);
     });
-    let mut seats = Vec::new();
+    let mut streams = Vec::new();
     for _ in 0..128 {
-        let mut seat = TcpStream::connect(site.http.addr).await.expect("it listens");
-        seat.write_all(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("it reads");
-        seat.read_u8().await.expect("an answer");
-        seats.push(seat);
+        let mut stream = TcpStream::connect(server.http.addr).await.expect("it listens");
+        stream.write_all(b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("it reads");
+        stream.read_u8().await.expect("an answer");
+        streams.push(stream);
     }
     tokio::task::block_in_place(|| {
-        browser.open(&url(&site));
-        browser.until("document.querySelector('#live').dataset.state === 'polling'", SOON);
+        browser.open(&page_url(&server));
+        browser.wait_until(
+            "document.querySelector('#live').dataset.state === 'polling'",
+            BROWSER_TIMEOUT,
+        );
         let cause = "paused: no failover until `redis-hive resume`";
-        let told = browser.text("#problems");
-        let means = "if the master dies during a pause, no other Redis takes its place";
-        let told = told.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(told.contains(&format!("{cause} {means} there is no leader")), "{told}");
+        let shown_text = browser.text("#problems");
+        let meaning = "if the master dies during a pause, no other Redis takes its place";
+        let shown_text = shown_text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            shown_text.contains(&format!("{cause} {meaning} there is no leader")),
+            "{shown_text}"
+        );
         let more = browser.eval("document.querySelector('#problem-list a').getAttribute('href')");
         assert_eq!(more, "help?problem=paused");
         assert_eq!(browser.text("#why"), cause);
         assert_eq!(browser.text("#master"), "none");
         assert!(browser.eval("document.title").to_string().contains('✕'));
-        site.set(|_| {});
-        browser.until("document.querySelector('#master').innerText === '10.0.0.1:6379'", SOON);
+        server.set_status(|_| {});
+        browser.wait_until(
+            "document.querySelector('#master').innerText === '10.0.0.1:6379'",
+            BROWSER_TIMEOUT,
+        );
         assert_eq!(browser.eval("document.querySelectorAll('#timeline li').length"), 1);
-        drop(seats);
-        browser.until("document.querySelector('#live').dataset.state === 'live'", SOON);
-        assert_eq!(browser.complaints(), [] as [&str; 0]);
+        drop(streams);
+        browser.wait_until(
+            "document.querySelector('#live').dataset.state === 'live'",
+            BROWSER_TIMEOUT,
+        );
+        assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
 
 /// What the page would say of drains for this status.
-fn drains(browser: &mut Browser, bend: impl FnOnce(&mut Status)) -> String {
-    let mut status = status::follower();
-    bend(&mut status);
+fn drain_advice(browser: &mut Browser, modify: impl FnOnce(&mut Status)) -> String {
+    let mut status = status::follower_status();
+    modify(&mut status);
     let status = serde_json::to_string(&status).expect("JSON");
-    let asked = format!(
+    let script = format!(
         "import('/page/model.js').then((it) => it.drainWords(it.nodes({status}), {status}))"
     );
-    browser.eval(&asked).as_str().expect("words").to_owned()
+    browser.eval(&script).as_str().expect("words").to_owned()
 }
 
 /// 10.0.0.1 leads beside the master, 10.0.0.2 and 10.0.0.3 follow.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_is_called_safe_only_where_it_is() {
     let Some(mut browser) = Browser::start() else { return };
-    let site = Site::start();
+    let server = TestServer::start();
     tokio::task::block_in_place(|| {
-        browser.open(&url(&site));
-        browser.until("document.querySelectorAll('#nodes tr').length === 3", SOON);
-        let mut told = |bend: fn(&mut Status)| drains(&mut browser, bend);
-        assert_eq!(told(|_| {}), "yes, any one node at a time");
+        browser.open(&page_url(&server));
+        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", BROWSER_TIMEOUT);
+        let mut advice_for = |modify: fn(&mut Status)| drain_advice(&mut browser, modify);
+        assert_eq!(advice_for(|_| {}), "yes, any one node at a time");
         assert_eq!(
-            told(|status| _ = status.peers.pop()),
+            advice_for(|status| _ = status.peers.pop()),
             "yes, any one node at a time; then only one copy is left"
         );
         assert_eq!(
-            told(|status| {
+            advice_for(|status| {
                 status.peers.pop();
                 status.redis.current = false;
             }),
             "yes, except 10.0.0.1 (no other node has a copy in sync)"
         );
-        assert_eq!(told(|status| status.peers.clear()), "no: no other node has a copy in sync");
         assert_eq!(
-            told(|status| status.paused = true),
+            advice_for(|status| status.peers.clear()),
+            "no: no other node has a copy in sync"
+        );
+        assert_eq!(
+            advice_for(|status| status.paused = true),
             "yes, except 10.0.0.1 (during a pause the master does not move)"
         );
         assert_eq!(
-            told(|status| status.peers[0].reachable = false),
+            advice_for(|status| status.peers[0].reachable = false),
             "no: 10.0.0.1 (it does not answer), 10.0.0.2 (wait: 10.0.0.1 does not answer), \
              10.0.0.3 (wait: 10.0.0.1 does not answer)"
         );
         assert_eq!(
-            told(|status| {
+            advice_for(|status| {
                 status.standby = Some(StandbyStatus::default());
                 let redis = status.peers[1].redis.as_mut().expect("its Redis");
                 (redis.imports, redis.current) = (true, false);
-                redis.state = Some(CopyState::Blank);
+                redis.state = Some(ReportedCopyState::Blank);
             }),
             "yes, except 10.0.0.3 (it has the only copy of the first site)"
         );
         let third = "yes, except 10.0.0.1 (wait: 10.0.0.3 has no copy in sync), \
                      10.0.0.2 (wait: 10.0.0.3 has no copy in sync)";
         assert_eq!(
-            told(|status| status.peers[1].redis.as_mut().expect("its Redis").current = false),
+            advice_for(|status| status.peers[1].redis.as_mut().expect("its Redis").current = false),
             third
         );
         let one_left = "yes, any one node at a time; then only one copy is left";
         assert_eq!(
-            told(|status| (status.peers[1].reachable, status.peers[1].listed) = (false, false)),
+            advice_for(
+                |status| (status.peers[1].reachable, status.peers[1].listed) = (false, false)
+            ),
             one_left,
             "it was replaced"
         );
         assert_eq!(
-            told(|status| {
+            advice_for(|status| {
                 let stopped = &mut status.peers[1];
-                (stopped.reachable, stopped.role) = (false, Some(Role::Draining));
+                (stopped.reachable, stopped.role) = (false, Some(ReportedRole::Draining));
             }),
             one_left
         );
         assert_eq!(
-            told(|status| status.peers[1].role = Some(Role::Draining)),
+            advice_for(|status| status.peers[1].role = Some(ReportedRole::Draining)),
             "no: 10.0.0.1 (wait: 10.0.0.3 is stopping), 10.0.0.2 (wait: 10.0.0.3 is stopping), \
              10.0.0.3 (it is already stopping)"
         );
         assert_eq!(
-            told(|status| status.quorum = 3),
+            advice_for(|status| status.quorum = 3),
             "no: only 2 nodes would be left, but --quorum is 3"
         );
-        assert_eq!(told(|status| status.quorum = 2), "yes, any one node at a time");
+        assert_eq!(advice_for(|status| status.quorum = 2), "yes, any one node at a time");
         assert_eq!(
-            told(|status| {
+            advice_for(|status| {
                 // 10.0.0.3 is not in --members, and the third member is gone.
                 status.quorum = 2;
                 status.names.member = "b".to_owned();
@@ -335,41 +369,41 @@ async fn a_drain_is_called_safe_only_where_it_is() {
             "yes, except a (only 1 member would be left, but --quorum is 2), \
              b (only 1 member would be left, but --quorum is 2)"
         );
-        assert_eq!(told(|status| status.master = None), "no: there is no master now");
+        assert_eq!(advice_for(|status| status.master = None), "no: there is no master now");
         assert_eq!(
-            told(|status| {
+            advice_for(|status| {
                 let witness = &mut status.peers[1];
-                (witness.role, witness.redis) = (Some(Role::Witness), None);
+                (witness.role, witness.redis) = (Some(ReportedRole::Witness), None);
                 status.redis.up = false;
             }),
             "yes, except 10.0.0.1 (no other node has a copy in sync)"
         );
-        assert_eq!(browser.complaints(), [] as [&str; 0]);
+        assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_is_told_as_it_was() {
+async fn a_loss_is_described_correctly() {
     let Some(mut browser) = Browser::start() else { return };
-    let site = Site::start();
+    let server = TestServer::start();
     tokio::task::block_in_place(|| {
-        browser.open(&url(&site));
-        browser.until("document.querySelectorAll('#nodes tr').length === 3", SOON);
-        let mut told = |kind: &str, bytes_given_up| {
+        browser.open(&page_url(&server));
+        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", BROWSER_TIMEOUT);
+        let mut loss_text = |kind: &str, lost_bytes| {
             let from = "10.0.0.1:6379".parse().ok();
             let kind = kind.to_owned();
-            let it = Transition { kind, from, bytes_given_up, ..Transition::default() };
+            let it = Transition { kind, from, bytes_given_up: lost_bytes, ..Transition::default() };
             let it = serde_json::to_string(&it).expect("JSON");
-            let asked = format!("import('/page/model.js').then((it) => it.loss({it}).words)");
-            browser.eval(&asked).as_str().expect("words").to_owned()
+            let script = format!("import('/page/model.js').then((it) => it.loss({it}).words)");
+            browser.eval(&script).as_str().expect("words").to_owned()
         };
-        assert_eq!(told("switchover", Some(0)), "none");
-        assert_eq!(told("failover", Some(0)), "none that the old master had reported");
-        assert_eq!(told("failover", None), "unknown to this node: see the page of the leader");
-        assert_eq!(told("leads", None), "none: same master as before");
+        assert_eq!(loss_text("switchover", Some(0)), "none");
+        assert_eq!(loss_text("failover", Some(0)), "none that the old master had reported");
+        assert_eq!(loss_text("failover", None), "unknown to this node: see the page of the leader");
+        assert_eq!(loss_text("leads", None), "none: same master as before");
         for kind in ["failover", "switchover"] {
             let lost = "71234 bytes that the old master had reported and the new one lacks";
-            assert_eq!(told(kind, Some(71_234)), lost);
+            assert_eq!(loss_text(kind, Some(71_234)), lost);
         }
     });
 }
@@ -377,9 +411,9 @@ async fn a_loss_is_told_as_it_was() {
 /// The documentation of a problem comes from the node too.
 #[tokio::test]
 async fn every_problem_has_its_documentation() {
-    let site = Site::start();
-    let (head, body) = head(&site, "/help?problem=paused").await;
+    let server = TestServer::start();
+    let (head, body) = get_head_and_body(&server, "/help?problem=paused").await;
     assert!(head.contains("content-type: text/plain"), "{head}");
     assert!(body.starts_with("paused: no failover until") && body.contains("## Maintenance"));
-    assert_eq!(site.code("/help?problem=none").await, 404);
+    assert_eq!(server.status_code("/help?problem=none").await, 404);
 }

@@ -1,22 +1,22 @@
 //! The codec against random frames and random bytes, and against the second decoder.
 
-use hive_election::frame::{Answer, Held, State};
+use hive_election::frame::{Heartbeat, Held, SwitchoverResponse};
 use hive_election::*;
 use hive_peer::codec;
-use hive_peer::codec::{CodecError, HEADER_LEN, MAX_BODY, MINOR};
+use hive_peer::codec::{CodecError, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
 use hive_test_support::decoder;
 use hive_test_support::decoder::Decoded;
 use proptest::prelude::*;
 
 use crate::peer::frames;
-use crate::peer::random::Random;
+use crate::peer::random::FrameGenerator;
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn random_frames_survive_the_round_trip_and_both_decoders_agree(seed: u64) {
-        let frame = Random(seed).frame();
+        let frame = FrameGenerator(seed).frame();
         let bytes = codec::encode(&frame);
         prop_assert_eq!(codec::decode_frame(&bytes), Ok(frame.clone()));
         let (second, _) = decoder::decode(&bytes).map_err(TestCaseError::fail)?;
@@ -37,30 +37,30 @@ proptest! {
 
     /// Bytes near real frames reach deeper than random ones.
     #[test]
-    fn both_decoders_judge_damaged_frames_alike(seed: u64, hits in 1..4_u8) {
-        let mut random = Random(seed);
+    fn both_decoders_agree_on_damaged_frames(seed: u64, hits in 1..4_u8) {
+        let mut random = FrameGenerator(seed);
         let mut bytes = codec::encode(&random.frame()).to_vec();
         for _ in 0..hits {
             let at = random.below(bytes.len() as u64) as usize;
             bytes[at] = random.u64() as u8;
         }
-        let ours = codec::decode_frame(&bytes).ok().map(|it| Decoded::Frame(Box::new(it)));
+        let actual = codec::decode_frame(&bytes).ok().map(|it| Decoded::Frame(Box::new(it)));
         let second = decoder::decode(&bytes).ok().map(|(decoded, _)| decoded);
-        prop_assert_eq!(ours, second.filter(|it| matches!(it, Decoded::Frame(_))));
+        prop_assert_eq!(actual, second.filter(|it| matches!(it, Decoded::Frame(_))));
     }
 
     #[test]
     fn every_truncation_is_an_error(seed: u64) {
-        let bytes = codec::encode(&Random(seed).frame());
+        let bytes = codec::encode(&FrameGenerator(seed).frame());
         // Every length of short frames; of long ones a spread that meets every offset over time.
         let step = 1 + bytes.len() / 512;
         for len in (seed as usize % step..bytes.len()).step_by(step) {
             prop_assert!(codec::decode_frame(&bytes[..len]).is_err());
             if len >= HEADER_LEN {
                 let body = &bytes[HEADER_LEN..len];
-                prop_assert_eq!(codec::decode_body(bytes[3], body, MINOR), Err(CodecError::Truncated));
+                prop_assert_eq!(codec::decode_body(bytes[3], body, PROTOCOL_MINOR), Err(CodecError::Truncated));
                 prop_assert_eq!(
-                    codec::decode_body(bytes[3], body, MINOR + 1),
+                    codec::decode_body(bytes[3], body, PROTOCOL_MINOR + 1),
                     Err(CodecError::Truncated)
                 );
             }
@@ -69,64 +69,74 @@ proptest! {
 
     #[test]
     fn trailing_bytes_are_taken_from_a_newer_minor_only(seed: u64, extra in 1..40_usize) {
-        let frame = Random(seed).frame();
+        let frame = FrameGenerator(seed).frame();
         let bytes = codec::encode(&frame);
         let mut body = bytes[HEADER_LEN..].to_vec();
         body.resize(body.len() + extra, 0xee);
-        let same = codec::decode_body(bytes[3], &body, MINOR);
+        let same = codec::decode_body(bytes[3], &body, PROTOCOL_MINOR);
         prop_assert_eq!(same, Err(CodecError::Trailing(extra)));
-        prop_assert_eq!(codec::decode_body(bytes[3], &body, MINOR + 1), Ok(Some(frame)));
+        prop_assert_eq!(codec::decode_body(bytes[3], &body, PROTOCOL_MINOR + 1), Ok(Some(frame)));
     }
 }
 
 /// The body that grew most since: what an older version did not say is taken as 0, and nothing else
 /// may be missing.
 #[test]
-fn an_older_state_ends_before_what_came_later() {
-    for frame in (0..200).map(|seed| Random(seed).frame()) {
-        let Message::State(state) = &frame.message else { continue };
-        let own = [state.term, state.master_term];
-        let terms =
-            own.iter().chain(&state.sheet_terms).map(|term| 1 + 8 * usize::from(term.is_some()));
+fn an_older_heartbeat_lacks_the_newer_fields() {
+    for frame in (0..200).map(|seed| FrameGenerator(seed).frame()) {
+        let Message::Heartbeat(heartbeat) = &frame.message else { continue };
+        let own = [heartbeat.term, heartbeat.master_term];
+        let terms = own
+            .iter()
+            .chain(&heartbeat.summary_terms)
+            .map(|term| 1 + 8 * usize::from(term.is_some()));
         let terms = 1 + 1 + 8 + terms.sum::<usize>();
-        let membership = &state.membership;
+        let membership = &heartbeat.membership;
         let names = membership.members.iter().map(|member| 8 + member.name.len() + 1);
-        let pause = 4 * usize::from(state.pause_left_ms.is_some());
+        let pause = 4 * usize::from(heartbeat.pause_left_ms.is_some());
         let last = 4 + 1;
-        let place = 8 + state.place.pod.len() + 8 + state.place.machine.len() + 1 + pause + last;
-        let sync = 4 + 4 + 4 + 1 + 8 * usize::from(state.sync.lost.is_some()) + 8 + place;
+        let place_len =
+            8 + heartbeat.place.pod.len() + 8 + heartbeat.place.machine.len() + 1 + pause + last;
+        let sync =
+            4 + 4 + 4 + 1 + 8 * usize::from(heartbeat.sync.lost_until.is_some()) + 8 + place_len;
         let members = 8 + membership.name.len() + 4 + 8 + names.sum::<usize>() + 1 + sync;
         let terms = terms + members;
-        let of_1_7 = State { peer_timeout_ms: 0, handed_over: false, ..State::clone(state) };
-        let of_1_6 = State { place: Default::default(), pause_left_ms: None, ..of_1_7.clone() };
-        let of_1_5 = State { sync: Default::default(), ..of_1_6.clone() };
-        let of_1_4 = State { membership: Default::default(), abstains: false, ..of_1_5.clone() };
-        let of_1_3 = State {
-            states_terms: false,
-            hears_terms: false,
+        let of_1_7 =
+            Heartbeat { peer_timeout_ms: 0, handed_over: false, ..Heartbeat::clone(heartbeat) };
+        let of_1_6 = Heartbeat { place: Default::default(), pause_left_ms: None, ..of_1_7.clone() };
+        let of_1_5 = Heartbeat { sync: Default::default(), ..of_1_6.clone() };
+        let of_1_4 =
+            Heartbeat { membership: Default::default(), abstains: false, ..of_1_5.clone() };
+        let of_1_3 = Heartbeat {
+            supports_terms: false,
+            peers_support_terms: false,
             term: None,
             master_term: None,
-            sheet_terms: vec![],
+            summary_terms: vec![],
             ..of_1_4.clone()
         };
-        let of_1_2 = State { troubles: Troubles::default(), ..of_1_3.clone() };
-        let of_1_1 = State { clock: Wall(0), version: Version::default(), ..of_1_2.clone() };
-        let of_1_0 = State { reach: 0, ..of_1_1.clone() };
-        for (minor, less, told) in [
+        let of_1_2 = Heartbeat { problems: NodeProblems::default(), ..of_1_3.clone() };
+        let of_1_1 =
+            Heartbeat { wall_time: WallTime(0), version: Version::default(), ..of_1_2.clone() };
+        let of_1_0 = Heartbeat { reach: 0, ..of_1_1.clone() };
+        for (minor, missing_len, expected) in [
             (0, 2 + 8 + 6 + 4 + terms, of_1_0),
             (1, 8 + 6 + 4 + terms, of_1_1),
             (2, 4 + terms, of_1_2),
             (3, terms, of_1_3),
             (4, members, of_1_4),
             (5, sync, of_1_5),
-            (6, place, of_1_6),
+            (6, place_len, of_1_6),
             (7, last, of_1_7),
         ] {
             let bytes = codec::encode(&frame);
-            let old = &bytes[HEADER_LEN..bytes.len() - less];
-            let read = Frame { message: Message::State(Box::new(told)), ..frame.clone() };
+            let old = &bytes[HEADER_LEN..bytes.len() - missing_len];
+            let read = Frame { message: Message::Heartbeat(Box::new(expected)), ..frame.clone() };
             assert_eq!(codec::decode_body(bytes[3], old, minor), Ok(Some(read)));
-            assert_eq!(codec::decode_body(bytes[3], old, MINOR), Err(CodecError::Truncated));
+            assert_eq!(
+                codec::decode_body(bytes[3], old, PROTOCOL_MINOR),
+                Err(CodecError::Truncated)
+            );
             for missing in 1..=old.len().min(60) {
                 let cut = codec::decode_body(bytes[3], &old[..old.len() - missing], minor);
                 // Inside a text the zeros for what is not said may come into it.
@@ -141,29 +151,30 @@ fn an_older_state_ends_before_what_came_later() {
 
 #[test]
 fn unknown_kinds_are_skipped_from_a_newer_minor_only() {
-    assert_eq!(codec::decode_body(0x77, b"??", MINOR), Err(CodecError::Kind(0x77)));
-    assert_eq!(codec::decode_body(0x77, b"??", MINOR + 1), Ok(None));
+    assert_eq!(codec::decode_body(0x77, b"??", PROTOCOL_MINOR), Err(CodecError::Kind(0x77)));
+    assert_eq!(codec::decode_body(0x77, b"??", PROTOCOL_MINOR + 1), Ok(None));
     for connection_kind in [codec::kind::HELLO, 0x02, 0x0f] {
         let refused = Err(CodecError::Kind(connection_kind));
-        assert_eq!(codec::decode_body(connection_kind, b"??", MINOR + 1), refused);
+        assert_eq!(codec::decode_body(connection_kind, b"??", PROTOCOL_MINOR + 1), refused);
     }
 }
 
 #[test]
 fn a_newer_minors_new_tag_skips_the_frame() {
-    let (_, frame) = frames::golden().into_iter().find(|it| it.0 == "denial-not-ready").unwrap();
+    let (_, frame) =
+        frames::golden_frames().into_iter().find(|it| it.0 == "denial-not-ready").unwrap();
     let mut bytes = codec::encode(&frame).to_vec();
     bytes[HEADER_LEN + 34 + 8] = 7;
     let error = CodecError::UnknownTag { field: "denial reason", tag: 7 };
     assert_eq!(codec::decode_frame(&bytes), Err(error));
-    assert_eq!(codec::decode_body(bytes[3], &bytes[HEADER_LEN..], MINOR + 1), Ok(None));
+    assert_eq!(codec::decode_body(bytes[3], &bytes[HEADER_LEN..], PROTOCOL_MINOR + 1), Ok(None));
 }
 
 #[test]
 fn epochs_above_the_highest_are_refused() {
     let frame = |epoch| Frame {
         message: Message::Held(Held { epoch }),
-        ..frames::golden().swap_remove(0).1
+        ..frames::golden_frames().swap_remove(0).1
     };
     assert!(codec::decode_frame(&codec::encode(&frame(Epoch::MAX))).is_ok());
     let above = Epoch(Epoch::MAX.0 + 1);
@@ -172,8 +183,8 @@ fn epochs_above_the_highest_are_refused() {
 }
 
 #[test]
-fn the_largest_state_fits_into_a_frame() {
-    let frame = frames::largest();
+fn the_largest_heartbeat_fits_into_a_frame() {
+    let frame = frames::largest_heartbeat();
     let bytes = codec::encode(&frame);
     assert!(bytes.len() > 30_000 && bytes.len() <= HEADER_LEN + MAX_BODY, "{}", bytes.len());
     assert_eq!(codec::decode_frame(&bytes), Ok(frame));
@@ -181,23 +192,23 @@ fn the_largest_state_fits_into_a_frame() {
 
 #[test]
 fn lists_beyond_their_limit_are_cut_when_written() {
-    let mut frame = frames::largest();
-    let Message::State(state) = &mut frame.message else { unreachable!() };
-    let one_more = state.hears[0];
-    state.hears.push(one_more);
+    let mut frame = frames::largest_heartbeat();
+    let Message::Heartbeat(heartbeat) = &mut frame.message else { unreachable!() };
+    let one_more = heartbeat.heard_peers[0];
+    heartbeat.heard_peers.push(one_more);
     let read = codec::decode_frame(&codec::encode(&frame)).expect("a valid frame");
-    assert_eq!(read.state().map(|state| state.hears.len()), Some(256));
+    assert_eq!(read.heartbeat().map(|heartbeat| heartbeat.heard_peers.len()), Some(256));
 }
 
 #[test]
 fn a_reason_beyond_its_limit_is_cut_when_written_and_refused_when_read() {
     let frame = |reason: &str| Frame {
-        message: Message::Answer(Answer {
+        message: Message::SwitchoverResponse(SwitchoverResponse {
             epoch: Epoch(7),
-            verdict: Verdict::Failed,
+            result: AdminResult::Failed,
             reason: reason.to_owned(),
         }),
-        ..frames::golden().swap_remove(0).1
+        ..frames::golden_frames().swap_remove(0).1
     };
     let fits = "x".repeat(255);
     assert_eq!(codec::decode_frame(&codec::encode(&frame(&fits))), Ok(frame(&fits)));
@@ -220,18 +231,18 @@ fn a_reason_beyond_its_limit_is_cut_when_written_and_refused_when_read() {
 /// 9 bytes once made a decoder reserve all memory: a length is judged before it is believed.
 #[test]
 fn giant_lengths_are_refused_without_allocation() {
-    let hello = codec::encode_hello(&frames::hello());
+    let hello = codec::encode_hello(&frames::golden_hello());
     for length in [256, 1 << 20, 1 << 40, u64::MAX] {
         let mut body = hello[HEADER_LEN..].to_vec();
         body[6..14].copy_from_slice(&length.to_be_bytes());
         assert!(codec::decode_hello(&body).is_err(), "a name of {length} bytes");
     }
-    let (_, frame) = frames::golden().swap_remove(0);
-    let state = codec::encode(&frame);
+    let (_, frame) = frames::golden_frames().swap_remove(0);
+    let heartbeat = codec::encode(&frame);
     // The five list lengths stand before the last 97 bytes of this state.
-    let lists = state.len() - 97 - 5 * 8;
+    let lists = heartbeat.len() - 97 - 5 * 8;
     for (list, length) in (0..5).flat_map(|list| [65, 257, 1 << 32, u64::MAX].map(|l| (list, l))) {
-        let mut bytes = state.to_vec();
+        let mut bytes = heartbeat.to_vec();
         bytes[lists + list * 8..][..8].copy_from_slice(&length.to_be_bytes());
         assert!(codec::decode_frame(&bytes).is_err(), "list {list} of {length} entries");
     }
@@ -239,7 +250,7 @@ fn giant_lengths_are_refused_without_allocation() {
 
 #[test]
 fn addresses_have_one_form() {
-    let (_, mut frame) = frames::golden().swap_remove(0);
+    let (_, mut frame) = frames::golden_frames().swap_remove(0);
     frame.node = NodeId { ip: "::ffff:10.0.0.1".parse().unwrap(), port: 6390 };
     let read = codec::decode_frame(&codec::encode(&frame)).expect("a valid frame");
     assert_eq!(read.node, NodeId::new("10.0.0.1".parse().unwrap(), 6390));

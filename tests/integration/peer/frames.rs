@@ -5,100 +5,113 @@ use std::sync::Arc;
 
 use hive_election::frame::*;
 use hive_election::*;
-use hive_peer::codec::{Hello, MINOR};
+use hive_peer::codec::{Hello, PROTOCOL_MINOR};
 
-use crate::peer::random::Random;
+use crate::peer::random::FrameGenerator;
 
 /// The golden hello.
-pub fn hello() -> Hello {
+pub fn golden_hello() -> Hello {
     Hello {
-        minor: MINOR,
-        abilities: 0,
+        minor: PROTOCOL_MINOR,
+        capabilities: 0,
         name: "cache-peers.prod.svc.cluster.local.".into(),
         node: node(1),
         incarnation: Incarnation(0x0123_4567_89ab_cdef),
-        dial: 3,
+        connection_number: 3,
     }
 }
 
 /// The golden frames, each with the name of its file.
-pub fn golden() -> Vec<(&'static str, Frame)> {
-    let denial = |reason| Message::Denial(Denial { epoch: Epoch(8), reason });
+pub fn golden_frames() -> Vec<(&'static str, Frame)> {
+    let refusal = |reason| Message::VoteRefusal(VoteRefusal { epoch: Epoch(8), reason });
     let messages = vec![
-        ("state-starting", Message::State(Box::new(starting()))),
-        ("state-leader", Message::State(Box::new(leader()))),
-        ("state-candidate", Message::State(Box::new(candidate()))),
+        ("state-starting", Message::Heartbeat(Box::new(starting_heartbeat()))),
+        ("state-leader", Message::Heartbeat(Box::new(leader_heartbeat()))),
+        ("state-candidate", Message::Heartbeat(Box::new(candidate_heartbeat()))),
         (
             "claim-succession",
-            Message::Claim(Claim {
+            Message::VoteRequest(VoteRequest {
                 epoch: Epoch(8),
-                since: Wall(1_790_000_000_123),
+                election_timestamp: WallTime(1_790_000_000_123),
                 copy: Some(copy(2)),
-                living: None,
-                by_term: true,
-                term: Some(Term::of(7)),
+                surviving_master: None,
+                ranks_by_term: true,
+                term: Some(Term::from_number(7)),
             }),
         ),
         (
             "claim-regent",
-            Message::Claim(Claim {
+            Message::VoteRequest(VoteRequest {
                 epoch: Epoch(8),
-                since: Wall(1_790_000_000_123),
+                election_timestamp: WallTime(1_790_000_000_123),
                 copy: None,
-                living: Some(living()),
-                by_term: false,
+                surviving_master: Some(surviving_master()),
+                ranks_by_term: false,
                 term: None,
             }),
         ),
         (
             "grant",
-            Message::Grant(Grant { epoch: Epoch(8), copy: Some(copy(3)), term: Some(Term::of(6)) }),
+            Message::Vote(Vote {
+                epoch: Epoch(8),
+                copy: Some(copy(3)),
+                term: Some(Term::from_number(6)),
+            }),
         ),
-        ("grant-witness", Message::Grant(Grant { epoch: Epoch(8), copy: None, term: None })),
-        ("denial-has-leader", denial(DenialReason::HasLeader(leadership(7)))),
-        ("denial-better", denial(DenialReason::Better(node(2)))),
-        ("denial-epoch", denial(DenialReason::Epoch(Epoch(9)))),
-        ("denial-promised", denial(DenialReason::Promised(promise()))),
-        ("denial-living", denial(DenialReason::Living(living()))),
-        ("denial-not-ready", denial(DenialReason::NotReady)),
+        ("grant-witness", Message::Vote(Vote { epoch: Epoch(8), copy: None, term: None })),
+        ("denial-has-leader", refusal(VoteRefusalReason::HasLeader(leadership(7)))),
+        ("denial-better", refusal(VoteRefusalReason::BetterCandidate(node(2)))),
+        ("denial-epoch", refusal(VoteRefusalReason::StaleEpoch(Epoch(9)))),
+        ("denial-promised", refusal(VoteRefusalReason::AlreadyVoted(voted_for()))),
+        ("denial-living", refusal(VoteRefusalReason::SurvivingMaster(surviving_master()))),
+        ("denial-not-ready", refusal(VoteRefusalReason::NotReady)),
         (
             "withdrawal",
-            Message::Withdrawal(Withdrawal { epoch: Epoch(8), in_favour: Some(node(3)) }),
+            Message::VoteRequestWithdrawal(VoteRequestWithdrawal {
+                epoch: Epoch(8),
+                better_candidate: Some(node(3)),
+            }),
         ),
         (
             "order",
-            Message::Order(Order {
+            Message::TransferLeadership(TransferLeadership {
                 epoch: Epoch(8),
-                from: leadership(7),
+                previous: leadership(7),
                 master: master(2),
                 lease_ms: Some(480),
             }),
         ),
         ("hold", Message::Hold(Hold { epoch: Epoch(7), hold: true })),
         ("held", Message::Held(Held { epoch: Epoch::MAX })),
-        ("request", Message::Request(Request { epoch: Epoch(7), to: Some(node(2)) })),
+        (
+            "request",
+            Message::SwitchoverRequest(SwitchoverRequest {
+                epoch: Epoch(7),
+                successor: Some(node(2)),
+            }),
+        ),
         (
             "answer",
-            Message::Answer(Answer {
+            Message::SwitchoverResponse(SwitchoverResponse {
                 epoch: Epoch(7),
-                verdict: Verdict::Unfit,
+                result: AdminResult::Ineligible,
                 reason: "10.42.0.2 is 3 MB behind".into(),
             }),
         ),
         (
             "confirm",
-            Message::Confirm(Confirm {
+            Message::MarkerAck(MarkerAck {
                 to: Incarnation(22),
                 epoch: Epoch(7),
                 number: 1234,
-                needs: Some(1),
+                required_copies: Some(1),
             }),
         ),
     ];
     let frame = |number, message| Frame {
         node: node(1),
         incarnation: Incarnation(0x0123_4567_89ab_cdef),
-        number,
+        seq: number,
         message,
     };
     let numbered = (100..).zip(messages);
@@ -106,34 +119,39 @@ pub fn golden() -> Vec<(&'static str, Frame)> {
 }
 
 /// A short frame that this hive would send.
-pub fn state(node: NodeId, incarnation: Incarnation, number: u64) -> Frame {
-    Frame { node, incarnation, number, message: Message::State(Box::new(starting())) }
+pub fn heartbeat_frame(node: NodeId, incarnation: Incarnation, number: u64) -> Frame {
+    Frame {
+        node,
+        incarnation,
+        seq: number,
+        message: Message::Heartbeat(Box::new(starting_heartbeat())),
+    }
 }
 
 /// The largest state that can be written.
-pub fn largest() -> Frame {
-    let mut random = Random(7);
-    let mut full = leader();
+pub fn largest_heartbeat() -> Frame {
+    let mut random = FrameGenerator(7);
+    let mut full = leader_heartbeat();
     full.redis = Some(RedisAddr::new(Ipv4Addr::LOCALHOST.into(), 1));
-    full.since = Some(Wall(1));
-    full.promise = Some(promise());
-    full.living = Some(living());
-    full.resignations =
-        (0..64).map(|_| Resignation { successor: Some(node(1)), ..random.resignation() }).collect();
-    full.leaders = (0..64).map(|_| random.news()).collect();
-    full.sheets = (0..64).map(|_| random.sheet()).collect();
-    full.sheet_terms = vec![Some(Term::of(1)); 64];
+    full.election_timestamp = Some(WallTime(1));
+    full.voted_for = Some(voted_for());
+    full.surviving_master = Some(surviving_master());
+    full.step_downs =
+        (0..64).map(|_| StepDown { successor: Some(node(1)), ..random.step_down() }).collect();
+    full.leaders = (0..64).map(|_| random.known_leader()).collect();
+    full.summaries = (0..64).map(|_| random.leader_summary()).collect();
+    full.summary_terms = vec![Some(Term::from_number(1)); 64];
     let name = || "x".repeat(255);
     let members = vec![Member { name: name(), witness: true }; 64];
     full.membership = Arc::new(Membership { name: name(), quorum: 33, members });
     full.place = Arc::new(Place { pod: name(), machine: name() });
-    full.hears = (0..256).map(|_| random.heard()).collect();
-    full.usable = (0..256).map(|_| random.node()).collect();
+    full.heard_peers = (0..256).map(|_| random.heard_peer()).collect();
+    full.usable_peers = (0..256).map(|_| random.node()).collect();
     Frame {
         node: node(1),
         incarnation: Incarnation(1),
-        number: u64::MAX,
-        message: Message::State(Box::new(full)),
+        seq: u64::MAX,
+        message: Message::Heartbeat(Box::new(full)),
     }
 }
 
@@ -141,8 +159,8 @@ fn node(n: u8) -> NodeId {
     NodeId::new(IpAddr::from([10, 42, 0, n]), 6390)
 }
 
-fn id(first: u8) -> Id {
-    Id(std::array::from_fn(|i| first.wrapping_mul(16).wrapping_add(i as u8)))
+fn id(first: u8) -> HexId {
+    HexId(std::array::from_fn(|i| first.wrapping_mul(16).wrapping_add(i as u8)))
 }
 
 fn master(n: u8) -> Master {
@@ -150,7 +168,7 @@ fn master(n: u8) -> Master {
         addr: RedisAddr::new(IpAddr::from([10, 42, 0, n]), 6379),
         run_id: id(n),
         replid: id(4),
-        root: id(5),
+        lineage: id(5),
     }
 }
 
@@ -163,8 +181,8 @@ fn leadership(epoch: u64) -> Leadership {
     }
 }
 
-fn living() -> Living {
-    Living {
+fn surviving_master() -> SurvivingMaster {
+    SurvivingMaster {
         epoch: Epoch(7),
         master: master(1),
         offset: 1_000_123,
@@ -173,71 +191,71 @@ fn living() -> Living {
     }
 }
 
-fn promise() -> Promise {
-    Promise { epoch: Epoch(8), to: node(3) }
+fn voted_for() -> VotedFor {
+    VotedFor { epoch: Epoch(8), candidate: node(3) }
 }
 
-fn copy(n: u8) -> Copy {
-    Copy {
-        passport: Passport {
+fn copy(n: u8) -> DataCopy {
+    DataCopy {
+        info: ReplicationInfo {
             run_id: id(n),
             version: Version { major: 7, minor: 0, patch: 15 },
             role: RedisRole::Replica,
             loading: false,
             loaded_bytes: 0,
-            backlog: true,
+            has_backlog: true,
             offset: 1_000_100,
             keys: 4240,
             dataset_bytes: 5 << 20,
             replid: id(4),
-            replid2: Id::NONE,
+            replid2: HexId::NONE,
             second_offset: 0,
-            upstream: Some(RedisAddr::PARKED),
+            upstream: Some(RedisAddr::DETACHED),
             link_up: false,
             syncing: false,
             replicas: 0,
         },
         state: CopyState::Complete,
-        root: Some(id(5)),
-        provisional: false,
+        lineage: Some(id(5)),
+        provisional_lineage: false,
         offset: 1_000_100,
-        current: false,
+        in_sync: false,
         term: None,
     }
 }
 
-fn starting() -> State {
-    State {
+fn starting_heartbeat() -> Heartbeat {
+    Heartbeat {
         epoch: Epoch(0),
         role: NodeRole::Starting,
         start_age_ms: 12,
         stopping: false,
-        asks: false,
+        wants_reply: false,
         witness: false,
         priority: 100,
         failed_promotion: false,
         redis: None,
         copy: None,
-        redis_answers: false,
-        follows: None,
-        since: None,
-        promise: None,
-        living: None,
-        resignations: vec![],
+        redis_responsive: false,
+        following: None,
+        election_timestamp: None,
+        voted_for: None,
+        surviving_master: None,
+        step_downs: vec![],
         leaders: vec![],
-        sheets: vec![],
-        hears: vec![],
-        usable: vec![],
+        summaries: vec![],
+        heard_peers: vec![],
+        usable_peers: vec![],
         pause: None,
         reach: 0,
-        clock: Wall(0),
+        wall_time: WallTime(0),
         version: Version::default(),
-        troubles: Troubles::default(),
-        states_terms: false,
-        hears_terms: false,
+        problems: NodeProblems::default(),
+        supports_terms: false,
+        peers_support_terms: false,
         term: None,
         master_term: None,
-        sheet_terms: vec![],
+        summary_terms: vec![],
         membership: Arc::default(),
         abstains: false,
         sync: SyncState::default(),
@@ -248,56 +266,56 @@ fn starting() -> State {
     }
 }
 
-fn leader() -> State {
-    let mut own = copy(1);
-    own.passport.role = RedisRole::Master;
-    own.passport.upstream = None;
-    own.passport.replicas = 2;
-    own.current = true;
-    State {
+fn leader_heartbeat() -> Heartbeat {
+    let mut local_copy = copy(1);
+    local_copy.info.role = RedisRole::Master;
+    local_copy.info.upstream = None;
+    local_copy.info.replicas = 2;
+    local_copy.in_sync = true;
+    Heartbeat {
         epoch: Epoch(7),
         role: NodeRole::Leader,
         redis: Some(master(1).addr),
-        copy: Some(own),
-        redis_answers: true,
-        follows: Some(Following {
+        copy: Some(local_copy),
+        redis_responsive: true,
+        following: Some(FollowedLeadership {
             leadership: leadership(7),
-            heard_ms: Some(0),
+            heard_ago_ms: Some(0),
             lease_ms: Some(600),
         }),
-        sheets: vec![FactSheet {
+        summaries: vec![LeaderSummary {
             leadership: leadership(7),
-            against: node(9),
-            against_incarnation: Incarnation(77),
-            against_epoch: Epoch(6),
-            root: id(5),
+            rival: node(9),
+            rival_incarnation: Incarnation(77),
+            rival_epoch: Epoch(6),
+            lineage: id(5),
             dataset_bytes: 5 << 20,
             keys: 4242,
             holders: 3,
             offset: 1_000_123,
-            since: Wall(1_790_000_000_000),
+            election_timestamp: WallTime(1_790_000_000_000),
             term: None,
         }],
-        hears: vec![
-            Heard { node: node(2), incarnation: Incarnation(22), number: 1001 },
-            Heard {
+        heard_peers: vec![
+            HeardPeer { node: node(2), incarnation: Incarnation(22), seq: 1001 },
+            HeardPeer {
                 node: NodeId::new(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 3).into(), 6390),
                 incarnation: Incarnation(33),
-                number: 1002,
+                seq: 1002,
             },
         ],
-        usable: vec![node(2), node(3)],
+        usable_peers: vec![node(2), node(3)],
         pause: Some(Pause { counter: 4, node: node(2), paused: false }),
         reach: 258,
-        clock: Wall(1_790_000_000_456),
+        wall_time: WallTime(1_790_000_000_456),
         version: Version { major: 1, minor: 20, patch: 300 },
         // The highest bit is one that no version knows yet.
-        troubles: Troubles(0x8000_0005),
-        states_terms: true,
-        hears_terms: true,
-        term: Some(Term::of(7)),
-        master_term: Some(Term::of(7)),
-        sheet_terms: vec![Some(Term::of(6))],
+        problems: NodeProblems(0x8000_0005),
+        supports_terms: true,
+        peers_support_terms: true,
+        term: Some(Term::from_number(7)),
+        master_term: Some(Term::from_number(7)),
+        summary_terms: vec![Some(Term::from_number(6))],
         membership: Arc::new(Membership {
             name: "redis-0".into(),
             quorum: 2,
@@ -310,46 +328,46 @@ fn leader() -> State {
         abstains: true,
         sync: SyncState {
             replicas: 1,
-            spared: 1,
-            needed: 2,
-            lost: Some(Epoch(8)),
-            stored: Epoch(7),
+            tolerated_losses: 1,
+            required_copies: 2,
+            lost_until: Some(Epoch(8)),
+            stored_epoch: Epoch(7),
         },
         place: Arc::new(Place { pod: "redis-0".into(), machine: "worker-3".into() }),
         pause_left_ms: Some(60_000),
         peer_timeout_ms: 1_000,
         handed_over: true,
-        ..starting()
+        ..starting_heartbeat()
     }
 }
 
-fn candidate() -> State {
-    State {
+fn candidate_heartbeat() -> Heartbeat {
+    Heartbeat {
         epoch: Epoch(7),
         role: NodeRole::Candidate,
         start_age_ms: 3_600_000,
         stopping: true,
-        asks: true,
+        wants_reply: true,
         witness: true,
         failed_promotion: true,
-        since: Some(Wall(1_790_000_000_123)),
-        promise: Some(promise()),
-        living: Some(living()),
-        resignations: vec![
-            Resignation {
+        election_timestamp: Some(WallTime(1_790_000_000_123)),
+        voted_for: Some(voted_for()),
+        surviving_master: Some(surviving_master()),
+        step_downs: vec![
+            StepDown {
                 epoch: Epoch(7),
                 leader: node(1),
                 incarnation: Incarnation(11),
                 successor: None,
             },
-            Resignation {
+            StepDown {
                 epoch: Epoch(6),
                 leader: node(2),
                 incarnation: Incarnation(22),
                 successor: Some(node(1)),
             },
         ],
-        leaders: vec![LeaderNews { leadership: leadership(7), age_ms: 350 }],
-        ..starting()
+        leaders: vec![KnownLeader { leadership: leadership(7), age_ms: 350 }],
+        ..starting_heartbeat()
     }
 }

@@ -2,12 +2,12 @@
 //! It checks a frame field by field and keeps nothing but what kind it was.
 
 /// Magic "RH", major version 1.
-const BEGINNING: [u8; 3] = [0x52, 0x48, 1];
+const MAGIC_AND_MAJOR: [u8; 3] = [0x52, 0x48, 1];
 /// The kind of a hello.
 pub const HELLO: u8 = 0x01;
 const HELLO_FIELDS: &str = "u16 u32 string addr u64 u64";
 /// The head of every other body.
-const HEAD: &str = "addr u64 u64";
+const HEAD_FIELDS: &str = "addr u64 u64";
 
 /// The kinds of 1.0 and the fields of their messages.
 const KINDS: [(u8, &str); 9] = [
@@ -47,99 +47,110 @@ const STRUCTURES: [(&str, &str); 13] = [
 ];
 
 /// What a denial may hold beside its epoch and its reason: one for each reason from 1.
-const REASONS: [&str; 5] = ["Leadership?", "addr?", "epoch?", "Promise?", "Living?"];
+const REFUSAL_FIELDS: [&str; 5] = ["Leadership?", "addr?", "epoch?", "Promise?", "Living?"];
 
 /// Numbers that have a list of values, and the highest value of 1.0.
 const TAGS: [(&str, u8); 4] = [("role", 4), ("reason", 6), ("redisrole", 2), ("state", 3)];
 
 /// What a hive of 1.0 does with a frame that breaks no rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Taken {
+pub enum FrameOutcome {
     /// It understands it.
-    Read(u8),
+    Understood(u8),
     /// It goes on with the next one.
     Skipped,
 }
 
 /// Why it closes the connection, or skips the frame if its sender is newer.
-enum Fault {
-    Broken(String),
+enum FrameError {
+    Malformed(String),
     Unknown(String),
 }
 
 /// Judges a whole frame from a sender of this minor version.
-pub fn judge(frame: &[u8], minor: u16) -> Result<Taken, String> {
+pub fn validate_frame(frame: &[u8], minor: u16) -> Result<FrameOutcome, String> {
     let (header, body) = frame.split_at_checked(8).ok_or("no header")?;
     let len = u32::from_be_bytes([header[4], header[5], header[6], header[7]]) as usize;
     let kind = header[3];
-    if header[..3] != BEGINNING || len != body.len() {
+    if header[..3] != MAGIC_AND_MAJOR || len != body.len() {
         return Err("no frame of major version 1".into());
     }
-    let newer = minor > 0;
+    let is_newer = minor > 0;
     if kind == HELLO {
         // Its own words say how new it is.
-        let newer = body.len() >= 2 && body[..2] != [0, 0];
-        return walk(body, HELLO_FIELDS, newer, len <= 1024).map(|()| Taken::Read(HELLO));
+        let is_newer = body.len() >= 2 && body[..2] != [0, 0];
+        return validate_body(body, HELLO_FIELDS, is_newer, len <= 1024)
+            .map(|()| FrameOutcome::Understood(HELLO));
     }
     let Some((_, fields)) = KINDS.iter().find(|(known, _)| *known == kind) else {
-        let skips = newer && kind >= 0x10;
-        return if skips { Ok(Taken::Skipped) } else { Err(format!("kind {kind:#x}")) };
+        let skips = is_newer && kind >= 0x10;
+        return if skips { Ok(FrameOutcome::Skipped) } else { Err(format!("kind {kind:#x}")) };
     };
     let mut cursor = body;
-    let read = fields_of(&mut cursor, HEAD).and_then(|()| fields_of(&mut cursor, fields));
-    match read {
-        Ok(()) if cursor.is_empty() || newer => Ok(Taken::Read(kind)),
+    let result =
+        read_fields(&mut cursor, HEAD_FIELDS).and_then(|()| read_fields(&mut cursor, fields));
+    match result {
+        Ok(()) if cursor.is_empty() || is_newer => Ok(FrameOutcome::Understood(kind)),
         Ok(()) => Err(format!("{} bytes too many", cursor.len())),
-        Err(Fault::Unknown(_)) if newer => Ok(Taken::Skipped),
-        Err(Fault::Unknown(why) | Fault::Broken(why)) => Err(why),
+        Err(FrameError::Unknown(_)) if is_newer => Ok(FrameOutcome::Skipped),
+        Err(FrameError::Unknown(reason) | FrameError::Malformed(reason)) => Err(reason),
     }
 }
 
-fn walk(body: &[u8], fields: &str, newer: bool, fits: bool) -> Result<(), String> {
+fn validate_body(
+    body: &[u8],
+    fields: &str,
+    is_newer: bool,
+    within_limit: bool,
+) -> Result<(), String> {
     let mut cursor = body;
-    match fields_of(&mut cursor, fields) {
-        Ok(()) if fits && (cursor.is_empty() || newer) => Ok(()),
+    match read_fields(&mut cursor, fields) {
+        Ok(()) if within_limit && (cursor.is_empty() || is_newer) => Ok(()),
         Ok(()) => Err("too long".into()),
-        Err(Fault::Unknown(why) | Fault::Broken(why)) => Err(why),
+        Err(FrameError::Unknown(reason) | FrameError::Malformed(reason)) => Err(reason),
     }
 }
 
-fn fields_of(cursor: &mut &[u8], fields: &str) -> Result<(), Fault> {
-    fields.split_whitespace().try_for_each(|field| one(cursor, field))
+fn read_fields(cursor: &mut &[u8], fields: &str) -> Result<(), FrameError> {
+    fields.split_whitespace().try_for_each(|field| read_field(cursor, field))
 }
 
-fn one(cursor: &mut &[u8], field: &str) -> Result<(), Fault> {
+fn read_field(cursor: &mut &[u8], field: &str) -> Result<(), FrameError> {
     if let Some(inner) = field.strip_suffix('?') {
-        return match number(cursor, 1)? {
+        return match read_number(cursor, 1)? {
             0 => Ok(()),
-            1 => one(cursor, inner),
-            _ => Err(Fault::Broken(format!("{field} is neither there nor not"))),
+            1 => read_field(cursor, inner),
+            _ => Err(FrameError::Malformed(format!("{field} is neither there nor not"))),
         };
     }
     if let Some((max, entry)) = field.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        let len = number(cursor, 8)?;
+        let len = read_number(cursor, 8)?;
         if len > max.parse().expect("a limit") {
-            return Err(Fault::Broken(format!("{len} entries of {entry}")));
+            return Err(FrameError::Malformed(format!("{len} entries of {entry}")));
         }
-        return (0..len).try_for_each(|_| one(cursor, entry));
+        return (0..len).try_for_each(|_| read_field(cursor, entry));
     }
     if let Some((_, fields)) = STRUCTURES.iter().find(|(name, _)| *name == field) {
-        return fields_of(cursor, fields);
+        return read_fields(cursor, fields);
     }
     if let Some((_, highest)) = TAGS.iter().find(|(name, _)| *name == field) {
-        let tag = number(cursor, 1)?;
+        let tag = read_number(cursor, 1)?;
         let known = (1..=u64::from(*highest)).contains(&tag);
-        return if known { Ok(()) } else { Err(Fault::Unknown(format!("{field} {tag}"))) };
+        return if known { Ok(()) } else { Err(FrameError::Unknown(format!("{field} {tag}"))) };
     }
     match field {
-        "Denial" => denial(cursor),
-        "bool" if number(cursor, 1)? > 1 => Err(Fault::Broken("a bool above 1".into())),
-        "epoch" if number(cursor, 8)? > 1 << 48 => Err(Fault::Broken("an epoch".into())),
+        "Denial" => read_refusal(cursor),
+        "bool" if read_number(cursor, 1)? > 1 => {
+            Err(FrameError::Malformed("a bool above 1".into()))
+        }
+        "epoch" if read_number(cursor, 8)? > 1 << 48 => {
+            Err(FrameError::Malformed("an epoch".into()))
+        }
         "bool" | "epoch" => Ok(()),
         "string" => {
-            let len = number(cursor, 8)?;
+            let len = read_number(cursor, 8)?;
             if len > 255 || std::str::from_utf8(take(cursor, len as usize)?).is_err() {
-                return Err(Fault::Broken("a string".into()));
+                return Err(FrameError::Malformed("a string".into()));
             }
             Ok(())
         }
@@ -158,25 +169,29 @@ fn one(cursor: &mut &[u8], field: &str) -> Result<(), Fault> {
 }
 
 /// The field of its reason is there and no other.
-fn denial(cursor: &mut &[u8]) -> Result<(), Fault> {
-    one(cursor, "epoch")?;
+fn read_refusal(cursor: &mut &[u8]) -> Result<(), FrameError> {
+    read_field(cursor, "epoch")?;
     let reason = cursor.first().copied().unwrap_or_default();
-    one(cursor, "reason")?;
-    (1..).zip(REASONS).try_for_each(|(of, field)| {
-        let there = cursor.first() == Some(&1);
-        one(cursor, field)?;
-        if there == (of == reason) { Ok(()) } else { Err(Fault::Broken(format!("{field} in it"))) }
+    read_field(cursor, "reason")?;
+    (1..).zip(REFUSAL_FIELDS).try_for_each(|(field_reason, field)| {
+        let is_present = cursor.first() == Some(&1);
+        read_field(cursor, field)?;
+        if is_present == (field_reason == reason) {
+            Ok(())
+        } else {
+            Err(FrameError::Malformed(format!("{field} in it")))
+        }
     })
 }
 
-fn number(cursor: &mut &[u8], width: usize) -> Result<u64, Fault> {
+fn read_number(cursor: &mut &[u8], width: usize) -> Result<u64, FrameError> {
     let bytes = take(cursor, width)?;
     Ok(bytes.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
-fn take<'a>(cursor: &mut &'a [u8], len: usize) -> Result<&'a [u8], Fault> {
+fn take<'a>(cursor: &mut &'a [u8], len: usize) -> Result<&'a [u8], FrameError> {
     let (taken, rest) =
-        cursor.split_at_checked(len).ok_or_else(|| Fault::Broken("cut short".into()))?;
+        cursor.split_at_checked(len).ok_or_else(|| FrameError::Malformed("cut short".into()))?;
     *cursor = rest;
     Ok(taken)
 }

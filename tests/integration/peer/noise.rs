@@ -9,15 +9,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::peer::net::{PATIENCE, connect};
+use crate::peer::net::{TIMEOUT, connect};
 
-pub const FIRST: u8 = 0x02;
-pub const ANSWER: u8 = 0x03;
-const TAG: usize = 16;
+pub const HANDSHAKE_INIT: u8 = 0x02;
+pub const HANDSHAKE_RESPONSE: u8 = 0x03;
+const TAG_LEN: usize = 16;
 
 /// What a connection is made with.
 #[derive(Clone, Copy)]
-pub struct Setting<'a> {
+pub struct NoiseParams<'a> {
     pub name: &'a str,
     pub major: u8,
     pub secret: &'a str,
@@ -25,12 +25,12 @@ pub struct Setting<'a> {
     pub ephemeral: Option<&'a [u8; 32]>,
 }
 
-impl<'a> Setting<'a> {
-    pub fn of(secret: &'a str) -> Setting<'a> {
-        Setting { name: "test", major: 1, secret, ephemeral: None }
+impl<'a> NoiseParams<'a> {
+    pub fn with_secret(secret: &'a str) -> NoiseParams<'a> {
+        NoiseParams { name: "test", major: 1, secret, ephemeral: None }
     }
 
-    pub fn handshake(&self, dialler: bool) -> HandshakeState {
+    pub fn handshake(&self, is_initiator: bool) -> HandshakeState {
         let prologue = [b"redis-hive peer", [self.major].as_slice(), self.name.as_bytes()].concat();
         let hashed = [b"redis-hive peer key 1\0", self.secret.as_bytes()].concat();
         let key: [u8; 32] = Blake2s256::digest(hashed).into();
@@ -40,81 +40,81 @@ impl<'a> Setting<'a> {
             Some(key) => builder.fixed_ephemeral_key_for_testing_only(key),
             None => builder,
         };
-        if dialler { builder.build_initiator() } else { builder.build_responder() }
+        if is_initiator { builder.build_initiator() } else { builder.build_responder() }
             .expect("a handshake")
     }
 }
 
 /// The next frame of a handshake.
-pub fn next_frame(noise: &mut HandshakeState, kind: u8) -> Vec<u8> {
+pub fn next_handshake_frame(noise: &mut HandshakeState, kind: u8) -> Vec<u8> {
     let mut body = [0; 64];
     let len = noise.write_message(&[], &mut body).expect("a message");
     [&[0x52, 0x48, 1, kind, 0, 0, 0, len as u8], &body[..len]].concat()
 }
 
 /// The records of some bytes.
-pub fn pack(noise: &mut TransportState, content: &[u8]) -> Vec<u8> {
-    let mut record = vec![0; content.len() + TAG];
+pub fn encrypt_record(noise: &mut TransportState, content: &[u8]) -> Vec<u8> {
+    let mut record = vec![0; content.len() + TAG_LEN];
     let len = noise.write_message(content, &mut record).expect("a record");
     [&(len as u16).to_be_bytes(), record.as_slice()].concat()
 }
 
 /// What a record without its length holds.
-pub fn unpack(noise: &mut TransportState, record: &[u8]) -> Vec<u8> {
-    let mut content = vec![0; record.len() - TAG];
+pub fn decrypt_record(noise: &mut TransportState, record: &[u8]) -> Vec<u8> {
+    let mut content = vec![0; record.len() - TAG_LEN];
     noise.read_message(record, &mut content).expect("a good record");
     content
 }
 
 /// A raw connection to a hive, sealed.
-pub struct Raw {
+pub struct NoiseConnection {
     pub stream: TcpStream,
     pub noise: TransportState,
     /// What was said so far, from the first byte.
-    pub said: Vec<u8>,
+    pub sent: Vec<u8>,
 }
 
-impl Raw {
+impl NoiseConnection {
     /// Both handshake frames, and no hello yet.
-    pub async fn proven(to: NodeId, secret: &str) -> Raw {
-        let mut handshake = Setting::of(secret).handshake(true);
-        let said = next_frame(&mut handshake, FIRST);
+    pub async fn handshake(to: NodeId, secret: &str) -> NoiseConnection {
+        let mut handshake = NoiseParams::with_secret(secret).handshake(true);
+        let sent = next_handshake_frame(&mut handshake, HANDSHAKE_INIT);
         let mut stream = connect(to).await;
-        stream.write_all(&said).await.expect("written");
-        let mut answer = [0; 56];
-        let reading = timeout(PATIENCE, stream.read_exact(&mut answer)).await;
+        stream.write_all(&sent).await.expect("written");
+        let mut reply = [0; 56];
+        let reading = timeout(TIMEOUT, stream.read_exact(&mut reply)).await;
         reading.expect("an answer in time").expect("an answer");
-        assert_eq!(answer[..8], [0x52, 0x48, 1, ANSWER, 0, 0, 0, 48]);
-        handshake.read_message(&answer[8..], &mut []).expect("the same secret");
-        Raw { stream, noise: handshake.into_transport_mode().expect("keys"), said }
+        assert_eq!(reply[..8], [0x52, 0x48, 1, HANDSHAKE_RESPONSE, 0, 0, 0, 48]);
+        handshake.read_message(&reply[8..], &mut []).expect("the same secret");
+        NoiseConnection { stream, noise: handshake.into_transport_mode().expect("keys"), sent }
     }
 
     /// Both hellos too.
-    pub async fn greeted(to: NodeId, hello: &Hello, secret: &str) -> Raw {
-        let mut raw = Raw::proven(to, secret).await;
-        raw.say(&codec::encode_hello(hello)).await;
-        assert_eq!(raw.hear().await[3], codec::kind::HELLO);
-        raw
+    pub async fn connect_with_hello(to: NodeId, hello: &Hello, secret: &str) -> NoiseConnection {
+        let mut connection = NoiseConnection::handshake(to, secret).await;
+        connection.send(&codec::encode_hello(hello)).await;
+        assert_eq!(connection.receive().await[3], codec::kind::HELLO);
+        connection
     }
 
-    pub fn pack(&mut self, content: &[u8]) -> Vec<u8> {
-        pack(&mut self.noise, content)
+    pub fn encrypt(&mut self, content: &[u8]) -> Vec<u8> {
+        encrypt_record(&mut self.noise, content)
     }
 
-    pub async fn say(&mut self, content: &[u8]) {
-        let record = self.pack(content);
-        self.said.extend_from_slice(&record);
+    pub async fn send(&mut self, content: &[u8]) {
+        let record = self.encrypt(content);
+        self.sent.extend_from_slice(&record);
         self.stream.write_all(&record).await.expect("written");
     }
 
     /// The content of the next record.
-    pub async fn hear(&mut self) -> Vec<u8> {
-        let record = self.hear_sealed().await;
-        unpack(&mut self.noise, &record[2..])
+    pub async fn receive(&mut self) -> Vec<u8> {
+        let record = self.receive_encrypted().await;
+        decrypt_record(&mut self.noise, &record[2..])
     }
 
     /// The next record as it came.
-    pub async fn hear_sealed(&mut self) -> Vec<u8> {
+    pub async fn receive_encrypted(&mut self) -> Vec<u8> {
         let reading = async {
             let mut record = vec![0; 2];
             self.stream.read_exact(&mut record).await.expect("a length");
@@ -123,6 +123,6 @@ impl Raw {
             self.stream.read_exact(&mut record[2..]).await.expect("a record");
             record
         };
-        timeout(PATIENCE, reading).await.expect("a record in time")
+        timeout(TIMEOUT, reading).await.expect("a record in time")
     }
 }

@@ -6,14 +6,14 @@ use hive_election::frame::*;
 use hive_election::*;
 
 /// Random frames from a seed (splitmix64). Values of all sizes, lists of all allowed lengths.
-pub struct Random(pub u64);
+pub struct FrameGenerator(pub u64);
 
-impl Random {
+impl FrameGenerator {
     pub fn frame(&mut self) -> Frame {
         Frame {
             node: self.node(),
             incarnation: Incarnation(self.u64()),
-            number: self.u64(),
+            seq: self.u64(),
             message: self.message(),
         }
     }
@@ -33,52 +33,58 @@ impl Random {
     fn message(&mut self) -> Message {
         let epoch = self.epoch();
         match self.below(12) {
-            0 | 1 => Message::State(Box::new(self.state())),
-            2 => Message::Claim(Claim {
+            0 | 1 => Message::Heartbeat(Box::new(self.heartbeat())),
+            2 => Message::VoteRequest(VoteRequest {
                 epoch,
-                since: Wall(self.u64()),
+                election_timestamp: WallTime(self.u64()),
                 copy: self.option(Self::copy),
-                living: self.option(Self::living),
-                by_term: self.bool(),
+                surviving_master: self.option(Self::surviving_master),
+                ranks_by_term: self.bool(),
                 term: self.option(Self::term),
             }),
-            3 => Message::Grant(Grant {
+            3 => Message::Vote(Vote {
                 epoch,
                 copy: self.option(Self::copy),
                 term: self.option(Self::term),
             }),
-            4 => Message::Denial(Denial { epoch, reason: self.reason() }),
-            5 => Message::Withdrawal(Withdrawal { epoch, in_favour: self.option(Self::node) }),
-            6 => Message::Order(Order {
+            4 => Message::VoteRefusal(VoteRefusal { epoch, reason: self.refusal_reason() }),
+            5 => Message::VoteRequestWithdrawal(VoteRequestWithdrawal {
                 epoch,
-                from: self.leadership(),
+                better_candidate: self.option(Self::node),
+            }),
+            6 => Message::TransferLeadership(TransferLeadership {
+                epoch,
+                previous: self.leadership(),
                 master: self.master(),
                 lease_ms: self.option(Self::u32),
             }),
             7 => Message::Hold(Hold { epoch, hold: self.bool() }),
             8 => Message::Held(Held { epoch }),
-            9 => Message::Answer(Answer {
+            9 => Message::SwitchoverResponse(SwitchoverResponse {
                 epoch,
-                verdict: self.pick(&[
-                    Verdict::Done,
-                    Verdict::Conflict,
-                    Verdict::Unfit,
-                    Verdict::Failed,
+                result: self.pick(&[
+                    AdminResult::Done,
+                    AdminResult::Conflict,
+                    AdminResult::Ineligible,
+                    AdminResult::Failed,
                 ]),
                 reason: self.text(),
             }),
-            10 => Message::Confirm(Confirm {
+            10 => Message::MarkerAck(MarkerAck {
                 to: Incarnation(self.u64()),
                 epoch,
                 number: self.u64(),
-                needs: self.option(Self::u32),
+                required_copies: self.option(Self::u32),
             }),
-            _ => Message::Request(Request { epoch, to: self.option(Self::node) }),
+            _ => Message::SwitchoverRequest(SwitchoverRequest {
+                epoch,
+                successor: self.option(Self::node),
+            }),
         }
     }
 
-    fn state(&mut self) -> State {
-        State {
+    fn heartbeat(&mut self) -> Heartbeat {
+        Heartbeat {
             epoch: self.epoch(),
             role: self.pick(&[
                 NodeRole::Starting,
@@ -88,48 +94,48 @@ impl Random {
             ]),
             start_age_ms: self.u64(),
             stopping: self.bool(),
-            asks: self.bool(),
+            wants_reply: self.bool(),
             witness: self.bool(),
             priority: self.u32(),
             failed_promotion: self.bool(),
             redis: self.option(Self::redis),
             copy: self.option(Self::copy),
-            redis_answers: self.bool(),
-            follows: self.option(|it| Following {
+            redis_responsive: self.bool(),
+            following: self.option(|it| FollowedLeadership {
                 leadership: it.leadership(),
-                heard_ms: it.option(Self::u32),
+                heard_ago_ms: it.option(Self::u32),
                 lease_ms: it.option(Self::u32),
             }),
-            since: self.option(|it| Wall(it.u64())),
-            promise: self.option(Self::promise),
-            living: self.option(Self::living),
-            resignations: self.list(64, Self::resignation),
-            leaders: self.list(64, Self::news),
-            sheets: self.list(64, Self::sheet),
-            hears: self.list(256, Self::heard),
-            usable: self.list(256, Self::node),
+            election_timestamp: self.option(|it| WallTime(it.u64())),
+            voted_for: self.option(Self::voted_for),
+            surviving_master: self.option(Self::surviving_master),
+            step_downs: self.list(64, Self::step_down),
+            leaders: self.list(64, Self::known_leader),
+            summaries: self.list(64, Self::leader_summary),
+            heard_peers: self.list(256, Self::heard_peer),
+            usable_peers: self.list(256, Self::node),
             pause: self.option(|it| Pause {
                 counter: it.u64(),
                 node: it.node(),
                 paused: it.bool(),
             }),
             reach: self.u64() as u16,
-            clock: Wall(self.u64()),
+            wall_time: WallTime(self.u64()),
             version: self.version(),
-            troubles: Troubles(self.u32()),
-            states_terms: self.bool(),
-            hears_terms: self.bool(),
+            problems: NodeProblems(self.u32()),
+            supports_terms: self.bool(),
+            peers_support_terms: self.bool(),
             term: self.option(Self::term),
             master_term: self.option(Self::term),
-            sheet_terms: self.list(64, |it| it.option(Self::term)),
+            summary_terms: self.list(64, |it| it.option(Self::term)),
             membership: self.membership().into(),
             abstains: self.bool(),
             sync: SyncState {
                 replicas: self.u32(),
-                spared: self.u32(),
-                needed: self.u32(),
-                lost: self.option(Self::epoch),
-                stored: self.epoch(),
+                tolerated_losses: self.u32(),
+                required_copies: self.u32(),
+                lost_until: self.option(Self::epoch),
+                stored_epoch: self.epoch(),
             },
             place: Place { pod: self.text(), machine: self.text() }.into(),
             pause_left_ms: self.option(Self::u32),
@@ -151,26 +157,26 @@ impl Random {
         Version { major: part(), minor: part(), patch: part() }
     }
 
-    fn reason(&mut self) -> DenialReason {
+    fn refusal_reason(&mut self) -> VoteRefusalReason {
         match self.below(6) {
-            0 => DenialReason::HasLeader(self.leadership()),
-            1 => DenialReason::Better(self.node()),
-            2 => DenialReason::Epoch(self.epoch()),
-            3 => DenialReason::Promised(self.promise()),
-            4 => DenialReason::Living(self.living()),
-            _ => DenialReason::NotReady,
+            0 => VoteRefusalReason::HasLeader(self.leadership()),
+            1 => VoteRefusalReason::BetterCandidate(self.node()),
+            2 => VoteRefusalReason::StaleEpoch(self.epoch()),
+            3 => VoteRefusalReason::AlreadyVoted(self.voted_for()),
+            4 => VoteRefusalReason::SurvivingMaster(self.surviving_master()),
+            _ => VoteRefusalReason::NotReady,
         }
     }
 
-    fn copy(&mut self) -> Copy {
-        Copy {
-            passport: Passport {
+    fn copy(&mut self) -> DataCopy {
+        DataCopy {
+            info: ReplicationInfo {
                 run_id: self.id(),
                 version: self.version(),
                 role: self.pick(&[RedisRole::Master, RedisRole::Replica]),
                 loading: self.bool(),
                 loaded_bytes: self.u64(),
-                backlog: self.bool(),
+                has_backlog: self.bool(),
                 offset: self.u64(),
                 keys: self.u64(),
                 dataset_bytes: self.u64(),
@@ -182,17 +188,17 @@ impl Random {
                 syncing: self.bool(),
                 replicas: self.u32(),
             },
-            state: self.pick(&[CopyState::Blank, CopyState::Coming, CopyState::Complete]),
-            root: self.option(Self::id),
-            provisional: self.bool(),
+            state: self.pick(&[CopyState::Empty, CopyState::Loading, CopyState::Complete]),
+            lineage: self.option(Self::id),
+            provisional_lineage: self.bool(),
             offset: self.u64(),
-            current: self.bool(),
+            in_sync: self.bool(),
             term: None,
         }
     }
 
     fn master(&mut self) -> Master {
-        Master { addr: self.redis(), run_id: self.id(), replid: self.id(), root: self.id() }
+        Master { addr: self.redis(), run_id: self.id(), replid: self.id(), lineage: self.id() }
     }
 
     fn leadership(&mut self) -> Leadership {
@@ -204,8 +210,8 @@ impl Random {
         }
     }
 
-    fn living(&mut self) -> Living {
-        Living {
+    fn surviving_master(&mut self) -> SurvivingMaster {
+        SurvivingMaster {
             epoch: self.epoch(),
             master: self.master(),
             offset: self.u64(),
@@ -214,12 +220,12 @@ impl Random {
         }
     }
 
-    fn promise(&mut self) -> Promise {
-        Promise { epoch: self.epoch(), to: self.node() }
+    fn voted_for(&mut self) -> VotedFor {
+        VotedFor { epoch: self.epoch(), candidate: self.node() }
     }
 
-    pub fn resignation(&mut self) -> Resignation {
-        Resignation {
+    pub fn step_down(&mut self) -> StepDown {
+        StepDown {
             epoch: self.epoch(),
             leader: self.node(),
             incarnation: Incarnation(self.u64()),
@@ -227,28 +233,28 @@ impl Random {
         }
     }
 
-    pub fn news(&mut self) -> LeaderNews {
-        LeaderNews { leadership: self.leadership(), age_ms: self.u32() }
+    pub fn known_leader(&mut self) -> KnownLeader {
+        KnownLeader { leadership: self.leadership(), age_ms: self.u32() }
     }
 
-    pub fn sheet(&mut self) -> FactSheet {
-        FactSheet {
+    pub fn leader_summary(&mut self) -> LeaderSummary {
+        LeaderSummary {
             leadership: self.leadership(),
-            against: self.node(),
-            against_incarnation: Incarnation(self.u64()),
-            against_epoch: self.epoch(),
-            root: self.id(),
+            rival: self.node(),
+            rival_incarnation: Incarnation(self.u64()),
+            rival_epoch: self.epoch(),
+            lineage: self.id(),
             dataset_bytes: self.u64(),
             keys: self.u64(),
             holders: self.u32(),
             offset: self.u64(),
-            since: Wall(self.u64()),
+            election_timestamp: WallTime(self.u64()),
             term: None,
         }
     }
 
-    pub fn heard(&mut self) -> Heard {
-        Heard { node: self.node(), incarnation: Incarnation(self.u64()), number: self.u64() }
+    pub fn heard_peer(&mut self) -> HeardPeer {
+        HeardPeer { node: self.node(), incarnation: Incarnation(self.u64()), seq: self.u64() }
     }
 
     pub fn node(&mut self) -> NodeId {
@@ -267,12 +273,12 @@ impl Random {
         }
     }
 
-    fn id(&mut self) -> Id {
-        Id(std::array::from_fn(|_| self.u64() as u8))
+    fn id(&mut self) -> HexId {
+        HexId(std::array::from_fn(|_| self.u64() as u8))
     }
 
     fn term(&mut self) -> Term {
-        Term::of(self.below(u64::MAX))
+        Term::from_number(self.below(u64::MAX))
     }
 
     fn epoch(&mut self) -> Epoch {

@@ -5,30 +5,35 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::{Dialled, Input, NodeId};
+use hive_election::{DialResult, Input, NodeId};
 use hive_peer::PeerSettings;
-use hive_secrets::{Allows, Keyring, SecretSource, Secrets};
+use hive_secrets::{Keyring, SecretKind, SecretSource, Secrets};
 
-use crate::peer::net::{Hive, free, settings, talk, until};
-use crate::peer::sealed::locked;
+use crate::peer::net::{TestPeer, exchange_heartbeats, free_node_id, peer_settings, until};
+use crate::peer::sealed::settings_with_secrets;
 
-const OLD: &str = "old-secret-of-these-tests";
-const NEW: &str = "new-secret-of-these-tests";
+const OLD_SECRET: &str = "old-secret-of-these-tests";
+const NEW_SECRET: &str = "new-secret-of-these-tests";
 
 /// What the file holds before, in the steps of, and after a rotation.
-fn steps() -> [String; 4] {
-    [OLD.into(), format!("{OLD}\n{NEW}"), format!("{NEW}\n{OLD}"), NEW.into()]
+fn rotation_steps() -> [String; 4] {
+    [
+        OLD_SECRET.into(),
+        format!("{OLD_SECRET}\n{NEW_SECRET}"),
+        format!("{NEW_SECRET}\n{OLD_SECRET}"),
+        NEW_SECRET.into(),
+    ]
 }
 
 /// A hive that reads its secret from a file.
-struct Node {
-    hive: Hive,
+struct RotatingPeer {
+    peer: TestPeer,
     file: PathBuf,
     keyring: Keyring,
 }
 
-impl Node {
-    async fn start(id: NodeId, incarnation: u64, secrets: &str) -> Node {
+impl RotatingPeer {
+    async fn start(id: NodeId, incarnation: u64, secrets: &str) -> RotatingPeer {
         let name = format!("hive-rotation-{}-{}", id.ip, std::process::id());
         let file = std::env::temp_dir().join(name);
         std::fs::write(&file, secrets).expect("a file");
@@ -36,22 +41,23 @@ impl Node {
             secrets: Arc::new(Secrets::read(&file).expect("secrets")),
             file: Some(file.clone()),
         };
-        let keyring = Keyring::reading(source, Allows::Everything, Duration::from_millis(5));
-        let settings = PeerSettings { keyring: keyring.clone(), ..settings(id, incarnation) };
-        Node { hive: Hive::with(settings).await, file, keyring }
+        let keyring =
+            Keyring::start_with_interval(source, SecretKind::Hive, Duration::from_millis(5));
+        let settings = PeerSettings { keyring: keyring.clone(), ..peer_settings(id, incarnation) };
+        RotatingPeer { peer: TestPeer::start_with(settings).await, file, keyring }
     }
 
     /// The file has other secrets from now on, and the hive has noticed.
-    async fn change(&self, secrets: &str) {
+    async fn change_secrets(&self, secrets: &str) {
         let next = self.file.with_extension("next");
         std::fs::write(&next, secrets).expect("a file");
         std::fs::rename(&next, &self.file).expect("a swap");
-        let wanted = Secrets::parse(secrets).expect("secrets");
-        until("change", || *self.keyring.secrets() == wanted).await;
+        let expected = Secrets::parse(secrets).expect("secrets");
+        until("change", || *self.keyring.secrets() == expected).await;
     }
 }
 
-impl Drop for Node {
+impl Drop for RotatingPeer {
     fn drop(&mut self) {
         // What is left in the temporary directory hurts nobody.
         let _ = std::fs::remove_file(&self.file);
@@ -59,58 +65,59 @@ impl Drop for Node {
 }
 
 /// How many links were made anew with the secret that is used now.
-fn renewed(nodes: &[Node]) -> u64 {
-    nodes.iter().map(|node| node.hive.peers.counters().renewed).sum()
+fn renewed_links(nodes: &[RotatingPeer]) -> u64 {
+    nodes.iter().map(|node| node.peer.peers.counters().renewed).sum()
 }
 
 #[tokio::test]
 async fn no_link_is_lost_while_three_hives_change_their_secret() {
     for (round, order) in [[0, 1, 2], [2, 1, 0], [1, 2, 0]].into_iter().enumerate() {
-        let ids = [1, 2, 3].map(|host| free([127, 73, 1 + round as u8, host]));
+        let ids = [1, 2, 3].map(|host| free_node_id([127, 73, 1 + round as u8, host]));
         let mut nodes = Vec::new();
         for (incarnation, id) in (1..).zip(ids) {
-            nodes.push(Node::start(id, incarnation, OLD).await);
+            nodes.push(RotatingPeer::start(id, incarnation, OLD_SECRET).await);
         }
-        nodes.iter().for_each(|node| node.hive.peers.dial(ids.to_vec()));
-        let everybody = |nodes: &[Node]| nodes.iter().all(|it| it.hive.peers.linked().len() == 2);
+        nodes.iter().for_each(|node| node.peer.peers.set_dial_targets(ids.to_vec()));
+        let everybody =
+            |nodes: &[RotatingPeer]| nodes.iter().all(|it| it.peer.peers.linked_nodes().len() == 2);
         until("all links", || everybody(&nodes)).await;
 
-        for (step, secrets) in steps().iter().enumerate().skip(1) {
+        for (step, secrets) in rotation_steps().iter().enumerate().skip(1) {
             for at in order {
-                nodes[at].change(secrets).await;
+                nodes[at].change_secrets(secrets).await;
                 let [one, two, three] = &mut nodes[..] else { unreachable!() };
-                exchange(one, two).await;
-                exchange(one, three).await;
-                exchange(two, three).await;
+                exchange_without_loss(one, two).await;
+                exchange_without_loss(one, three).await;
+                exchange_without_loss(two, three).await;
             }
             if step == 2 {
-                until("three new links", || renewed(&nodes) >= 3).await;
+                until("three new links", || renewed_links(&nodes) >= 3).await;
             }
         }
         for node in &mut nodes {
-            let counts = node.hive.peers.counters();
+            let counts = node.peer.peers.counters();
             assert_eq!((counts.old_secret, counts.wrong_secret), (0, 0), "{order:?}: {counts:?}");
-            let lost = node.hive.reported().into_iter().any(is_loss);
+            let lost = node.peer.drain_inputs().into_iter().any(is_link_down);
             assert!(!lost, "{order:?}: a link was lost");
         }
     }
 }
 
-fn is_loss(input: Input) -> bool {
+fn is_link_down(input: Input) -> bool {
     matches!(input, Input::LinkDown { .. })
 }
 
 /// A frame each way, and no loss meanwhile.
-async fn exchange(a: &mut Node, b: &mut Node) {
-    hear(&mut a.hive, &mut b.hive).await;
-    hear(&mut b.hive, &mut a.hive).await;
+async fn exchange_without_loss(a: &mut RotatingPeer, b: &mut RotatingPeer) {
+    deliver_without_loss(&mut a.peer, &mut b.peer).await;
+    deliver_without_loss(&mut b.peer, &mut a.peer).await;
 }
 
-async fn hear(from: &mut Hive, to: &mut Hive) {
-    let frame = from.say();
+async fn deliver_without_loss(from: &mut TestPeer, to: &mut TestPeer) {
+    let frame = from.next_heartbeat();
     from.peers.broadcast(&frame);
-    to.next("frame", |input| match input {
-        Input::Frame(heard) => (**heard == frame).then_some(()),
+    to.next_matching("frame", |input| match input {
+        Input::Frame(received) => (**received == frame).then_some(()),
         Input::LinkDown { .. } => panic!("a link was lost"),
         _ => None,
     })
@@ -121,18 +128,28 @@ async fn hear(from: &mut Hive, to: &mut Hive) {
 /// own dial; of steps that are two apart one finds the other.
 #[tokio::test]
 async fn hives_of_neighbouring_steps_find_each_other() {
-    let steps = steps();
+    let steps = rotation_steps();
     for (dialler, first) in steps.iter().enumerate() {
         for (dialled, second) in steps.iter().enumerate() {
-            let mut a = Hive::with(locked(free([127, 73, 11, 1]), 1, first)).await;
-            let mut b = Hive::with(locked(free([127, 73, 11, 2]), 2, second)).await;
-            a.peers.dial(vec![b.id]);
+            let mut a = TestPeer::start_with(settings_with_secrets(
+                free_node_id([127, 73, 11, 1]),
+                1,
+                first,
+            ))
+            .await;
+            let mut b = TestPeer::start_with(settings_with_secrets(
+                free_node_id([127, 73, 11, 2]),
+                2,
+                second,
+            ))
+            .await;
+            a.peers.set_dial_targets(vec![b.id]);
             let used = first.lines().next().expect("a secret");
             if second.lines().any(|accepted| accepted == used) {
-                talk(&mut a, &mut b).await;
+                exchange_heartbeats(&mut a, &mut b).await;
             } else {
                 assert!(dialler.abs_diff(dialled) > 1, "{dialler} does not find {dialled}");
-                assert_eq!(a.outcome(b.id).await, Dialled::Foreign);
+                assert_eq!(a.next_dial_result(b.id).await, DialResult::Foreign);
             }
         }
     }
@@ -142,29 +159,29 @@ async fn hives_of_neighbouring_steps_find_each_other() {
 /// and comes back when the other side has the new one too.
 #[tokio::test]
 async fn links_with_a_secret_that_was_taken_out_are_closed() {
-    let mut a = Node::start(free([127, 73, 12, 1]), 1, OLD).await;
-    let mut b = Node::start(free([127, 73, 12, 2]), 2, OLD).await;
-    a.hive.peers.dial(vec![b.hive.id]);
-    b.hive.peers.dial(vec![a.hive.id]);
-    talk(&mut a.hive, &mut b.hive).await;
-    a.change(NEW).await;
-    a.hive.link_down(&b.hive).await;
-    b.hive.link_down(&a.hive).await;
-    assert_eq!(a.hive.peers.counters().old_secret, 1);
-    assert_eq!(a.hive.outcome(b.hive.id).await, Dialled::Foreign);
-    b.change(NEW).await;
-    talk(&mut a.hive, &mut b.hive).await;
+    let mut a = RotatingPeer::start(free_node_id([127, 73, 12, 1]), 1, OLD_SECRET).await;
+    let mut b = RotatingPeer::start(free_node_id([127, 73, 12, 2]), 2, OLD_SECRET).await;
+    a.peer.peers.set_dial_targets(vec![b.peer.id]);
+    b.peer.peers.set_dial_targets(vec![a.peer.id]);
+    exchange_heartbeats(&mut a.peer, &mut b.peer).await;
+    a.change_secrets(NEW_SECRET).await;
+    a.peer.expect_link_down(&b.peer).await;
+    b.peer.expect_link_down(&a.peer).await;
+    assert_eq!(a.peer.peers.counters().old_secret, 1);
+    assert_eq!(a.peer.next_dial_result(b.peer.id).await, DialResult::Foreign);
+    b.change_secrets(NEW_SECRET).await;
+    exchange_heartbeats(&mut a.peer, &mut b.peer).await;
 }
 
 /// A file that breaks while the hive runs costs no link.
 #[tokio::test]
 async fn a_broken_file_costs_no_link() {
-    let mut a = Node::start(free([127, 73, 13, 1]), 1, OLD).await;
-    let mut b = Node::start(free([127, 73, 13, 2]), 2, OLD).await;
-    a.hive.peers.dial(vec![b.hive.id]);
-    talk(&mut a.hive, &mut b.hive).await;
+    let mut a = RotatingPeer::start(free_node_id([127, 73, 13, 1]), 1, OLD_SECRET).await;
+    let mut b = RotatingPeer::start(free_node_id([127, 73, 13, 2]), 2, OLD_SECRET).await;
+    a.peer.peers.set_dial_targets(vec![b.peer.id]);
+    exchange_heartbeats(&mut a.peer, &mut b.peer).await;
     std::fs::write(&a.file, "short").expect("a file");
     until("problem", || a.keyring.problem().is_some()).await;
-    exchange(&mut a, &mut b).await;
-    assert_eq!(a.hive.peers.counters().old_secret, 0);
+    exchange_without_loss(&mut a, &mut b).await;
+    assert_eq!(a.peer.peers.counters().old_secret, 0);
 }

@@ -9,16 +9,18 @@ use hive_test_support::decoder;
 use hive_test_support::decoder::Decoded;
 
 use crate::peer::frames;
-use crate::peer::noise::{ANSWER, FIRST, Setting, next_frame, pack};
+use crate::peer::noise::{
+    HANDSHAKE_INIT, HANDSHAKE_RESPONSE, NoiseParams, encrypt_record, next_handshake_frame,
+};
 
 /// Set, the files are written anew from the frames in this test: for a new version of the
 /// protocol, and never to make a failing test pass.
-const WRITE: &str = "HIVE_WRITE_VECTORS";
+const WRITE_VECTORS_ENV: &str = "HIVE_WRITE_VECTORS";
 
 #[test]
 fn golden_frames_are_the_same_bytes_in_both_directions() {
-    for (name, frame) in frames::golden() {
-        let (bytes, text) = golden(name, &codec::encode(&frame));
+    for (name, frame) in frames::golden_frames() {
+        let (bytes, text) = golden_vector(name, &codec::encode(&frame));
         assert_eq!(codec::encode(&frame), bytes, "{name}: encoding");
         assert_eq!(codec::decode_frame(&bytes), Ok(frame.clone()), "{name}: decoding");
         let (second, dump) = decoder::decode(&bytes).expect(name);
@@ -29,8 +31,8 @@ fn golden_frames_are_the_same_bytes_in_both_directions() {
 
 #[test]
 fn the_golden_hello_is_the_same_bytes_in_both_directions() {
-    let hello = frames::hello();
-    let (bytes, text) = golden("hello", &codec::encode_hello(&hello));
+    let hello = frames::golden_hello();
+    let (bytes, text) = golden_vector("hello", &codec::encode_hello(&hello));
     assert_eq!(codec::encode_hello(&hello), bytes);
     assert_eq!(codec::decode_hello(&bytes[HEADER_LEN..]), Ok(hello.clone()));
     let (second, dump) = decoder::decode(&bytes).expect("hello");
@@ -41,22 +43,23 @@ fn the_golden_hello_is_the_same_bytes_in_both_directions() {
 /// The seal: fixed ephemeral keys, the golden hello, and the end.
 #[test]
 fn the_golden_seal_is_the_same_bytes_from_the_specification() {
-    let hello = codec::encode_hello(&frames::hello());
+    let hello = codec::encode_hello(&frames::golden_hello());
     let golden = |name: &str, parts: &[(&[u8], &str)]| {
         let mut at = 0;
         let mut lines = String::new();
-        for (bytes, what) in parts {
+        for (bytes, description) in parts {
             let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            lines += &format!("{at:04x}  {digits:<40}  {what}\n");
+            lines += &format!("{at:04x}  {digits:<40}  {description}\n");
             at += bytes.len();
         }
-        assert_eq!(file(name, &lines), lines, "{name}");
+        assert_eq!(golden_file(name, &lines), lines, "{name}");
     };
-    let name = frames::hello().name;
-    let example = Setting { name: &name, ..Setting::of("an-example-and-no-secret") };
-    let setting = |key| Setting { ephemeral: Some(key), ..example };
-    let mut here = setting(&[1; 32]).handshake(true);
-    let mut there = setting(&[2; 32]).handshake(false);
+    let name = frames::golden_hello().name;
+    let example =
+        NoiseParams { name: &name, ..NoiseParams::with_secret("an-example-and-no-secret") };
+    let params = |key| NoiseParams { ephemeral: Some(key), ..example };
+    let mut initiator = params(&[1; 32]).handshake(true);
+    let mut responder = params(&[2; 32]).handshake(false);
     let frame = |name: &str, kind: u8, frame: &[u8]| {
         let kind_line = format!("kind {kind}");
         golden(
@@ -71,29 +74,33 @@ fn the_golden_seal_is_the_same_bytes_from_the_specification() {
             ],
         );
     };
-    let record = |name: &str, what: &str, record: &[u8]| {
+    let record = |name: &str, description: &str, record: &[u8]| {
         let (length, sealed) = record.split_at(2);
         let (content, tag) = sealed.split_at(sealed.len() - 16);
         let length_line = format!("length of the record {}", sealed.len());
-        let parts = [(length, length_line.as_str()), (content, what), (tag, "tag")];
+        let parts = [(length, length_line.as_str()), (content, description), (tag, "tag")];
         let present = parts.into_iter().filter(|(bytes, _)| !bytes.is_empty());
         golden(name, &present.collect::<Vec<_>>());
     };
-    let first = next_frame(&mut here, FIRST);
-    frame("seal", FIRST, &first);
-    there.read_message(&first[8..], &mut []).expect("the same secret");
-    let answer = next_frame(&mut there, ANSWER);
-    frame("sealed", ANSWER, &answer);
-    here.read_message(&answer[8..], &mut []).expect("the same secret");
-    let mut here = here.into_transport_mode().expect("keys");
-    record("record-hello", "the hello of hello.txt, encrypted", &pack(&mut here, &hello));
-    record("record-end", "", &pack(&mut here, &[]));
+    let first = next_handshake_frame(&mut initiator, HANDSHAKE_INIT);
+    frame("seal", HANDSHAKE_INIT, &first);
+    responder.read_message(&first[8..], &mut []).expect("the same secret");
+    let reply = next_handshake_frame(&mut responder, HANDSHAKE_RESPONSE);
+    frame("sealed", HANDSHAKE_RESPONSE, &reply);
+    initiator.read_message(&reply[8..], &mut []).expect("the same secret");
+    let mut initiator = initiator.into_transport_mode().expect("keys");
+    record(
+        "record-hello",
+        "the hello of hello.txt, encrypted",
+        &encrypt_record(&mut initiator, &hello),
+    );
+    record("record-end", "", &encrypt_record(&mut initiator, &[]));
 }
 
 /// A file nobody checks is worse than none.
 #[test]
 fn every_file_belongs_to_a_golden_frame() {
-    let files: BTreeSet<String> = std::fs::read_dir(folder())
+    let files: BTreeSet<String> = std::fs::read_dir(vectors_dir())
         .expect("proto/vectors")
         .map(|entry| entry.expect("an entry").path())
         // Those of older versions have tests of their own.
@@ -101,7 +108,7 @@ fn every_file_belongs_to_a_golden_frame() {
         .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
         .collect();
     let mut names: BTreeSet<String> =
-        frames::golden().iter().map(|(name, _)| format!("{name}.txt")).collect();
+        frames::golden_frames().iter().map(|(name, _)| format!("{name}.txt")).collect();
     names.insert("hello.txt".into());
     names.insert("refused.txt".into());
     names.extend(["seal", "sealed", "record-hello", "record-end"].map(|it| format!("{it}.txt")));
@@ -111,7 +118,7 @@ fn every_file_belongs_to_a_golden_frame() {
 /// `refused.txt`: a name, the bytes, and nothing that may be accepted.
 #[test]
 fn refused_vectors_are_refused_by_both_decoders() {
-    let cases = refused(&folder());
+    let cases = refused_vectors(&vectors_dir());
     assert!(cases.len() >= 15, "{} cases", cases.len());
     for (name, bytes) in cases {
         let hello = bytes.get(3) == Some(&codec::kind::HELLO);
@@ -126,37 +133,37 @@ fn refused_vectors_are_refused_by_both_decoders() {
 }
 
 /// The bytes and the text of a golden file, which is written first where that is asked for.
-fn golden(name: &str, encoded: &[u8]) -> (Vec<u8>, String) {
+fn golden_vector(name: &str, encoded: &[u8]) -> (Vec<u8>, String) {
     let (_, dump) = decoder::decode(encoded).expect("own frame");
-    let text = file(name, &dump);
-    (bytes(&text), text)
+    let text = golden_file(name, &dump);
+    (parse_dump(&text), text)
 }
 
 /// The text of a golden file, which is written first where that is asked for.
-fn file(name: &str, wanted: &str) -> String {
-    let file = folder().join(format!("{name}.txt"));
-    if std::env::var_os(WRITE).is_some() {
-        std::fs::write(&file, wanted).expect("the file is written");
+fn golden_file(name: &str, expected: &str) -> String {
+    let file = vectors_dir().join(format!("{name}.txt"));
+    if std::env::var_os(WRITE_VECTORS_ENV).is_some() {
+        std::fs::write(&file, expected).expect("the file is written");
     }
     std::fs::read_to_string(&file).unwrap_or_else(|_| panic!("{name}.txt is missing"))
 }
 
 /// The frame that a golden file shows.
-pub fn bytes(text: &str) -> Vec<u8> {
-    text.lines().filter_map(|line| line.split_whitespace().nth(1)).flat_map(hex).collect()
+pub fn parse_dump(text: &str) -> Vec<u8> {
+    text.lines().filter_map(|line| line.split_whitespace().nth(1)).flat_map(parse_hex).collect()
 }
 
 /// What `refused.txt` of a folder holds: what is wrong, and the bytes.
-pub fn refused(folder: &Path) -> Vec<(String, Vec<u8>)> {
+pub fn refused_vectors(folder: &Path) -> Vec<(String, Vec<u8>)> {
     let text = std::fs::read_to_string(folder.join("refused.txt")).expect("refused.txt");
     text.lines()
         .filter(|line| !line.starts_with('#') && !line.is_empty())
         .map(|line| line.rsplit_once(": ").expect(line))
-        .map(|(name, digits)| (name.to_owned(), hex(digits)))
+        .map(|(name, digits)| (name.to_owned(), parse_hex(digits)))
         .collect()
 }
 
-fn hex(digits: &str) -> Vec<u8> {
+fn parse_hex(digits: &str) -> Vec<u8> {
     let pairs = digits.as_bytes().chunks(2);
     pairs
         .map(|pair| std::str::from_utf8(pair).expect("hexadecimal digits"))
@@ -165,6 +172,6 @@ fn hex(digits: &str) -> Vec<u8> {
 }
 
 /// Where the golden frames are.
-pub fn folder() -> PathBuf {
+pub fn vectors_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("proto/vectors")
 }

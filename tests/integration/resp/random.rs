@@ -1,13 +1,13 @@
 //! Random traffic, whole and damaged, in random pieces: what the simple reader finds is found.
 
 use hive_test_support::resp_compare;
-use hive_test_support::resp_compare::Piece;
+use hive_test_support::resp_compare::Chunk;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 /// Lines that are always the same.
-const FIXED: &[&str] = &[
+const FIXED_LINES: &[&str] = &[
     "$-1",
     "*-1",
     "_",
@@ -21,7 +21,7 @@ const FIXED: &[&str] = &[
     "-E \n",
 ];
 /// Inline requests, and empty ones.
-const INLINE: &[&str] = &[
+const INLINE_REQUESTS: &[&str] = &[
     "PING\r\n",
     "\r\n",
     "\n",
@@ -33,7 +33,7 @@ const INLINE: &[&str] = &[
     "*-10\r\n",
 ];
 /// Bytes that mean something to one of the scanners.
-const MEANING: &[u8] = b"\r\n\r\n\r\n+-:$*_,#(!=%~>|?.;0123456789\"'\\ \0tfx";
+const SYNTAX_BYTES: &[u8] = b"\r\n\r\n\r\n+-:$*_,#(!=%~>|?.;0123456789\"'\\ \0tfx";
 
 fn header(kind: char, count: usize) -> Vec<u8> {
     format!("{kind}{count}\r\n").into_bytes()
@@ -64,18 +64,18 @@ fn leaf() -> impl Strategy<Value = Vec<u8>> {
         6 => bulks('$'),
         1 => bulks('!'),
         1 => Just(bulk('=', b"txt:verbatim")),
-        3 => select(FIXED).prop_map(|text| format!("{text}\r\n").into_bytes()),
+        3 => select(FIXED_LINES).prop_map(|text| format!("{text}\r\n").into_bytes()),
     ]
 }
 
 fn aggregate(
     kind: char,
-    each: usize,
+    per_entry: usize,
     inner: impl Strategy<Value = Vec<u8>>,
 ) -> impl Strategy<Value = Vec<u8>> {
     vec(inner, 0..8).prop_map(move |elements| {
-        let count = elements.len() / each;
-        [header(kind, count), elements[..count * each].concat()].concat()
+        let count = elements.len() / per_entry;
+        [header(kind, count), elements[..count * per_entry].concat()].concat()
     })
 }
 
@@ -98,22 +98,22 @@ fn reply() -> impl Strategy<Value = Vec<u8>> {
 fn request() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         4 => aggregate('*', 1, bulks('$')),
-        1 => select(INLINE).prop_map(|text| text.as_bytes().to_vec()),
+        1 => select(INLINE_REQUESTS).prop_map(|text| text.as_bytes().to_vec()),
     ]
 }
 
-fn some_pieces() -> impl Strategy<Value = Vec<Piece>> {
+fn chunk_plans() -> impl Strategy<Value = Vec<Chunk>> {
     let bytes = prop_oneof![1..4usize, 1..40usize, 30..300usize, Just(100_000)];
-    vec((bytes, any::<bool>()).prop_map(|(bytes, unseen)| Piece { bytes, unseen }), 1..12)
+    vec((bytes, any::<bool>()).prop_map(|(bytes, skip_body)| Chunk { bytes, skip_body }), 1..12)
 }
 
 /// Bytes overwritten with what means something in RESP, and the end cut off.
 fn damage() -> impl Strategy<Value = (Vec<(Index, u8)>, Index)> {
-    let byte = prop_oneof![4 => select(MEANING), 1 => any::<u8>()];
+    let byte = prop_oneof![4 => select(SYNTAX_BYTES), 1 => any::<u8>()];
     (vec((any::<Index>(), byte), 0..4), any::<Index>())
 }
 
-fn damaged(mut bytes: Vec<u8>, (overwritten, end): (Vec<(Index, u8)>, Index)) -> Vec<u8> {
+fn apply_damage(mut bytes: Vec<u8>, (overwritten, end): (Vec<(Index, u8)>, Index)) -> Vec<u8> {
     if !bytes.is_empty() {
         for (at, byte) in overwritten {
             let at = at.index(bytes.len());
@@ -126,14 +126,14 @@ fn damaged(mut bytes: Vec<u8>, (overwritten, end): (Vec<(Index, u8)>, Index)) ->
 
 proptest! {
     #[test]
-    fn replies_are_found(frames in vec(reply(), 0..12), pieces in some_pieces()) {
-        prop_assert_eq!(resp_compare::replies(&frames.concat(), &pieces), frames.len());
+    fn replies_are_found(frames in vec(reply(), 0..12), chunks in chunk_plans()) {
+        prop_assert_eq!(resp_compare::compare_replies(&frames.concat(), &chunks), frames.len());
     }
 
     #[test]
-    fn requests_are_found(requests in vec(request(), 0..12), pieces in some_pieces()) {
+    fn requests_are_found(requests in vec(request(), 0..12), chunks in chunk_plans()) {
         let input = requests.concat();
-        let answered = resp_compare::requests(&input, &pieces);
+        let answered = resp_compare::compare_requests(&input, &chunks);
         let is_empty = |request: &&Vec<u8>| {
             request.starts_with(b"*0") || request.starts_with(b"*-") || request.trim_ascii().is_empty()
         };
@@ -142,25 +142,25 @@ proptest! {
 
     #[test]
     fn damaged_replies_are_lost_where_they_have_to_be(
-        frames in vec(reply(), 1..8), damage in damage(), pieces in some_pieces(),
+        frames in vec(reply(), 1..8), damage in damage(), chunks in chunk_plans(),
     ) {
-        resp_compare::replies(&damaged(frames.concat(), damage), &pieces);
+        resp_compare::compare_replies(&apply_damage(frames.concat(), damage), &chunks);
     }
 
     #[test]
     fn damaged_requests_are_lost_where_they_have_to_be(
-        requests in vec(request(), 1..8), damage in damage(), pieces in some_pieces(),
+        requests in vec(request(), 1..8), damage in damage(), chunks in chunk_plans(),
     ) {
-        resp_compare::requests(&damaged(requests.concat(), damage), &pieces);
+        resp_compare::compare_requests(&apply_damage(requests.concat(), damage), &chunks);
     }
 
     /// Of bytes that mean something, so that more than the first of them is read.
     #[test]
     fn any_bytes_are_followed_or_lost(
-        input in vec(select(MEANING), 0..60),
-        pieces in some_pieces(),
+        input in vec(select(SYNTAX_BYTES), 0..60),
+        chunks in chunk_plans(),
     ) {
-        resp_compare::replies(&input, &pieces);
-        resp_compare::requests(&input, &pieces);
+        resp_compare::compare_replies(&input, &chunks);
+        resp_compare::compare_requests(&input, &chunks);
     }
 }

@@ -1,26 +1,26 @@
 //! Replies: what ends where, what it is, and what is refused.
 
-use hive_resp::{Frame, Replies, Reply};
+use hive_resp::{Replies, Reply, ReplyFrame};
 
 /// All frames in `input` with their ends and leads, and how it ends; in pieces of `piece` bytes.
-fn frames(input: &[u8], piece: usize) -> (Vec<(usize, Frame, Vec<u8>)>, Reply) {
-    let (mut scanner, mut found, mut passed) = (Replies::default(), Vec::new(), 0);
-    for mut part in input.chunks(piece) {
+fn scan_replies(input: &[u8], chunk_len: usize) -> (Vec<(usize, ReplyFrame, Vec<u8>)>, Reply) {
+    let (mut scanner, mut found, mut consumed) = (Replies::default(), Vec::new(), 0);
+    for mut part in input.chunks(chunk_len) {
         while !part.is_empty() {
             match scanner.next(part) {
-                Reply::Whole { end, frame } => {
+                Reply::Complete { end, frame } => {
                     assert!((1..=part.len()).contains(&end), "{end} of {}", part.len());
-                    assert!(scanner.between());
-                    passed += end;
-                    found.push((passed, frame, scanner.lead(&part[..end]).to_vec()));
+                    assert!(scanner.is_at_boundary());
+                    consumed += end;
+                    found.push((consumed, frame, scanner.prefix(&part[..end]).to_vec()));
                     part = &part[end..];
                 }
-                Reply::Part { .. } => {
-                    assert!(!scanner.between());
-                    passed += part.len();
+                Reply::Partial { .. } => {
+                    assert!(!scanner.is_at_boundary());
+                    consumed += part.len();
                     part = &[];
                 }
-                Reply::Lost => return (found, Reply::Lost),
+                Reply::Invalid => return (found, Reply::Invalid),
             }
         }
     }
@@ -58,17 +58,17 @@ fn every_type_is_found_in_any_split() {
         ),
         (b"|1\r\n+a\r\n+b\r\n|1\r\n+c\r\n+d\r\n", b"+OK\r\n", None),
     ];
-    let (mut all, mut wanted) = (Vec::new(), Vec::new());
+    let (mut all, mut expected) = (Vec::new(), Vec::new());
     for (attribute, frame, last) in replies {
         all.extend_from_slice(attribute);
         all.extend_from_slice(frame);
         let lead = frame[..frame.len().min(48)].to_vec();
-        wanted.push((all.len(), Frame { kind: frame[0], last: *last }, lead));
+        expected.push((all.len(), ReplyFrame { kind: frame[0], last_integer: *last }, lead));
     }
-    for piece in 1..=all.len() {
-        let (found, end) = frames(&all, piece);
-        assert_eq!(found, wanted, "{piece}");
-        assert_eq!(end, Reply::Part { body: 0 });
+    for chunk_len in 1..=all.len() {
+        let (found, end) = scan_replies(&all, chunk_len);
+        assert_eq!(found, expected, "{chunk_len}");
+        assert_eq!(end, Reply::Partial { body_remaining: 0 });
     }
 }
 
@@ -98,9 +98,13 @@ fn what_is_no_reply_is_lost() {
         b"%9223372036854775807\r\n%9223372036854775807\r\n",
     ];
     for reply in refused {
-        for piece in 1..=reply.len() {
+        for chunk_len in 1..=reply.len() {
             let text = reply.escape_ascii();
-            assert_eq!(frames(reply, piece), (vec![], Reply::Lost), "{text} by {piece}");
+            assert_eq!(
+                scan_replies(reply, chunk_len),
+                (vec![], Reply::Invalid),
+                "{text} by {chunk_len}"
+            );
         }
     }
 }
@@ -111,11 +115,15 @@ fn a_line_has_an_end() {
     for length in [65535, 65536, 65537] {
         for kind in ["+", "-", "(", ",", "*2\r\n+"] {
             let line = format!("{kind}{}\r\n", "x".repeat(length));
-            for piece in [1, 1000, line.len()] {
-                let (found, end) = frames(line.as_bytes(), piece);
-                let goes_on = kind.len() == 1 && length <= 65536;
-                assert_eq!(found.len(), usize::from(goes_on), "{kind} of {length} by {piece}");
-                assert_eq!(end == Reply::Lost, length > 65536, "{kind} of {length} by {piece}");
+            for chunk_len in [1, 1000, line.len()] {
+                let (found, end) = scan_replies(line.as_bytes(), chunk_len);
+                let is_valid = kind.len() == 1 && length <= 65536;
+                assert_eq!(found.len(), usize::from(is_valid), "{kind} of {length} by {chunk_len}");
+                assert_eq!(
+                    end == Reply::Invalid,
+                    length > 65536,
+                    "{kind} of {length} by {chunk_len}"
+                );
             }
         }
     }
@@ -127,29 +135,32 @@ fn announcements_are_followed_by_arithmetic() {
     let bytes = size_of::<Replies>();
     assert!(bytes <= 40, "{bytes}");
     let mut scanner = Replies::default();
-    assert_eq!(scanner.next(b"$9223372036854775807\r\n"), Reply::Part { body: (1 << 63) + 1 });
-    assert_eq!(scanner.skip(1 << 63), None);
-    let frame = Frame { kind: b'$', last: None };
-    assert_eq!(scanner.next(b"\n+"), Reply::Whole { end: 1, frame });
+    assert_eq!(
+        scanner.next(b"$9223372036854775807\r\n"),
+        Reply::Partial { body_remaining: (1 << 63) + 1 }
+    );
+    assert_eq!(scanner.skip_body(1 << 63), None);
+    let frame = ReplyFrame { kind: b'$', last_integer: None };
+    assert_eq!(scanner.next(b"\n+"), Reply::Complete { end: 1, frame });
 
     let nested = b"*9223372036854775807\r\n".repeat(2);
-    assert_eq!(frames(&nested, 7), (vec![], Reply::Part { body: 0 }));
+    assert_eq!(scan_replies(&nested, 7), (vec![], Reply::Partial { body_remaining: 0 }));
     let nested = b"*9223372036854775807\r\n".repeat(3);
-    assert_eq!(frames(&nested, 7), (vec![], Reply::Lost));
+    assert_eq!(scan_replies(&nested, 7), (vec![], Reply::Invalid));
 }
 
 #[test]
-fn what_went_by_unseen_is_not_in_the_lead() {
+fn skipped_bytes_are_not_in_the_lead() {
     let mut scanner = Replies::default();
-    assert_eq!(scanner.next(b"*2\r\n$1000\r\nab"), Reply::Part { body: 1000 });
-    assert_eq!(scanner.skip(998), None);
-    assert_eq!(scanner.next(b"\r\n:5"), Reply::Part { body: 0 });
-    let frame = Frame { kind: b'*', last: Some(5) };
-    assert_eq!(scanner.next(b"\r\n"), Reply::Whole { end: 2, frame });
-    assert_eq!(scanner.lead(b"\r\n"), b"*2\r\n$1000\r\nab");
+    assert_eq!(scanner.next(b"*2\r\n$1000\r\nab"), Reply::Partial { body_remaining: 1000 });
+    assert_eq!(scanner.skip_body(998), None);
+    assert_eq!(scanner.next(b"\r\n:5"), Reply::Partial { body_remaining: 0 });
+    let frame = ReplyFrame { kind: b'*', last_integer: Some(5) };
+    assert_eq!(scanner.next(b"\r\n"), Reply::Complete { end: 2, frame });
+    assert_eq!(scanner.prefix(b"\r\n"), b"*2\r\n$1000\r\nab");
 
-    assert_eq!(scanner.next(b"$1000\r\n"), Reply::Part { body: 1002 });
-    assert_eq!(scanner.skip(1002), Some(Frame { kind: b'$', last: None }));
-    assert_eq!(scanner.lead(b""), b"$1000\r\n");
-    assert!(scanner.between());
+    assert_eq!(scanner.next(b"$1000\r\n"), Reply::Partial { body_remaining: 1002 });
+    assert_eq!(scanner.skip_body(1002), Some(ReplyFrame { kind: b'$', last_integer: None }));
+    assert_eq!(scanner.prefix(b""), b"$1000\r\n");
+    assert!(scanner.is_at_boundary());
 }

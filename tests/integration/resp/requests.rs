@@ -3,32 +3,32 @@
 use hive_resp::{Request, Requests, args};
 
 /// The ends of all requests in `input`, and how it ends; given in pieces of `piece` bytes.
-fn ends(input: &[u8], piece: usize) -> (Vec<usize>, Request) {
-    let (mut scanner, mut ends, mut passed) = (Requests::default(), Vec::new(), 0);
-    for mut part in input.chunks(piece) {
+fn scan_request_ends(input: &[u8], chunk_len: usize) -> (Vec<usize>, Request) {
+    let (mut scanner, mut ends, mut consumed) = (Requests::default(), Vec::new(), 0);
+    for mut part in input.chunks(chunk_len) {
         while !part.is_empty() {
             match scanner.next(part) {
-                Request::Whole { end } => {
+                Request::Complete { end } => {
                     assert!((1..=part.len()).contains(&end), "{end} of {}", part.len());
-                    assert!(scanner.between());
+                    assert!(scanner.is_at_boundary());
                     part = &part[end..];
-                    passed += end;
-                    ends.push(passed);
+                    consumed += end;
+                    ends.push(consumed);
                 }
-                Request::Part { .. } => {
-                    assert!(!scanner.between());
-                    passed += part.len();
+                Request::Partial { .. } => {
+                    assert!(!scanner.is_at_boundary());
+                    consumed += part.len();
                     part = &[];
                 }
-                Request::Lost => return (ends, Request::Lost),
+                Request::Invalid => return (ends, Request::Invalid),
             }
         }
     }
     (ends, scanner.next(&[]))
 }
 
-fn words(request: &[u8]) -> Vec<Vec<u8>> {
-    args(request).map(|word| word.into_owned()).collect()
+fn parse_args(request: &[u8]) -> Vec<Vec<u8>> {
+    args(request).map(|arg| arg.into_owned()).collect()
 }
 
 #[test]
@@ -46,17 +46,21 @@ fn they_are_found_in_any_split() {
         b"*3\r\n$3\r\nSET\r\n$0\r\n\r\n$13\r\n\r\n*1\r\n$1\r\nx\r\n\r\n",
     ];
     let all = requests.concat();
-    let mut wanted = Vec::new();
+    let mut expected = Vec::new();
     for request in requests {
-        wanted.push(wanted.last().unwrap_or(&0) + request.len());
+        expected.push(expected.last().unwrap_or(&0) + request.len());
     }
-    for piece in 1..=all.len() {
-        assert_eq!(ends(&all, piece), (wanted.clone(), Request::Part { body: 0 }), "{piece}");
+    for chunk_len in 1..=all.len() {
+        assert_eq!(
+            scan_request_ends(&all, chunk_len),
+            (expected.clone(), Request::Partial { body_remaining: 0 }),
+            "{chunk_len}"
+        );
     }
 }
 
 /// Redis answers these with an error and closes.
-pub const REFUSED: &[&[u8]] = &[
+pub const REFUSED_REQUESTS: &[&[u8]] = &[
     b"*01\r\n",
     b"*+1\r\n",
     b"*\r\n",
@@ -76,7 +80,7 @@ pub const REFUSED: &[&[u8]] = &[
 ];
 
 /// Some servers take these, but not all in the same way.
-const STRANGE: &[&[u8]] = &[
+const AMBIGUOUS_REQUESTS: &[&[u8]] = &[
     b"*1\rx$4\r\nPING\r\n",
     b"*1\r\n$4\r\nPINGxx",
     b"*1\r\n$4\r\nPING\r\r",
@@ -88,10 +92,14 @@ const STRANGE: &[&[u8]] = &[
 
 #[test]
 fn what_redis_refuses_is_lost() {
-    for request in [REFUSED, STRANGE].concat() {
-        for piece in 1..=request.len() {
+    for request in [REFUSED_REQUESTS, AMBIGUOUS_REQUESTS].concat() {
+        for chunk_len in 1..=request.len() {
             let text = request.escape_ascii();
-            assert_eq!(ends(request, piece), (vec![], Request::Lost), "{text} by {piece}");
+            assert_eq!(
+                scan_request_ends(request, chunk_len),
+                (vec![], Request::Invalid),
+                "{text} by {chunk_len}"
+            );
         }
     }
 }
@@ -101,9 +109,9 @@ fn what_redis_refuses_is_lost() {
 fn an_inline_request_has_an_end() {
     for (length, found) in [(65535, 1), (65536, 1), (65537, 0)] {
         let line = format!("{}\n", "x".repeat(length));
-        for piece in [1, 1000, line.len()] {
-            let (ends, end) = ends(line.as_bytes(), piece);
-            assert_eq!((ends.len(), end == Request::Lost), (found, found == 0), "{length}");
+        for chunk_len in [1, 1000, line.len()] {
+            let (ends, end) = scan_request_ends(line.as_bytes(), chunk_len);
+            assert_eq!((ends.len(), end == Request::Invalid), (found, found == 0), "{length}");
         }
     }
 }
@@ -113,16 +121,19 @@ fn an_inline_request_has_an_end() {
 fn announcements_are_followed_by_arithmetic() {
     assert_copy_of_at_most::<Requests>(24);
     let mut scanner = Requests::default();
-    assert_eq!(scanner.next(b"*2147483647\r\n"), Request::Part { body: 0 });
+    assert_eq!(scanner.next(b"*2147483647\r\n"), Request::Partial { body_remaining: 0 });
     let body = (1 << 63) + 1;
-    assert_eq!(scanner.next(b"$9223372036854775807\r\n"), Request::Part { body });
-    assert!(!scanner.skip(body));
-    assert_eq!(scanner.next(b"$1\r\nx\r\n"), Request::Part { body: 0 });
+    assert_eq!(
+        scanner.next(b"$9223372036854775807\r\n"),
+        Request::Partial { body_remaining: body }
+    );
+    assert!(!scanner.skip_body(body));
+    assert_eq!(scanner.next(b"$1\r\nx\r\n"), Request::Partial { body_remaining: 0 });
 
     let mut scanner = Requests::default();
-    assert_eq!(scanner.next(b"*1\r\n$5\r\nab"), Request::Part { body: 5 });
-    assert!(!scanner.skip(4) && !scanner.between());
-    assert!(scanner.skip(1) && scanner.between());
+    assert_eq!(scanner.next(b"*1\r\n$5\r\nab"), Request::Partial { body_remaining: 5 });
+    assert!(!scanner.skip_body(4) && !scanner.is_at_boundary());
+    assert!(scanner.skip_body(1) && scanner.is_at_boundary());
 }
 
 fn assert_copy_of_at_most<T: Copy>(bytes: usize) {
@@ -130,19 +141,19 @@ fn assert_copy_of_at_most<T: Copy>(bytes: usize) {
 }
 
 #[test]
-fn words_are_read() {
-    assert_eq!(words(b"*2\r\n$3\r\nGET\r\n$0\r\n\r\n"), [&b"GET"[..], b""]);
-    for (line, wanted) in QUOTED {
-        assert_eq!(words(line.as_bytes()), *wanted, "{line:?}");
-        assert_eq!(ends(line.as_bytes(), 1).0, [line.len()], "{line:?}");
+fn args_are_parsed() {
+    assert_eq!(parse_args(b"*2\r\n$3\r\nGET\r\n$0\r\n\r\n"), [&b"GET"[..], b""]);
+    for (line, expected) in QUOTED_REQUESTS {
+        assert_eq!(parse_args(line.as_bytes()), *expected, "{line:?}");
+        assert_eq!(scan_request_ends(line.as_bytes(), 1).0, [line.len()], "{line:?}");
     }
     for empty in [b"\r\n".as_slice(), b"\n", b" \n", b"*0\r\n", b"*-1\r\n"] {
-        assert_eq!(words(empty), Vec::<Vec<u8>>::new());
+        assert_eq!(parse_args(empty), Vec::<Vec<u8>>::new());
     }
 }
 
 /// Inline requests and their words.
-pub const QUOTED: &[(&str, &[&[u8]])] = &[
+pub const QUOTED_REQUESTS: &[(&str, &[&[u8]])] = &[
     ("  get\tk \r\n", &[b"get", b"k"]),
     ("get a\x0bb \x0bc\r d\n", &[b"get", b"a\x0bb", b"c", b"d"]),
     ("get a\"b c\" 'd e'\n", &[b"get", b"ab c", b"d e"]),

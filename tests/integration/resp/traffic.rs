@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use hive_test_support::resp_compare::Piece;
-use hive_test_support::resp_simple::Stop;
+use hive_test_support::resp_compare::Chunk;
+use hive_test_support::resp_simple::StopReason;
 use hive_test_support::{resp_compare, resp_simple};
 
-const ALL_SEEN: bool = false;
+const SKIP_BODY: bool = false;
 
 /// The files of the corpus whose names end like this.
-fn files(ending: &str) -> Vec<(PathBuf, Vec<u8>)> {
+fn traffic_files(suffix: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/resp/traffic");
     let mut found = Vec::new();
     for entry in std::fs::read_dir(&directory).unwrap() {
         let path = entry.unwrap().path();
-        if path.to_str().unwrap().ends_with(ending) {
+        if path.to_str().unwrap().ends_with(suffix) {
             found.push((path.clone(), std::fs::read(path).unwrap()));
         }
     }
@@ -22,64 +22,65 @@ fn files(ending: &str) -> Vec<(PathBuf, Vec<u8>)> {
     found
 }
 
-fn name(path: &Path) -> &str {
+fn file_name(path: &Path) -> &str {
     path.file_name().unwrap().to_str().unwrap()
 }
 
 /// All ways to cut these bytes in two, and all equal pieces that are short.
-fn splits(bytes: usize) -> impl Iterator<Item = Vec<Piece>> {
-    let piece = |bytes| Piece { bytes, unseen: ALL_SEEN };
+fn all_splits(bytes: usize) -> impl Iterator<Item = Vec<Chunk>> {
+    let chunk = |bytes| Chunk { bytes, skip_body: SKIP_BODY };
     (1..=bytes)
-        .map(move |first| vec![piece(first), piece(bytes)])
-        .chain((1..=64).map(move |bytes| vec![piece(bytes)]))
+        .map(move |first| vec![chunk(first), chunk(bytes)])
+        .chain((1..=64).map(move |bytes| vec![chunk(bytes)]))
 }
 
 #[test]
 fn replies_are_found_wherever_it_is_cut() {
-    for (path, replies) in files(".replies") {
-        let wanted = resp_simple::replies(&replies);
-        for pieces in splits(replies.len()) {
-            resp_compare::replies_are(&wanted, &replies, &pieces);
+    for (path, replies) in traffic_files(".replies") {
+        let expected = resp_simple::parse_replies(&replies);
+        for chunks in all_splits(replies.len()) {
+            resp_compare::assert_replies(&expected, &replies, &chunks);
         }
-        let in_exec = name(&path).contains("in-exec");
-        let stop = if in_exec { Stop::Lost } else { Stop::Part(0) };
-        assert_eq!(wanted.1, stop, "{path:?}");
+        let in_exec = file_name(&path).contains("in-exec");
+        let stop = if in_exec { StopReason::Invalid } else { StopReason::Incomplete(0) };
+        assert_eq!(expected.1, stop, "{path:?}");
     }
 }
 
 #[test]
 fn requests_are_found_wherever_it_is_cut() {
-    for (path, requests) in files(".requests") {
-        let wanted = resp_simple::requests(&requests);
-        for pieces in splits(requests.len()) {
-            resp_compare::requests_are(&wanted, &requests, &pieces);
+    for (path, requests) in traffic_files(".requests") {
+        let expected = resp_simple::parse_requests(&requests);
+        for chunks in all_splits(requests.len()) {
+            resp_compare::assert_requests(&expected, &requests, &chunks);
         }
-        assert_eq!(wanted.1, Stop::Part(0), "{path:?}");
+        assert_eq!(expected.1, StopReason::Incomplete(0), "{path:?}");
     }
 }
 
 /// The account that the data plane keeps: what has words gets a reply, and nothing else does.
 #[test]
-fn every_request_with_words_has_a_reply() {
-    let whole = [Piece { bytes: usize::MAX / 2, unseen: ALL_SEEN }];
-    for (path, replies) in files(".replies") {
-        if !name(&path).starts_with("all-") {
+fn every_non_empty_request_has_a_reply() {
+    let single_chunk = [Chunk { bytes: usize::MAX / 2, skip_body: SKIP_BODY }];
+    for (path, replies) in traffic_files(".replies") {
+        if !file_name(&path).starts_with("all-") {
             continue;
         }
-        let sent = path.with_file_name(format!("{}.requests", &name(&path)[.."all-resp2".len()]));
+        let sent =
+            path.with_file_name(format!("{}.requests", &file_name(&path)[.."all-resp2".len()]));
         let requests = std::fs::read(sent).unwrap();
-        let sent = resp_compare::requests(&requests, &whole);
+        let sent = resp_compare::compare_requests(&requests, &single_chunk);
         assert!(sent > 100);
-        assert_eq!(resp_compare::replies(&replies, &whole), sent, "{path:?}");
+        assert_eq!(resp_compare::compare_replies(&replies, &single_chunk), sent, "{path:?}");
     }
 }
 
 /// Another reader than ours: a frame is a value for it, and without its last byte it is none.
 #[test]
 fn the_redis_crate_ends_replies_at_the_same_places() {
-    for (path, replies) in files(".replies") {
+    for (path, replies) in traffic_files(".replies") {
         let mut begin = 0;
-        for found in resp_simple::replies(&replies).0 {
+        for found in resp_simple::parse_replies(&replies).0 {
             let frame = &replies[begin..found.end];
             let text = frame.escape_ascii();
             assert!(redis::parse_redis_value(frame).is_ok(), "{path:?}: {text}");

@@ -7,13 +7,13 @@ use std::process::{Child, Command, Stdio};
 use redis::Value;
 use redis_hive::cli::dev::nodes::find_redis_server;
 
-use super::talk::{Port, eventually, healthy, without_master};
+use super::talk::{TestSentinel, eventually, healthy_topology, topology_without_master};
 use crate::sentinel::ports::free_ports;
 
 /// A server that ends with the test.
-struct Server(Child);
+struct ChildGuard(Child);
 
-impl Drop for Server {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -21,26 +21,26 @@ impl Drop for Server {
 }
 
 /// A master, its replica, and two Sentinels, in a folder of their own.
-struct Real {
-    _servers: Vec<Server>,
+struct RealSentinel {
+    _servers: Vec<ChildGuard>,
     ports: [u16; 4],
     dir: PathBuf,
 }
 
-impl Drop for Real {
+impl Drop for RealSentinel {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
-impl Real {
+impl RealSentinel {
     /// `None`, with a message, if there is no server.
-    fn start() -> Option<Real> {
+    fn start() -> Option<RealSentinel> {
         let binary = match find_redis_server() {
             Ok(binary) => binary,
-            Err(why) if std::env::var("CI").is_ok_and(|ci| ci == "true") => panic!("{why}"),
-            Err(why) => {
-                eprintln!("SKIPPED, NOTHING WAS COMPARED: {why}");
+            Err(reason) if std::env::var("CI").is_ok_and(|ci| ci == "true") => panic!("{reason}"),
+            Err(reason) => {
+                eprintln!("SKIPPED, NOTHING WAS COMPARED: {reason}");
                 return None;
             }
         };
@@ -50,12 +50,17 @@ impl Real {
         let dir = std::env::temp_dir().join(name);
         fs::create_dir_all(&dir).expect("a folder");
         let mut servers = vec![
-            server(&binary, &dir, &format!("port {master}\n"), &[]),
-            server(&binary, &dir, &format!("port {replica}\nreplicaof 127.0.0.1 {master}\n"), &[]),
+            spawn_server(&binary, &dir, &format!("port {master}\n"), &[]),
+            spawn_server(
+                &binary,
+                &dir,
+                &format!("port {replica}\nreplicaof 127.0.0.1 {master}\n"),
+                &[],
+            ),
         ];
         // A Sentinel that asks the master before the replica is there asks again after 10 s.
         eventually("the replica has its copy", || {
-            let replication = ask(master, &["INFO", "replication"]);
+            let replication = query(master, &["INFO", "replication"]);
             let text: String = redis::from_redis_value(replication).unwrap_or_default();
             text.contains("state=online")
         });
@@ -64,17 +69,17 @@ impl Real {
                 "port {port}\nsentinel monitor mymaster 127.0.0.1 {master} 1\n\
                  sentinel down-after-milliseconds mymaster 1000\n"
             );
-            servers.push(server(&binary, &dir, &config, &["--sentinel"]));
+            servers.push(spawn_server(&binary, &dir, &config, &["--sentinel"]));
         }
-        Some(Real { _servers: servers, ports, dir })
+        Some(RealSentinel { _servers: servers, ports, dir })
     }
 
-    fn ask(&self, words: &[&str]) -> Value {
-        ask(self.ports[2], words)
+    fn query(&self, args: &[&str]) -> Value {
+        query(self.ports[2], args)
     }
 }
 
-fn server(binary: &Path, dir: &Path, config: &str, flags: &[&str]) -> Server {
+fn spawn_server(binary: &Path, dir: &Path, config: &str, flags: &[&str]) -> ChildGuard {
     // The port is in its first line.
     let file = dir.join(config.lines().next().expect("a line").replace(' ', "-") + ".conf");
     let config = format!("{config}bind 127.0.0.1\nsave \"\"\ndir {}\n", dir.display());
@@ -83,23 +88,23 @@ fn server(binary: &Path, dir: &Path, config: &str, flags: &[&str]) -> Server {
     let mut command = Command::new(binary);
     let null = || Stdio::null();
     command.arg(&file).args(flags).stdin(null()).stdout(null()).stderr(null());
-    Server(command.spawn().expect("a server"))
+    ChildGuard(command.spawn().expect("a server"))
 }
 
-fn ask(port: u16, words: &[&str]) -> Value {
-    let answer = || -> redis::RedisResult<Value> {
+fn query(port: u16, args: &[&str]) -> Value {
+    let reply = || -> redis::RedisResult<Value> {
         let client = redis::Client::open(("127.0.0.1", port))?;
         let mut command = redis::Cmd::new();
-        words.iter().for_each(|word| {
-            command.arg(word);
+        args.iter().for_each(|arg| {
+            command.arg(arg);
         });
         command.query(&mut client.get_connection()?)
     };
-    answer().unwrap_or(Value::Nil)
+    reply().unwrap_or(Value::Nil)
 }
 
 /// The names in a flat list of names and values.
-fn names(fields: &Value) -> Vec<String> {
+fn field_names(fields: &Value) -> Vec<String> {
     let text = |value: &Value| redis::from_redis_value_ref::<String>(value).unwrap_or_default();
     match fields {
         Value::Array(all) => all.iter().step_by(2).map(text).collect(),
@@ -109,13 +114,13 @@ fn names(fields: &Value) -> Vec<String> {
 }
 
 /// The value of a name in such a list.
-fn value(fields: &Value, name: &str) -> Option<String> {
+fn field_value(fields: &Value, name: &str) -> Option<String> {
     let Value::Array(all) = fields else { return None };
-    let at = names(fields).iter().position(|found| found == name)?;
-    redis::from_redis_value_ref(&all[2 * at + 1]).ok()
+    let index = field_names(fields).iter().position(|found| found == name)?;
+    redis::from_redis_value_ref(&all[2 * index + 1]).ok()
 }
 
-fn first(list: Value) -> Value {
+fn first_element(list: Value) -> Value {
     match list {
         Value::Array(mut all) if !all.is_empty() => all.remove(0),
         _ => Value::Nil,
@@ -123,8 +128,8 @@ fn first(list: Value) -> Value {
 }
 
 /// The sections of `INFO`, each with the names of its lines.
-fn info(port: u16) -> Vec<(String, Vec<String>)> {
-    let text: String = redis::from_redis_value(ask(port, &["INFO"])).unwrap_or_default();
+fn info_sections(port: u16) -> Vec<(String, Vec<String>)> {
+    let text: String = redis::from_redis_value(query(port, &["INFO"])).unwrap_or_default();
     let mut sections: Vec<(String, Vec<String>)> = Vec::new();
     for line in text.lines() {
         if let Some(section) = line.strip_prefix("# ") {
@@ -138,65 +143,72 @@ fn info(port: u16) -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn the_fields_are_those_of_a_real_sentinel() {
-    let Some(real) = Real::start() else { return };
-    let port = Port::start();
-    port.sentinel.publish(healthy(1));
-    let mine = port.sentinel.addr.port();
+    let Some(real) = RealSentinel::start() else { return };
+    let port = TestSentinel::start();
+    port.sentinel.publish(healthy_topology(1));
+    let our_port = port.sentinel.addr.port();
     eventually("the Sentinels know each other and the replica", || {
-        let master = real.ask(&["SENTINEL", "MASTER", "mymaster"]);
-        let count = |name| value(&master, name).is_some_and(|count| count == "1");
-        let flags = |asked| value(&first(real.ask(&["SENTINEL", asked, "mymaster"])), "flags");
+        let master = real.query(&["SENTINEL", "MASTER", "mymaster"]);
+        let count = |name| field_value(&master, name).is_some_and(|count| count == "1");
+        let flags = |request| {
+            field_value(&first_element(real.query(&["SENTINEL", request, "mymaster"])), "flags")
+        };
         count("num-slaves")
             && count("num-other-sentinels")
             && flags("REPLICAS").as_deref() == Some("slave")
             && flags("SENTINELS").as_deref() == Some("sentinel")
     });
-    for asked in [
+    for request in [
         &["SENTINEL", "MASTERS"][..],
         &["SENTINEL", "REPLICAS", "mymaster"],
         &["SENTINEL", "SLAVES", "mymaster"],
         &["SENTINEL", "SENTINELS", "mymaster"],
     ] {
-        let (theirs, ours) = (first(real.ask(asked)), first(ask(mine, asked)));
-        assert!(names(&theirs).len() > 10, "{asked:?}: {theirs:?}");
-        assert_eq!(names(&ours), names(&theirs), "{asked:?}");
-        assert_eq!(value(&ours, "flags"), value(&theirs, "flags"), "{asked:?}");
+        let (theirs, ours) =
+            (first_element(real.query(request)), first_element(query(our_port, request)));
+        assert!(field_names(&theirs).len() > 10, "{request:?}: {theirs:?}");
+        assert_eq!(field_names(&ours), field_names(&theirs), "{request:?}");
+        assert_eq!(field_value(&ours, "flags"), field_value(&theirs, "flags"), "{request:?}");
     }
-    let hello = |port| names(&ask(port, &["HELLO"]));
-    assert_eq!(hello(mine), hello(real.ports[2]));
-    for asked in [&["ROLE"][..], &["SENTINEL", "CKQUORUM", "x"], &["SENTINEL", "MASTER", "x"]] {
-        assert_eq!(ask(mine, asked), real.ask(asked), "{asked:?}");
+    let hello = |port| field_names(&query(port, &["HELLO"]));
+    assert_eq!(hello(our_port), hello(real.ports[2]));
+    for request in [&["ROLE"][..], &["SENTINEL", "CKQUORUM", "x"], &["SENTINEL", "MASTER", "x"]] {
+        assert_eq!(query(our_port, request), real.query(request), "{request:?}");
     }
-    same_info(mine, real.ports[2]);
-    same_when_down(&real, &port);
+    assert_same_info(our_port, real.ports[2]);
+    assert_same_fields_when_down(&real, &port);
 }
 
 /// Every line of ours is one of theirs but our version, and of `# Sentinel` all are there.
 #[track_caller]
-fn same_info(mine: u16, theirs: u16) {
-    let (mine, theirs) = (info(mine), info(theirs));
-    assert!(mine.len() >= 4, "{mine:?}");
-    for (section, lines) in mine {
+fn assert_same_info(ours: u16, theirs: u16) {
+    let (ours, theirs) = (info_sections(ours), info_sections(theirs));
+    assert!(ours.len() >= 4, "{ours:?}");
+    for (section, lines) in ours {
         let (_, known) = theirs.iter().find(|(name, _)| *name == section).expect("a section");
         if section == "Sentinel" {
             assert_eq!(lines, *known);
         }
-        let strange = |line: &&String| !known.contains(line) && *line != "redis_hive_version";
-        assert_eq!(lines.iter().find(strange), None, "{section}");
+        let is_unknown = |line: &&String| !known.contains(line) && *line != "redis_hive_version";
+        assert_eq!(lines.iter().find(is_unknown), None, "{section}");
     }
 }
 
 /// A master that is down has more fields.
 #[track_caller]
-fn same_when_down(real: &Real, port: &Port) {
+fn assert_same_fields_when_down(real: &RealSentinel, port: &TestSentinel) {
     // Both Sentinels would be needed for a failover.
-    ask(real.ports[3], &["SHUTDOWN", "NOSAVE"]);
-    ask(real.ports[0], &["SHUTDOWN", "NOSAVE"]);
-    port.sentinel.publish(without_master());
-    let asked = ["SENTINEL", "MASTER", "mymaster"];
-    eventually("the real one is down", || value(&real.ask(&asked), "o-down-time").is_some());
-    let (mut theirs, ours) =
-        (names(&real.ask(&asked)), names(&ask(port.sentinel.addr.port(), &asked)));
+    query(real.ports[3], &["SHUTDOWN", "NOSAVE"]);
+    query(real.ports[0], &["SHUTDOWN", "NOSAVE"]);
+    port.sentinel.publish(topology_without_master());
+    let request = ["SENTINEL", "MASTER", "mymaster"];
+    eventually("the real one is down", || {
+        field_value(&real.query(&request), "o-down-time").is_some()
+    });
+    let (mut theirs, ours) = (
+        field_names(&real.query(&request)),
+        field_names(&query(port.sentinel.addr.port(), &request)),
+    );
     // While it tries a failover, which it cannot finish.
     theirs.retain(|name| name != "failover-state");
     assert_eq!(ours, theirs);

@@ -7,25 +7,25 @@ use hive_test_support::ports;
 mod talk;
 
 use hive_secrets::{Keyring, Secrets};
-use hive_sentinel::{Limits, RedisPassword, Topology};
-use talk::{Port, healthy, without_master};
+use hive_sentinel::{RedisPasswordCheck, SentinelLimits, Topology};
+use talk::{TestSentinel, healthy_topology, topology_without_master};
 
 /// What a client says, and what it is answered.
-fn dialogue(port: &Port, lines: &[(&str, &str)]) {
-    let mut client = port.client();
-    for (asked, answer) in lines {
-        client.send(format!("{asked}\r\n").as_bytes());
-        let answer = answer.replace('|', "\r\n");
-        assert_eq!(client.read(answer.len()), answer, "{asked}");
+fn assert_replies(server: &TestSentinel, lines: &[(&str, &str)]) {
+    let mut client = server.client();
+    for (request, reply) in lines {
+        client.send(format!("{request}\r\n").as_bytes());
+        let reply = reply.replace('|', "\r\n");
+        assert_eq!(client.read(reply.len()), reply, "{request}");
     }
 }
 
 #[test]
-fn the_master_is_told_by_its_name() {
-    let port = Port::start();
-    port.sentinel.publish(healthy(1));
-    dialogue(
-        &port,
+fn the_master_is_looked_up_by_its_name() {
+    let server = TestSentinel::start();
+    server.sentinel.publish(healthy_topology(1));
+    assert_replies(
+        &server,
         &[
             ("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", "*2|$8|10.0.0.1|$4|6379|"),
             ("sentinel get-master-addr-by-name other", "*-1|"),
@@ -46,7 +46,7 @@ fn the_master_is_told_by_its_name() {
 
 #[test]
 fn without_a_master_there_is_no_address() {
-    let port = Port::start();
+    let server = TestSentinel::start();
     let nothing: &[(&str, &str)] = &[
         ("sentinel get-master-addr-by-name mymaster", "*-1|"),
         ("sentinel masters", "*0|"),
@@ -55,20 +55,22 @@ fn without_a_master_there_is_no_address() {
         ("sentinel sentinels mymaster", "*0|"),
         ("role", "*2|$8|sentinel|*0|"),
     ];
-    dialogue(&port, nothing);
-    port.sentinel.publish(healthy(1));
-    port.sentinel.publish(without_master());
-    dialogue(&port, &[("sentinel get-master-addr-by-name mymaster", "*-1|")]);
-    let master = port.client().lines(b"SENTINEL MASTER mymaster\r\n", "s_down,o_down,master");
+    assert_replies(&server, nothing);
+    server.sentinel.publish(healthy_topology(1));
+    server.sentinel.publish(topology_without_master());
+    assert_replies(&server, &[("sentinel get-master-addr-by-name mymaster", "*-1|")]);
+    let master = server
+        .client()
+        .send_and_read_until(b"SENTINEL MASTER mymaster\r\n", "s_down,o_down,master");
     assert!(master.contains("10.0.0.1"), "the last one: {master}");
 }
 
 /// What a client of Redis does first, in both protocols.
 #[test]
 fn connections_are_set_up_as_with_redis() {
-    let port = Port::start();
-    dialogue(
-        &port,
+    let server = TestSentinel::start();
+    assert_replies(
+        &server,
         &[
             ("PING", "+PONG|"),
             ("ping you", "$3|you|"),
@@ -99,24 +101,24 @@ fn connections_are_set_up_as_with_redis() {
             ("sentinel", "-ERR wrong number of arguments for 'sentinel' command|"),
         ],
     );
-    let mut client = port.client();
+    let mut client = server.client();
     client.send(b"sentinel master\r\nQUIT\r\nPING\r\n");
-    let told = client.until_end();
-    assert_eq!(told, "-ERR wrong number of arguments for 'sentinel|master' command\r\n+OK\r\n");
+    let received = client.read_to_end();
+    assert_eq!(received, "-ERR wrong number of arguments for 'sentinel|master' command\r\n+OK\r\n");
 }
 
 #[test]
 fn passwords_are_held_against_the_secret() {
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.|";
-    let open = Port::start();
-    dialogue(&open, &[("auth default x", "+OK|"), ("auth me x", wrong)]);
-    let refused = open.client().lines(b"AUTH x\r\n", "\r\n");
+    let open = TestSentinel::start();
+    assert_replies(&open, &[("auth default x", "+OK|"), ("auth me x", wrong)]);
+    let refused = open.client().send_and_read_until(b"AUTH x\r\n", "\r\n");
     assert!(refused.starts_with("-ERR AUTH <password> called without any password"), "{refused}");
-    let locked = Port::with(|settings| {
+    let locked = TestSentinel::start_with(|settings| {
         let secrets = Secrets::parse("open-sesame-open-sesame").expect("a secret");
         settings.keyring = Keyring::fixed(secrets);
     });
-    dialogue(&locked, &[("auth x", wrong), ("auth default x", wrong), ("ping", "+PONG|")]);
+    assert_replies(&locked, &[("auth x", wrong), ("auth default x", wrong), ("ping", "+PONG|")]);
     let mut client = locked.client();
     client.send(b"*2\r\n$4\r\nAUTH\r\n$23\r\nopen-sesame-open-sesame\r\n");
     assert_eq!(client.read(5), "+OK\r\n");
@@ -128,16 +130,16 @@ fn passwords_are_held_against_the_secret() {
 #[test]
 fn the_password_of_redis_is_accepted() {
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.|";
-    let redis = RedisPassword::new(|password| password == "sesame");
+    let redis = RedisPasswordCheck::new(|password| password == "sesame");
     for secret in [None, Some("open-sesame-open-sesame")] {
-        let port = Port::with(|settings| {
+        let server = TestSentinel::start_with(|settings| {
             let secrets = secret.map(|text| Secrets::parse(text).expect("a secret"));
             settings.keyring = Keyring::fixed(secrets.unwrap_or_default());
-            settings.redis = redis.clone();
+            settings.redis_password = redis.clone();
         });
-        dialogue(&port, &[("auth sesame", "+OK|"), ("auth default sesame", "+OK|")]);
-        dialogue(&port, &[("auth me sesame", wrong)]);
-        let refused = port.client().lines(b"AUTH other\r\n", "\r\n");
+        assert_replies(&server, &[("auth sesame", "+OK|"), ("auth default sesame", "+OK|")]);
+        assert_replies(&server, &[("auth me sesame", wrong)]);
+        let refused = server.client().send_and_read_until(b"AUTH other\r\n", "\r\n");
         assert!(refused.starts_with('-'), "{refused}");
     }
 }
@@ -145,10 +147,10 @@ fn the_password_of_redis_is_accepted() {
 /// Each refusal names what to use instead.
 #[test]
 fn nothing_can_be_changed_from_here() {
-    let port = Port::start();
-    port.sentinel.publish(healthy(1));
-    let mut client = port.client();
-    for (asked, instead) in [
+    let server = TestSentinel::start();
+    server.sentinel.publish(healthy_topology(1));
+    let mut client = server.client();
+    for (request, suggestion) in [
         ("failover mymaster", "redis-hive switchover"),
         ("set mymaster quorum 1", "redis-hive run"),
         ("config set announce-ip 1.1.1.1", "redis-hive run"),
@@ -159,46 +161,50 @@ fn nothing_can_be_changed_from_here() {
         ("simulate-failure crash-after-election", "redis-hive dev"),
         ("is-master-down-by-addr 10.0.0.1 6379 0 *", "SENTINEL MASTERS"),
     ] {
-        let told = client.lines(format!("SENTINEL {asked}\r\n").as_bytes(), "\r\n");
-        assert!(told.starts_with("-ERR redis-hive cannot be controlled"), "{asked}: {told}");
-        assert!(told.contains(instead), "{asked}: {told}");
+        let received =
+            client.send_and_read_until(format!("SENTINEL {request}\r\n").as_bytes(), "\r\n");
+        assert!(
+            received.starts_with("-ERR redis-hive cannot be controlled"),
+            "{request}: {received}"
+        );
+        assert!(received.contains(suggestion), "{request}: {received}");
     }
-    assert!(client.lines(b"SHUTDOWN\r\n", "\r\n").starts_with("-ERR"));
-    assert!(client.lines(b"PUBLISH a b\r\n", "\r\n").starts_with("-ERR"));
+    assert!(client.send_and_read_until(b"SHUTDOWN\r\n", "\r\n").starts_with("-ERR"));
+    assert!(client.send_and_read_until(b"PUBLISH a b\r\n", "\r\n").starts_with("-ERR"));
     client.send(b"SENTINEL GET-MASTER-ADDR-BY-NAME mymaster\r\n");
     assert_eq!(client.read(4), "*2\r\n", "nothing has changed");
 }
 
 #[test]
 fn subscribers_hear_of_a_new_master() {
-    let port = Port::start();
-    port.sentinel.publish(healthy(1));
-    let (mut channel, mut pattern) = (port.client(), port.client());
+    let server = TestSentinel::start();
+    server.sentinel.publish(healthy_topology(1));
+    let (mut channel, mut pattern) = (server.client(), server.client());
     channel.send(b"SUBSCRIBE +switch-master\r\n");
-    channel.until("*3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n");
+    channel.read_until("*3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n");
     pattern.send(b"HELLO 3\r\nPSUBSCRIBE [-+]sdown +slave\r\n");
-    pattern.until(">3\r\n$10\r\npsubscribe\r\n$6\r\n+slave\r\n:2\r\n");
-    port.sentinel.publish(without_master());
-    pattern.until(
+    pattern.read_until(">3\r\n$10\r\npsubscribe\r\n$6\r\n+slave\r\n:2\r\n");
+    server.sentinel.publish(topology_without_master());
+    pattern.read_until(
         ">4\r\n$8\r\npmessage\r\n$9\r\n[-+]sdown\r\n$6\r\n+sdown\r\n\
          $29\r\nmaster mymaster 10.0.0.1 6379\r\n",
     );
-    port.sentinel.publish(healthy(2));
-    channel.until(
+    server.sentinel.publish(healthy_topology(2));
+    channel.read_until(
         "*3\r\n$7\r\nmessage\r\n$14\r\n+switch-master\r\n\
          $36\r\nmymaster 10.0.0.1 6379 10.0.0.2 6379\r\n",
     );
-    pattern.until("slave 10.0.0.1:6379 10.0.0.1 6379 @ mymaster 10.0.0.2 6379\r\n");
+    pattern.read_until("slave 10.0.0.1:6379 10.0.0.1 6379 @ mymaster 10.0.0.2 6379\r\n");
     // A client that received the event gets the new address.
-    let asked = "sentinel get-master-addr-by-name mymaster";
-    dialogue(&port, &[(asked, "*2|$8|10.0.0.2|$4|6379|")]);
+    let request = "sentinel get-master-addr-by-name mymaster";
+    assert_replies(&server, &[(request, "*2|$8|10.0.0.2|$4|6379|")]);
 }
 
 #[test]
 fn subscriptions_come_and_go() {
-    let port = Port::start();
-    dialogue(
-        &port,
+    let server = TestSentinel::start();
+    assert_replies(
+        &server,
         &[
             ("unsubscribe", "*3|$11|unsubscribe|$-1|:0|"),
             (
@@ -209,44 +215,45 @@ fn subscriptions_come_and_go() {
             ("ping you", "*2|$4|pong|$3|you|"),
         ],
     );
-    let mut client = port.client();
+    let mut client = server.client();
     client.send(
         b"SUBSCRIBE a\r\nPSUBSCRIBE b*\r\nROLE\r\nUNSUBSCRIBE\r\nPUNSUBSCRIBE b*\r\nROLE\r\n",
     );
-    client.until("-ERR Can't execute 'role': only (P|S)SUBSCRIBE");
-    client.until("*3\r\n$12\r\npunsubscribe\r\n$2\r\nb*\r\n:0\r\n*2\r\n$8\r\nsentinel\r\n");
-    let mut resp3 = port.client();
+    client.read_until("-ERR Can't execute 'role': only (P|S)SUBSCRIBE");
+    client.read_until("*3\r\n$12\r\npunsubscribe\r\n$2\r\nb*\r\n:0\r\n*2\r\n$8\r\nsentinel\r\n");
+    let mut resp3 = server.client();
     resp3.send(b"HELLO 3\r\nSUBSCRIBE a\r\nROLE\r\nRESET\r\nROLE\r\n");
-    resp3.until(">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n*2\r\n$8\r\nsentinel\r\n");
-    resp3.until("+RESET\r\n*2\r\n$8\r\nsentinel\r\n");
+    resp3.read_until(">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n*2\r\n$8\r\nsentinel\r\n");
+    resp3.read_until("+RESET\r\n*2\r\n$8\r\nsentinel\r\n");
 }
 
 #[test]
 fn a_client_has_few_subscriptions() {
-    let port = Port::start();
-    let mut client = port.client();
+    let server = TestSentinel::start();
+    let mut client = server.client();
     let names: String = (0..65).map(|name| format!(" {name}")).collect();
     client.send(format!("SUBSCRIBE{names}\r\n").as_bytes());
-    client.until(":64\r\n-ERR a client has at most 64 subscriptions");
+    client.read_until(":64\r\n-ERR a client has at most 64 subscriptions");
     client.send(format!("RESET\r\nPSUBSCRIBE {}\r\n", "x".repeat(257)).as_bytes());
-    client.until("+RESET\r\n-ERR a client has at most 64 subscriptions");
+    client.read_until("+RESET\r\n-ERR a client has at most 64 subscriptions");
 }
 
 /// The port says so itself when its limits are reached, and is there again afterwards.
 #[test]
-fn one_connection_too_many_is_told_so() {
-    let port =
-        Port::with(|settings| settings.limits = Limits { connections: 2, ..settings.limits });
-    port.sentinel.publish(Topology::default());
-    let (mut one, mut two) = (port.client(), port.client());
+fn one_connection_too_many_gets_an_error() {
+    let server = TestSentinel::start_with(|settings| {
+        settings.limits = SentinelLimits { max_connections: 2, ..settings.limits }
+    });
+    server.sentinel.publish(Topology::default());
+    let (mut one, mut two) = (server.client(), server.client());
     for client in [&mut one, &mut two] {
         client.send(b"PING\r\n");
-        client.until("+PONG\r\n");
+        client.read_until("+PONG\r\n");
     }
-    assert_eq!(port.client().until_end(), "-ERR max number of clients reached\r\n");
+    assert_eq!(server.client().read_to_end(), "-ERR max number of clients reached\r\n");
     drop(one);
     talk::eventually("there is room again", || {
-        let mut client = port.client();
+        let mut client = server.client();
         client.send(b"PING\r\n");
         client.first_line() == "+PONG"
     });

@@ -6,24 +6,27 @@ use std::time::{Duration, Instant};
 
 use hive_election::RedisAddr;
 use hive_secrets::{Keyring, Secrets};
-use hive_sentinel::{Limits, Master, Node, RedisPassword, Replica, Sentinel, Settings, Topology};
+use hive_sentinel::{
+    RedisPasswordCheck, SentinelLimits, SentinelServer, SentinelSettings, Topology,
+    TopologyInstance, TopologyMaster, TopologyReplica,
+};
 
 /// The longest that any answer may take.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running port, for a hive of three nodes with `--quorum 2`.
-pub struct Port {
-    pub sentinel: Sentinel,
+pub struct TestSentinel {
+    pub sentinel: SentinelServer,
 }
 
-impl Port {
-    pub fn start() -> Port {
-        Port::with(|_| {})
+impl TestSentinel {
+    pub fn start() -> TestSentinel {
+        TestSentinel::start_with(|_| {})
     }
 
     /// The same with other settings.
-    pub fn with(change: impl FnOnce(&mut Settings)) -> Port {
-        let mut settings = Settings {
+    pub fn start_with(configure: impl FnOnce(&mut SentinelSettings)) -> TestSentinel {
+        let mut settings = SentinelSettings {
             name: "mymaster".to_owned(),
             id: "1".repeat(40),
             run_id: "2".repeat(40),
@@ -31,31 +34,31 @@ impl Port {
             down_after: Duration::from_secs(1),
             failover_timeout: Duration::from_secs(10),
             keyring: Keyring::fixed(Secrets::default()),
-            redis: RedisPassword::none(),
-            limits: Limits::default(),
+            redis_password: RedisPasswordCheck::none(),
+            limits: SentinelLimits::default(),
         };
-        change(&mut settings);
+        configure(&mut settings);
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a socket");
-        Port { sentinel: hive_sentinel::start(listener, settings).expect("it starts") }
+        TestSentinel { sentinel: hive_sentinel::start(listener, settings).expect("it starts") }
     }
 
-    pub fn client(&self) -> Client {
+    pub fn client(&self) -> RawClient {
         let stream = TcpStream::connect(self.sentinel.addr).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.set_nodelay(true).expect("a socket");
-        Client { stream, read: Vec::new() }
+        RawClient { stream, buffer: Vec::new() }
     }
 }
 
 /// A connection, and what was read from it and not looked at.
-pub struct Client {
+pub struct RawClient {
     pub stream: TcpStream,
-    read: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
-impl Client {
+impl RawClient {
     #[track_caller]
     pub fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).expect("it reads");
@@ -64,51 +67,51 @@ impl Client {
     /// The next `len` bytes.
     #[track_caller]
     pub fn read(&mut self, len: usize) -> String {
-        while self.read.len() < len && self.more() {}
-        let len = len.min(self.read.len());
-        String::from_utf8_lossy(&self.read.drain(..len).collect::<Vec<_>>()).into_owned()
+        while self.buffer.len() < len && self.read_more() {}
+        let len = len.min(self.buffer.len());
+        String::from_utf8_lossy(&self.buffer.drain(..len).collect::<Vec<_>>()).into_owned()
     }
 
     /// All up to and with this text.
     #[track_caller]
-    pub fn until(&mut self, text: &str) -> String {
+    pub fn read_until(&mut self, text: &str) -> String {
         loop {
-            let seen = String::from_utf8_lossy(&self.read).into_owned();
-            if let Some(at) = seen.find(text) {
+            let received = String::from_utf8_lossy(&self.buffer).into_owned();
+            if let Some(at) = received.find(text) {
                 return self.read(at + text.len());
             }
-            assert!(self.more(), "closed without {text:?}, after {seen:?}");
+            assert!(self.read_more(), "closed without {text:?}, after {received:?}");
         }
     }
 
     /// Sends, and reads up to and with this text.
     #[track_caller]
-    pub fn lines(&mut self, bytes: &[u8], text: &str) -> String {
+    pub fn send_and_read_until(&mut self, bytes: &[u8], text: &str) -> String {
         self.send(bytes);
-        self.until(text)
+        self.read_until(text)
     }
 
     /// The next line without its end; what there is of it if that is all.
     #[track_caller]
     pub fn first_line(&mut self) -> String {
-        while !self.read.contains(&b'\n') && self.more() {}
-        let seen = String::from_utf8_lossy(&self.read).into_owned();
-        seen.lines().next().unwrap_or_default().to_owned()
+        while !self.buffer.contains(&b'\n') && self.read_more() {}
+        let received = String::from_utf8_lossy(&self.buffer).into_owned();
+        received.lines().next().unwrap_or_default().to_owned()
     }
 
     /// All until the other side closes.
     #[track_caller]
-    pub fn until_end(&mut self) -> String {
-        while self.more() {}
-        String::from_utf8_lossy(&std::mem::take(&mut self.read)).into_owned()
+    pub fn read_to_end(&mut self) -> String {
+        while self.read_more() {}
+        String::from_utf8_lossy(&std::mem::take(&mut self.buffer)).into_owned()
     }
 
     /// Whether the other side closes within this time, whatever it says before.
-    pub fn closes_within(&mut self, span: Duration) -> bool {
-        let until = Instant::now() + span;
-        while let Some(left) = until.checked_duration_since(Instant::now()) {
+    pub fn closes_within(&mut self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
+        while let Some(remaining) = deadline.checked_duration_since(Instant::now()) {
             self.stream
-                .set_read_timeout(Some(left.max(Duration::from_millis(1))))
+                .set_read_timeout(Some(remaining.max(Duration::from_millis(1))))
                 .expect("timeout");
             let mut bytes = [0; 4096];
             match self.stream.read(&mut bytes) {
@@ -122,15 +125,15 @@ impl Client {
 
     /// Reads something; `false`: the other side has closed.
     #[track_caller]
-    fn more(&mut self) -> bool {
+    fn read_more(&mut self) -> bool {
         let mut bytes = [0; 4096];
         match self.stream.read(&mut bytes) {
             Ok(len) => {
-                self.read.extend_from_slice(&bytes[..len]);
+                self.buffer.extend_from_slice(&bytes[..len]);
                 len > 0
             }
             Err(error) if is_timeout(&error) => {
-                panic!("nothing more after {:?}", String::from_utf8_lossy(&self.read))
+                panic!("nothing more after {:?}", String::from_utf8_lossy(&self.buffer))
             }
             // Closed while bytes of ours were unread.
             Err(_) => false,
@@ -144,49 +147,56 @@ fn is_timeout(error: &std::io::Error) -> bool {
 
 /// Waits until this holds.
 #[track_caller]
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn eventually(description: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "it never came to this: {what}");
+        assert!(start.elapsed() < TIMEOUT, "it never came to this: {description}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 /// Three nodes, 10.0.0.1 to 10.0.0.3. The master is the Redis of `leader`.
-pub fn healthy(leader: u8) -> Topology {
-    let master = Master { node: node(leader, 6379), redis: redis(leader), epoch: 3 };
-    Topology { master: Some(master), ..without_master() }
+pub fn healthy_topology(leader: u8) -> Topology {
+    let master =
+        TopologyMaster { instance: node(leader, 6379), redis: redis_addr(leader), epoch: 3 };
+    Topology { master: Some(master), ..topology_without_master() }
 }
 
 /// The same three while they have no master.
-pub fn without_master() -> Topology {
+pub fn topology_without_master() -> Topology {
     Topology {
         master: None,
         replicas: (1..=3).map(replica).collect(),
-        nodes: (2..=3).map(|host| node(host, 26379)).collect(),
+        sentinels: (2..=3).map(|host| node(host, 26379)).collect(),
     }
 }
 
-fn replica(host: u8) -> Replica {
+fn replica(host: u8) -> TopologyReplica {
     let node = node(host, 6379);
-    Replica {
-        redis: redis(host),
-        connected: true,
+    TopologyReplica {
+        redis: redis_addr(host),
+        sidecar_reachable: true,
         link_up: true,
-        link_since: node.since,
-        node,
-        upstream: Some(redis(1)),
+        link_changed_at: node.changed_at,
+        instance: node,
+        upstream: Some(redis_addr(1)),
         priority: 100,
         offset: 1_000,
     }
 }
 
-fn redis(host: u8) -> RedisAddr {
+fn redis_addr(host: u8) -> RedisAddr {
     RedisAddr::new([10, 0, 0, host].into(), 6379)
 }
 
-fn node(host: u8, port: u16) -> Node {
+fn node(host: u8, port: u16) -> TopologyInstance {
     let now = Instant::now();
     let addr = SocketAddr::from(([10, 0, 0, host], port));
-    Node { addr, id: format!("{host:040x}"), up: true, heard: now, since: now }
+    TopologyInstance {
+        addr,
+        id: format!("{host:040x}"),
+        up: true,
+        last_heard_at: now,
+        changed_at: now,
+    }
 }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::conversation::*;
-use super::ledger::Why;
+use super::ledger::CloseReason;
 
 /// Requests with replies that a server could give to them.
 const EXCHANGES: &[(&str, &str)] = &[
@@ -59,69 +59,88 @@ const EXCHANGES: &[(&str, &str)] = &[
 ];
 
 /// The request of these words, of which the last may be a long one.
-fn sized(words: &str) -> Vec<u8> {
-    match words {
-        "SET a LONG" => encode(&[b"SET", b"a", &[b'x'; 40_000]]),
-        "EVAL LONG" => encode(&[b"EVAL", &[b'x'; 40_000], b"0"]),
-        words => request(words),
+fn expand_request(command: &str) -> Vec<u8> {
+    match command {
+        "SET a LONG" => encode_args(&[b"SET", b"a", &[b'x'; 40_000]]),
+        "EVAL LONG" => encode_args(&[b"EVAL", &[b'x'; 40_000], b"0"]),
+        command => encode_command(command),
     }
 }
 
 /// What is seen of an account from outside.
-type View = ([Result<(), Why>; 2], bool, bool, Vec<String>, Vec<[u8; 40]>, Option<String>);
+type StateSnapshot =
+    ([Result<(), CloseReason>; 2], bool, bool, Vec<String>, Vec<[u8; 40]>, Option<String>);
 
-fn view(it: &mut Conversation) -> View {
+fn snapshot(it: &mut SessionHarness) -> StateSnapshot {
     // That a time was over in a hold counts as news by its moment, if it is not seen to be just that.
-    let moves =
-        it.may_move().map(|may| may.or_else(|why| (why == Why::Stale).then_some(()).ok_or(why)));
-    let (settled, midway) = (it.ledger.is_settled(), it.ledger.is_midway());
-    (moves, settled, midway, it.replayed(), it.ledger.scripts().to_vec(), it.again())
+    let movability = it.may_move().map(|movable| {
+        movable.or_else(|reason| (reason == CloseReason::Stale).then_some(()).ok_or(reason))
+    });
+    let (is_idle, is_mid_request) = (it.state.is_idle(), it.state.is_mid_request_or_transaction());
+    (
+        movability,
+        is_idle,
+        is_mid_request,
+        it.replayed_commands(),
+        it.state.scripts().to_vec(),
+        it.resend(),
+    )
 }
 
 /// How a talk goes.
 #[derive(Clone, Copy, Debug)]
-struct Manner {
+struct FeedMode {
     /// All requests first, and then all replies.
     pipeline: bool,
     held: bool,
     /// Bytes that need not be looked at are not.
-    blind: bool,
+    skips_bodies: bool,
 }
 
 /// Feeds both directions in pieces of these sizes, again and again.
-fn talk(exchanges: &[(Vec<u8>, &str)], pieces: &[usize], manner: Manner) -> Conversation {
-    let mut it = Conversation { held: manner.held, ..Conversation::default() };
-    let (mut sizes, mut undone) = (pieces.iter().copied().cycle(), false);
+fn feed_exchanges(
+    exchanges: &[(Vec<u8>, &str)],
+    chunk_sizes: &[usize],
+    mode: FeedMode,
+) -> SessionHarness {
+    let mut it = SessionHarness { held: mode.held, ..SessionHarness::default() };
+    let (mut sizes, mut undone) = (chunk_sizes.iter().copied().cycle(), false);
     let mut replies = Vec::new();
     for (request, reply) in exchanges {
         let mut body = 0;
-        for_pieces(request, &mut sizes, |mut piece| {
-            if manner.blind && body > 0 {
-                let (unseen, rest) = piece.split_at(piece.len().min(body));
-                it.ledger.skip_request(unseen.len() as u64);
-                it.to_master.extend_from_slice(unseen);
-                (body, piece) = (body - unseen.len(), rest);
+        for_each_chunk(request, &mut sizes, |mut chunk| {
+            if mode.skips_bodies && body > 0 {
+                let (skipped, rest) = chunk.split_at(chunk.len().min(body));
+                it.state.skip_request_body(skipped.len() as u64);
+                it.to_master.extend_from_slice(skipped);
+                (body, chunk) = (body - skipped.len(), rest);
             }
-            if !piece.is_empty() {
-                body = it.send(piece).body as usize;
+            if !chunk.is_empty() {
+                body = it.client_sends(chunk).body_remaining as usize;
             }
         });
         replies.extend_from_slice(reply.as_bytes());
-        if !manner.pipeline {
-            for_pieces(&std::mem::take(&mut replies), &mut sizes, |piece| {
+        if !mode.pipeline {
+            for_each_chunk(&std::mem::take(&mut replies), &mut sizes, |chunk| {
                 // Nothing more is read from this master.
-                undone = undone || it.answer(piece).undone;
+                undone = undone || it.master_sends(chunk).not_executed;
             });
         }
     }
-    for_pieces(&replies, &mut sizes, |piece| undone = undone || it.answer(piece).undone);
+    for_each_chunk(&replies, &mut sizes, |chunk| {
+        undone = undone || it.master_sends(chunk).not_executed
+    });
     it
 }
 
-fn for_pieces(mut bytes: &[u8], sizes: &mut impl Iterator<Item = usize>, mut f: impl FnMut(&[u8])) {
+fn for_each_chunk(
+    mut bytes: &[u8],
+    sizes: &mut impl Iterator<Item = usize>,
+    mut f: impl FnMut(&[u8]),
+) {
     while !bytes.is_empty() {
-        let (piece, rest) = bytes.split_at(sizes.next().expect("no end").min(bytes.len()));
-        f(piece);
+        let (chunk, rest) = bytes.split_at(sizes.next().expect("no end").min(bytes.len()));
+        f(chunk);
         bytes = rest;
     }
 }
@@ -136,21 +155,21 @@ proptest! {
     #[test]
     fn splits_change_nothing(
         exchanges in vec(select(EXCHANGES), 0..12),
-        pieces in vec(prop_oneof![1_usize..40, 1000_usize..20_000], 1..20),
+        chunk_sizes in vec(prop_oneof![1_usize..40, 1000_usize..20_000], 1..20),
         pipeline: bool,
         held: bool,
-        blind: bool,
+        skips_bodies: bool,
     ) {
-        let manner = Manner { pipeline, held, blind };
+        let mode = FeedMode { pipeline, held, skips_bodies };
         // A later login waits for replies, which come too early here.
-        let is_late = |at: usize, words: &str| at > 0 && words.contains("AUTH");
-        let exchanges = exchanges.iter().enumerate().filter(|(at, (words, _))| !is_late(*at, words));
-        let exchanges: Vec<_> = exchanges.map(|(_, (words, reply))| (sized(words), *reply)).collect();
-        let mut whole = talk(&exchanges, &[usize::MAX], manner);
-        let mut split = talk(&exchanges, &pieces, manner);
-        prop_assert_eq!(view(&mut split), view(&mut whole));
-        prop_assert_eq!(split.to_master, whole.to_master);
-        prop_assert_eq!(split.to_client, whole.to_client);
+        let is_late = |at: usize, command: &str| at > 0 && command.contains("AUTH");
+        let exchanges = exchanges.iter().enumerate().filter(|(at, (command, _))| !is_late(*at, command));
+        let exchanges: Vec<_> = exchanges.map(|(_, (command, reply))| (expand_request(command), *reply)).collect();
+        let mut unsplit = feed_exchanges(&exchanges, &[usize::MAX], mode);
+        let mut split = feed_exchanges(&exchanges, &chunk_sizes, mode);
+        prop_assert_eq!(snapshot(&mut split), snapshot(&mut unsplit));
+        prop_assert_eq!(split.to_master, unsplit.to_master);
+        prop_assert_eq!(split.to_client, unsplit.to_client);
     }
 
     /// All bytes are forwarded once and in order, except for requests that were not executed and
@@ -159,37 +178,37 @@ proptest! {
     fn any_bytes_pass(
         turns in vec((any::<bool>(), any::<bool>(), prop_oneof![
             vec(any::<u8>(), 0..60),
-            select(EXCHANGES).prop_map(|(words, _)| request(words)),
+            select(EXCHANGES).prop_map(|(command, _)| encode_command(command)),
             select(EXCHANGES).prop_map(|(_, reply)| reply.as_bytes().to_vec()),
-            (select(EXCHANGES), 0_usize..60).prop_map(|((words, _), cut)| {
-                let request = request(words);
+            (select(EXCHANGES), 0_usize..60).prop_map(|((command, _), cut)| {
+                let request = encode_command(command);
                 request[..cut.min(request.len())].to_vec()
             }),
         ]), 0..30),
         moved: bool,
     ) {
-        let mut it = Conversation::default();
+        let mut it = SessionHarness::default();
         if moved {
-            it.ledger.moved();
+            it.state.mark_moved();
         }
         let (mut up, mut down) = (Vec::new(), Vec::new());
-        for (from_client, held, bytes) in turns {
+        for (client_sends, held, bytes) in turns {
             it.held = held;
-            if from_client {
+            if client_sends {
                 up.extend_from_slice(&bytes);
-                if it.send(&bytes).cut.is_some() {
+                if it.client_sends(&bytes).cut.is_some() {
                     break;
                 }
             } else {
                 down.extend_from_slice(&bytes);
-                if it.answer(&bytes).undone {
-                    it.again();
+                if it.master_sends(&bytes).not_executed {
+                    it.resend();
                     break;
                 }
             }
         }
-        prop_assert_eq!([it.to_master.clone(), it.up.clone()].concat(), up);
-        prop_assert_eq!([it.to_client.clone(), it.down.clone()].concat(), down);
-        let _ = view(&mut it);
+        prop_assert_eq!([it.to_master.clone(), it.pending_requests.clone()].concat(), up);
+        prop_assert_eq!([it.to_client.clone(), it.pending_replies.clone()].concat(), down);
+        let _ = snapshot(&mut it);
     }
 }

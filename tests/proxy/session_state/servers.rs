@@ -11,10 +11,10 @@ use blocking::{
     a_demoted_master_undoes_and_another_goes_on, a_replica_refuses_and_a_master_goes_on,
     the_null_reply_is_that_of_a_timeout,
 };
-use hive_test_support::servers::{PATIENCE, Server, on_every_server};
+use hive_test_support::servers::{RedisServer, TIMEOUT, on_every_server};
 
 use super::conversation::*;
-use super::ledger::Why;
+use super::ledger::CloseReason;
 
 on_every_server!(
     every_command_gets_as_many_replies_as_are_counted,
@@ -26,94 +26,100 @@ on_every_server!(
 );
 
 /// A real connection with an account of it, both directions in random pieces.
-struct Client {
+struct TrackedClient {
     stream: TcpStream,
-    it: Conversation,
-    random: u64,
+    harness: SessionHarness,
+    rng_state: u64,
 }
 
-impl Client {
-    fn new(server: &Server) -> Client {
+impl TrackedClient {
+    fn new(server: &RedisServer) -> TrackedClient {
         let stream = TcpStream::connect((server.addr.ip, server.addr.port)).expect("it listens");
         stream.set_nodelay(true).expect("a live socket");
-        Client { stream, it: Conversation::default(), random: 0x9e37_79b9_7f4a_7c15 }
+        TrackedClient {
+            stream,
+            harness: SessionHarness::default(),
+            rng_state: 0x9e37_79b9_7f4a_7c15,
+        }
     }
 
     /// With the protocol of this version.
-    fn speaking(server: &Server, version: &str) -> Client {
-        let mut client = Client::new(server);
+    fn with_protocol(server: &RedisServer, version: &str) -> TrackedClient {
+        let mut client = TrackedClient::new(server);
         if version == "3" {
-            client.ask("HELLO 3");
+            client.query("HELLO 3");
         }
         client
     }
 
     /// A size for the next piece, often a small one.
-    fn piece(&mut self) -> usize {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        1 + (self.random % (1 << (self.random >> 60))) as usize
+    fn next_chunk_size(&mut self) -> usize {
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        1 + (self.rng_state % (1 << (self.rng_state >> 60))) as usize
     }
 
     /// Sends these bytes through the account.
     fn send(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let (piece, rest) = bytes.split_at(self.piece().min(bytes.len()));
-            let sent = self.it.to_master.len();
-            let mut up = self.it.send(piece);
-            while let Some(edit) = up.edit {
-                self.it.up.drain(..edit.without);
-                self.it.to_master.extend_from_slice(edit.with);
-                up = self.it.send(b"");
+            let (chunk, rest) = bytes.split_at(self.next_chunk_size().min(bytes.len()));
+            let sent = self.harness.to_master.len();
+            let mut up = self.harness.client_sends(chunk);
+            while let Some(edit) = up.rewrite {
+                self.harness.pending_requests.drain(..edit.remove);
+                self.harness.to_master.extend_from_slice(edit.insert);
+                up = self.harness.client_sends(b"");
             }
             assert_eq!(up.cut, None);
-            self.stream.write_all(&self.it.to_master[sent..]).expect("it takes requests");
+            self.stream.write_all(&self.harness.to_master[sent..]).expect("it takes requests");
             bytes = rest;
         }
     }
 
     /// Takes what the server sends until `enough`. Returns whether something was undone.
-    fn receive(&mut self, what: &str, enough: impl Fn(&Conversation) -> bool) -> bool {
+    fn receive(&mut self, description: &str, is_done: impl Fn(&SessionHarness) -> bool) -> bool {
         let start = Instant::now();
         self.stream.set_read_timeout(Some(Duration::from_millis(100))).expect("a timeout");
-        while !enough(&self.it) {
-            assert!(start.elapsed() < PATIENCE, "{what}: {}", self.got());
+        while !is_done(&self.harness) {
+            assert!(start.elapsed() < TIMEOUT, "{description}: {}", self.received_text());
             let mut bytes = [0; 4096];
-            let room = self.piece().min(bytes.len());
-            match self.stream.read(&mut bytes[..room]) {
-                Ok(0) => panic!("{what}: the server left: {}", self.got()),
+            let max_len = self.next_chunk_size().min(bytes.len());
+            match self.stream.read(&mut bytes[..max_len]) {
+                Ok(0) => panic!("{description}: the server left: {}", self.received_text()),
                 Ok(count) => {
-                    if self.it.answer(&bytes[..count]).undone {
+                    if self.harness.master_sends(&bytes[..count]).not_executed {
                         return true;
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) => panic!("{what}: {error}"),
+                Err(error) => panic!("{description}: {error}"),
             }
         }
         false
     }
 
     /// What the client got, and what is held back.
-    fn got(&self) -> String {
-        let all = [&self.it.to_client[..], &self.it.down].concat();
+    fn received_text(&self) -> String {
+        let all = [&self.harness.to_client[..], &self.harness.pending_replies].concat();
         String::from_utf8_lossy(&all[all.len().saturating_sub(4096)..]).into_owned()
     }
 
     /// One request and its replies.
-    fn ask(&mut self, words: &str) -> String {
-        self.it.to_client.clear();
-        self.send(&request(words));
-        self.receive(words, |it| it.ledger.is_settled() || it.ledger.is_midway());
-        self.got()
+    fn query(&mut self, command_line: &str) -> String {
+        self.harness.to_client.clear();
+        self.send(&encode_command(command_line));
+        self.receive(command_line, |it| {
+            it.state.is_idle() || it.state.is_mid_request_or_transaction()
+        });
+        self.received_text()
     }
 }
 
 /// A number after another, for the arguments of any command.
 const ARGUMENT: &str = "0.01";
 /// What ends the server or the connection, or what follows is not replies.
-const LEFT_OUT: &[&str] = &[
+const EXCLUDED_COMMANDS: &[&str] = &[
     "shutdown",
     "quit",
     "monitor",
@@ -134,41 +140,48 @@ const LEFT_OUT: &[&str] = &[
 /// that change settings in between. A marker after each one shows that replies are counted
 /// correctly.
 fn every_command_gets_as_many_replies_as_are_counted(binary: &Path) {
-    let server = Server::master(binary);
-    let mut lines: Vec<String> = EVERYDAY.iter().map(|line| (*line).to_owned()).collect();
+    let server = RedisServer::master(binary);
+    let mut lines: Vec<String> = COMMON_COMMANDS.iter().map(|line| (*line).to_owned()).collect();
     for name in command_names(&server) {
-        if !LEFT_OUT.contains(&name.as_str()) {
-            let words = name.replace('|', " ");
-            lines.extend(
-                (0..5).map(|count| format!("{words}{}", format!(" {ARGUMENT}").repeat(count))),
-            );
+        if !EXCLUDED_COMMANDS.contains(&name.as_str()) {
+            let command_line = name.replace('|', " ");
+            lines
+                .extend((0..5).map(|count| {
+                    format!("{command_line}{}", format!(" {ARGUMENT}").repeat(count))
+                }));
         }
     }
     assert!(lines.len() > 1000, "{} requests", lines.len());
     for version in ["2", "3"] {
         for line in &lines {
-            let mut client = Client::speaking(&server, version);
-            client.it.to_client.clear();
-            client.send(&[request(line), request("PING marker")].concat());
-            let is_over = |it: &Conversation| {
+            let mut client = TrackedClient::with_protocol(&server, version);
+            client.harness.to_client.clear();
+            client.send(&[encode_command(line), encode_command("PING marker")].concat());
+            let is_finished = |it: &SessionHarness| {
                 [&b"marker\r\n"[..], b"+QUEUED\r\n"].iter().any(|end| it.to_client.ends_with(end))
             };
             client.receive(line, |it| {
-                let over = is_over(it);
+                let finished = is_finished(it);
                 let outstanding =
-                    it.may_move()[0] == Err(Why::Outstanding) || !it.ledger.is_settled();
-                assert!(over || outstanding || it.to_client.is_empty(), "{line}");
-                over
+                    it.may_move()[0] == Err(CloseReason::Outstanding) || !it.state.is_idle();
+                assert!(finished || outstanding || it.to_client.is_empty(), "{line}");
+                finished
             });
-            assert_ne!(client.it.may_move()[0], Err(Why::Tunnel), "{line}: {}", client.got());
-            let settled = client.it.ledger.is_settled() || client.it.ledger.is_midway();
-            assert!(settled, "RESP{version} {line}: {}", client.got());
+            assert_ne!(
+                client.harness.may_move()[0],
+                Err(CloseReason::Tunnel),
+                "{line}: {}",
+                client.received_text()
+            );
+            let is_idle = client.harness.state.is_idle()
+                || client.harness.state.is_mid_request_or_transaction();
+            assert!(is_idle, "RESP{version} {line}: {}", client.received_text());
         }
     }
 }
 
 /// Each in a session of its own; what fails on old servers does so everywhere.
-const EVERYDAY: &[&str] = &[
+const COMMON_COMMANDS: &[&str] = &[
     "SET a 1",
     "GET a",
     "INCR a",
@@ -255,37 +268,37 @@ const EVERYDAY: &[&str] = &[
 ];
 
 /// Subcommands as `command|subcommand`, if the server lists them.
-fn command_names(server: &Server) -> Vec<String> {
-    fn walk(commands: &redis::Value, names: &mut Vec<String>) {
+fn command_names(server: &RedisServer) -> Vec<String> {
+    fn collect_names(commands: &redis::Value, names: &mut Vec<String>) {
         let redis::Value::Array(commands) = commands else { return };
         for command in commands {
             let redis::Value::Array(fields) = command else { continue };
             names.push(redis::from_redis_value_ref(&fields[0]).expect("a name"));
             if let Some(subcommands) = fields.get(9) {
-                walk(subcommands, names);
+                collect_names(subcommands, names);
             }
         }
     }
     let mut names = Vec::new();
-    walk(&server.ask(&["COMMAND"]), &mut names);
+    collect_names(&server.query(&["COMMAND"]), &mut names);
     assert!(names.len() > 200, "{} commands", names.len());
     names
 }
 
 /// What a server says of a connection that a new one can have too.
-fn state(client: &mut Client) -> Vec<String> {
-    let info = client.ask("CLIENT INFO");
-    let told = ["name=", "db=", "user=", "resp=", "lib-name=", "lib-ver=", "flags="];
+fn client_info_fields(client: &mut TrackedClient) -> Vec<String> {
+    let info = client.query("CLIENT INFO");
+    let prefixes = ["name=", "db=", "user=", "resp=", "lib-name=", "lib-ver=", "flags="];
     let fields = info.split_whitespace();
     fields
-        .filter(|field| told.iter().any(|told| field.starts_with(told)))
+        .filter(|field| prefixes.iter().any(|prefixes| field.starts_with(prefixes)))
         .map(str::to_owned)
         .collect()
 }
 
 fn what_is_replayed_is_what_the_server_had(binary: &Path) {
-    let server = Server::master(binary);
-    server.ask(&["ACL", "SETUSER", "user", "on", ">secret", "allcommands", "allkeys"]);
+    let server = RedisServer::master(binary);
+    server.query(&["ACL", "SETUSER", "user", "on", ">secret", "allcommands", "allkeys"]);
     let sessions: &[&[&str]] = &[
         &[],
         &[
@@ -315,26 +328,26 @@ fn what_is_replayed_is_what_the_server_had(binary: &Path) {
         &["CLIENT TRACKING ON", "CLIENT TRACKING OFF", "CLIENT MAINT_NOTIFICATIONS ON", "SELECT 9"],
     ];
     for session in sessions {
-        let mut client = Client::new(&server);
-        for words in *session {
-            client.ask(words);
+        let mut client = TrackedClient::new(&server);
+        for command_line in *session {
+            client.query(command_line);
         }
-        client.it.assert_free();
-        let mut other = Client::new(&server);
-        let (replay, count) = client.it.ledger.replay();
+        client.harness.assert_movable();
+        let mut other = TrackedClient::new(&server);
+        let (replay, count) = client.harness.state.setup_requests();
         other.send(&replay);
-        other.receive("replay", |it| it.ledger.is_settled());
-        assert!(!other.got().contains("-ERR"), "{session:?}: {}", other.got());
-        other.it.assert_free();
-        assert_eq!(other.it.replayed().len(), count as usize, "{session:?}");
-        assert_eq!(state(&mut other), state(&mut client), "{session:?}");
+        other.receive("replay", |it| it.state.is_idle());
+        assert!(!other.received_text().contains("-ERR"), "{session:?}: {}", other.received_text());
+        other.harness.assert_movable();
+        assert_eq!(other.harness.replayed_commands().len(), count as usize, "{session:?}");
+        assert_eq!(client_info_fields(&mut other), client_info_fields(&mut client), "{session:?}");
     }
 }
 
 fn subscriptions_are_counted_as_the_server_does(binary: &Path) {
-    let server = Server::master(binary);
+    let server = RedisServer::master(binary);
     for version in ["2", "3"] {
-        let mut client = Client::speaking(&server, version);
+        let mut client = TrackedClient::with_protocol(&server, version);
         let requests = [
             "SUBSCRIBE a b a",
             "PSUBSCRIBE p* q*",
@@ -349,17 +362,17 @@ fn subscriptions_are_counted_as_the_server_does(binary: &Path) {
             "SUNSUBSCRIBE",
             "SUNSUBSCRIBE",
         ];
-        client.send(&requests.map(request).concat());
-        client.receive("all", |it| it.ledger.is_settled());
-        client.it.assert_stuck(Why::Subscribed);
+        client.send(&requests.map(encode_command).concat());
+        client.receive("all", |it| it.state.is_idle());
+        client.harness.assert_not_movable(CloseReason::Subscribed);
         for number in 0..100 {
-            server.ask(&["PUBLISH", "c", &format!("message {number}")]);
+            server.query(&["PUBLISH", "c", &format!("message {number}")]);
         }
         client.receive("messages", |it| it.to_client.ends_with(b"message 99\r\n"));
-        assert!(client.it.ledger.is_settled());
-        client.ask("UNSUBSCRIBE c");
-        client.it.assert_free();
-        assert!(client.ask("ECHO x").ends_with("$1\r\nx\r\n"));
-        client.it.assert_free();
+        assert!(client.harness.state.is_idle());
+        client.query("UNSUBSCRIBE c");
+        client.harness.assert_movable();
+        assert!(client.query("ECHO x").ends_with("$1\r\nx\r\n"));
+        client.harness.assert_movable();
     }
 }

@@ -1,21 +1,21 @@
 //! Subscriptions are counted by their confirmations, which must be distinguished from messages.
 
 use super::conversation::*;
-use super::ledger::Why;
+use super::ledger::CloseReason;
 
-fn confirmation(kind: char, what: &str, channel: &str, count: u32) -> String {
+fn confirmation(kind: char, command: &str, channel: &str, count: u32) -> String {
     let channel = match channel {
         "" if kind == '>' => "_".to_owned(),
         "" => "$-1".to_owned(),
         _ => format!("${}\r\n{channel}", channel.len()),
     };
-    format!("{kind}3\r\n${}\r\n{what}\r\n{channel}\r\n:{count}\r\n", what.len())
+    format!("{kind}3\r\n${}\r\n{command}\r\n{channel}\r\n:{count}\r\n", command.len())
 }
 
-fn in_protocol(kind: char) -> Conversation {
-    let mut it = Conversation::default();
+fn session_with_protocol(kind: char) -> SessionHarness {
+    let mut it = SessionHarness::default();
     if kind == '>' {
-        it.ask("HELLO 3", "%1\r\n$5\r\nproto\r\n:3\r\n");
+        it.round_trip("HELLO 3", "%1\r\n$5\r\nproto\r\n:3\r\n");
     }
     it
 }
@@ -23,36 +23,36 @@ fn in_protocol(kind: char) -> Conversation {
 #[test]
 fn the_reply_that_says_0_frees() {
     for kind in ['*', '>'] {
-        let mut it = in_protocol(kind);
-        it.ask("SUBSCRIBE a", &confirmation(kind, "subscribe", "a", 1));
-        it.assert_stuck(Why::Subscribed);
-        assert!(it.ledger.is_settled());
-        it.ask("UNSUBSCRIBE a", &confirmation(kind, "unsubscribe", "a", 0));
-        it.assert_free();
+        let mut it = session_with_protocol(kind);
+        it.round_trip("SUBSCRIBE a", &confirmation(kind, "subscribe", "a", 1));
+        it.assert_not_movable(CloseReason::Subscribed);
+        assert!(it.state.is_idle());
+        it.round_trip("UNSUBSCRIBE a", &confirmation(kind, "unsubscribe", "a", 0));
+        it.assert_movable();
     }
 }
 
 #[test]
-fn each_word_gets_a_reply() {
+fn each_channel_gets_a_reply() {
     for kind in ['*', '>'] {
-        let mut it = in_protocol(kind);
-        it.send(&request("SUBSCRIBE a b a"));
+        let mut it = session_with_protocol(kind);
+        it.client_sends(&encode_command("SUBSCRIBE a b a"));
         for (channel, count) in [("a", 1), ("b", 2), ("a", 2)] {
-            it.assert_stuck(if count == 1 && channel == "a" {
-                Why::Outstanding
+            it.assert_not_movable(if count == 1 && channel == "a" {
+                CloseReason::Outstanding
             } else {
-                Why::Subscribed
+                CloseReason::Subscribed
             });
-            assert!(!it.ledger.is_settled());
-            it.answer(confirmation(kind, "subscribe", channel, count));
+            assert!(!it.state.is_idle());
+            it.master_sends(confirmation(kind, "subscribe", channel, count));
         }
-        assert!(it.ledger.is_settled());
-        it.send(&request("UNSUBSCRIBE c b"));
-        it.answer(confirmation(kind, "unsubscribe", "c", 2));
-        assert!(!it.ledger.is_settled());
-        it.answer(confirmation(kind, "unsubscribe", "b", 1));
-        assert!(it.ledger.is_settled());
-        it.assert_stuck(Why::Subscribed);
+        assert!(it.state.is_idle());
+        it.client_sends(&encode_command("UNSUBSCRIBE c b"));
+        it.master_sends(confirmation(kind, "unsubscribe", "c", 2));
+        assert!(!it.state.is_idle());
+        it.master_sends(confirmation(kind, "unsubscribe", "b", 1));
+        assert!(it.state.is_idle());
+        it.assert_not_movable(CloseReason::Subscribed);
     }
 }
 
@@ -60,14 +60,24 @@ fn each_word_gets_a_reply() {
 #[test]
 fn all_of_a_kind_are_left_at_once() {
     for kind in ['*', '>'] {
-        let mut it = in_protocol(kind);
-        it.send(
-            &[request("SUBSCRIBE a b"), request("PSUBSCRIBE p"), request("SSUBSCRIBE s")].concat(),
+        let mut it = session_with_protocol(kind);
+        it.client_sends(
+            &[
+                encode_command("SUBSCRIBE a b"),
+                encode_command("PSUBSCRIBE p"),
+                encode_command("SSUBSCRIBE s"),
+            ]
+            .concat(),
         );
-        it.send(
-            &[request("UNSUBSCRIBE"), request("PUNSUBSCRIBE"), request("UNSUBSCRIBE")].concat(),
+        it.client_sends(
+            &[
+                encode_command("UNSUBSCRIBE"),
+                encode_command("PUNSUBSCRIBE"),
+                encode_command("UNSUBSCRIBE"),
+            ]
+            .concat(),
         );
-        it.send(&request("SUNSUBSCRIBE"));
+        it.client_sends(&encode_command("SUNSUBSCRIBE"));
         let replies = [
             ("subscribe", "a", 1),
             ("subscribe", "b", 2),
@@ -79,83 +89,83 @@ fn all_of_a_kind_are_left_at_once() {
             ("unsubscribe", "", 0),
             ("sunsubscribe", "s", 0),
         ];
-        for (what, channel, count) in replies {
-            assert!(!it.ledger.is_settled());
-            it.answer(confirmation(kind, what, channel, count));
+        for (command, channel, count) in replies {
+            assert!(!it.state.is_idle());
+            it.master_sends(confirmation(kind, command, channel, count));
         }
-        it.assert_free();
+        it.assert_movable();
     }
 }
 
 #[test]
 fn a_refused_one_has_one_reply() {
     for kind in ['*', '>'] {
-        let mut it = in_protocol(kind);
-        it.ask("SUBSCRIBE a b", "-NOPERM no\r\n");
-        it.ask("SUBSCRIBE", "-ERR wrong number of arguments for 'subscribe' command\r\n");
-        it.ask("SSUBSCRIBE a", "-ERR unknown command\r\n");
-        it.assert_free();
+        let mut it = session_with_protocol(kind);
+        it.round_trip("SUBSCRIBE a b", "-NOPERM no\r\n");
+        it.round_trip("SUBSCRIBE", "-ERR wrong number of arguments for 'subscribe' command\r\n");
+        it.round_trip("SSUBSCRIBE a", "-ERR unknown command\r\n");
+        it.assert_movable();
     }
 }
 
 #[test]
 fn messages_are_no_replies() {
-    let mut it = in_protocol('*');
-    it.ask("SUBSCRIBE a", &confirmation('*', "subscribe", "a", 1));
-    it.answer("*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
-    it.send(&request("PSUBSCRIBE p"));
-    it.answer("*3\r\n$7\r\nmessage\r\n$1\r\na\r\n:3\r\n");
-    assert!(!it.ledger.is_settled());
-    it.answer(confirmation('*', "psubscribe", "p", 2));
-    it.answer("*4\r\n$8\r\npmessage\r\n$1\r\np\r\n$1\r\na\r\n$2\r\nhi\r\n");
-    assert!(it.ledger.is_settled());
-    it.send(&request("PING"));
-    it.answer("*3\r\n$8\r\nsmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
-    assert!(!it.ledger.is_settled());
-    it.answer("*2\r\n$4\r\npong\r\n$0\r\n\r\n");
-    assert!(it.ledger.is_settled());
-    it.ask("GET a", "-ERR Can't execute 'get'\r\n");
-    it.ask("UNSUBSCRIBE a", &confirmation('*', "unsubscribe", "a", 1));
-    it.ask("PUNSUBSCRIBE p", &confirmation('*', "punsubscribe", "p", 0));
-    it.assert_free();
+    let mut it = session_with_protocol('*');
+    it.round_trip("SUBSCRIBE a", &confirmation('*', "subscribe", "a", 1));
+    it.master_sends("*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
+    it.client_sends(&encode_command("PSUBSCRIBE p"));
+    it.master_sends("*3\r\n$7\r\nmessage\r\n$1\r\na\r\n:3\r\n");
+    assert!(!it.state.is_idle());
+    it.master_sends(confirmation('*', "psubscribe", "p", 2));
+    it.master_sends("*4\r\n$8\r\npmessage\r\n$1\r\np\r\n$1\r\na\r\n$2\r\nhi\r\n");
+    assert!(it.state.is_idle());
+    it.client_sends(&encode_command("PING"));
+    it.master_sends("*3\r\n$8\r\nsmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
+    assert!(!it.state.is_idle());
+    it.master_sends("*2\r\n$4\r\npong\r\n$0\r\n\r\n");
+    assert!(it.state.is_idle());
+    it.round_trip("GET a", "-ERR Can't execute 'get'\r\n");
+    it.round_trip("UNSUBSCRIBE a", &confirmation('*', "unsubscribe", "a", 1));
+    it.round_trip("PUNSUBSCRIBE p", &confirmation('*', "punsubscribe", "p", 0));
+    it.assert_movable();
 }
 
 /// In RESP3 everything may be asked while subscribed, and messages are pushes.
 #[test]
 fn an_array_that_looks_like_a_message_is_a_reply_in_resp3() {
-    let mut it = in_protocol('>');
-    it.ask("SUBSCRIBE a", &confirmation('>', "subscribe", "a", 1));
-    it.send(&request("LRANGE list 0 -1"));
-    it.answer(">3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
-    assert!(!it.ledger.is_settled());
-    it.answer("*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
-    assert!(it.ledger.is_settled());
-    it.ask("LRANGE list 0 -1", &confirmation('*', "unsubscribe", "a", 0));
-    it.ask("MULTI", "+OK\r\n");
-    it.ask("GET a", "+QUEUED\r\n");
-    it.ask("EXEC", "*1\r\n$7\r\nmessage\r\n");
-    it.assert_stuck(Why::Subscribed);
-    it.ask("UNSUBSCRIBE", &confirmation('>', "unsubscribe", "a", 0));
-    it.assert_free();
+    let mut it = session_with_protocol('>');
+    it.round_trip("SUBSCRIBE a", &confirmation('>', "subscribe", "a", 1));
+    it.client_sends(&encode_command("LRANGE list 0 -1"));
+    it.master_sends(">3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
+    assert!(!it.state.is_idle());
+    it.master_sends("*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n");
+    assert!(it.state.is_idle());
+    it.round_trip("LRANGE list 0 -1", &confirmation('*', "unsubscribe", "a", 0));
+    it.round_trip("MULTI", "+OK\r\n");
+    it.round_trip("GET a", "+QUEUED\r\n");
+    it.round_trip("EXEC", "*1\r\n$7\r\nmessage\r\n");
+    it.assert_not_movable(CloseReason::Subscribed);
+    it.round_trip("UNSUBSCRIBE", &confirmation('>', "unsubscribe", "a", 0));
+    it.assert_movable();
 }
 
 #[test]
 fn an_array_that_looks_like_a_confirmation_is_a_reply_before_it() {
-    let mut it = in_protocol('*');
-    it.send(&[request("LRANGE list 0 -1"), request("SUBSCRIBE a")].concat());
-    it.answer(confirmation('*', "subscribe", "a", 1));
-    it.assert_stuck(Why::Outstanding);
-    it.answer(confirmation('*', "subscribe", "a", 1));
-    it.assert_stuck(Why::Subscribed);
+    let mut it = session_with_protocol('*');
+    it.client_sends(&[encode_command("LRANGE list 0 -1"), encode_command("SUBSCRIBE a")].concat());
+    it.master_sends(confirmation('*', "subscribe", "a", 1));
+    it.assert_not_movable(CloseReason::Outstanding);
+    it.master_sends(confirmation('*', "subscribe", "a", 1));
+    it.assert_not_movable(CloseReason::Subscribed);
 }
 
 /// A server that takes a channel away says so unasked.
 #[test]
 fn an_unasked_push_is_counted() {
-    let mut it = in_protocol('>');
-    it.ask("SSUBSCRIBE a", &confirmation('>', "ssubscribe", "a", 1));
-    it.answer(confirmation('>', "sunsubscribe", "a", 0));
-    it.assert_free();
+    let mut it = session_with_protocol('>');
+    it.round_trip("SSUBSCRIBE a", &confirmation('>', "ssubscribe", "a", 1));
+    it.master_sends(confirmation('>', "sunsubscribe", "a", 0));
+    it.assert_movable();
 }
 
 #[test]
@@ -169,9 +179,9 @@ fn counts_that_cannot_be_make_it_a_tunnel() {
         "+OK\r\n".to_owned(),
         "*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$2\r\nhi\r\n".to_owned(),
     ] {
-        let mut it = in_protocol('*');
-        it.ask("SUBSCRIBE a", &reply);
-        it.assert_stuck(Why::Tunnel);
+        let mut it = session_with_protocol('*');
+        it.round_trip("SUBSCRIBE a", &reply);
+        it.assert_not_movable(CloseReason::Tunnel);
     }
 }
 
@@ -179,8 +189,8 @@ fn counts_that_cannot_be_make_it_a_tunnel() {
 #[test]
 fn messages_do_nothing_wherever_they_are_cut() {
     for (kind, pong) in [('*', "*2\r\n$4\r\npong\r\n$0\r\n\r\n"), ('>', "+PONG\r\n")] {
-        let message = |words: &str| {
-            let array = String::from_utf8(request(words)).unwrap();
+        let message = |text: &str| {
+            let array = String::from_utf8(encode_command(text)).unwrap();
             array.replacen('*', &kind.to_string(), 1)
         };
         let messages =
@@ -188,15 +198,18 @@ fn messages_do_nothing_wherever_they_are_cut() {
                 .map(message)
                 .concat();
         let leave = confirmation(kind, "unsubscribe", "a", 0);
-        let said = [&messages, pong, &messages, &leave, pong].concat();
-        for cut in 0..said.len() {
-            let mut it = in_protocol(kind);
-            it.ask("SUBSCRIBE a", &confirmation(kind, "subscribe", "a", 1));
-            it.send(&[request("PING"), request("UNSUBSCRIBE a"), request("PING")].concat());
-            it.answer(&said[..cut]);
-            assert!(!it.ledger.is_settled(), "{kind} {cut}");
-            it.answer(&said[cut..]);
-            it.assert_free();
+        let replies_sent = [&messages, pong, &messages, &leave, pong].concat();
+        for cut in 0..replies_sent.len() {
+            let mut it = session_with_protocol(kind);
+            it.round_trip("SUBSCRIBE a", &confirmation(kind, "subscribe", "a", 1));
+            it.client_sends(
+                &[encode_command("PING"), encode_command("UNSUBSCRIBE a"), encode_command("PING")]
+                    .concat(),
+            );
+            it.master_sends(&replies_sent[..cut]);
+            assert!(!it.state.is_idle(), "{kind} {cut}");
+            it.master_sends(&replies_sent[cut..]);
+            it.assert_movable();
         }
     }
 }

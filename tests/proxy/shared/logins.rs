@@ -3,9 +3,11 @@
 use std::io::Write;
 use std::path::Path;
 
-use super::{address, before, own, prepare, share};
-use crate::fake::{Act, Client, Data, Fake, request, served_with};
-use crate::servers::{Server, on_every_server};
+use super::{create_users, dedicated_count, enable_sharing, shared_proxy_for, socket_addr};
+use crate::fake::{
+    FakeAction, FakeMaster, Keyspace, RespClient, encode_request, proxy_with_client_using,
+};
+use crate::servers::{RedisServer, on_every_server};
 use crate::support::*;
 
 on_every_server!(
@@ -24,50 +26,55 @@ on_every_server!(
 );
 
 fn a_new_client_is_subject_to_a_new_password(binary: &Path) {
-    let server = Server::master(binary);
-    let hive = before(&server);
-    let mut old = Client::new(hive.client());
+    let server = RedisServer::master(binary);
+    let hive = shared_proxy_for(&server);
+    let mut old = RespClient::new(hive.client());
     // The first request travels with those of other new clients.
-    (0..2).for_each(|_| old.ok(&["SET", "a", "1"]));
+    (0..2).for_each(|_| old.call_ok(&["SET", "a", "1"]));
     assert_eq!(old.call(&["GET", "a"]), "1");
-    Client::new(dial(address(&server))).ok(&["CONFIG", "SET", "requirepass", "secret"]);
-    let mut second = Client::new(hive.client());
+    RespClient::new(dial(socket_addr(&server))).call_ok(&[
+        "CONFIG",
+        "SET",
+        "requirepass",
+        "secret",
+    ]);
+    let mut second = RespClient::new(hive.client());
     assert!(second.call(&["GET", "a"]).starts_with("-NOAUTH"));
-    second.ok(&["AUTH", "secret"]);
+    second.call_ok(&["AUTH", "secret"]);
     assert_eq!(second.call(&["GET", "a"]), "1");
     assert_eq!(old.call(&["GET", "a"]), "1", "it was connected before");
     // Redis 6.2 does not execute RESET before a login, so the second client gets its own connection.
-    assert!(own(&hive) <= 1);
+    assert!(dedicated_count(&hive) <= 1);
 }
 
 /// A client that has logged in as the first user.
-fn login(hive: &Hive) -> Client {
-    let mut client = Client::new(hive.client());
-    client.ok(&["AUTH", "one", "first"]);
+fn logged_in_client(hive: &TestProxy) -> RespClient {
+    let mut client = RespClient::new(hive.client());
+    client.call_ok(&["AUTH", "one", "first"]);
     client
 }
 
 fn what_libraries_send_at_connect_does_not_prevent_sharing(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
     for login in [&[][..], &["AUTH", "one", "first"], &["AUTH", "one", "first", "SETNAME", "me"]] {
-        let mut client = Client::new(hive.client());
+        let mut client = RespClient::new(hive.client());
         let hello = client.call(&[&["HELLO", "3"], login].concat());
-        let id = hello.split(' ').skip_while(|word| *word != "id").nth(1).expect("an id");
+        let id = hello.split(' ').skip_while(|arg| *arg != "id").nth(1).expect("an id");
         let port = u64::from(client.stream.local_addr().expect("an address").port());
         assert_eq!(id.parse::<u64>().map(|id| id % (1 << 16)), Ok(port), "{hello}");
-        client.ok(&["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
+        client.call_ok(&["CLIENT", "MAINT_NOTIFICATIONS", "ON"]);
         client.call(&["CLIENT", "SETINFO", "LIB-NAME", "redis-py"]);
-        client.ok(&["SELECT", "2"]);
-        client.ok(&["SET", "a0", "1"]);
+        client.call_ok(&["SELECT", "2"]);
+        client.call_ok(&["SET", "a0", "1"]);
         assert_eq!(client.call(&["GET", "common:one"]), "2", "the database");
         assert_eq!(client.call(&["HGETALL", "a1"]), "[]");
-        assert_eq!(own(&hive), 0, "{login:?}");
+        assert_eq!(dedicated_count(&hive), 0, "{login:?}");
         // Its own connection has all settings.
         assert!(client.call(&["CLIENT", "LIST"]).contains(" db=2 "));
         assert_eq!(client.call(&["GET", "common:one"]), "2");
-        assert_eq!(own(&hive), 1);
+        assert_eq!(dedicated_count(&hive), 1);
         drop(client);
         hive.wait_for("it is gone", |counters| counters.clients == 0);
     }
@@ -75,30 +82,38 @@ fn what_libraries_send_at_connect_does_not_prevent_sharing(binary: &Path) {
 
 /// Redis 8 does not answer it if it has other replies to send at the same time.
 fn a_refused_login_behind_other_requests_is_answered(binary: &Path) {
-    let server = Server::master(binary);
-    for connections in [share, own_connections] {
-        let hive = Hive::with(connections);
-        hive.route(forward(1, address(&server)));
-        let mut client = Client::new(hive.client());
-        let login = [request(&["PING"]), request(&["AUTH", "one", "wrong"])].concat();
-        let hello = [request(&["ECHO", "a"]), request(&["HELLO", "3", "AUTH", "one", "wrong"])];
+    let server = RedisServer::master(binary);
+    for connections in [enable_sharing, disable_sharing] {
+        let hive = TestProxy::start_with(connections);
+        hive.set_route(forward_route(1, socket_addr(&server)));
+        let mut client = RespClient::new(hive.client());
+        let login = [encode_request(&["PING"]), encode_request(&["AUTH", "one", "wrong"])].concat();
+        let hello = [
+            encode_request(&["ECHO", "a"]),
+            encode_request(&["HELLO", "3", "AUTH", "one", "wrong"]),
+        ];
         client.stream.write_all(&[login, hello.concat()].concat().repeat(5)).expect("write");
         for _ in 0..5 {
-            assert_eq!(client.frame().expect("a reply"), "PONG");
-            assert!(client.frame().expect("a reply").starts_with("-WRONGPASS"));
-            assert_eq!(client.frame().expect("a reply"), "a");
-            assert!(client.frame().expect("a reply").starts_with("-WRONGPASS"));
+            assert_eq!(client.read_frame().expect("a reply"), "PONG");
+            assert!(client.read_frame().expect("a reply").starts_with("-WRONGPASS"));
+            assert_eq!(client.read_frame().expect("a reply"), "a");
+            assert!(client.read_frame().expect("a reply").starts_with("-WRONGPASS"));
         }
     }
 }
 
 fn a_wrong_login_never_shares(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let mut right = login(&hive);
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
+    let mut right = logged_in_client(&hive);
     assert_eq!(right.call(&["GET", "common:one"]), "0");
-    Client::new(dial(address(&server))).ok(&["CONFIG", "SET", "requirepass", "secret"]);
+    RespClient::new(dial(socket_addr(&server))).call_ok(&[
+        "CONFIG",
+        "SET",
+        "requirepass",
+        "secret",
+    ]);
     for login in [
         &["AUTH", "one", "wrong"][..],
         &["AUTH", "first"],
@@ -107,15 +122,15 @@ fn a_wrong_login_never_shares(binary: &Path) {
         &["SELECT", "0"],
         &["CLIENT", "SETNAME", "one"],
     ] {
-        let mut client = Client::new(hive.client());
+        let mut client = RespClient::new(hive.client());
         assert!(client.call(login).starts_with('-'), "{login:?}");
         for _ in 0..2 {
             assert!(client.call(&["GET", "common:one"]).starts_with("-NOAUTH"), "{login:?}");
             assert_eq!(right.call(&["GET", "common:one"]), "0");
         }
     }
-    let mut other = Client::new(hive.client());
-    other.ok(&["AUTH", "two", "second"]);
+    let mut other = RespClient::new(hive.client());
+    other.call_ok(&["AUTH", "two", "second"]);
     assert!(other.call(&["GET", "common:one"]).starts_with("-NOPERM"));
     assert!(other.call(&["AUTH", "one", "wrong"]).starts_with("-WRONGPASS"));
     assert_eq!(other.call(&["GET", "common:two"]), "0", "it is logged in as before");
@@ -123,21 +138,21 @@ fn a_wrong_login_never_shares(binary: &Path) {
 
 /// Redis closes a connection without a login if a request has more than ten words.
 fn a_long_request_without_a_login_ends_only_its_own_client(binary: &Path) {
-    let server = Server::master(binary);
-    let hive = before(&server);
-    let mut direct = Client::new(dial(address(&server)));
-    direct.ok(&["CONFIG", "SET", "requirepass", "secret"]);
+    let server = RedisServer::master(binary);
+    let hive = shared_proxy_for(&server);
+    let mut direct = RespClient::new(dial(socket_addr(&server)));
+    direct.call_ok(&["CONFIG", "SET", "requirepass", "secret"]);
     for _ in 0..20 {
-        let mut clients = [(); 2].map(|()| Client::new(hive.client()));
+        let mut clients = [(); 2].map(|()| RespClient::new(hive.client()));
         hive.wait_for("both are there", |counters| counters.attached == 2);
         let [long, other] = &mut clients;
         // Both requests are in one batch if they wait for the end of a hold.
-        hive.route(held(1, address(&server)));
+        hive.set_route(held_route(1, socket_addr(&server)));
         long.send(&[&["MGET"][..], &["a"; 10]].concat());
         other.send(&["GET", "a"]);
-        hive.route(forward(1, address(&server)));
-        assert!(other.frame().expect("a reply").starts_with("-NOAUTH"));
-        assert!(long.frame().expect("a reply").starts_with("-ERR Protocol error"));
+        hive.set_route(forward_route(1, socket_addr(&server)));
+        assert!(other.read_frame().expect("a reply").starts_with("-NOAUTH"));
+        assert!(long.read_frame().expect("a reply").starts_with("-ERR Protocol error"));
         drop(clients);
         hive.wait_for("they are gone", |counters| counters.clients == 0);
     }
@@ -146,67 +161,69 @@ fn a_long_request_without_a_login_ends_only_its_own_client(binary: &Path) {
 /// A module can ask a directory for the password, and wait for it.
 #[test]
 fn logins_that_hang_do_not_stop_others() {
-    let hangs = |words: &[String]| words.last().is_some_and(|word| word == "hangs");
-    let master = Fake::with(Data::default(), move |words| hangs(words).then_some(Act::Nothing));
-    let (hive, mut other) = served_with(&master, share);
-    let mut clients = [(); 20].map(|()| Client::new(hive.client()));
+    let hangs = |args: &[String]| args.last().is_some_and(|arg| arg == "hangs");
+    let master = FakeMaster::start_with(Keyspace::default(), move |args| {
+        hangs(args).then_some(FakeAction::NoReply)
+    });
+    let (hive, mut other) = proxy_with_client_using(&master, enable_sharing);
+    let mut clients = [(); 20].map(|()| RespClient::new(hive.client()));
     clients.iter_mut().for_each(|client| client.send(&["AUTH", "hangs"]));
-    let asked = || master.asked().iter().filter(|asked| *asked == "AUTH hangs").count();
-    wait_until("the master has all logins", || asked() == clients.len());
-    other.ok(&["AUTH", "secret"]);
+    let request = || master.requests().iter().filter(|request| *request == "AUTH hangs").count();
+    wait_until("the master has all logins", || request() == clients.len());
+    other.call_ok(&["AUTH", "secret"]);
 }
 
 fn a_new_password_concerns_new_logins(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let mut old = login(&hive);
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
+    let mut old = logged_in_client(&hive);
     assert_eq!(old.call(&["GET", "common:one"]), "0");
-    server.ask(&["ACL", "SETUSER", "one", "resetpass", ">changed", "-strlen"]);
-    let mut new = Client::new(hive.client());
+    server.query(&["ACL", "SETUSER", "one", "resetpass", ">changed", "-strlen"]);
+    let mut new = RespClient::new(hive.client());
     assert!(new.call(&["AUTH", "one", "first"]).starts_with("-WRONGPASS"));
-    new.ok(&["AUTH", "one", "changed"]);
+    new.call_ok(&["AUTH", "one", "changed"]);
     for client in [&mut old, &mut new] {
         assert_eq!(client.call(&["GET", "common:one"]), "0");
-        client.ok(&["SET", "a0", "1"]);
+        client.call_ok(&["SET", "a0", "1"]);
         assert!(client.call(&["STRLEN", "a0"]).starts_with("-NOPERM"), "new rights apply at once");
     }
-    assert_eq!(own(&hive), 0);
+    assert_eq!(dedicated_count(&hive), 0);
 }
 
 /// Redis serves connections that logged in before the password was changed.
 fn a_client_with_an_old_password_gets_its_own_connection(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let mut old = login(&hive);
-    old.ok(&["CLIENT", "SETNAME", "old"]);
-    old.ok(&["SET", "a0", "1"]);
-    let mut others: Vec<Client> = (0..5).map(|_| login(&hive)).collect();
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
+    let mut old = logged_in_client(&hive);
+    old.call_ok(&["CLIENT", "SETNAME", "old"]);
+    old.call_ok(&["SET", "a0", "1"]);
+    let mut others: Vec<RespClient> = (0..5).map(|_| logged_in_client(&hive)).collect();
     for other in &mut others {
-        other.ok(&["CLIENT", "SETNAME", "other"]);
+        other.call_ok(&["CLIENT", "SETNAME", "other"]);
         assert_eq!(other.call(&["GET", "common:one"]), "0");
     }
-    server.ask(&["ACL", "SETUSER", "one", "resetpass", ">changed"]);
-    old.ok(&["MULTI"]);
+    server.query(&["ACL", "SETUSER", "one", "resetpass", ">changed"]);
+    old.call_ok(&["MULTI"]);
     old.call(&["GET", "common:one"]);
     assert_eq!(old.call(&["EXEC"]), "[0]");
     assert_eq!(old.call(&["CLIENT", "GETNAME"]), "old");
     assert_eq!(old.call(&["ACL", "WHOAMI"]), "one");
-    assert_eq!(own(&hive), 1);
+    assert_eq!(dedicated_count(&hive), 1);
 }
 
 /// Redis closes the connection for writes, which nobody uses, and refuses the old password on a new one.
 fn readers_outlive_a_new_password(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let mut clients = [login(&hive), login(&hive)];
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
+    let mut clients = [logged_in_client(&hive), logged_in_client(&hive)];
     for client in &mut clients {
         assert_eq!(client.call(&["GET", "common:one"]), "0");
     }
-    server.ask(&["ACL", "SETUSER", "one", "resetpass", ">other"]);
-    let mut direct = Client::new(dial(address(&server)));
+    server.query(&["ACL", "SETUSER", "one", "resetpass", ">other"]);
+    let mut direct = RespClient::new(dial(socket_addr(&server)));
     let list = direct.call(&["CLIENT", "LIST"]);
     for idle in list.lines().filter(|it| it.contains(" user=one ") && !it.contains(" cmd=get ")) {
         let id = idle.trim_start_matches("id=").split(' ').next().expect("an id");
@@ -219,78 +236,85 @@ fn readers_outlive_a_new_password(binary: &Path) {
 }
 
 fn the_sessions_of_a_deleted_user_end(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let mut clients = [login(&hive), login(&hive)];
-    let mut other = Client::new(hive.client());
-    other.ok(&["AUTH", "two", "second"]);
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
+    let mut clients = [logged_in_client(&hive), logged_in_client(&hive)];
+    let mut other = RespClient::new(hive.client());
+    other.call_ok(&["AUTH", "two", "second"]);
     assert_eq!(other.call(&["GET", "common:two"]), "0");
     for client in &mut clients {
         assert_eq!(client.call(&["GET", "common:one"]), "0");
     }
     // Redis closes idle connections too. Their sessions are still valid.
-    let mut direct = Client::new(dial(address(&server)));
+    let mut direct = RespClient::new(dial(socket_addr(&server)));
     direct.call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     // Two connections of each user, and those of this test.
-    wait_until("the logins are checked", || server.field("connected_clients") == "6");
+    wait_until("the logins are checked", || server.info_field("connected_clients") == "6");
     for client in &mut clients {
         assert_eq!(client.call(&["GET", "common:one"]), "0");
     }
     direct.call(&["ACL", "DELUSER", "one"]);
     for client in &clients {
-        expect_end(&client.stream);
+        expect_eof(&client.stream);
     }
     assert_eq!(other.call(&["GET", "common:two"]), "0");
     assert!(login_fails(&hive));
 }
 
-fn login_fails(hive: &Hive) -> bool {
-    Client::new(hive.client()).call(&["AUTH", "one", "first"]).starts_with("-WRONGPASS")
+fn login_fails(hive: &TestProxy) -> bool {
+    RespClient::new(hive.client()).call(&["AUTH", "one", "first"]).starts_with("-WRONGPASS")
 }
 
 fn logins_are_checked_by_the_next_master(binary: &Path) {
-    let (old, new) = (Server::master(binary), Server::master(binary));
-    [&old, &new].into_iter().for_each(prepare);
-    let hive = before(&old);
-    let mut valid = login(&hive);
-    valid.ok(&["SELECT", "1"]);
-    let mut invalid = Client::new(hive.client());
-    invalid.ok(&["AUTH", "two", "second"]);
+    let (old, new) = (RedisServer::master(binary), RedisServer::master(binary));
+    [&old, &new].into_iter().for_each(create_users);
+    let hive = shared_proxy_for(&old);
+    let mut valid = logged_in_client(&hive);
+    valid.call_ok(&["SELECT", "1"]);
+    let mut invalid = RespClient::new(hive.client());
+    invalid.call_ok(&["AUTH", "two", "second"]);
     assert_eq!(valid.call(&["GET", "common:one"]), "1");
     assert_eq!(invalid.call(&["GET", "common:two"]), "0");
-    new.ask(&["ACL", "SETUSER", "two", "resetpass", ">other"]);
-    hive.route_keeping(forward(2, address(&new)), crate::fake::planned(&hive));
+    new.query(&["ACL", "SETUSER", "two", "resetpass", ">other"]);
+    hive.set_route_with_policy(
+        forward_route(2, socket_addr(&new)),
+        crate::fake::switchover_policy(&hive),
+    );
     assert_eq!(valid.call(&["GET", "common:one"]), "1");
     invalid.send(&["GET", "common:two"]);
-    assert!(invalid.frame().is_err());
-    assert_eq!(own(&hive), 0);
+    assert!(invalid.read_frame().is_err());
+    assert_eq!(dedicated_count(&hive), 0);
 }
 
 /// The next master may refuse to select the database of a client.
 fn no_request_reaches_another_database_of_the_next_master(binary: &Path) {
-    let (old, new) = (Server::master(binary), Server::master(binary));
-    let hive = before(&old);
-    let mut client = Client::new(hive.client());
-    client.ok(&["SELECT", "2"]);
-    client.ok(&["SET", "a", "1"]);
-    new.ask(&["ACL", "SETUSER", "default", "-select"]);
-    hive.route_keeping(forward(2, address(&new)), crate::fake::planned(&hive));
+    let (old, new) = (RedisServer::master(binary), RedisServer::master(binary));
+    let hive = shared_proxy_for(&old);
+    let mut client = RespClient::new(hive.client());
+    client.call_ok(&["SELECT", "2"]);
+    client.call_ok(&["SET", "a", "1"]);
+    new.query(&["ACL", "SETUSER", "default", "-select"]);
+    hive.set_route_with_policy(
+        forward_route(2, socket_addr(&new)),
+        crate::fake::switchover_policy(&hive),
+    );
     client.send(&["SET", "a", "2"]);
-    assert!(client.frame().is_err());
-    assert_eq!(Client::new(dial(address(&new))).call(&["GET", "a"]), "nil");
+    assert!(client.read_frame().is_err());
+    assert_eq!(RespClient::new(dial(socket_addr(&new))).call(&["GET", "a"]), "nil");
 }
 
 /// PHP connects for every page.
 fn short_connections_with_a_login_cost_the_master_none(binary: &Path) {
-    let server = Server::master(binary);
-    prepare(&server);
-    let hive = before(&server);
-    let accepted = || server.field("total_connections_received").parse::<u64>().expect("a number");
+    let server = RedisServer::master(binary);
+    create_users(&server);
+    let hive = shared_proxy_for(&server);
+    let accepted =
+        || server.info_field("total_connections_received").parse::<u64>().expect("a number");
     let before = accepted();
     for _ in 0..100 {
-        let mut client = login(&hive);
-        client.ok(&["SELECT", "2"]);
+        let mut client = logged_in_client(&hive);
+        client.call_ok(&["SELECT", "2"]);
         assert_eq!(client.call(&["GET", "common:one"]), "2");
     }
     assert!(accepted() - before < 10, "{} connections", accepted() - before);

@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{USERS, address, before, own, prepare};
-use crate::fake::request;
+use super::{USERS, create_users, dedicated_count, shared_proxy_for, socket_addr};
+use crate::fake::encode_request;
 use crate::rng::Rng;
-use crate::servers::{Server, on_every_server};
+use crate::servers::{RedisServer, on_every_server};
 use crate::support::*;
 
 on_every_server!(clients_get_the_replies_that_they_would_get_alone);
@@ -18,7 +18,7 @@ on_every_server!(clients_get_the_replies_that_they_would_get_alone);
 /// `K`, `L`: keys of the client; `C`: a key that only one user may read; `N`: a number; `D`: a database; `V`: a protocol version;
 /// `U`, `P`: a user and its password; `X`: a value of 5,000 bytes; `TWO`: two words; `RESP`: a value that looks like a reply.
 #[rustfmt::skip]
-const ORDINARY: &[&str] = &[
+const ORDINARY_REQUESTS: &[&str] = &[
     "GET K", "GET K", "GET K", "GET C", "GET C", "GET C", "SET K N", "SET K N", "INCR K", "APPEND K N", "MGET K L", "DEL K",
     "DEL K L", "ECHO N", "PING", "GET K L", "SET K N PX no", "EXISTS K L; STRLEN K", "MSET K N L N", "SETNX K N",
     "INCRBYFLOAT K 0.5", "SETBIT K N 1; BITCOUNT K", "GETRANGE K 0 3", "RENAME K L", "COPY K L REPLACE", "TYPE K", "PERSIST K; TTL K",
@@ -29,20 +29,20 @@ const ORDINARY: &[&str] = &[
 ];
 /// These set up a session.
 #[rustfmt::skip]
-const SETUPS: &[&str] = &[
+const SETUP_REQUESTS: &[&str] = &[
     "SELECT D", "HELLO V", "CLIENT SETNAME N", "CLIENT SETNAME TWO", "SELECT a; CLIENT SETINFO LIB-NAME x",
     "CLIENT MAINT_NOTIFICATIONS",
 ];
 /// These need the client's own connection, some of them only after a write. It can share again afterwards.
 #[rustfmt::skip]
-const SPECIAL: &[&str] = &[
+const DEDICATED_REQUESTS: &[&str] = &[
     "AUTH U P", "AUTH U wrong", "MULTI; INCR K; GET K; EXEC", "WATCH L; MULTI; SET K N; WAIT 0 0; EXEC", "MULTI; DEL K; DISCARD",
     "SELECT 1; GET K; SET K N; SELECT 0", "EVAL return(ARGV) 0 N", "GETDEL K", "LPOP K", "SET K X; DEL K", "WAIT 0 0",
     "DEL K; RPUSH K N; BLPOP K 0", "SUBSCRIBE nothing; UNSUBSCRIBE nothing", "ACL WHOAMI", "CLIENT SETNAME N",
 ];
 /// After these it stays on its own connection.
 #[rustfmt::skip]
-const BINDING: &[&str] = &[
+const BINDING_REQUESTS: &[&str] = &[
     "HELLO V AUTH U P SETNAME me; SELECT D", "HELLO V AUTH U wrong", "CLIENT GETNAME", "NO-SUCH-COMMAND",
     "CLIENT REPLY SKIP; INCR K; GET K; WAIT 0 0", "CLIENT NO-TOUCH ON; ACL WHOAMI; RESET",
     // A reply that is large for a shared connection, among others.
@@ -54,24 +54,25 @@ const LOGIN: &str = "AUTH U P; HELLO V AUTH U P SETNAME me; SELECT D";
 
 /// What a client sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Habit {
+enum ClientProfile {
     /// Only what can share.
-    Shares,
+    SharedOnly,
     /// Now and then something that cannot, so that it changes its connection again and again.
-    Changes,
+    Alternating,
     /// Anything, in long pipelines too.
     Anything,
 }
 
 /// Fills in a line of the lists above.
-fn group(line: &str, rng: &mut Rng, keys: &str, habit: Habit) -> Vec<u8> {
+fn expand_template(line: &str, rng: &mut Rng, keys: &str, profile: ClientProfile) -> Vec<u8> {
     let [one, two] = [(); 2].map(|()| format!("{keys}:{}", rng.below(4)));
     let (number, db) = (rng.between(1, 1000).to_string(), rng.below(3).to_string());
     // The writes of the last user cannot share.
-    let (user, password, _) = USERS[rng.below(if habit == Habit::Anything { 3 } else { 2 })];
+    let (user, password, _) =
+        USERS[rng.below(if profile == ClientProfile::Anything { 3 } else { 2 })];
     let (common, resp) = (format!("common:{}", USERS[rng.below(3)].0), rng.pick(&["2", "3"]));
     let large = "x".repeat(5_000);
-    let fill = |word| match word {
+    let fill = |arg| match arg {
         "K" => &one,
         "L" => &two,
         "C" => &common,
@@ -83,27 +84,31 @@ fn group(line: &str, rng: &mut Rng, keys: &str, habit: Habit) -> Vec<u8> {
         "X" => &large,
         "TWO" => "two words",
         "RESP" => "\r\n+OK\r\n",
-        word => word,
+        arg => arg,
     };
     line.split("; ")
-        .flat_map(|one| request(&one.split(' ').map(fill).collect::<Vec<_>>()))
+        .flat_map(|one| encode_request(&one.split(' ').map(fill).collect::<Vec<_>>()))
         .collect()
 }
 
 /// The requests of one client, in groups that belong together.
-fn requests(rng: &mut Rng, keys: &str, habit: Habit) -> Vec<Vec<u8>> {
+fn random_requests(rng: &mut Rng, keys: &str, profile: ClientProfile) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     if rng.chance(3, 4) {
-        all.push(group(LOGIN, rng, keys, habit));
+        all.push(expand_template(LOGIN, rng, keys, profile));
     }
     while all.len() < 400 {
-        let list = match (habit, rng.below(120)) {
-            (Habit::Shares, 0..12) | (Habit::Anything, 20..32) => SETUPS,
-            (Habit::Changes, 0..3) | (Habit::Anything, 0..16) => SPECIAL,
-            (Habit::Anything, 16..20) => BINDING,
-            _ => ORDINARY,
+        let list = match (profile, rng.below(120)) {
+            (ClientProfile::SharedOnly, 0..12) | (ClientProfile::Anything, 20..32) => {
+                SETUP_REQUESTS
+            }
+            (ClientProfile::Alternating, 0..3) | (ClientProfile::Anything, 0..16) => {
+                DEDICATED_REQUESTS
+            }
+            (ClientProfile::Anything, 16..20) => BINDING_REQUESTS,
+            _ => ORDINARY_REQUESTS,
         };
-        all.push(group(rng.pick(list), rng, keys, habit));
+        all.push(expand_template(rng.pick(list), rng, keys, profile));
     }
     all
 }
@@ -113,10 +118,10 @@ fn without_ids(replies: &[u8]) -> Vec<u8> {
     const ID: &[u8] = b"\r\n$2\r\nid\r\n:";
     let (mut out, mut rest) = (Vec::new(), replies);
     while let Some(at) = rest.windows(ID.len()).position(|bytes| bytes == ID) {
-        let (before, behind) = rest.split_at(at + ID.len());
+        let (before, after) = rest.split_at(at + ID.len());
         out.extend_from_slice(before);
-        let digits = behind.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        rest = &behind[digits..];
+        let digits = after.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        rest = &after[digits..];
     }
     [&out, rest].concat()
 }
@@ -124,9 +129,9 @@ fn without_ids(replies: &[u8]) -> Vec<u8> {
 /// Sends some requests at once, in pieces of any size, waits for the replies, and so on. Returns all replies.
 /// `most`: the largest number at once. A refused login is sent alone: Redis 8 does not answer it when other requests
 /// follow.
-fn replies(to: &TcpStream, requests: &[Vec<u8>], most: u64, rng: &mut Rng) -> Vec<u8> {
+fn exchange_in_batches(to: &TcpStream, requests: &[Vec<u8>], max: u64, rng: &mut Rng) -> Vec<u8> {
     let (mut rest, mut replies) = (requests, Vec::new());
-    let (marker, end) = (request(&["ECHO", "the end"]), b"$7\r\nthe end\r\n");
+    let (marker, end) = (encode_request(&["ECHO", "the end"]), b"$7\r\nthe end\r\n");
     while !rest.is_empty() {
         let is_refused = |request: &[u8]| request.ends_with(b"wrong\r\n");
         if is_refused(&rest[0]) {
@@ -136,22 +141,22 @@ fn replies(to: &TcpStream, requests: &[Vec<u8>], most: u64, rng: &mut Rng) -> Ve
             continue;
         }
         let until = rest.iter().position(|request| is_refused(request)).unwrap_or(rest.len());
-        let count = rng.between(1, most).min(until as u64) as usize;
+        let count = rng.between(1, max).min(until as u64) as usize;
         let bytes = [&rest[..count].concat()[..], &marker].concat();
         rest = &rest[count..];
-        let mut rng = Rng::new(rng.next());
+        let mut rng = Rng::new(rng.next_u64());
         std::thread::scope(|scope| {
-            scope.spawn(move || write_pieces(to, &bytes, &mut rng));
+            scope.spawn(move || write_in_chunks(to, &bytes, &mut rng));
             read_until(to, &mut replies, end);
         });
     }
     replies
 }
 
-fn write_pieces(mut to: &TcpStream, mut bytes: &[u8], rng: &mut Rng) {
+fn write_in_chunks(mut to: &TcpStream, mut bytes: &[u8], rng: &mut Rng) {
     while !bytes.is_empty() {
-        let most = rng.pick(&[3, 50, 300, 3_000]);
-        let (now, later) = bytes.split_at(rng.between(1, most).min(bytes.len() as u64) as usize);
+        let max = rng.pick(&[3, 50, 300, 3_000]);
+        let (now, later) = bytes.split_at(rng.between(1, max).min(bytes.len() as u64) as usize);
         to.write_all(now).expect("the proxy reads");
         bytes = later;
         if rng.chance(1, 3) {
@@ -162,8 +167,8 @@ fn write_pieces(mut to: &TcpStream, mut bytes: &[u8], rng: &mut Rng) {
 
 fn read_until(mut from: &TcpStream, replies: &mut Vec<u8>, end: &[u8]) {
     let mut buffer = vec![0; 10_000];
-    let begin = replies.len();
-    while !replies[begin..].ends_with(end) {
+    let start = replies.len();
+    while !replies[start..].ends_with(end) {
         let read = from.read(&mut buffer).expect("replies");
         assert!(read > 0, "closed after {}", String::from_utf8_lossy(replies));
         replies.extend_from_slice(&buffer[..read]);
@@ -171,43 +176,57 @@ fn read_until(mut from: &TcpStream, replies: &mut Vec<u8>, end: &[u8]) {
 }
 
 /// Until the end: clients that leave in the middle of a request or without their replies, and holds.
-fn disturb(hive: &Hive, master: SocketAddr, mut rng: Rng, over: impl Fn() -> bool) {
-    while !over() {
+fn disturb(hive: &TestProxy, master: SocketAddr, mut rng: Rng, should_stop: impl Fn() -> bool) {
+    while !should_stop() {
         let mut client = hive.client();
-        let sent =
-            [(); 4].map(|()| group(rng.pick(ORDINARY), &mut rng, "left", Habit::Shares)).concat();
+        let sent = [(); 4]
+            .map(|()| {
+                expand_template(
+                    rng.pick(ORDINARY_REQUESTS),
+                    &mut rng,
+                    "left",
+                    ClientProfile::SharedOnly,
+                )
+            })
+            .concat();
         client.write_all(&sent[..rng.below(sent.len())]).expect("the proxy reads");
         if rng.chance(1, 4) {
-            hive.route(held(1, master));
+            hive.set_route(held_route(1, master));
             std::thread::sleep(Duration::from_micros(rng.between(0, 2_000)));
-            hive.route(forward(1, master));
+            hive.set_route(forward_route(1, master));
         }
         std::thread::sleep(Duration::from_micros(rng.between(0, 20_000)));
         if rng.chance(1, 2) {
-            reset(client);
+            close_with_reset(client);
         }
     }
 }
 
 /// Sends the same requests to another server directly, and through the proxy. Returns that connection.
-fn compare(seed: u64, direct: SocketAddr, proxy: SocketAddr) -> TcpStream {
-    let (habit, most) = match seed % 4 {
-        0 => (Habit::Shares, 6),
-        1 | 2 => (Habit::Changes, 3),
-        _ => (Habit::Anything, [8, 300][seed as usize / 4 % 2]),
+fn compare_with_direct(seed: u64, direct: SocketAddr, proxy: SocketAddr) -> TcpStream {
+    let (profile, max) = match seed % 4 {
+        0 => (ClientProfile::SharedOnly, 6),
+        1 | 2 => (ClientProfile::Alternating, 3),
+        _ => (ClientProfile::Anything, [8, 300][seed as usize / 4 % 2]),
     };
-    let ask = |to: &TcpStream| {
-        let requests = requests(&mut Rng::new(seed), &format!("a{seed}"), habit);
-        without_ids(&replies(to, &requests, most, &mut Rng::new(seed)))
+    let run_on = |to: &TcpStream| {
+        let requests = random_requests(&mut Rng::new(seed), &format!("a{seed}"), profile);
+        without_ids(&exchange_in_batches(to, &requests, max, &mut Rng::new(seed)))
     };
-    let (alone, stream) = (ask(&dial(direct)), dial(proxy));
-    let shared = ask(&stream);
-    let same = alone.iter().zip(&shared).take_while(|(a, b)| a == b).count();
-    let near = |all: &[u8]| {
-        let near = &all[same.saturating_sub(100)..all.len().min(same + 100)];
-        String::from_utf8_lossy(near).into_owned()
+    let (direct_replies, stream) = (run_on(&dial(direct)), dial(proxy));
+    let shared_replies = run_on(&stream);
+    let common_prefix =
+        direct_replies.iter().zip(&shared_replies).take_while(|(a, b)| a == b).count();
+    let context = |all: &[u8]| {
+        let context = &all[common_prefix.saturating_sub(100)..all.len().min(common_prefix + 100)];
+        String::from_utf8_lossy(context).into_owned()
     };
-    assert!(alone == shared, "{seed}: {:?}\n{:?}", near(&alone), near(&shared));
+    assert!(
+        direct_replies == shared_replies,
+        "{seed}: {:?}\n{:?}",
+        context(&direct_replies),
+        context(&shared_replies)
+    );
     stream
 }
 
@@ -215,19 +234,23 @@ fn compare(seed: u64, direct: SocketAddr, proxy: SocketAddr) -> TcpStream {
 fn clients_get_the_replies_that_they_would_get_alone(binary: &Path) {
     const CLIENTS: u64 = 24;
     let first = seed() * CLIENTS;
-    let (server, other) = (Server::master(binary), Server::master(binary));
-    [&server, &other].into_iter().for_each(prepare);
-    let hive = before(&server);
-    let (direct, proxy) = (address(&other), hive.proxy.addresses()[0]);
+    let (server, other) = (RedisServer::master(binary), RedisServer::master(binary));
+    [&server, &other].into_iter().for_each(create_users);
+    let hive = shared_proxy_for(&server);
+    let (direct, proxy) = (socket_addr(&other), hive.proxy.addresses()[0]);
     let streams: Vec<TcpStream> = std::thread::scope(|scope| {
-        let client = |seed| scope.spawn(move || compare(seed, direct, proxy));
+        let client = |seed| scope.spawn(move || compare_with_direct(seed, direct, proxy));
         let threads: Vec<_> = (first..first + CLIENTS).map(client).collect();
-        disturb(&hive, address(&server), Rng::new(first), || {
+        disturb(&hive, socket_addr(&server), Rng::new(first), || {
             threads.iter().all(|it| it.is_finished())
         });
         threads.into_iter().map(|thread| thread.join().expect("equal replies")).collect()
     });
     hive.wait_for("the others have left", |counters| counters.clients == CLIENTS);
-    assert!(own(&hive) <= streams.len() * 3 / 4, "{} have their own connection", own(&hive));
+    assert!(
+        dedicated_count(&hive) <= streams.len() * 3 / 4,
+        "{} have their own connection",
+        dedicated_count(&hive)
+    );
     assert_eq!(hive.proxy.counters().cut_total, 0);
 }

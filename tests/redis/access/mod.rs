@@ -10,14 +10,14 @@ mod tls;
 use std::path::PathBuf;
 
 use hive_election::{Master, RunId};
-use support::servers::{self, Server};
+use support::servers::{self, RedisServer};
 
-fn system() -> Option<PathBuf> {
+fn system_redis() -> Option<PathBuf> {
     servers::binary("redis-system")
 }
 
-fn master_of(server: &Server) -> Master {
-    let passport = server.passport();
-    let (run_id, replid): (RunId, _) = (passport.run_id, passport.replid);
-    Master { addr: server.addr, run_id, replid, root: replid }
+fn master_of(server: &RedisServer) -> Master {
+    let info = server.replication_info();
+    let (run_id, replid): (RunId, _) = (info.run_id, info.replid);
+    Master { addr: server.addr, run_id, replid, lineage: replid }
 }

@@ -1,41 +1,59 @@
 //! What is reported about the settings of a Redis ends when it is no longer true.
 
 use hive_election::Target;
-use hive_redis::Facts;
+use hive_redis::LocalRedisStatus;
 use hive_status::problem::Code;
 
-use crate::driver::support::room::Room;
-use crate::driver::support::servers::{BOOT_FLAGS, Server};
-use crate::driver::system;
+use crate::driver::support::room::RedisDriverHarness;
+use crate::driver::support::servers::{BOOT_FLAGS, RedisServer};
+use crate::driver::system_redis;
 
-fn has(facts: &Facts, code: Code) -> bool {
-    facts.warnings.iter().any(|problem| problem.code == code)
+fn has_warning(redis_status: &LocalRedisStatus, code: Code) -> bool {
+    redis_status.warnings.iter().any(|problem| problem.code == code)
 }
 
 /// Flags that were missing at the start are still reported: they will be missing again.
 #[tokio::test]
 async fn a_corrected_setting_is_no_problem_any_more() {
-    let Some(binary) = system() else { return };
-    let server = Server::start(&binary, &[&BOOT_FLAGS[..], &["--save", "3600 1"]].concat());
-    let room = Room::at(server.addr);
-    let found = room.facts("it saves to disk", |facts| has(facts, Code::Persistent)).await;
-    server.ask(&["CONFIG", "SET", "save", ""]);
-    let now = room.facts("it saves nothing", |facts| !has(facts, Code::Persistent)).await;
+    let Some(binary) = system_redis() else { return };
+    let server = RedisServer::start(&binary, &[&BOOT_FLAGS[..], &["--save", "3600 1"]].concat());
+    let driver = RedisDriverHarness::for_addr(server.addr);
+    let found = driver
+        .expect_status("it saves to disk", |redis_status| {
+            has_warning(redis_status, Code::Persistent)
+        })
+        .await;
+    server.query(&["CONFIG", "SET", "save", ""]);
+    let now = driver
+        .expect_status("it saves nothing", |redis_status| {
+            !has_warning(redis_status, Code::Persistent)
+        })
+        .await;
     assert!(!now.persistent && now.warnings.is_empty(), "{now:?}");
     assert_eq!(now.missing_flags, found.missing_flags);
 }
 
 #[tokio::test]
 async fn a_right_that_was_granted_is_no_problem_any_more() {
-    let Some(binary) = system() else { return };
-    let server = Server::fenced(&binary);
-    let mut room = Room::at(server.addr);
-    let run_id = room.up("the server", |_| true).await.run_id;
-    room.facts("its settings are checked", |facts| facts.run_id.is_some()).await;
-    server.ask(&["ACL", "SETUSER", "default", "-config|set"]);
-    room.redis.min_replicas(Target::Own, run_id, 1);
-    room.facts("the refusal", |facts| has(facts, Code::SettingRefused)).await;
-    server.ask(&["ACL", "SETUSER", "default", "+config|set"]);
-    room.redis.min_replicas(Target::Own, run_id, 0);
-    room.facts("it is accepted", |facts| !has(facts, Code::SettingRefused)).await;
+    let Some(binary) = system_redis() else { return };
+    let server = RedisServer::fenced(&binary);
+    let mut driver = RedisDriverHarness::for_addr(server.addr);
+    let run_id = driver.expect_up("the server", |_| true).await.run_id;
+    driver
+        .expect_status("its settings are checked", |redis_status| redis_status.run_id.is_some())
+        .await;
+    server.query(&["ACL", "SETUSER", "default", "-config|set"]);
+    driver.redis.set_min_replicas(Target::Local, run_id, 1);
+    driver
+        .expect_status("the refusal", |redis_status| {
+            has_warning(redis_status, Code::SettingRefused)
+        })
+        .await;
+    server.query(&["ACL", "SETUSER", "default", "+config|set"]);
+    driver.redis.set_min_replicas(Target::Local, run_id, 0);
+    driver
+        .expect_status("it is accepted", |redis_status| {
+            !has_warning(redis_status, Code::SettingRefused)
+        })
+        .await;
 }

@@ -18,21 +18,21 @@ mod wishes;
 
 use std::path::PathBuf;
 
-use hive_election::{Master, RedisOrder, RedisView};
-use support::servers::{self, Server};
+use hive_election::{Master, RedisOrder, RedisState};
+use support::servers::{self, RedisServer};
 
-const PROMOTE: RedisOrder = RedisOrder::Promote { first: false };
+const PROMOTE: RedisOrder = RedisOrder::Promote { was_empty: false };
 
-fn system() -> Option<PathBuf> {
+fn system_redis() -> Option<PathBuf> {
     servers::binary("redis-system")
 }
 
-fn master_of(server: &Server) -> Master {
-    let passport = server.passport();
-    let (run_id, replid) = (passport.run_id, passport.replid);
-    Master { addr: server.addr, run_id, replid, root: replid }
+fn master_of(server: &RedisServer) -> Master {
+    let info = server.replication_info();
+    let (run_id, replid) = (info.run_id, info.replid);
+    Master { addr: server.addr, run_id, replid, lineage: replid }
 }
 
-fn is_up(view: &RedisView) -> bool {
-    matches!(view, RedisView::Up(_))
+fn is_up(state: &RedisState) -> bool {
+    matches!(state, RedisState::Up(_))
 }

@@ -5,35 +5,35 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
-use hive_election::{OrderError, RedisOrder, RedisRole, RedisView, RunId, Target};
+use hive_election::{OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
 use hive_redis::{RedisSettings, Rescue};
 
-use super::support::room::{Room, settings, soon};
+use super::support::room::{RedisDriverHarness, driver_settings, soon};
 use super::support::servers;
-use super::support::servers::{Server, send};
-use super::{is_up, master_of, system};
+use super::support::servers::{RedisServer, send};
+use super::{is_up, master_of, system_redis};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
 /// A folder of a test, removed when dropped.
-struct Folder {
+struct TempDir {
     path: PathBuf,
     mounted: bool,
 }
 
-impl Folder {
-    fn new() -> Folder {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+impl TempDir {
+    fn new() -> TempDir {
+        static NEXT_NUMBER: AtomicU32 = AtomicU32::new(0);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("redis-hive-rescue-{}-{number}", std::process::id());
         let path = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&path).expect("a folder");
-        Folder { path, mounted: false }
+        TempDir { path, mounted: false }
     }
 
     /// A disk of so many bytes; `None` after saying that it cannot be made here.
-    fn disk(bytes: u32) -> Option<Folder> {
-        let mut folder = Folder::new();
+    fn small_tmpfs(bytes: u32) -> Option<TempDir> {
+        let mut folder = TempDir::new();
         let size = format!("size={bytes}");
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]);
@@ -53,12 +53,12 @@ impl Folder {
         names
     }
 
-    fn put(&self, name: &str, bytes: usize) {
+    fn write_file(&self, name: &str, bytes: usize) {
         std::fs::write(self.path.join(name), vec![0; bytes]).expect("a file");
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         if self.mounted {
             let _ = Command::new("umount").arg("-l").arg(&self.path).status();
@@ -67,26 +67,31 @@ impl Drop for Folder {
     }
 }
 
-fn saving_to(server: &Server, folder: &Path, max_bytes: u64) -> RedisSettings {
+fn rescue_settings(server: &RedisServer, folder: &Path, max_bytes: u64) -> RedisSettings {
     let rescue = Some(Rescue { dir: folder.to_owned(), max_bytes });
-    RedisSettings { rescue, node_name: "10.0.0.1:6390".to_owned(), ..settings(server.addr) }
+    RedisSettings { rescue, node_name: "10.0.0.1:6390".to_owned(), ..driver_settings(server.addr) }
 }
 
 /// A room for this master, which has as many keys.
-async fn tend(server: &Server, folder: &Path, max_bytes: u64, keys: u32) -> (Room, RunId) {
+async fn start_driver_with_keys(
+    server: &RedisServer,
+    folder: &Path,
+    max_bytes: u64,
+    keys: u32,
+) -> (RedisDriverHarness, RunId) {
     let mut client = server.client();
     for key in 0..keys {
         let value = format!("{key}").repeat(1_000);
         send(&mut client, &["SET", &format!("key{key}"), &value]).expect("a master takes it");
     }
-    let mut room = Room::open(saving_to(server, folder, max_bytes));
-    let run_id = room.up("the server", |_| true).await.run_id;
-    room.facts("the run", |it| it.run_id.is_some()).await;
-    (room, run_id)
+    let mut driver = RedisDriverHarness::start(rescue_settings(server, folder, max_bytes));
+    let run_id = driver.expect_up("the server", |_| true).await.run_id;
+    driver.expect_status("the run", |it| it.run_id.is_some()).await;
+    (driver, run_id)
 }
 
 /// Writes until an error; how many keys were acknowledged.
-fn write_until_an_error(server: &Server) -> std::thread::JoinHandle<u32> {
+fn write_until_an_error(server: &RedisServer) -> std::thread::JoinHandle<u32> {
     let mut client = server.client();
     std::thread::spawn(move || {
         (0..)
@@ -106,26 +111,28 @@ async fn a_master_is_saved_whole_and_a_plain_server_loads_it() {
         ("valkey-9.1", "no"),
     ] {
         let Some(binary) = servers::binary(name) else { continue };
-        let (folder, server) = (Folder::new(), Server::master(&binary));
-        let (mut room, run_id) = tend(&server, &folder.path, 1 << 30, 200).await;
-        server.ask(&["CONFIG", "SET", "repl-diskless-sync", diskless]);
+        let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+        let (mut driver, run_id) =
+            start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
+        server.query(&["CONFIG", "SET", "repl-diskless-sync", diskless]);
         let writer = write_until_an_error(&server);
-        soon("it is written to", || (server.passport().keys > 300).then_some(())).await;
+        soon("it is written to", || (server.replication_info().keys > 300).then_some(())).await;
 
-        room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
-        let parked = room.done(1).await.expect("it is parked");
-        assert!(parked.parked(), "{name}");
+        driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
+        let detached = driver.expect_order_result(1).await.expect("it is parked");
+        assert!(detached.is_detached(), "{name}");
         // It is no longer paused, so who waited there knows.
         let acknowledged = writer.join().expect("the writer ended");
         let files = folder.files();
         let [file] = &files[..] else { panic!("{files:?}") };
         assert!(file.starts_with("redis-hive_10.0.0.1_") && file.ends_with("Z.rdb"), "{file}");
-        assert_eq!(file.split('_').nth(2), Some(parked.replid.to_string().as_str()));
-        assert_eq!(room.redis.facts().borrow().rescued, files, "{name}");
+        assert_eq!(file.split('_').nth(2), Some(detached.replid.to_string().as_str()));
+        assert_eq!(driver.redis.status().borrow().rescue_files, files, "{name}");
 
         let dir = folder.path.to_str().expect("text");
-        let plain = Server::start(&binary, &["--dbfilename", file, "--dir", dir, "--save", ""]);
-        assert_eq!(plain.passport().keys, parked.keys, "{name} {diskless}");
+        let plain =
+            RedisServer::start(&binary, &["--dbfilename", file, "--dir", dir, "--save", ""]);
+        assert_eq!(plain.replication_info().keys, detached.keys, "{name} {diskless}");
         let mut client = plain.client();
         for number in 0..acknowledged {
             let found = send(&mut client, &["GET", &format!("w{number}")]).expect("it answers");
@@ -135,62 +142,64 @@ async fn a_master_is_saved_whole_and_a_plain_server_loads_it() {
 }
 
 #[tokio::test]
-async fn views_go_on_while_a_copy_is_saved_and_a_newer_order_ends_it() {
-    let Some(binary) = system() else { return };
-    let (folder, server) = (Folder::new(), Server::master(&binary));
-    let (mut room, run_id) = tend(&server, &folder.path, 1 << 30, 200).await;
-    server.ask(&["CONFIG", "SET", "rdbcompression", "no"]);
+async fn polling_continues_while_a_copy_is_saved_and_a_newer_order_ends_it() {
+    let Some(binary) = system_redis() else { return };
+    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
+    server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     // Microseconds a key: 20 s for all.
-    server.ask(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
+    server.query(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
     let writer = write_until_an_error(&server);
-    room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
+    driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
     soon("a file is begun", || folder.files().iter().any(|it| it.ends_with(".part")).then_some(()))
         .await;
-    room.clear();
+    driver.drain_inputs();
     for _ in 0..8 {
-        room.up("a master that is being saved", |it| it.role == RedisRole::Master).await;
+        driver.expect_up("a master that is being saved", |it| it.role == RedisRole::Master).await;
     }
-    let asked = Instant::now();
-    room.redis.order(2, Target::Own, run_id, RedisOrder::Park);
-    assert!(room.done(2).await.expect("it is parked").parked());
-    assert!(asked.elapsed().as_secs() < 5, "{:?}", asked.elapsed());
+    let sent_at = Instant::now();
+    driver.redis.send_order(2, Target::Local, run_id, RedisOrder::Detach);
+    assert!(driver.expect_order_result(2).await.expect("it is parked").is_detached());
+    assert!(sent_at.elapsed().as_secs() < 5, "{:?}", sent_at.elapsed());
     soon("nothing of it stays", || folder.files().is_empty().then_some(())).await;
     writer.join().expect("who waited was told");
-    assert!(room.redis.facts().borrow().rescued.is_empty());
+    assert!(driver.redis.status().borrow().rescue_files.is_empty());
 }
 
 #[tokio::test]
 async fn a_save_that_stands_still_is_given_up() {
-    let Some(binary) = system() else { return };
-    let (folder, server) = (Folder::new(), Server::master(&binary));
-    let (mut room, run_id) = tend(&server, &folder.path, 1 << 30, 200).await;
-    server.ask(&["CONFIG", "SET", "rdbcompression", "no"]);
-    server.ask(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
-    room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
+    let Some(binary) = system_redis() else { return };
+    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
+    server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
+    server.query(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
+    driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
     soon("a file is begun", || (!folder.files().is_empty()).then_some(())).await;
     server.freeze();
     // It is given up after ten seconds: the order of one that is silent takes that long here.
     for _ in 0..20 {
-        room.view(RedisView::Silent).await;
+        driver.expect_state(RedisState::Silent).await;
     }
     assert!(!folder.files().is_empty(), "four seconds are not enough");
-    assert_eq!(room.done(1).await, Err(OrderError::Silent));
+    assert_eq!(driver.expect_order_result(1).await, Err(OrderError::Silent));
     assert!(folder.files().is_empty());
-    let warnings = room.redis.facts().borrow().warnings.clone();
+    let warnings = driver.redis.status().borrow().warnings.clone();
     assert!(warnings.iter().any(|it| it.contains("no byte came")), "{warnings:?}");
     server.thaw();
-    room.redis.order(2, Target::Own, run_id, RedisOrder::Park);
-    assert!(room.done(2).await.expect("it is parked").parked());
+    driver.redis.send_order(2, Target::Local, run_id, RedisOrder::Detach);
+    assert!(driver.expect_order_result(2).await.expect("it is parked").is_detached());
 }
 
 #[tokio::test]
-async fn what_cannot_be_saved_is_told_and_parked_all_the_same() {
-    let Some(binary) = system() else { return };
+async fn a_failed_save_is_reported_and_the_server_is_still_detached() {
+    let Some(binary) = system_redis() else { return };
     let missing = PathBuf::from("/nowhere/at/all");
-    for (case, word) in [("gone", "No such file"), ("large", "larger"), ("disk", "No space")] {
+    for (case, expected_text) in
+        [("gone", "No such file"), ("large", "larger"), ("disk", "No space")]
+    {
         let (max, disk) = match case {
-            "large" => (20_000, Some(Folder::new())),
-            "disk" => (1 << 30, Folder::disk(65_536)),
+            "large" => (20_000, Some(TempDir::new())),
+            "disk" => (1 << 30, TempDir::small_tmpfs(65_536)),
             _ => (1 << 30, None),
         };
         let path = match &disk {
@@ -198,13 +207,13 @@ async fn what_cannot_be_saved_is_told_and_parked_all_the_same() {
             None if case == "gone" => &missing,
             None => continue,
         };
-        let server = Server::master(&binary);
-        server.ask(&["CONFIG", "SET", "rdbcompression", "no"]);
-        let (mut room, run_id) = tend(&server, path, max, 300).await;
-        room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
-        assert!(room.done(1).await.expect("it is parked").parked(), "{case}");
-        let warnings = room.redis.facts().borrow().warnings.clone();
-        assert!(warnings.iter().any(|it| it.contains(word)), "{case}: {warnings:?}");
+        let server = RedisServer::master(&binary);
+        server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
+        let (mut driver, run_id) = start_driver_with_keys(&server, path, max, 300).await;
+        driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
+        assert!(driver.expect_order_result(1).await.expect("it is parked").is_detached(), "{case}");
+        let warnings = driver.redis.status().borrow().warnings.clone();
+        assert!(warnings.iter().any(|it| it.contains(expected_text)), "{case}: {warnings:?}");
         if let Some(folder) = &disk {
             assert!(folder.files().is_empty(), "{case}: {:?}", folder.files());
         }
@@ -213,38 +222,38 @@ async fn what_cannot_be_saved_is_told_and_parked_all_the_same() {
 
 #[tokio::test]
 async fn a_replica_is_saved_while_its_link_is_up_and_not_afterwards() {
-    let Some(binary) = system() else { return };
+    let Some(binary) = system_redis() else { return };
     let (folder, master, server) =
-        (Folder::new(), Server::master(&binary), Server::fenced(&binary));
+        (TempDir::new(), RedisServer::master(&binary), RedisServer::fenced(&binary));
     server.follow(&master);
-    master.ask(&["SET", "key", "value"]);
-    server.await_copy_of(&master);
-    let (mut room, run_id) = tend(&server, &folder.path, 1 << 30, 0).await;
-    room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
-    assert!(room.done(1).await.expect("it is parked").parked());
+    master.query(&["SET", "key", "value"]);
+    server.wait_for_sync_with(&master);
+    let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 1 << 30, 0).await;
+    driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
+    assert!(driver.expect_order_result(1).await.expect("it is parked").is_detached());
     assert_eq!(folder.files().len(), 1);
-    room.redis.order(2, Target::Own, run_id, RedisOrder::Rescue);
-    assert!(room.done(2).await.expect("it is parked").parked());
+    driver.redis.send_order(2, Target::Local, run_id, RedisOrder::Rescue);
+    assert!(driver.expect_order_result(2).await.expect("it is parked").is_detached());
     assert_eq!(folder.files().len(), 1);
-    let warnings = room.redis.facts().borrow().warnings.clone();
+    let warnings = driver.redis.status().borrow().warnings.clone();
     assert!(warnings.iter().any(|it| it.contains("sends no copies")), "{warnings:?}");
 }
 
 #[tokio::test]
 async fn the_oldest_copies_make_room_and_nothing_else_does() {
-    let Some(binary) = system() else { return };
-    let (folder, server) = (Folder::new(), Server::master(&binary));
+    let Some(binary) = system_redis() else { return };
+    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
     let old = |day: u32| format!("redis-hive_10.0.0.{day}_{ID}_7_202601{day:02}T000000Z.rdb");
     for day in [13, 11, 12] {
-        folder.put(&old(day), 100_000);
+        folder.write_file(&old(day), 100_000);
     }
-    folder.put("dump.rdb", 300_000);
-    folder.put("redis-hive_10.0.0.1-6390.9.part", 10);
-    folder.put("redis-hive_10.0.0.2.9.part", 10);
-    let (mut room, run_id) = tend(&server, &folder.path, 250_000, 10).await;
-    room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
-    assert!(room.done(1).await.expect("it is parked").parked());
-    let rescued = room.redis.facts().borrow().rescued.clone();
+    folder.write_file("dump.rdb", 300_000);
+    folder.write_file("redis-hive_10.0.0.1-6390.9.part", 10);
+    folder.write_file("redis-hive_10.0.0.2.9.part", 10);
+    let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 250_000, 10).await;
+    driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
+    assert!(driver.expect_order_result(1).await.expect("it is parked").is_detached());
+    let rescued = driver.redis.status().borrow().rescue_files.clone();
     let mut expected = vec!["dump.rdb".to_owned(), "redis-hive_10.0.0.2.9.part".to_owned()];
     expected.extend([old(12), old(13), rescued[0].clone()]);
     expected.sort();
@@ -254,35 +263,35 @@ async fn the_oldest_copies_make_room_and_nothing_else_does() {
 /// The volume has exactly the size that the copies may take together.
 #[tokio::test]
 async fn a_full_disk_makes_room_for_the_newest_copy() {
-    let Some(binary) = system() else { return };
-    let Some(folder) = Folder::disk(1 << 20) else { return };
+    let Some(binary) = system_redis() else { return };
+    let Some(folder) = TempDir::small_tmpfs(1 << 20) else { return };
     let old = |day: u32| format!("redis-hive_10.0.0.{day}_{ID}_7_202601{day:02}T000000Z.rdb");
-    (11..=12).for_each(|day| folder.put(&old(day), 500_000));
-    let server = Server::master(&binary);
-    server.ask(&["CONFIG", "SET", "rdbcompression", "no"]);
-    let (mut room, run_id) = tend(&server, &folder.path, 1 << 20, 100).await;
-    room.redis.order(1, Target::Own, run_id, RedisOrder::Rescue);
-    assert!(room.done(1).await.expect("it is parked").parked());
-    let rescued = room.redis.facts().borrow().rescued.clone();
+    (11..=12).for_each(|day| folder.write_file(&old(day), 500_000));
+    let server = RedisServer::master(&binary);
+    server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
+    let (mut driver, run_id) = start_driver_with_keys(&server, &folder.path, 1 << 20, 100).await;
+    driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
+    assert!(driver.expect_order_result(1).await.expect("it is parked").is_detached());
+    let rescued = driver.redis.status().borrow().rescue_files.clone();
     assert_eq!(folder.files(), [old(12), rescued[0].clone()]);
-    let plain = Server::start(
+    let plain = RedisServer::start(
         &binary,
         &["--dbfilename", &rescued[0], "--dir", folder.path.to_str().expect("text"), "--save", ""],
     );
-    assert_eq!(plain.passport().keys, 100);
+    assert_eq!(plain.replication_info().keys, 100);
 }
 
 #[tokio::test]
 async fn the_watched_master_is_saved_too() {
-    let Some(binary) = system() else { return };
-    let (folder, server) = (Folder::new(), Server::master(&binary));
-    server.ask(&["SET", "key", "value"]);
-    let settings = RedisSettings { local: None, ..saving_to(&server, &folder.path, 1 << 30) };
-    let mut room = Room::open(settings);
-    room.redis.watch(Some(master_of(&server)));
-    room.watched("the master", is_up).await;
-    let run_id = server.passport().run_id;
-    room.redis.order(1, Target::Watched, run_id, RedisOrder::Rescue);
-    assert!(room.done(1).await.expect("it is parked").parked());
+    let Some(binary) = system_redis() else { return };
+    let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
+    server.query(&["SET", "key", "value"]);
+    let settings = RedisSettings { local: None, ..rescue_settings(&server, &folder.path, 1 << 30) };
+    let mut driver = RedisDriverHarness::start(settings);
+    driver.redis.watch(Some(master_of(&server)));
+    driver.expect_watched("the master", is_up).await;
+    let run_id = server.replication_info().run_id;
+    driver.redis.send_order(1, Target::Watched, run_id, RedisOrder::Rescue);
+    assert!(driver.expect_order_result(1).await.expect("it is parked").is_detached());
     assert_eq!(folder.files().len(), 1);
 }

@@ -3,34 +3,34 @@
 use std::io::{Read, Write};
 use std::net::TcpListener;
 
-use hive_election::{Input, RedisOrder, RedisView, Target};
+use hive_election::{Input, RedisOrder, RedisState, Target};
 
-use crate::driver::support::room::Room;
+use crate::driver::support::room::RedisDriverHarness;
 use crate::driver::support::servers;
-use crate::driver::support::servers::{Server, unused_address};
+use crate::driver::support::servers::{RedisServer, unused_address};
 
 /// Waits until the server has answered `INFO` this often.
-async fn answers(room: &mut Room, count: usize) {
-    room.clear();
+async fn wait_for_info_replies(driver: &mut RedisDriverHarness, count: usize) {
+    driver.drain_inputs();
     for _ in 0..count {
-        let view = room.expect("an answer", |input| match input {
-            Input::Redis(view) => Some(*view),
+        let state = driver.expect("an answer", |input| match input {
+            Input::LocalRedis(state) => Some(*state),
             _ => None,
         });
-        let view = view.await;
-        assert!(matches!(view, RedisView::Up(_)), "{view:?}");
+        let state = state.await;
+        assert!(matches!(state, RedisState::Up(_)), "{state:?}");
     }
 }
 
 #[tokio::test]
 async fn most_answers_have_only_what_is_needed() {
-    for (name, binary) in servers::all() {
-        let server = Server::fenced(&binary);
-        let mut room = Room::at(server.addr);
-        room.up("the server", |_| true).await;
-        server.ask(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
-        answers(&mut room, 10).await;
-        let log = format!("{:?}", server.ask(&["SLOWLOG", "GET", "100"]));
+    for (name, binary) in servers::installed_servers() {
+        let server = RedisServer::fenced(&binary);
+        let mut driver = RedisDriverHarness::for_addr(server.addr);
+        driver.expect_up("the server", |_| true).await;
+        server.query(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+        wait_for_info_replies(&mut driver, 10).await;
+        let log = format!("{:?}", server.query(&["SLOWLOG", "GET", "100"]));
         let (all, some) = (log.matches("INFO").count(), log.matches("keyspace").count());
         let expected = if name == "redis-6.2" { 0 } else { all / 2 };
         assert!(all >= 9 && some >= expected && some < all, "{name}: {some} of {all}");
@@ -42,8 +42,8 @@ async fn most_answers_have_only_what_is_needed() {
 #[tokio::test]
 async fn an_info_of_several_megabytes_leaves_redis_usable() {
     let Some(binary) = servers::binary("redis-6.2") else { return };
-    let server = Server::master(&binary);
-    server.ask(&["SET", "key", "value"]);
+    let server = RedisServer::master(&binary);
+    server.query(&["SET", "key", "value"]);
     let mut client = server.client();
     for round in 0..60 {
         let mut errors = redis::pipe();
@@ -54,12 +54,12 @@ async fn an_info_of_several_megabytes_leaves_redis_usable() {
         errors.exec(&mut client).expect_err("errors");
     }
     assert!(server.info().len() > 2 << 20, "{} bytes", server.info().len());
-    let mut room = Room::at(server.addr);
+    let mut driver = RedisDriverHarness::for_addr(server.addr);
     // The number of keys comes after the errors.
-    let passport = room.up("the server", |it| it.keys == 1).await;
-    assert_eq!(passport.replid, server.passport().replid);
-    room.redis.order(1, Target::Own, passport.run_id, RedisOrder::Park);
-    assert!(room.done(1).await.expect("an order is executed").parked());
+    let replication = driver.expect_up("the server", |it| it.keys == 1).await;
+    assert_eq!(replication.replid, server.replication_info().replid);
+    driver.redis.send_order(1, Target::Local, replication.run_id, RedisOrder::Detach);
+    assert!(driver.expect_order_result(1).await.expect("an order is executed").is_detached());
 }
 
 /// Other products claim to be a recent Redis, too.
@@ -69,28 +69,28 @@ async fn a_server_that_refuses_several_sections_is_asked_for_all() {
     let listener = TcpListener::bind((addr.ip, addr.port)).expect("a free address");
     std::thread::spawn(move || {
         let info = include_str!("../../corpus/info/master");
-        let whole = format!("${}\r\n{info}\r\n", info.len());
+        let full_reply = format!("${}\r\n{info}\r\n", info.len());
         for mut stream in listener.incoming().flatten() {
-            let whole = whole.clone();
+            let full_reply = full_reply.clone();
             std::thread::spawn(move || {
-                let mut heard = [0; 4096];
-                while let Ok(count @ 1..) = stream.read(&mut heard) {
-                    let asked = String::from_utf8_lossy(&heard[..count]);
+                let mut buffer = [0; 4096];
+                while let Ok(count @ 1..) = stream.read(&mut buffer) {
+                    let request = String::from_utf8_lossy(&buffer[..count]);
                     // Several commands may come at once.
-                    let answers = asked.split("\r\n*").map(|command| match command {
+                    let replies = request.split("\r\n*").map(|command| match command {
                         command if command.contains("keyspace") => "-ERR syntax error\r\n",
-                        command if command.contains("INFO") => &whole,
+                        command if command.contains("INFO") => &full_reply,
                         _ => "+OK\r\n",
                     });
-                    let answer: String = answers.collect();
-                    if stream.write_all(answer.as_bytes()).is_err() {
+                    let reply: String = replies.collect();
+                    if stream.write_all(reply.as_bytes()).is_err() {
                         return;
                     }
                 }
             });
         }
     });
-    let mut room = Room::at(addr);
-    room.up("the server", |_| true).await;
-    answers(&mut room, 10).await;
+    let mut driver = RedisDriverHarness::for_addr(addr);
+    driver.expect_up("the server", |_| true).await;
+    wait_for_info_replies(&mut driver, 10).await;
 }

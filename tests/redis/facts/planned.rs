@@ -8,18 +8,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::full_master;
-use crate::facts::support::servers::{Server, eventually, send};
+use super::master_with_keys;
+use crate::facts::support::servers::{RedisServer, eventually, send};
 
 const PROMOTE: [&str; 3] = ["REPLICAOF", "NO", "ONE"];
 /// Demoted so, it replicates nothing: it never meets a successor that is behind (see below).
-const PARK: [&str; 3] = ["REPLICAOF", "127.0.0.1", "1"];
+const DETACH: [&str; 3] = ["REPLICAOF", "127.0.0.1", "1"];
 
 /// Clients that write at once.
 const WRITERS: usize = 5;
 
 /// What one writer was told.
-struct Told {
+struct WriterOutcome {
     acknowledged: Vec<String>,
     /// The word of the error that ended it.
     error: Option<String>,
@@ -28,22 +28,22 @@ struct Told {
 /// Clients that write unique keys until one gets an error or all are told to stop.
 struct Writers {
     stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<Told>>,
+    threads: Vec<JoinHandle<WriterOutcome>>,
 }
 
 impl Writers {
-    fn at(server: &Server) -> Writers {
+    fn start(server: &RedisServer) -> Writers {
         let stop = Arc::new(AtomicBool::new(false));
         let threads = (0..WRITERS).map(|writer| {
             let (stop, mut client) = (stop.clone(), server.client());
             std::thread::spawn(move || {
-                let mut told = Told { acknowledged: Vec::new(), error: None };
+                let mut outcome = WriterOutcome { acknowledged: Vec::new(), error: None };
                 for number in 0.. {
                     let key = format!("w{writer}-{number}");
                     match send(&mut client, &["SET", &key, "value"]) {
-                        Ok(_) => told.acknowledged.push(key),
+                        Ok(_) => outcome.acknowledged.push(key),
                         Err(error) => {
-                            told.error = Some(error.code().unwrap_or_default().to_owned());
+                            outcome.error = Some(error.code().unwrap_or_default().to_owned());
                             break;
                         }
                     }
@@ -51,130 +51,132 @@ impl Writers {
                         break;
                     }
                 }
-                told
+                outcome
             })
         });
         let threads = threads.collect();
         Writers { stop, threads }
     }
 
-    fn end(self) -> Vec<Told> {
+    fn stop(self) -> Vec<WriterOutcome> {
         self.stop.store(true, Ordering::Relaxed);
         self.threads.into_iter().map(|it| it.join().expect("a writer ended")).collect()
     }
 }
 
 /// A master with two replicas that have all it has, and which tells them often that it lives.
-fn set_of_three(binary: &Path) -> [Server; 3] {
-    let master = full_master(binary);
+fn master_and_two_replicas(binary: &Path) -> [RedisServer; 3] {
+    let master = master_with_keys(binary);
     // On 6.2 a PING in the wrong millisecond is a reason to go back (see below), so not there.
     if !binary.ends_with("redis-6.2") {
         ping_often(&master);
     }
-    let replicas = [Server::fenced(binary), Server::fenced(binary)];
+    let replicas = [RedisServer::fenced(binary), RedisServer::fenced(binary)];
     for replica in &replicas {
         replica.follow(&master);
-        replica.await_copy_of(&master);
+        replica.wait_for_sync_with(&master);
     }
     let [b, c] = replicas;
     [master, b, c]
 }
 
-fn ping_often(master: &Server) {
-    master.ask(&["CONFIG", "SET", "repl-ping-replica-period", "1"]);
+fn ping_often(master: &RedisServer) {
+    master.query(&["CONFIG", "SET", "repl-ping-replica-period", "1"]);
 }
 
-fn full_syncs(servers: &[Server]) -> Vec<String> {
-    servers.iter().map(|it| it.field("sync_full")).collect()
+fn full_syncs(servers: &[RedisServer]) -> Vec<String> {
+    servers.iter().map(|it| it.info_field("sync_full")).collect()
 }
 
-fn point(server: &Server, at: &Server) {
-    server.ask(&["REPLICAOF", &at.addr.ip.to_string(), &at.addr.port.to_string()]);
+fn replicate_from(server: &RedisServer, master: &RedisServer) {
+    server.query(&["REPLICAOF", &master.addr.ip.to_string(), &master.addr.port.to_string()]);
 }
 
-fn written(server: &Server) -> u64 {
-    server.passport().keys
+fn key_count(server: &RedisServer) -> u64 {
+    server.replication_info().keys
 }
 
 /// Waits until this server has more keys than that.
-fn await_writes(server: &Server, more_than: u64) {
-    eventually("the writers write", || (written(server) > more_than).then_some(()));
+fn await_writes(server: &RedisServer, more_than: u64) {
+    eventually("the writers write", || (key_count(server) > more_than).then_some(()));
 }
 
 /// How many clients wait for the end of a pause.
-fn waiting(master: &Server) -> usize {
-    let redis::Value::BulkString(list) = master.ask(&["CLIENT", "LIST"]) else { return 0 };
+fn paused_client_count(master: &RedisServer) -> usize {
+    let redis::Value::BulkString(list) = master.query(&["CLIENT", "LIST"]) else { return 0 };
     let list = String::from_utf8_lossy(&list).into_owned();
     list.lines().filter(|line| line.contains(" flags=b ")).count()
 }
 
 /// Pauses the master, waits until the successor has what it has, and demotes the master.
-fn pause_and_demote(master: &Server, successor: &Server, ms: &str) {
-    master.ask(&["CLIENT", "PAUSE", ms, "WRITE"]);
+fn pause_and_demote(master: &RedisServer, successor: &RedisServer, ms: &str) {
+    master.query(&["CLIENT", "PAUSE", ms, "WRITE"]);
     // A write that arrives after the demotion is not held: it gets -READONLY at once.
-    eventually("all writers wait", || (waiting(master) == WRITERS).then_some(()));
-    let paused_at = master.passport().offset;
+    eventually("all writers wait", || (paused_client_count(master) == WRITERS).then_some(()));
+    let paused_at = master.replication_info().offset;
     eventually("the successor is near", || {
-        (successor.passport().offset >= paused_at).then_some(())
+        (successor.replication_info().offset >= paused_at).then_some(())
     });
-    master.ask(&PARK);
+    master.query(&DETACH);
     // A PING of the master may have come in between: it is what is read now that counts.
-    let last = master.passport().offset;
-    eventually("the successor has it", || (successor.passport().offset >= last).then_some(()));
+    let last = master.replication_info().offset;
+    eventually("the successor has it", || {
+        (successor.replication_info().offset >= last).then_some(())
+    });
 }
 
 pub fn a_pause_holds_writes_and_neither_info_nor_replication(binary: &Path) {
-    let [master, replica, _other] = set_of_three(binary);
+    let [master, replica, _other] = master_and_two_replicas(binary);
     ping_often(&master);
     replica.freeze();
     let mut client = master.client();
     for key in 0..2_000 {
         send(&mut client, &["SET", &format!("behind{key}"), "value"]).expect("it is taken");
     }
-    master.ask(&["CLIENT", "PAUSE", "60000", "WRITE"]);
-    let asked = Instant::now();
-    let paused_at = master.passport();
-    assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
+    master.query(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    let sent_at = Instant::now();
+    let paused_at = master.replication_info();
+    assert!(sent_at.elapsed() < Duration::from_secs(1), "{:?}", sent_at.elapsed());
     let writer = std::thread::spawn(move || send(&mut client, &["SET", "held", "value"]).is_ok());
     replica.thaw();
     eventually("it has what was written before the pause", || {
-        (replica.passport().offset >= paused_at.offset).then_some(())
+        (replica.replication_info().offset >= paused_at.offset).then_some(())
     });
-    assert_eq!(replica.passport().keys, paused_at.keys);
+    assert_eq!(replica.replication_info().keys, paused_at.keys);
     eventually("the pause does not keep a PING out of the stream", || {
-        (master.passport().offset > paused_at.offset).then_some(())
+        (master.replication_info().offset > paused_at.offset).then_some(())
     });
-    assert_eq!(master.passport().keys, paused_at.keys, "the write waits");
+    assert_eq!(master.replication_info().keys, paused_at.keys, "the write waits");
     assert!(!writer.is_finished());
-    master.ask(&["CLIENT", "UNPAUSE"]);
+    master.query(&["CLIENT", "UNPAUSE"]);
     assert!(writer.join().expect("the writer ended"));
 }
 
 /// ELECTION 6, step 3 and 4: demote first, promote second.
 pub fn a_planned_change_loses_nothing_and_every_resync_is_partial(binary: &Path) {
-    let servers = set_of_three(binary);
+    let servers = master_and_two_replicas(binary);
     let [a, b, c] = &servers;
     let before = full_syncs(&servers);
-    let writers = Writers::at(a);
-    await_writes(a, written(a) + 200);
+    let writers = Writers::start(a);
+    await_writes(a, key_count(a) + 200);
 
     pause_and_demote(a, b, "60000");
-    b.ask(&PROMOTE);
-    point(c, b);
+    b.query(&PROMOTE);
+    replicate_from(c, b);
     send(&mut b.client(), &["SET", "new", "value"]).expect("it takes writes");
-    c.await_copy_of(b);
+    c.wait_for_sync_with(b);
     a.follow(b);
     // The pause holds the stream of the new master too: it has to be ended. (6.2 counts the first
     // command that waits as received, so its offset does not show this.)
-    assert_eq!(a.ask(&["GET", "new"]), redis::Value::Nil);
-    a.ask(&["CLIENT", "UNPAUSE"]);
-    a.await_copy_of(b);
+    assert_eq!(a.query(&["GET", "new"]), redis::Value::Nil);
+    a.query(&["CLIENT", "UNPAUSE"]);
+    a.wait_for_sync_with(b);
 
-    let told = writers.end();
-    for told in &told {
-        assert_eq!(told.error.as_deref(), Some("READONLY"), "who waited there is told so");
+    let outcomes = writers.stop();
+    for outcomes in &outcomes {
+        assert_eq!(outcomes.error.as_deref(), Some("READONLY"), "who waited there is told so");
     }
-    let keys: BTreeSet<&String> = told.iter().flat_map(|it| &it.acknowledged).collect();
+    let keys: BTreeSet<&String> = outcomes.iter().flat_map(|it| &it.acknowledged).collect();
     assert!(keys.len() > 200);
     for server in [a, b, c] {
         let mut client = server.client();
@@ -188,32 +190,32 @@ pub fn a_planned_change_loses_nothing_and_every_resync_is_partial(binary: &Path)
 
 /// The undoing of step 3: the writers that waited go on without an error.
 pub fn the_way_back_from_a_demotion_costs_nobody_anything(binary: &Path) {
-    let servers = set_of_three(binary);
+    let servers = master_and_two_replicas(binary);
     let [a, b, c] = &servers;
     let before = full_syncs(&servers);
-    let writers = Writers::at(a);
-    await_writes(a, written(a) + 200);
+    let writers = Writers::start(a);
+    await_writes(a, key_count(a) + 200);
 
     pause_and_demote(a, b, "60000");
-    a.ask(&PROMOTE);
-    a.ask(&["CLIENT", "UNPAUSE"]);
+    a.query(&PROMOTE);
+    a.query(&["CLIENT", "UNPAUSE"]);
 
-    await_writes(a, written(a) + 200);
-    let told = writers.end();
-    assert!(told.iter().all(|it| it.error.is_none()), "nobody got an error");
+    await_writes(a, key_count(a) + 200);
+    let outcomes = writers.stop();
+    assert!(outcomes.iter().all(|it| it.error.is_none()), "nobody got an error");
     for replica in [b, c] {
-        eventually("the link is up again", || replica.passport().link_up.then_some(()));
-        replica.await_copy_of(a);
-        assert_eq!(written(replica), written(a));
+        eventually("the link is up again", || replica.replication_info().link_up.then_some(()));
+        replica.wait_for_sync_with(a);
+        assert_eq!(key_count(replica), key_count(a));
     }
     assert_eq!(full_syncs(&servers), before);
 }
 
 /// A pause that nobody ends: its end is the end of the wait.
 pub fn a_pause_ends_by_itself_and_waiting_writers_learn_of_the_demotion(binary: &Path) {
-    let [a, b, _c] = set_of_three(binary);
-    let writers = Writers::at(&a);
-    await_writes(&a, written(&a) + 200);
+    let [a, b, _c] = master_and_two_replicas(binary);
+    let writers = Writers::start(&a);
+    await_writes(&a, key_count(&a) + 200);
     pause_and_demote(&a, &b, "1500");
     assert!(
         !writers.threads.iter().any(JoinHandle::is_finished),
@@ -222,13 +224,13 @@ pub fn a_pause_ends_by_itself_and_waiting_writers_learn_of_the_demotion(binary: 
     eventually("every writer has its error", || {
         writers.threads.iter().all(JoinHandle::is_finished).then_some(())
     });
-    for told in writers.end() {
-        assert_eq!(told.error.as_deref(), Some("READONLY"));
+    for outcome in writers.stop() {
+        assert_eq!(outcome.error.as_deref(), Some("READONLY"));
     }
 }
 
 /// Lets the replica stand still while 20 MB are written: more than the kernel takes for it.
-fn fall_behind(master: &Server, replica: &Server) {
+fn fall_behind(master: &RedisServer, replica: &RedisServer) {
     replica.freeze();
     let mut client = master.client();
     let value = "x".repeat(100_000);
@@ -239,22 +241,24 @@ fn fall_behind(master: &Server, replica: &Server) {
 
 /// Where the versions differ: whether a parked master goes on feeding its replicas. In all of them it
 /// keeps what it has.
-pub fn a_parked_master_feeds_its_replicas_from_7_0_on(binary: &Path) {
-    let [a, b, _c] = set_of_three(binary);
+pub fn a_detached_master_feeds_its_replicas_from_7_0_on(binary: &Path) {
+    let [a, b, _c] = master_and_two_replicas(binary);
     fall_behind(&a, &b);
-    a.ask(&PARK);
-    let (last, fed) = (a.passport(), a.passport().replicas);
+    a.query(&DETACH);
+    let (last, fed) = (a.replication_info(), a.replication_info().replicas);
     b.thaw();
     if binary.ends_with("redis-6.2") {
         assert_eq!(fed, 0, "6.2 disconnects them: what they lack then, they never get");
-        eventually("its link is down", || (!b.passport().link_up).then_some(()));
-        assert!(b.passport().offset < last.offset);
+        eventually("its link is down", || (!b.replication_info().link_up).then_some(()));
+        assert!(b.replication_info().offset < last.offset);
     } else {
         assert_eq!(fed, 2);
-        eventually("it has the rest", || (b.passport().offset >= last.offset).then_some(()));
-        assert_eq!(b.passport().keys, last.keys);
+        eventually("it has the rest", || {
+            (b.replication_info().offset >= last.offset).then_some(())
+        });
+        assert_eq!(b.replication_info().keys, last.keys);
     }
-    assert_eq!((a.passport().offset, a.passport().keys), (last.offset, last.keys));
+    assert_eq!((a.replication_info().offset, a.replication_info().keys), (last.offset, last.keys));
 }
 
 /// Why the old master is parked first and follows only when its successor has everything: pointed at
@@ -264,27 +268,27 @@ pub fn a_master_pointed_at_a_successor_that_is_behind_loses_its_writes(binary: &
     if binary.ends_with("redis-6.2") || binary.ends_with("valkey-9.1") {
         return;
     }
-    let [a, b, _c] = set_of_three(binary);
-    let before = b.field("sync_full");
+    let [a, b, _c] = master_and_two_replicas(binary);
+    let before = b.info_field("sync_full");
     fall_behind(&a, &b);
-    a.ask(&["CLIENT", "PAUSE", "60000", "WRITE"]);
-    let written = a.passport().keys;
-    point(&a, &b);
+    a.query(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    let written = a.replication_info().keys;
+    replicate_from(&a, &b);
     b.thaw();
     eventually("it took a whole copy of what is behind", || {
-        (a.try_ask(&["PING"]).is_ok() && a.passport().keys < written).then_some(())
+        (a.try_query(&["PING"]).is_ok() && a.replication_info().keys < written).then_some(())
     });
-    assert_ne!(b.field("sync_full"), before);
+    assert_ne!(b.info_field("sync_full"), before);
 }
 
 /// A shorter pause does not shorten a longer one; only its end is moved forward.
 pub fn a_shorter_pause_does_not_shorten_a_longer_one(binary: &Path) {
-    let server = full_master(binary);
-    server.ask(&["CLIENT", "PAUSE", "60000", "WRITE"]);
-    server.ask(&["CLIENT", "PAUSE", "1", "WRITE"]);
+    let server = master_with_keys(binary);
+    server.query(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    server.query(&["CLIENT", "PAUSE", "1", "WRITE"]);
     let mut client = server.client();
     client.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
     send(&mut client, &["SET", "held", "value"]).expect_err("it waits");
-    server.ask(&["CLIENT", "UNPAUSE"]);
-    server.ask(&["SET", "free", "value"]);
+    server.query(&["CLIENT", "UNPAUSE"]);
+    server.query(&["SET", "free", "value"]);
 }

@@ -12,23 +12,23 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::net::Net;
+use super::net::NetworkFaults;
 
 /// Where the clients and the DNS server are.
-pub const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
+pub const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 250);
 /// Set in the process that already is where it belongs.
-const INSIDE: &str = "HIVE_CHAOS_INSIDE";
+const IN_NAMESPACE_VAR: &str = "HIVE_CHAOS_INSIDE";
 /// What has to be there, and the package that has it.
-const TOOLS: [(&str, &str); 3] =
+const REQUIRED_TOOLS: [(&str, &str); 3] =
     [("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")];
 
 /// The address of a node.
-pub fn ip(host: u8) -> Ipv4Addr {
+pub fn node_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, host)
 }
 
 /// A second address of a node, on a wire that no fault touches: what the suite watches through.
-pub fn watched(host: u8) -> Ipv4Addr {
+pub fn monitor_ip(host: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 78, host, 2)
 }
 
@@ -37,29 +37,33 @@ pub fn watched(host: u8) -> Ipv4Addr {
 /// # Errors
 ///
 /// What is missing, in words.
-pub fn way() -> Result<&'static [&'static str], String> {
-    const WAYS: [&[&str]; 3] = [
+pub fn find_launcher() -> Result<&'static [&'static str], String> {
+    const LAUNCHERS: [&[&str]; 3] = [
         &["unshare", "--net", "--mount"],
         &["unshare", "--map-root-user", "--net", "--mount"],
         &["sudo", "-n", "-E", "unshare", "--net", "--mount"],
     ];
     // The last thing that is needed and that a user namespace may forbid.
-    const PROBE: &str = "mount -t tmpfs none /run && mkdir /run/netns && ip netns add x && \
+    const PROBE_SCRIPT: &str = "mount -t tmpfs none /run && mkdir /run/netns && ip netns add x && \
                          ip netns exec x nft add table ip x";
-    for (tool, package) in TOOLS {
+    for (tool, package) in REQUIRED_TOOLS {
         let mut probe = Command::new(tool);
-        probe.arg("--help").env("PATH", path()).stdout(Stdio::null()).stderr(Stdio::null());
+        probe
+            .arg("--help")
+            .env("PATH", path_with_sbin())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         if probe.status().is_err() {
             return Err(format!("{tool} is missing: apt-get install {package}"));
         }
     }
-    let works = |way: &&&[&str]| {
-        let mut command = command(way);
-        command.args(["sh", "-c", PROBE]);
+    let works = |launcher: &&&[&str]| {
+        let mut command = launcher_command(launcher);
+        command.args(["sh", "-c", PROBE_SCRIPT]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.status().is_ok_and(|s| s.success())
     };
-    WAYS.iter().find(works).copied().ok_or_else(|| {
+    LAUNCHERS.iter().find(works).copied().ok_or_else(|| {
         "network namespaces need root, sudo without a password or user namespaces".to_owned()
     })
 }
@@ -70,50 +74,50 @@ pub fn way() -> Result<&'static [&'static str], String> {
 /// # Errors
 ///
 /// What is missing, in words.
-pub fn enter() -> Result<(), String> {
-    if std::env::var_os(INSIDE).is_some() {
-        return prepare().map_err(|e| format!("prepare the namespaces: {e}"));
+pub fn enter_namespaces() -> Result<(), String> {
+    if std::env::var_os(IN_NAMESPACE_VAR).is_some() {
+        return prepare_namespaces().map_err(|e| format!("prepare the namespaces: {e}"));
     }
     let exe = std::env::current_exe().map_err(|e| e.to_string())?;
-    let mut command = command(way()?);
-    command.arg(exe).args(std::env::args_os().skip(1)).env(INSIDE, "1");
+    let mut command = launcher_command(find_launcher()?);
+    command.arg(exe).args(std::env::args_os().skip(1)).env(IN_NAMESPACE_VAR, "1");
     Err(command.exec().to_string())
 }
 
-fn command(way: &[&str]) -> Command {
-    let mut command = Command::new(way.first().copied().unwrap_or("unshare"));
-    command.args(way.get(1..).unwrap_or_default()).env("PATH", path());
+fn launcher_command(launcher: &[&str]) -> Command {
+    let mut command = Command::new(launcher.first().copied().unwrap_or("unshare"));
+    command.args(launcher.get(1..).unwrap_or_default()).env("PATH", path_with_sbin());
     command
 }
 
 /// A folder in memory, so that a slow disk stops nobody; it goes with the process.
-pub fn in_memory(dir: &Path) -> io::Result<()> {
-    run("mount", &["-t", "tmpfs", "redis-hive-chaos", &dir.to_string_lossy()], "")
+pub fn mount_tmpfs(dir: &Path) -> io::Result<()> {
+    run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", &dir.to_string_lossy()], "")
 }
 
 /// `ip` and `nft` may be where only root's PATH leads.
-fn path() -> OsString {
+fn path_with_sbin() -> OsString {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     path.push(":/usr/sbin:/sbin");
     path
 }
 
 /// Names of namespaces are files under /run/netns: ours are to be seen by nobody else.
-fn prepare() -> io::Result<()> {
-    run("mount", &["-t", "tmpfs", "redis-hive-chaos", "/run"], "")?;
+fn prepare_namespaces() -> io::Result<()> {
+    run_program("mount", &["-t", "tmpfs", "redis-hive-chaos", "/run"], "")?;
     std::fs::create_dir_all("/run/netns")
 }
 
 /// The wires of one hive; they go with the value. One at a time.
-pub struct Lab {
-    net: Arc<Mutex<Net>>,
+pub struct VirtualNetwork {
+    faults: Arc<Mutex<NetworkFaults>>,
     hosts: Vec<u8>,
 }
 
-impl Lab {
+impl VirtualNetwork {
     /// A bridge with this process on it, and no node.
     pub fn new() -> io::Result<Self> {
-        let lab = Self { net: Arc::default(), hosts: Vec::new() };
+        let network = Self { faults: Arc::default(), hosts: Vec::new() };
         ip_batch(
             "",
             &[
@@ -123,16 +127,16 @@ impl Lab {
                 "-n bridge link set br0 up".into(),
                 "link add clients type veth peer name clients netns bridge".into(),
                 "-n bridge link set clients master br0 up".into(),
-                format!("addr add {CLIENTS}/24 dev clients"),
+                format!("addr add {CLIENTS_IP}/24 dev clients"),
                 "link set clients up".into(),
             ],
         )?;
-        Ok(lab)
+        Ok(network)
     }
 
     /// Adds a node's namespace with its address.
     pub fn add(&mut self, host: u8) -> io::Result<()> {
-        let near = Ipv4Addr::new(10, 78, host, 1);
+        let local_ip = Ipv4Addr::new(10, 78, host, 1);
         self.hosts.push(host);
         ip_batch(
             "",
@@ -141,12 +145,12 @@ impl Lab {
                 format!("-n n{host} link set lo up"),
                 format!("-n bridge link add p{host} type veth peer name eth0 netns n{host}"),
                 format!("-n bridge link set p{host} master br0 up"),
-                format!("-n n{host} addr add {}/24 dev eth0", ip(host)),
+                format!("-n n{host} addr add {}/24 dev eth0", node_ip(host)),
                 format!("-n n{host} link set eth0 up"),
                 format!("link add w{host} type veth peer name watch netns n{host}"),
-                format!("addr add {near}/30 dev w{host}"),
+                format!("addr add {local_ip}/30 dev w{host}"),
                 format!("link set w{host} up"),
-                format!("-n n{host} addr add {}/30 dev watch", watched(host)),
+                format!("-n n{host} addr add {}/30 dev watch", monitor_ip(host)),
                 format!("-n n{host} link set watch up"),
             ],
         )
@@ -155,7 +159,7 @@ impl Lab {
     /// Takes a node's namespace away. Its processes must have ended.
     pub fn remove(&mut self, host: u8) -> io::Result<()> {
         self.hosts.retain(|h| *h != host);
-        self.change(|net| net.forget(host))?;
+        self.update(|net| net.remove_host(host))?;
         let lines = [
             format!("-n bridge link del p{host}"),
             format!("link del w{host}"),
@@ -165,35 +169,35 @@ impl Lab {
     }
 
     /// To look at from other threads.
-    pub fn shared(&self) -> Arc<Mutex<Net>> {
-        Arc::clone(&self.net)
+    pub fn shared_faults(&self) -> Arc<Mutex<NetworkFaults>> {
+        Arc::clone(&self.faults)
     }
 
     /// Breaks or mends something, in one step.
-    pub fn change(&self, change: impl FnOnce(&mut Net)) -> io::Result<()> {
+    pub fn update(&self, change: impl FnOnce(&mut NetworkFaults)) -> io::Result<()> {
         let mut net = self.lock();
         let before = net.clone();
         change(&mut net);
         if *net == before {
             return Ok(());
         }
-        net.changed();
+        net.mark_changed();
         // Breaking counts from before it is done, mending from after it: both are under the lock.
         let mut lines = Vec::new();
         for host in before.down.symmetric_difference(&net.down) {
-            let how = if net.down.contains(host) { "nomaster" } else { "master br0" };
-            lines.push(format!("-n bridge link set p{host} {how}"));
+            let attachment = if net.down.contains(host) { "nomaster" } else { "master br0" };
+            lines.push(format!("-n bridge link set p{host} {attachment}"));
         }
         ip_batch("-force", &lines)?;
-        nft("bridge", &net.rules())
+        nft("bridge", &net.nft_rules())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Net> {
-        self.net.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, NetworkFaults> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Lab {
+impl Drop for VirtualNetwork {
     fn drop(&mut self) {
         let mut lines = vec!["netns del bridge".to_owned(), "link del clients".to_owned()];
         for host in &self.hosts {
@@ -206,7 +210,7 @@ impl Drop for Lab {
 
 /// The command that runs `program` with `args` inside a node's namespace; it replaces itself, so
 /// that the process id stays.
-pub fn inside(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString> {
+pub fn netns_args(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString> {
     let mut all: Vec<OsString> = ["netns", "exec", &format!("n{host}")].map(OsString::from).into();
     all.push(program.into());
     all.extend(args);
@@ -215,15 +219,15 @@ pub fn inside(host: u8, program: &Path, args: Vec<OsString>) -> Vec<OsString> {
 
 /// Loads rules in a namespace.
 pub fn nft(namespace: &str, rules: &str) -> io::Result<()> {
-    run("ip", &["netns", "exec", namespace, "nft", "-f", "-"], rules)
+    run_program("ip", &["netns", "exec", namespace, "nft", "-f", "-"], rules)
 }
 
 /// Several `ip` commands; with `-force` those that fail are passed over.
 fn ip_batch(option: &str, lines: &[String]) -> io::Result<()> {
     // `-batch` does not take `-n`, so each line is a process of its own: 2 ms.
     for line in lines {
-        let words: Vec<&str> = line.split(' ').collect();
-        match run("ip", &words, "") {
+        let args: Vec<&str> = line.split(' ').collect();
+        match run_program("ip", &args, "") {
             Err(e) if option.is_empty() => return Err(io::Error::other(format!("ip {line}: {e}"))),
             _ => {}
         }
@@ -231,7 +235,7 @@ fn ip_batch(option: &str, lines: &[String]) -> io::Result<()> {
     Ok(())
 }
 
-fn run(program: &str, args: &[&str], input: &str) -> io::Result<()> {
+fn run_program(program: &str, args: &[&str], input: &str) -> io::Result<()> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn()?;

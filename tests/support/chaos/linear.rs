@@ -6,50 +6,50 @@ use std::collections::BTreeMap;
 /// The value of a register that nobody has written yet.
 pub const EMPTY: u64 = 0;
 /// The end of a request whose result is not known. It may have been executed, at any time after its start.
-pub const OPEN: u64 = u64::MAX;
+pub const UNFINISHED: u64 = u64::MAX;
 
 /// A write of a value, or a read that returned it. Every value is written once.
 #[derive(Clone, Copy, Debug)]
-pub struct Request {
+pub struct RegisterOp {
     pub value: u64,
-    pub writes: bool,
+    pub is_write: bool,
     pub start: u64,
     pub end: u64,
 }
 
 /// All requests with one value, in the order of `first_end`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Span {
+struct ValueInterval {
     /// One of them had ended by then.
     first_end: u64,
     /// One of them had not begun before.
     last_start: u64,
     value: u64,
     /// When its write began.
-    written: Option<u64>,
+    write_start: Option<u64>,
 }
 
 /// The test of Gibbons and Korach for registers with unique values, in O(n log n): the requests of one value stand
 /// together in any valid order, so of two values one comes first as a whole. Returns what contradicts that; nothing if
 /// the history is linearizable.
-pub fn conflicts(requests: &[Request]) -> Vec<String> {
-    let empty = Span { first_end: 0, last_start: 0, value: EMPTY, written: Some(0) };
-    let mut spans = BTreeMap::from([(EMPTY, empty)]);
-    for Request { value, writes, start, end } in requests.iter().copied() {
-        let new = Span { first_end: end, last_start: start, value, written: None };
-        let span = spans.entry(value).or_insert(new);
-        span.first_end = span.first_end.min(end);
-        span.last_start = span.last_start.max(start);
-        span.written = span.written.or(writes.then_some(start));
+pub fn conflicts(requests: &[RegisterOp]) -> Vec<String> {
+    let empty = ValueInterval { first_end: 0, last_start: 0, value: EMPTY, write_start: Some(0) };
+    let mut intervals = BTreeMap::from([(EMPTY, empty)]);
+    for RegisterOp { value, is_write, start, end } in requests.iter().copied() {
+        let new = ValueInterval { first_end: end, last_start: start, value, write_start: None };
+        let interval = intervals.entry(value).or_insert(new);
+        interval.first_end = interval.first_end.min(end);
+        interval.last_start = interval.last_start.max(start);
+        interval.write_start = interval.write_start.or(is_write.then_some(start));
     }
-    let mut spans: Vec<Span> = spans.into_values().collect();
-    spans.sort_unstable();
+    let mut intervals: Vec<ValueInterval> = intervals.into_values().collect();
+    intervals.sort_unstable();
     let mut found = Vec::new();
     // Of the values so far, the one that was seen last.
-    let mut latest: Option<Span> = None;
-    for span in spans {
-        let Span { first_end, last_start, value, written } = span;
-        if written.is_none_or(|written| first_end < written) {
+    let mut latest: Option<ValueInterval> = None;
+    for interval in intervals {
+        let ValueInterval { first_end, last_start, value, write_start } = interval;
+        if write_start.is_none_or(|write_start| first_end < write_start) {
             found.push(format!("{value} was read at {first_end} and not written before"));
         }
         if let Some(other) = latest
@@ -62,7 +62,7 @@ pub fn conflicts(requests: &[Request]) -> Vec<String> {
             ));
         }
         if latest.is_none_or(|other| other.last_start < last_start) {
-            latest = Some(span);
+            latest = Some(interval);
         }
     }
     found

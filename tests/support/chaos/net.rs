@@ -14,16 +14,16 @@ pub enum Ports {
     /// Every packet.
     All,
     /// The peer protocol, whoever dialled.
-    Hive,
+    Peer,
     /// Redis, whoever dialled.
     Redis,
     /// What goes to the port of Redis there; connections the other way live.
-    RedisThere,
+    RedisInbound,
 }
 
 /// The state of all wires.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Net {
+pub struct NetworkFaults {
     /// From, to, and what does not pass.
     pub cuts: BTreeSet<(u8, u8, Ports)>,
     /// Percent of the packets from and to a node that are lost.
@@ -32,10 +32,10 @@ pub struct Net {
     pub down: BTreeSet<u8>,
     /// Nodes whose processes do not run, or not all of them.
     pub stopped: BTreeSet<u8>,
-    changed: Option<Instant>,
+    changed_at: Option<Instant>,
 }
 
-impl Net {
+impl NetworkFaults {
     /// Cuts one direction.
     pub fn cut_one_way(&mut self, from: u8, to: u8, ports: Ports) {
         self.cuts.insert((from, to, ports));
@@ -59,7 +59,7 @@ impl Net {
     }
 
     /// The node is gone.
-    pub fn forget(&mut self, host: u8) {
+    pub fn remove_host(&mut self, host: u8) {
         self.cuts.retain(|(from, to, _)| *from != host && *to != host);
         self.loss.remove(&host);
         self.down.remove(&host);
@@ -67,31 +67,31 @@ impl Net {
     }
 
     /// Notes that something changed just now.
-    pub fn changed(&mut self) {
-        self.changed = Some(Instant::now());
+    pub fn mark_changed(&mut self) {
+        self.changed_at = Some(Instant::now());
     }
 
     /// When something was broken or mended last.
-    pub fn since(&self) -> Option<Instant> {
-        self.changed
+    pub fn last_change(&self) -> Option<Instant> {
+        self.changed_at
     }
 
     /// Whether nothing at all is between two nodes.
-    pub fn linked(&self, a: u8, b: u8) -> bool {
-        let well = |h| !self.down.contains(&h) && !self.loss.contains_key(&h);
+    pub fn is_connected(&self, a: u8, b: u8) -> bool {
+        let is_healthy = |h| !self.down.contains(&h) && !self.loss.contains_key(&h);
         let between = |(f, t, _): &(u8, u8, Ports)| (*f, *t) == (a, b) || (*f, *t) == (b, a);
-        well(a) && well(b) && !self.cuts.iter().any(between)
+        is_healthy(a) && is_healthy(b) && !self.cuts.iter().any(between)
     }
 
     /// The nodes that reach each other over whole links and over nodes that run, `from` included.
-    pub fn group(&self, from: u8, hosts: &[u8]) -> BTreeSet<u8> {
+    pub fn connected_group(&self, from: u8, hosts: &[u8]) -> BTreeSet<u8> {
         let mut group = BTreeSet::from([from]);
-        let mut ends = vec![from];
-        while let Some(end) = ends.pop() {
+        let mut frontier = vec![from];
+        while let Some(end) = frontier.pop() {
             for host in hosts {
-                if !group.contains(host) && self.linked(end, *host) {
+                if !group.contains(host) && self.is_connected(end, *host) {
                     group.insert(*host);
-                    ends.extend((!self.stopped.contains(host)).then_some(*host));
+                    frontier.extend((!self.stopped.contains(host)).then_some(*host));
                 }
             }
         }
@@ -99,20 +99,20 @@ impl Net {
     }
 
     /// The rules of the bridge, which replace the former ones in one step.
-    pub fn rules(&self) -> String {
+    pub fn nft_rules(&self) -> String {
         let mut rules = String::from("table bridge chaos\nflush table bridge chaos\n");
         rules += "table bridge chaos {\n chain forward {\n";
         rules += "  type filter hook forward priority 0; policy accept;\n";
         for (from, to, ports) in &self.cuts {
-            let pair = format!("  ip saddr {} ip daddr {}", lab::ip(*from), lab::ip(*to));
-            let mut drop = |what: &str| {
-                let _ = writeln!(rules, "{pair}{what} drop");
+            let pair = format!("  ip saddr {} ip daddr {}", lab::node_ip(*from), lab::node_ip(*to));
+            let mut drop = |filter: &str| {
+                let _ = writeln!(rules, "{pair}{filter} drop");
             };
             match ports {
                 Ports::All => drop(""),
-                Ports::RedisThere => drop(&format!(" tcp dport {REDIS_PORT}")),
-                Ports::Hive | Ports::Redis => {
-                    let port = if *ports == Ports::Hive { PEER_PORT } else { REDIS_PORT };
+                Ports::RedisInbound => drop(&format!(" tcp dport {REDIS_PORT}")),
+                Ports::Peer | Ports::Redis => {
+                    let port = if *ports == Ports::Peer { PEER_PORT } else { REDIS_PORT };
                     drop(&format!(" tcp dport {port}"));
                     drop(&format!(" tcp sport {port}"));
                 }
@@ -120,7 +120,7 @@ impl Net {
         }
         for (host, percent) in &self.loss {
             for end in ["saddr", "daddr"] {
-                let ip = lab::ip(*host);
+                let ip = lab::node_ip(*host);
                 let _ = writeln!(rules, "  ip {end} {ip} numgen random mod 100 < {percent} drop");
             }
         }

@@ -11,80 +11,90 @@ use std::time::{Duration, Instant};
 
 use redis_hive::cli::dev::launch::REDIS_PORT;
 
-use super::history::now;
+use super::history::now_us;
 use super::hive::connect;
 use super::lab;
-use super::net::Net;
+use super::net::NetworkFaults;
 
 /// The key that every complete copy has from the start.
-pub const CANARY: &str = "canary";
+pub const CANARY_KEY: &str = "canary";
 /// How often every Redis is looked at.
-const LOOK: Duration = Duration::from_millis(100);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// Older than this is not known any more.
-const FRESH: Duration = Duration::from_millis(500);
+const MAX_PROBE_AGE: Duration = Duration::from_millis(500);
 /// How long two leaders may take to settle it once they reach each other: to hear of one another
 /// (a dial, a heartbeat), to compare and to give way.
-pub const TWO_MASTERS: Duration = Duration::from_secs(3);
+pub const MAX_SPLIT_BRAIN: Duration = Duration::from_secs(3);
 
 /// What one look at a Redis told.
 #[derive(Clone, Debug)]
-struct Look {
+struct RoleProbe {
     at: Instant,
-    master: bool,
+    is_master: bool,
 }
 
 /// What a process takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct ResourceUsage {
     pub rss_mib: u64,
     pub fds: u64,
 }
 
 #[derive(Default)]
-struct Shared {
-    looks: BTreeMap<u8, Look>,
+struct MonitorState {
+    probes: BTreeMap<u8, RoleProbe>,
     violations: Vec<String>,
     /// Whether a replica whose copy is gone is worth a word.
-    canary: bool,
+    canary_required: bool,
 }
 
 /// The watchers; they end with the value.
-pub struct Watch {
+pub struct Monitor {
     stop: Arc<AtomicBool>,
-    shared: Arc<Mutex<Shared>>,
+    state: Arc<Mutex<MonitorState>>,
     nodes: BTreeMap<u8, (Arc<AtomicBool>, JoinHandle<()>)>,
     pids: BTreeMap<u8, [Option<u32>; 2]>,
     /// What the sidecars had run and waited when it was asked last, by process, in nanoseconds.
-    scheduled: BTreeMap<u32, (u64, u64)>,
-    judge: Option<JoinHandle<()>>,
-    stalls: Arc<AtomicU64>,
-    metronome: Option<JoinHandle<()>>,
+    sched_stats: BTreeMap<u32, (u64, u64)>,
+    split_brain_detector: Option<JoinHandle<()>>,
+    longest_stall: Arc<AtomicU64>,
+    stall_detector: Option<JoinHandle<()>>,
 }
 
-impl Watch {
+impl Monitor {
     /// Starts the judge.
-    pub fn start(net: Arc<Mutex<Net>>) -> Self {
-        let (stop, shared) = (Arc::new(AtomicBool::new(false)), Arc::<Mutex<Shared>>::default());
-        let judge = {
-            let (stop, shared) = (Arc::clone(&stop), Arc::clone(&shared));
-            Some(std::thread::spawn(move || judge(&net, &shared, &stop)))
+    pub fn start(net: Arc<Mutex<NetworkFaults>>) -> Self {
+        let (stop, state) =
+            (Arc::new(AtomicBool::new(false)), Arc::<Mutex<MonitorState>>::default());
+        let split_brain_detector = {
+            let (stop, state) = (Arc::clone(&stop), Arc::clone(&state));
+            Some(std::thread::spawn(move || detect_split_brain(&net, &state, &stop)))
         };
-        let stalls = Arc::<AtomicU64>::default();
-        let metronome = {
-            let (stop, stalls) = (Arc::clone(&stop), Arc::clone(&stalls));
-            Some(std::thread::spawn(move || metronome(&stalls, &stop)))
+        let longest_stall = Arc::<AtomicU64>::default();
+        let stall_detector = {
+            let (stop, longest_stall) = (Arc::clone(&stop), Arc::clone(&longest_stall));
+            Some(std::thread::spawn(move || detect_stalls(&longest_stall, &stop)))
         };
-        let (nodes, pids, scheduled) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { stop, shared, nodes, pids, scheduled, judge, stalls, metronome }
+        let (nodes, pids, sched_stats) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self {
+            stop,
+            state,
+            nodes,
+            pids,
+            sched_stats,
+            split_brain_detector,
+            longest_stall,
+            stall_detector,
+        }
     }
 
     /// Watches a node, which has these processes from now on.
-    pub fn set(&mut self, host: u8, pids: [Option<u32>; 2], has_redis: bool) {
+    pub fn watch_node(&mut self, host: u8, pids: [Option<u32>; 2], has_redis: bool) {
         self.pids.insert(host, pids);
         if has_redis && !self.nodes.contains_key(&host) {
             let stop = Arc::new(AtomicBool::new(false));
-            let (stopped, shared) = (Arc::clone(&stop), Arc::clone(&self.shared));
-            let thread = std::thread::spawn(move || watch(host, &shared, &stopped));
+            let (stopped, state) = (Arc::clone(&stop), Arc::clone(&self.state));
+            let thread = std::thread::spawn(move || probe_redis_loop(host, &state, &stopped));
             self.nodes.insert(host, (stop, thread));
         }
     }
@@ -96,127 +106,129 @@ impl Watch {
             stop.store(true, Ordering::Relaxed);
             let _ = thread.join();
         }
-        lock(&self.shared).looks.remove(&host);
+        lock(&self.state).probes.remove(&host);
     }
 
     /// From now on every copy that had the canary has to keep it, or not any more.
-    pub fn guard_canary(&self, guard: bool) {
-        lock(&self.shared).canary = guard;
+    pub fn require_canary(&self, required: bool) {
+        lock(&self.state).canary_required = required;
     }
 
     /// What was found since this was asked last.
     pub fn take_violations(&self) -> Vec<String> {
-        std::mem::take(&mut lock(&self.shared).violations)
+        std::mem::take(&mut lock(&self.state).violations)
     }
 
     /// The longest time since this was asked last that a thread which only sleeps did not run:
     /// what this machine made every process miss.
     pub fn take_stall(&self) -> Duration {
-        Duration::from_micros(self.stalls.swap(0, Ordering::Relaxed))
+        Duration::from_micros(self.longest_stall.swap(0, Ordering::Relaxed))
     }
 
     /// How much of the CPU time that the sidecars could have used since this was asked last they got, from 0 to 1: other
     /// programs took the rest. Counts their main threads, which lead and follow.
-    pub fn take_share(&mut self) -> f64 {
+    pub fn take_cpu_share(&mut self) -> f64 {
         let sidecars = self.pids.values().filter_map(|[_, sidecar]| *sidecar);
         let now: BTreeMap<u32, (u64, u64)> =
-            sidecars.filter_map(|pid| Some((pid, scheduled(pid)?))).collect();
+            sidecars.filter_map(|pid| Some((pid, read_schedstat(pid)?))).collect();
         let (mut ran, mut waited) = (0, 0);
         for (pid, (run, wait)) in &now {
-            let (run_before, wait_before) = self.scheduled.get(pid).copied().unwrap_or_default();
+            let (run_before, wait_before) = self.sched_stats.get(pid).copied().unwrap_or_default();
             ran += run.saturating_sub(run_before);
             waited += wait.saturating_sub(wait_before);
         }
-        self.scheduled = now;
+        self.sched_stats = now;
         if ran == 0 { 1.0 } else { ran as f64 / (ran + waited) as f64 }
     }
 
     /// What the Redis and the sidecar of every node take now.
-    pub fn usage(&self) -> BTreeMap<u8, [Option<Usage>; 2]> {
-        let of = |pids: &[Option<u32>; 2]| pids.map(|pid| pid.and_then(usage));
-        self.pids.iter().map(|(host, pids)| (*host, of(pids))).collect()
+    pub fn usage(&self) -> BTreeMap<u8, [Option<ResourceUsage>; 2]> {
+        let usage_of = |pids: &[Option<u32>; 2]| pids.map(|pid| pid.and_then(process_usage));
+        self.pids.iter().map(|(host, pids)| (*host, usage_of(pids))).collect()
     }
 }
 
-impl Drop for Watch {
+impl Drop for Monitor {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let hosts: Vec<u8> = self.nodes.keys().copied().collect();
         hosts.into_iter().for_each(|host| self.remove(host));
-        for thread in [self.judge.take(), self.metronome.take()].into_iter().flatten() {
+        for thread in
+            [self.split_brain_detector.take(), self.stall_detector.take()].into_iter().flatten()
+        {
             let _ = thread.join();
         }
     }
 }
 
 /// How long the main thread of a process has run, and how long it was ready and waited for a CPU, in nanoseconds.
-fn scheduled(pid: u32) -> Option<(u64, u64)> {
+fn read_schedstat(pid: u32) -> Option<(u64, u64)> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/schedstat")).ok()?;
     let mut numbers = text.split_whitespace().map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
 /// What a process takes now.
-pub fn usage(pid: u32) -> Option<Usage> {
+pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
     let proc = PathBuf::from(format!("/proc/{pid}"));
     let status = std::fs::read_to_string(proc.join("status")).ok()?;
     let rss = status.lines().find_map(|l| l.strip_prefix("VmRSS:"))?;
     let kib: u64 = rss.trim().trim_end_matches(" kB").parse().ok()?;
     let fds = std::fs::read_dir(proc.join("fd")).ok()?.count() as u64;
-    Some(Usage { rss_mib: kib / 1024, fds })
+    Some(ResourceUsage { rss_mib: kib / 1024, fds })
 }
 
 /// Looks at one Redis again and again.
-fn watch(host: u8, shared: &Mutex<Shared>, stop: &AtomicBool) {
-    let addr = SocketAddr::from((lab::watched(host), REDIS_PORT));
+fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
+    let addr = SocketAddr::from((lab::monitor_ip(host), REDIS_PORT));
     let mut connection = None;
     // The run that was seen with the canary.
-    let mut had: Option<String> = None;
+    let mut canary_run: Option<String> = None;
     while !stop.load(Ordering::Relaxed) {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(PROBE_INTERVAL);
         if connection.is_none() {
             connection = connect(addr, Duration::from_millis(400)).ok();
         }
         let Some(open) = connection.as_mut() else { continue };
         let mut pipe = redis::pipe();
-        pipe.cmd("INFO").arg("everything").cmd("EXISTS").arg(CANARY);
+        pipe.cmd("INFO").arg("everything").cmd("EXISTS").arg(CANARY_KEY);
         // A loading Redis and a fenced one refuse the second.
         let Ok((info, canary)) = pipe.query::<(String, u64)>(open) else {
             let info = redis::cmd("INFO").arg("everything").query::<String>(open);
             match info {
-                Ok(info) => see(host, shared, &info, None, &mut had),
+                Ok(info) => record_probe(host, state, &info, None, &mut canary_run),
                 Err(_) => connection = None,
             }
             continue;
         };
-        see(host, shared, &info, Some(canary > 0), &mut had);
+        record_probe(host, state, &info, Some(canary > 0), &mut canary_run);
     }
 }
 
-fn see(
+fn record_probe(
     host: u8,
-    shared: &Mutex<Shared>,
+    state: &Mutex<MonitorState>,
     info: &str,
     canary: Option<bool>,
-    had: &mut Option<String>,
+    canary_run: &mut Option<String>,
 ) {
     let field = |name: &str| {
         let value = info.lines().find_map(|l| l.strip_prefix(name)?.strip_prefix(':'));
         value.unwrap_or_default().trim_end().to_owned()
     };
     let run = field("run_id");
-    let mut shared = lock(shared);
+    let mut state = lock(state);
     let master = field("role") == "master";
-    shared.looks.insert(host, Look { at: Instant::now(), master });
-    let same = had.as_ref() == Some(&run);
+    state.probes.insert(host, RoleProbe { at: Instant::now(), is_master: master });
+    let same = canary_run.as_ref() == Some(&run);
     match canary {
-        Some(true) => *had = Some(run),
+        Some(true) => *canary_run = Some(run),
         Some(false) if same && field("loading") != "1" && field("async_loading") != "1" => {
-            *had = None;
-            if shared.canary {
-                shared.violations.push(format!(
+            *canary_run = None;
+            if state.canary_required {
+                state.violations.push(format!(
                     "{} ms: the copy of {host} is gone while its Redis ran: role {}, master {}, keys {}",
-                    now() / 1000,
+                    now_us() / 1000,
                     field("role"),
                     field("master_host"),
                     field("db0")
@@ -227,31 +239,31 @@ fn see(
     }
 }
 
-fn metronome(longest: &AtomicU64, stop: &AtomicBool) {
-    const BEAT: Duration = Duration::from_millis(20);
+fn detect_stalls(longest: &AtomicU64, stop: &AtomicBool) {
+    const SLEEP_INTERVAL: Duration = Duration::from_millis(20);
     while !stop.load(Ordering::Relaxed) {
         let start = Instant::now();
-        std::thread::sleep(BEAT);
-        let late = start.elapsed().saturating_sub(BEAT).as_micros() as u64;
+        std::thread::sleep(SLEEP_INTERVAL);
+        let late = start.elapsed().saturating_sub(SLEEP_INTERVAL).as_micros() as u64;
         longest.fetch_max(late, Ordering::Relaxed);
     }
 }
 
 /// Looks for two masters that reach each other, again and again.
-fn judge(net: &Mutex<Net>, shared: &Mutex<Shared>, stop: &AtomicBool) {
+fn detect_split_brain(net: &Mutex<NetworkFaults>, state: &Mutex<MonitorState>, stop: &AtomicBool) {
     let mut since: BTreeMap<(u8, u8), Instant> = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(PROBE_INTERVAL);
         let net = lock(net).clone();
         let (masters, hosts): (Vec<u8>, Vec<u8>) = {
-            let shared = lock(shared);
-            let fresh = |l: &Look| l.at.elapsed() < FRESH;
-            let master = shared.looks.iter().filter(|(_, l)| l.master && fresh(l));
-            (master.map(|(h, _)| *h).collect(), shared.looks.keys().copied().collect())
+            let state = lock(state);
+            let fresh = |l: &RoleProbe| l.at.elapsed() < MAX_PROBE_AGE;
+            let master = state.probes.iter().filter(|(_, l)| l.is_master && fresh(l));
+            (master.map(|(h, _)| *h).collect(), state.probes.keys().copied().collect())
         };
         let mut pairs = Vec::new();
         for one in &masters {
-            let group = net.group(*one, &hosts);
+            let group = net.connected_group(*one, &hosts);
             pairs.extend(
                 masters.iter().filter(|o| *o > one && group.contains(o)).map(|o| (*one, *o)),
             );
@@ -260,14 +272,14 @@ fn judge(net: &Mutex<Net>, shared: &Mutex<Shared>, stop: &AtomicBool) {
         for pair in pairs {
             let first = since.entry(pair).or_insert_with(Instant::now);
             // A change of the network starts it anew: it may have cut them for a moment.
-            let start = net.since().map_or(*first, |changed| changed.max(*first));
-            if start.elapsed() > TWO_MASTERS {
+            let start = net.last_change().map_or(*first, |changed| changed.max(*first));
+            if start.elapsed() > MAX_SPLIT_BRAIN {
                 let (a, b) = pair;
                 let found = format!(
                     "{} ms: {a} and {b} are both master and reach each other",
-                    now() / 1000
+                    now_us() / 1000
                 );
-                lock(shared).violations.push(found);
+                lock(state).violations.push(found);
                 *first = Instant::now() + Duration::from_secs(60);
             }
         }

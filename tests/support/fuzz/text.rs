@@ -2,18 +2,18 @@
 
 use clap::Parser;
 use hive_config::{Checked, Config, Outside};
-use hive_redis::{Info, OLDEST};
+use hive_redis::{MIN_REDIS_VERSION, RedisInfo};
 use redis_hive::cli::args::{Cli, Command};
 
 /// The body of an `INFO`: lines that nobody knows change nothing.
 pub fn info(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    let read = Info::parse(&text);
-    if let Ok(info) = &read {
-        assert!(info.passport.version >= OLDEST);
-        assert!(info.attached.len() <= 64);
+    let parsed = RedisInfo::parse(&text);
+    if let Ok(info) = &parsed {
+        assert!(info.replication.version >= MIN_REDIS_VERSION);
+        assert!(info.attached_replicas.len() <= 64);
     }
-    assert_eq!(Info::parse(&format!("unknown_field:1\r\n{text}\r\n# Unknown\r\n")), read);
+    assert_eq!(RedisInfo::parse(&format!("unknown_field:1\r\n{text}\r\n# Unknown\r\n")), parsed);
 }
 
 /// Flags of `run`, one a line; a line `env NAME` says that the value came from the environment, and
@@ -32,7 +32,7 @@ pub fn config(input: &[u8]) {
     }
     let Ok(Cli { command: Command::Run(flags) }) = Cli::try_parse_from(args) else { return };
     match Config::from_flags(&flags, &outside) {
-        Ok(checked) => keeps_its_promises(&checked),
+        Ok(checked) => assert_config_invariants(&checked),
         Err(errors) => {
             assert!(!errors.0.is_empty());
             for error in &errors.0 {
@@ -42,14 +42,14 @@ pub fn config(input: &[u8]) {
     }
 }
 
-fn keeps_its_promises(Checked { config, .. }: &Checked) {
+fn assert_config_invariants(Checked { config, .. }: &Checked) {
     let timing = &config.timing;
     assert!(timing.heartbeat * 2 <= timing.peer_timeout);
     assert!(timing.election_timeout < timing.peer_timeout);
     assert!(timing.bootstrap_timeout >= timing.peer_timeout);
     assert!(config.max_clients > 0 && config.forwarding.threads > 0 && config.quorum > 0);
     let ports = config.ports();
-    for (at, (_, port)) in ports.iter().enumerate() {
-        assert!(*port > 0 && ports.iter().skip(at + 1).all(|(_, other)| other != port));
+    for (index, (_, port)) in ports.iter().enumerate() {
+        assert!(*port > 0 && ports.iter().skip(index + 1).all(|(_, other)| other != port));
     }
 }

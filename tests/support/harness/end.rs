@@ -2,18 +2,18 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Hive;
+use super::TestHive;
 
-impl Drop for Hive {
+impl Drop for TestHive {
     fn drop(&mut self) {
         let panics = self.panics();
         if std::thread::panicking() {
-            for host in self.up() {
+            for host in self.running_hosts() {
                 let status = self.status(host).map(|s| s.to_string());
                 eprintln!("---- status of {}: {}", self.ip(host), status.unwrap_or_default());
             }
-            for log in self.logs() {
-                eprintln!("---- end of {}\n{}", log.display(), tail(&log));
+            for log in self.log_files() {
+                eprintln!("---- end of {}\n{}", log.display(), log_tail(&log));
             }
         }
         for panic in &panics {
@@ -23,15 +23,15 @@ impl Drop for Hive {
     }
 }
 
-impl Hive {
+impl TestHive {
     /// All logs of all nodes, also those that a test made by itself.
-    fn logs(&self) -> Vec<PathBuf> {
-        let inside = |dir: &Path| {
+    fn log_files(&self) -> Vec<PathBuf> {
+        let list_dir = |dir: &Path| {
             let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
             entries.map(|e| e.path()).collect::<Vec<_>>()
         };
-        let mut files = inside(self.dir());
-        files.extend(files.clone().iter().flat_map(|path| inside(path)));
+        let mut files = list_dir(self.dir());
+        files.extend(files.clone().iter().flat_map(|path| list_dir(path)));
         files.retain(|path| path.extension().is_some_and(|e| e == "log"));
         files.sort();
         files
@@ -40,7 +40,7 @@ impl Hive {
     /// What panicking sidecars had to say.
     fn panics(&self) -> Vec<String> {
         let mut found = Vec::new();
-        for log in self.logs() {
+        for log in self.log_files() {
             let text = std::fs::read_to_string(&log).unwrap_or_default();
             let mut lines = text.lines();
             while let Some(line) = lines.by_ref().find(|l| l.contains("panicked at")) {
@@ -53,9 +53,9 @@ impl Hive {
 
 /// The last lines that tell something: neither stack frames nor fenced Redis servers that try
 /// their closed port once a second.
-fn tail(log: &Path) -> String {
+fn log_tail(log: &Path) -> String {
     let text = std::fs::read_to_string(log).unwrap_or_default();
-    let noise = |l: &&str| {
+    let is_noise = |l: &&str| {
         let start = l.trim_start();
         start.starts_with("at ")
             || start.split_once(": ").is_some_and(|(n, _)| n.parse::<u8>().is_ok())
@@ -63,6 +63,6 @@ fn tail(log: &Path) -> String {
             || l.contains("sync started")
             || l.contains("socket for SYNC")
     };
-    let lines: Vec<&str> = text.lines().filter(|l| !noise(l)).collect();
+    let lines: Vec<&str> = text.lines().filter(|l| !is_noise(l)).collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
 }

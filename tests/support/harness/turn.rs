@@ -3,26 +3,26 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// How many hives run at once.
-const AT_ONCE: usize = 3;
+const MAX_CONCURRENT_HIVES: usize = 3;
 
-/// The right to run a hive; waits for one of [`AT_ONCE`].
-pub struct Turn;
+/// The right to run a hive; waits for one of [`MAX_CONCURRENT_HIVES`].
+pub struct HivePermit;
 
-static RUNNING: Mutex<usize> = Mutex::new(0);
-static ENDED: Condvar = Condvar::new();
+static RUNNING_HIVES: Mutex<usize> = Mutex::new(0);
+static PERMIT_RELEASED: Condvar = Condvar::new();
 
-impl Turn {
-    pub fn take() -> Self {
-        let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-        let full = |n: &mut usize| *n >= AT_ONCE;
-        *ENDED.wait_while(running, full).unwrap_or_else(PoisonError::into_inner) += 1;
+impl HivePermit {
+    pub fn acquire() -> Self {
+        let running = RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_full = |n: &mut usize| *n >= MAX_CONCURRENT_HIVES;
+        *PERMIT_RELEASED.wait_while(running, is_full).unwrap_or_else(PoisonError::into_inner) += 1;
         Self
     }
 }
 
-impl Drop for Turn {
+impl Drop for HivePermit {
     fn drop(&mut self) {
-        *RUNNING.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
-        ENDED.notify_one();
+        *RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        PERMIT_RELEASED.notify_one();
     }
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 /// Shortest and longest pause between two looks at a condition.
-const LOOK: Duration = Duration::from_millis(20);
-const LATER: Duration = Duration::from_millis(100);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits until `condition` gives something.
 ///
@@ -12,30 +12,35 @@ const LATER: Duration = Duration::from_millis(100);
 ///
 /// When it does not in time, naming `what`.
 #[track_caller]
-pub fn wait_until<T>(what: &str, limit: Duration, condition: impl FnMut() -> Option<T>) -> T {
-    within(limit, condition).unwrap_or_else(|| panic!("{limit:?} have passed without: {what}"))
+pub fn wait_until<T>(
+    description: &str,
+    timeout: Duration,
+    condition: impl FnMut() -> Option<T>,
+) -> T {
+    within(timeout, condition)
+        .unwrap_or_else(|| panic!("{timeout:?} have passed without: {description}"))
 }
 
 /// The same, giving up quietly. Neither a long wait nor a look that starts programs keeps a core busy.
-pub fn within<T>(limit: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
-    let begun = Instant::now();
+pub fn within<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
+    let started = Instant::now();
     loop {
-        let looked = Instant::now();
+        let polled_at = Instant::now();
         if let Some(found) = condition() {
             return Some(found);
         }
-        if begun.elapsed() >= limit {
+        if started.elapsed() >= timeout {
             return None;
         }
-        let pause = (looked.elapsed() * 3).max(begun.elapsed() / 50);
-        std::thread::sleep(pause.clamp(LOOK, LATER));
+        let pause = (polled_at.elapsed() * 3).max(started.elapsed() / 50);
+        std::thread::sleep(pause.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 
 /// Holds for the whole span: looks again and again.
 #[track_caller]
-pub fn holds_for(what: &str, span: Duration, mut condition: impl FnMut() -> bool) {
-    if within(span, || (!condition()).then_some(())).is_some() {
-        panic!("it did not hold: {what}");
+pub fn holds_for(description: &str, duration: Duration, mut condition: impl FnMut() -> bool) {
+    if within(duration, || (!condition()).then_some(())).is_some() {
+        panic!("it did not hold: {description}");
     }
 }

@@ -4,12 +4,12 @@ use std::fmt;
 
 use hive_redis::client::Endpoint;
 
-const PORT: u16 = 6379;
-const SENTINEL_PORT: u16 = 26379;
+const DEFAULT_REDIS_PORT: u16 = 6379;
+const DEFAULT_SENTINEL_PORT: u16 = 26379;
 
 /// Where a server outside of the hive is. Contains no password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OldAddress {
+pub struct ExternalAddress {
     /// The server, or a Sentinel that knows it.
     pub endpoint: Endpoint,
     /// The name under which Sentinel knows the master; `None`: `endpoint` is the server.
@@ -20,21 +20,21 @@ pub struct OldAddress {
     pub tls: bool,
 }
 
-impl OldAddress {
+impl ExternalAddress {
     /// Reads `redis://[USER@]HOST[:PORT]`, or `redis+sentinel://HOST[:PORT]/NAME`; with `rediss` for TLS.
     ///
     /// # Errors
     ///
     /// What is wrong, and how to write it. Contains no part of a password.
-    pub fn parse(text: &str) -> Result<OldAddress, String> {
-        let usual = "write redis://HOST:PORT";
-        let (scheme, rest) = text.trim().split_once("://").ok_or(usual)?;
+    pub fn parse(text: &str) -> Result<ExternalAddress, String> {
+        let usage = "write redis://HOST:PORT";
+        let (scheme, rest) = text.trim().split_once("://").ok_or(usage)?;
         let (tls, sentinel) = match scheme {
             "redis" => (false, false),
             "rediss" => (true, false),
             "redis+sentinel" => (false, true),
             "rediss+sentinel" => (true, true),
-            _ => return Err(format!("{scheme}:// is unknown: {usual}")),
+            _ => return Err(format!("{scheme}:// is unknown: {usage}")),
         };
         let (user, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         if user.contains(':') {
@@ -47,7 +47,7 @@ impl OldAddress {
         if user.contains('%') {
             return Err("write the name of the user as it is, without %".to_owned());
         }
-        let (place, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (host_port, path) = rest.split_once('/').unwrap_or((rest, ""));
         let master_name = match (sentinel, path) {
             (true, "") => {
                 return Err(
@@ -62,31 +62,31 @@ impl OldAddress {
                 );
             }
         };
-        let usual_port = if sentinel { SENTINEL_PORT } else { PORT };
-        let endpoint = endpoint(place, usual_port).ok_or(usual)?;
+        let default_port = if sentinel { DEFAULT_SENTINEL_PORT } else { DEFAULT_REDIS_PORT };
+        let endpoint = parse_endpoint(host_port, default_port).ok_or(usage)?;
         let username = Some(user).filter(|user| !user.is_empty()).map(str::to_owned);
-        Ok(OldAddress { endpoint, master_name, username, tls })
+        Ok(ExternalAddress { endpoint, master_name, username, tls })
     }
 }
 
-fn endpoint(place: &str, usual_port: u16) -> Option<Endpoint> {
-    let (host, port) = match place.strip_prefix('[') {
+fn parse_endpoint(host_port: &str, default_port: u16) -> Option<Endpoint> {
+    let (host, port) = match host_port.strip_prefix('[') {
         Some(rest) => rest.split_once(']')?,
-        None => place.find(':').map_or((place, ""), |at| place.split_at(at)),
+        None => host_port.find(':').map_or((host_port, ""), |at| host_port.split_at(at)),
     };
     let port = match port.strip_prefix(':') {
         Some(port) => port.parse().ok()?,
-        None if port.is_empty() => usual_port,
+        None if port.is_empty() => default_port,
         None => return None,
     };
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
-    let named = !host.is_empty() && host.chars().all(plain);
-    named.then(|| Endpoint { host: host.to_owned(), port })
+    let is_host_char = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
+    let is_valid_host = !host.is_empty() && host.chars().all(is_host_char);
+    is_valid_host.then(|| Endpoint { host: host.to_owned(), port })
 }
 
-impl OldAddress {
-    /// The address with the name of the user, as [`OldAddress::parse`] reads it.
-    pub fn with_user(&self) -> String {
+impl ExternalAddress {
+    /// The address with the name of the user, as [`ExternalAddress::parse`] reads it.
+    pub fn to_string_with_user(&self) -> String {
         let text = self.to_string();
         match &self.username {
             Some(user) => text.replacen("://", &format!("://{user}@"), 1),
@@ -95,7 +95,7 @@ impl OldAddress {
     }
 }
 
-impl fmt::Display for OldAddress {
+impl fmt::Display for ExternalAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls { "rediss" } else { "redis" };
         match &self.master_name {
@@ -111,24 +111,24 @@ mod tests {
 
     #[test]
     fn addresses_are_read_as_people_write_them() {
-        for (text, shown) in [
+        for (text, expected) in [
             ("redis://old", "redis://old:6379"),
             ("redis://app@old:7000/0", "redis://old:7000"),
             ("rediss://[fd00::1]", "rediss://[fd00::1]:6379"),
             (" redis://10.0.0.1:1/ ", "redis://10.0.0.1:1"),
             ("redis+sentinel://watch/mymaster", "redis+sentinel://watch:26379/mymaster"),
         ] {
-            let read = OldAddress::parse(text).map(|address| address.to_string());
-            assert_eq!(read.as_deref(), Ok(shown), "{text}");
+            let parsed = ExternalAddress::parse(text).map(|address| address.to_string());
+            assert_eq!(parsed.as_deref(), Ok(expected), "{text}");
         }
-        let read = OldAddress::parse("redis://app@old").expect("an address");
-        assert_eq!(read.username.as_deref(), Some("app"));
-        assert_eq!(OldAddress::parse(&read.with_user()), Ok(read));
+        let parsed = ExternalAddress::parse("redis://app@old").expect("an address");
+        assert_eq!(parsed.username.as_deref(), Some("app"));
+        assert_eq!(ExternalAddress::parse(&parsed.to_string_with_user()), Ok(parsed));
     }
 
     #[test]
     fn a_wrong_address_is_refused_with_the_right_form_and_without_a_password() {
-        for (text, cure) in [
+        for (text, advice) in [
             ("old:6379", "redis://HOST:PORT"),
             ("http://old", "redis://HOST:PORT"),
             ("redis://", "redis://HOST:PORT"),
@@ -140,8 +140,8 @@ mod tests {
             ("redis://:hunter2@old", "--password-file"),
             ("redis://app:hun@ter2@old:6379", "--password-file"),
         ] {
-            let why = OldAddress::parse(text).expect_err(text);
-            assert!(why.contains(cure) && !why.contains("ter2"), "{text}: {why}");
+            let reason = ExternalAddress::parse(text).expect_err(text);
+            assert!(reason.contains(advice) && !reason.contains("ter2"), "{text}: {reason}");
         }
     }
 }

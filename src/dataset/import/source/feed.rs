@@ -1,356 +1,385 @@
 //! Passes the data of a server outside of the hive on to the local Redis, which sees a master: first a whole copy, then
 //! every write. Neither of the two needs to reach the other, or to know its password.
 
-use hive_election::{Id, RedisAddr, ReplId};
-use hive_redis::client::{Dialer, Stream, Wire, WireError, foreign};
-pub(crate) use hive_redis::copies::loader::{Asking, Source};
-use hive_redis::timing::{LOAD_RESTS, STREAM_AGAIN, STREAM_SILENT};
+use hive_election::{HexId, RedisAddr, ReplId};
+use hive_redis::client::{
+    Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
+};
+pub(crate) use hive_redis::copies::loader::{FakeMaster, PsyncRequest};
+use hive_redis::timing::{MIN_RESYNC_BACKOFF, STREAM_IDLE_TIMEOUT, STREAM_RETRY_INTERVAL};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::control::Control;
-use super::emptied::{Emptied, ids};
-use super::place::Place;
-use super::{Info, OldServer, readable};
+use super::control::ControlConnection;
+use super::emptied::{DataLoss, replids};
+use super::place::ServerLocator;
+use super::{ExternalServer, RedisInfo, check_compatible};
 
 /// After this number of whole copies that the local Redis has not loaded, it will not load the next one either.
-const TRIES: u32 = 3;
+const MAX_LOAD_ATTEMPTS: u32 = 3;
 /// The size of one read.
-const PIECE: usize = 64 << 10;
+const RELAY_BUFFER_SIZE: usize = 64 << 10;
 
 /// The way from the old server to the local Redis.
-pub struct Feed {
-    place: Place,
+pub struct ImportRelay {
+    locator: ServerLocator,
     /// The local Redis.
-    local: Control,
+    local: ControlConnection,
     /// How many databases it has.
     databases: Option<u32>,
-    source: Source,
-    first: Option<Opened>,
-    sent: watch::Sender<Sent>,
-    tries: Tries,
-    emptied: Option<Emptied>,
+    fake_master: FakeMaster,
+    first_stream: Option<ReplicationStream>,
+    progress: watch::Sender<RelayProgress>,
+    attempts: LoadAttempts,
+    data_loss: Option<DataLoss>,
     /// The old server is not asked any more.
-    alone: CancellationToken,
+    disconnect: CancellationToken,
 }
 
 /// What the local Redis has been sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct RelayProgress {
     /// The number of bytes.
     pub bytes: u64,
     /// The number of whole copies.
-    pub copies: u32,
+    pub full_syncs: u32,
     /// The last of them that the local Redis has certainly loaded, because it asked for the writes after it; 0: none.
-    pub loaded: u32,
+    pub loaded_syncs: u32,
     /// The replication id that the data has now. It changes when the server restarts or another one takes over.
     pub replid: ReplId,
     /// Why nothing is sent at present.
-    pub broken: Option<String>,
+    pub stream_error: Option<String>,
     /// Why the local Redis gets no copy for a while, although the old server is there.
-    pub refused: Option<String>,
+    pub load_error: Option<String>,
 }
 
 /// A stream that the old server has begun.
-struct Opened {
-    stream: BufReader<Stream>,
+struct ReplicationStream {
+    stream: BufReader<RedisStream>,
     /// Its first line.
-    title: String,
+    first_line: String,
     replid: ReplId,
 }
 
-impl Opened {
+impl ReplicationStream {
     /// Whether it begins with a whole copy, and does not continue an earlier one.
-    fn is_whole(&self) -> bool {
-        self.title.starts_with("+FULLRESYNC")
+    fn is_full_sync(&self) -> bool {
+        self.first_line.starts_with("+FULLRESYNC")
     }
 }
 
-impl Sent {
+impl RelayProgress {
     /// Whether the local Redis has certainly loaded the last whole copy.
     pub fn is_loaded(&self) -> bool {
-        self.copies > 0 && self.loaded == self.copies
+        self.full_syncs > 0 && self.loaded_syncs == self.full_syncs
     }
 
     /// Notes with which replication id the local Redis asks for data. Only one that has loaded a copy knows the id of that copy.
-    fn asked(&mut self, id: Option<ReplId>) {
-        if self.copies > 0 && id == Some(self.replid) {
-            self.loaded = self.copies;
+    fn record_psync(&mut self, id: Option<ReplId>) {
+        if self.full_syncs > 0 && id == Some(self.replid) {
+            self.loaded_syncs = self.full_syncs;
         }
     }
 }
 
 /// Counts the whole copies in a row that the local Redis has not loaded.
 #[derive(Debug, Default)]
-struct Tries {
+struct LoadAttempts {
     failed: u32,
     /// It has closed the connection of the last one.
-    refused: bool,
+    last_rejected: bool,
 }
 
 /// What follows a request of the local Redis.
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum RelayAction {
     /// It gets the data.
     Send,
     /// The import waits, and then sends one more copy: Redis may still have an earlier one, which would be lost with the import.
-    Rest,
+    BackOff,
     /// The import ends.
-    End,
+    Abort,
 }
 
-impl Tries {
+impl LoadAttempts {
     /// `lacks`: Redis asks for a whole copy. `has_copy`: it has loaded one before.
-    fn next(&mut self, lacks: bool, has_copy: bool) -> Next {
-        self.failed = if lacks { self.failed + u32::from(self.refused) } else { 0 };
+    fn next_action(&mut self, needs_full_sync: bool, has_copy: bool) -> RelayAction {
+        self.failed = if needs_full_sync { self.failed + u32::from(self.last_rejected) } else { 0 };
         match has_copy {
-            _ if self.failed < TRIES => Next::Send,
-            false => Next::End,
+            _ if self.failed < MAX_LOAD_ATTEMPTS => RelayAction::Send,
+            false => RelayAction::Abort,
             true => {
-                *self = Tries { failed: TRIES - 1, refused: false };
-                Next::Rest
+                *self = LoadAttempts { failed: MAX_LOAD_ATTEMPTS - 1, last_rejected: false };
+                RelayAction::BackOff
             }
         }
     }
 }
 
-impl OldServer {
+impl ExternalServer {
     /// Asks the server for its data. The local Redis will get it at `source`.
     ///
     /// # Errors
     ///
     /// Why the server does not send it, as a sentence.
-    pub async fn feed(&self, source: Source) -> Result<Feed, String> {
-        let first = open(&self.server.dialer, "?", "-1").await?;
-        let local = Control::new(self.local.dialer.clone());
-        let sent = watch::Sender::new(Sent { replid: first.replid, ..Sent::default() });
-        Ok(Feed {
-            place: self.place.clone(),
+    pub async fn open_relay(&self, fake_master: FakeMaster) -> Result<ImportRelay, String> {
+        let first_stream = open_replication_stream(&self.server.connector, "?", "-1").await?;
+        let local = ControlConnection::new(self.local.connector.clone());
+        let progress = watch::Sender::new(RelayProgress {
+            replid: first_stream.replid,
+            ..RelayProgress::default()
+        });
+        Ok(ImportRelay {
+            locator: self.locator.clone(),
             local,
             databases: self.databases,
-            source,
-            first: Some(first),
-            sent,
-            tries: Tries::default(),
-            emptied: None,
-            alone: CancellationToken::new(),
+            fake_master,
+            first_stream: Some(first_stream),
+            progress,
+            attempts: LoadAttempts::default(),
+            data_loss: None,
+            disconnect: CancellationToken::new(),
         })
     }
 }
 
-impl Feed {
+impl ImportRelay {
     /// Where the local Redis gets the data.
     ///
     /// # Errors
     ///
     /// An error of the system.
     pub fn addr(&self) -> Result<RedisAddr, String> {
-        self.source.addr().map_err(|error| error.to_string())
+        self.fake_master.addr().map_err(|error| error.to_string())
     }
 
     /// What has been sent.
-    pub fn sent(&self) -> watch::Receiver<Sent> {
-        self.sent.subscribe()
+    pub fn progress(&self) -> watch::Receiver<RelayProgress> {
+        self.progress.subscribe()
     }
 
     /// Leaves the local Redis alone with its copy when this is cancelled. It still waits for its master then: Redis 6.2 gives its
     /// copy up if the connection closes while it asks where to continue.
-    pub fn alone(&self) -> CancellationToken {
-        self.alone.clone()
+    pub fn disconnect_token(&self) -> CancellationToken {
+        self.disconnect.clone()
     }
 
     /// Passes data on until the local Redis takes no more, and returns the reason. If the old server is away, or has
     /// restarted, the local Redis continues where it was, or gets a new copy.
     pub async fn run(mut self) -> String {
         loop {
-            let mut asking = match self.source.replica().await {
-                Ok(asking) => asking,
-                Err(why) if self.first.is_some() => return why,
+            let mut request = match self.fake_master.accept_replica().await {
+                Ok(request) => request,
+                Err(reason) if self.first_stream.is_some() => return reason,
                 // While it loads a copy it does not connect, and its copy may be the last one. If it ends, so does the import.
                 Err(_) => continue,
             };
-            let id = asking.psync.get(1);
-            let lacks = id.is_some_and(|id| id == "?");
-            self.sent.send_modify(|sent| sent.asked(id.and_then(|id| Id::parse(id))));
-            let has_copy = self.sent.borrow().loaded > 0;
-            let why = || "the local Redis does not load the copy: see its log".to_owned();
-            match self.tries.next(lacks, has_copy) {
-                Next::Send => {}
-                Next::End => return why(),
-                Next::Rest => {
-                    self.sent.send_modify(|sent| sent.refused = Some(why()));
-                    drop(asking);
-                    sleep(LOAD_RESTS).await;
+            let id = request.psync.get(1);
+            let needs_full_sync = id.is_some_and(|id| id == "?");
+            self.progress
+                .send_modify(|progress| progress.record_psync(id.and_then(|id| HexId::parse(id))));
+            let has_copy = self.progress.borrow().loaded_syncs > 0;
+            let reason = || "the local Redis does not load the copy: see its log".to_owned();
+            match self.attempts.next_action(needs_full_sync, has_copy) {
+                RelayAction::Send => {}
+                RelayAction::Abort => return reason(),
+                RelayAction::BackOff => {
+                    self.progress.send_modify(|progress| progress.load_error = Some(reason()));
+                    drop(request);
+                    sleep(MIN_RESYNC_BACKOFF).await;
                     continue;
                 }
             }
-            let opened = match self.first.take() {
-                Some(first) => first,
-                None => match self.reopen(&mut asking).await {
-                    Some(opened) => opened,
+            let stream = match self.first_stream.take() {
+                Some(first_stream) => first_stream,
+                None => match self.reconnect(&mut request).await {
+                    Some(stream) => stream,
                     None => continue,
                 },
             };
-            let whole = opened.is_whole();
-            self.sent.send_modify(|sent| {
-                sent.copies += u32::from(whole);
-                (sent.replid, sent.broken, sent.refused) = (opened.replid, None, None);
+            let is_full_sync = stream.is_full_sync();
+            self.progress.send_modify(|progress| {
+                progress.full_syncs += u32::from(is_full_sync);
+                (progress.replid, progress.stream_error, progress.load_error) =
+                    (stream.replid, None, None);
             });
-            let relayed = relay(asking.stream, opened, &self.sent);
-            let left = self.alone.run_until_cancelled(relayed).await;
-            self.tries.refused = left == Some(true) && whole;
+            let relayed = relay_stream(request.stream, stream, &self.progress);
+            let local_closed = self.disconnect.run_until_cancelled(relayed).await;
+            self.attempts.last_rejected = local_closed == Some(true) && is_full_sync;
         }
     }
 
     /// Continues where the local Redis is, as soon as the old server allows that. `None`: the local Redis has left.
-    async fn reopen(&mut self, asking: &mut Asking) -> Option<Opened> {
-        let alone = self.alone.clone();
+    async fn reconnect(&mut self, request: &mut PsyncRequest) -> Option<ReplicationStream> {
+        let disconnect = self.disconnect.clone();
         loop {
-            match alone.run_until_cancelled(self.again(&asking.psync)).await {
-                Some(Ok(opened)) => return Some(opened),
-                Some(Err(why)) => {
-                    tracing::debug!("no data from the old server: {why}");
-                    self.sent.send_modify(|sent| sent.broken = Some(why));
+            match disconnect.run_until_cancelled(self.request_stream(&request.psync)).await {
+                Some(Ok(stream)) => return Some(stream),
+                Some(Err(reason)) => {
+                    tracing::debug!("no data from the old server: {reason}");
+                    self.progress.send_modify(|progress| progress.stream_error = Some(reason));
                 }
                 None => {}
             }
-            sleep(STREAM_AGAIN).await;
+            sleep(STREAM_RETRY_INTERVAL).await;
             // As long as it gets empty lines, Redis waits for the answer.
-            asking.stream.write_all(b"\n").await.ok()?;
+            request.stream.write_all(b"\n").await.ok()?;
         }
     }
 
-    async fn again(&mut self, psync: &[String]) -> Result<Opened, String> {
+    async fn request_stream(&mut self, psync: &[String]) -> Result<ReplicationStream, String> {
         let [_, id, offset] = psync else { return Err("Redis names no offset".to_owned()) };
-        let dialer = self.place.find().await?;
-        if self.sent.borrow().loaded == 0 {
-            return open(&dialer, id, offset).await;
+        let connector = self.locator.resolve().await?;
+        if self.progress.borrow().loaded_syncs == 0 {
+            return open_replication_stream(&connector, id, offset).await;
         }
-        let (there, here) = (Control::new(dialer.clone()).info().await?, self.local.info().await?);
-        let ids = ids(&there);
+        let (remote, local) =
+            (ControlConnection::new(connector.clone()).info().await?, self.local.info().await?);
+        let remote_ids = replids(&remote);
         // Each request for a whole copy costs that server a fork, so none is sent in vain.
-        if !ids.contains(&here.passport.replid) || self.emptied.is_some_and(|it| it.is(ids)) {
-            self.replaces(&there, &here)?;
+        if !remote_ids.contains(&local.replication.replid)
+            || self.data_loss.is_some_and(|it| it.matches(remote_ids))
+        {
+            self.check_replaceable(&remote, &local)?;
         }
-        let opened = open(&dialer, id, offset).await?;
-        if opened.is_whole() {
-            if there.passport.replid != opened.replid {
+        let stream = open_replication_stream(&connector, id, offset).await?;
+        if stream.is_full_sync() {
+            if remote.replication.replid != stream.replid {
                 return Err("the old server is changing its role".to_owned());
             }
-            self.replaces(&there, &here)?;
+            self.check_replaceable(&remote, &local)?;
         }
-        Ok(opened)
+        Ok(stream)
     }
 
     /// Whether a whole copy of the server may replace the one that the local Redis has, which may be the last one.
-    fn replaces(&mut self, there: &Info, here: &Info) -> Result<(), String> {
-        let readable = readable(there, here, self.databases);
-        readable.map_err(|why| format!("the old server has changed: {why}"))?;
-        let had = here.passport.keys;
-        self.emptied = Emptied::find(self.emptied, ids(there), there.passport.keys, had);
-        let Some(Emptied { keys, .. }) = self.emptied else { return Ok(()) };
+    fn check_replaceable(&mut self, remote: &RedisInfo, local: &RedisInfo) -> Result<(), String> {
+        let compatible = check_compatible(remote, local, self.databases);
+        compatible.map_err(|reason| format!("the old server has changed: {reason}"))?;
+        let local_keys = local.replication.keys;
+        self.data_loss =
+            DataLoss::detect(self.data_loss, replids(remote), remote.replication.keys, local_keys);
+        let Some(DataLoss { keys, .. }) = self.data_loss else { return Ok(()) };
         Err(format!(
-            "the old server has lost data: it returned with {keys} keys, and the copy has {had}. The copy is kept. To copy \
+            "the old server has lost data: it returned with {keys} keys, and the copy has {local_keys}. The copy is kept. To copy \
              that server anew, run `redis-hive import abort` and start again"
         ))
     }
 }
 
 /// Asks for everything behind this offset. No port is announced, so that nothing connects to the local Redis.
-async fn open(dialer: &Dialer, id: &str, offset: &str) -> Result<Opened, String> {
-    let opened = async {
-        let mut wire = Wire::open(dialer, STREAM_SILENT).await?;
-        wire.ask(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
-        let title = wire.ask(&["PSYNC", id, offset]).await?;
-        let mut words = title.split(' ');
-        let replid = match (words.next(), words.next()) {
-            (Some("+FULLRESYNC"), Some(replid)) => Id::parse(replid),
-            (Some("+CONTINUE"), replid) => Id::parse(replid.unwrap_or(id)),
+async fn open_replication_stream(
+    connector: &Connector,
+    id: &str,
+    offset: &str,
+) -> Result<ReplicationStream, String> {
+    let stream = async {
+        let mut connection = StreamingConnection::open(connector, STREAM_IDLE_TIMEOUT).await?;
+        connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
+        let first_line = connection.query(&["PSYNC", id, offset]).await?;
+        let mut fields = first_line.split(' ');
+        let replid = match (fields.next(), fields.next()) {
+            (Some("+FULLRESYNC"), Some(replid)) => HexId::parse(replid),
+            (Some("+CONTINUE"), replid) => HexId::parse(replid.unwrap_or(id)),
             _ => None,
         };
-        Ok(Opened { replid: replid.ok_or_else(foreign)?, title, stream: wire.into_stream() })
+        Ok(ReplicationStream {
+            replid: replid.ok_or_else(protocol_error)?,
+            first_line,
+            stream: connection.into_stream(),
+        })
     };
-    opened.await.map_err(|error| {
-        let at = &dialer.endpoint;
+    stream.await.map_err(|error| {
+        let endpoint = &connector.endpoint;
         match error {
-            WireError::Busy => format!("{at}: it is busy"),
-            WireError::Broken(why) => format!("{at}: {why}"),
-            WireError::Refused(why) => format!("{at} sends no copy: {why}"),
+            StreamingError::Busy => format!("{endpoint}: it is busy"),
+            StreamingError::Failed(reason) => format!("{endpoint}: {reason}"),
+            StreamingError::Refused(reason) => format!("{endpoint} sends no copy: {reason}"),
         }
     })
 }
 
 /// Passes bytes on in both directions until one side has ended. Returns whether that was the local Redis.
-async fn relay(redis: TcpStream, opened: Opened, sent: &watch::Sender<Sent>) -> bool {
+async fn relay_stream(
+    redis: TcpStream,
+    stream: ReplicationStream,
+    progress: &watch::Sender<RelayProgress>,
+) -> bool {
     let (mut from_redis, mut to_redis) = split(redis);
-    let (mut from_old, mut to_old) = split(opened.stream);
-    let down = async {
-        let mut piece = vec![0; PIECE];
-        if to_redis.write_all(format!("{}\r\n", opened.title).as_bytes()).await.is_err() {
+    let (mut from_old, mut to_old) = split(stream.stream);
+    let to_replica = async {
+        let mut buffer = vec![0; RELAY_BUFFER_SIZE];
+        if to_redis.write_all(format!("{}\r\n", stream.first_line).as_bytes()).await.is_err() {
             return true;
         }
-        while let Ok(Ok(count @ 1..)) = timeout(STREAM_SILENT, from_old.read(&mut piece)).await {
-            sent.send_modify(|sent| sent.bytes += count as u64);
-            if to_redis.write_all(piece.get(..count).unwrap_or_default()).await.is_err() {
+        while let Ok(Ok(count @ 1..)) =
+            timeout(STREAM_IDLE_TIMEOUT, from_old.read(&mut buffer)).await
+        {
+            progress.send_modify(|progress| progress.bytes += count as u64);
+            if to_redis.write_all(buffer.get(..count).unwrap_or_default()).await.is_err() {
                 return true;
             }
         }
         false
     };
-    let up = async {
+    let to_master = async {
         if copy(&mut from_redis, &mut to_old).await.is_err() {
             // The old server may have closed the connection behind data that is still to be read.
             std::future::pending::<()>().await;
         }
     };
-    tokio::select! { left = down => left, () = up => true }
+    tokio::select! { local_closed = to_replica => local_closed, () = to_master => true }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const OLD: ReplId = Id([1; 20]);
-    const NEW: ReplId = Id([2; 20]);
+    const OLD: ReplId = HexId([1; 20]);
+    const NEW: ReplId = HexId([2; 20]);
 
     #[test]
     fn only_a_redis_that_knows_the_id_of_its_copy_has_loaded_it() {
-        let mut sent = Sent { replid: OLD, ..Sent::default() };
-        sent.asked(Some(OLD));
-        assert!(!sent.is_loaded() && sent.loaded == 0, "nothing was sent");
-        sent.copies = 1;
+        let mut progress = RelayProgress { replid: OLD, ..RelayProgress::default() };
+        progress.record_psync(Some(OLD));
+        assert!(!progress.is_loaded() && progress.loaded_syncs == 0, "nothing was sent");
+        progress.full_syncs = 1;
         // It still has the data of the hive, or none.
         for id in [Some(NEW), None] {
-            sent.asked(id);
-            assert!(!sent.is_loaded());
+            progress.record_psync(id);
+            assert!(!progress.is_loaded());
         }
-        sent.asked(Some(OLD));
-        assert!(sent.is_loaded());
-        (sent.copies, sent.replid) = (2, NEW);
-        sent.asked(None);
-        assert!(!sent.is_loaded() && sent.loaded == 1, "it still has the first copy");
+        progress.record_psync(Some(OLD));
+        assert!(progress.is_loaded());
+        (progress.full_syncs, progress.replid) = (2, NEW);
+        progress.record_psync(None);
+        assert!(!progress.is_loaded() && progress.loaded_syncs == 1, "it still has the first copy");
     }
 
     #[test]
     fn an_import_ends_only_if_there_is_no_earlier_copy() {
-        let after = |refusals, has_copy| {
-            let mut tries = Tries::default();
-            assert_eq!(tries.next(true, has_copy), Next::Send);
-            let found = (0..refusals).map(|_| {
-                tries.refused = true;
-                tries.next(true, has_copy)
+        let actions_after = |refusals, has_copy| {
+            let mut attempts = LoadAttempts::default();
+            assert_eq!(attempts.next_action(true, has_copy), RelayAction::Send);
+            let actions = (0..refusals).map(|_| {
+                attempts.last_rejected = true;
+                attempts.next_action(true, has_copy)
             });
-            found.collect::<Vec<_>>()
+            actions.collect::<Vec<_>>()
         };
-        assert_eq!(after(3, false), [Next::Send, Next::Send, Next::End]);
+        assert_eq!(
+            actions_after(3, false),
+            [RelayAction::Send, RelayAction::Send, RelayAction::Abort]
+        );
         // After each pause it gets one more.
-        let rests = [Next::Send, Next::Send, Next::Rest, Next::Rest];
-        assert_eq!(after(4, true), rests);
-        let mut loaded = Tries { failed: 2, refused: true };
-        assert_eq!(loaded.next(false, true), Next::Send);
+        let backoffs =
+            [RelayAction::Send, RelayAction::Send, RelayAction::BackOff, RelayAction::BackOff];
+        assert_eq!(actions_after(4, true), backoffs);
+        let mut loaded = LoadAttempts { failed: 2, last_rejected: true };
+        assert_eq!(loaded.next_action(false, true), RelayAction::Send);
         assert_eq!(loaded.failed, 0);
     }
 }

@@ -3,58 +3,79 @@
 
 use alloc::format;
 
-use super::{Asker, Change};
-use crate::Core;
+use super::{Switchover, SwitchoverInitiator};
+use crate::Election;
 use crate::cause::Cause;
 use crate::events::EventKind;
-use crate::frame::{Message, Order};
-use crate::types::{Copy, CopyState, Epoch, Master, NodeId, Term};
+use crate::frame::{Message, TransferLeadership};
+use crate::types::{CopyState, DataCopy, Epoch, Master, NodeId, Term};
 
-impl Core {
+impl Election {
     /// Begins to hand over to a follower that holds restored data. `true`: it has begun. Whenever this does not work, the
     /// leader steps down for that copy (4.8).
-    pub(crate) fn replace_data(&mut self) -> bool {
-        if self.is_regent() || !self.master_answers() || self.change_waits() {
+    pub(crate) fn switch_over_to_restored(&mut self) -> bool {
+        if self.is_acting_leader()
+            || !self.is_master_responsive()
+            || self.is_auto_switchover_blocked()
+        {
             return false;
         }
-        let Some(to) = self.restored_elsewhere() else { return false };
-        let Some((redis, run_id)) = self.redis_of(to) else { return false };
-        let change =
-            Change { replaces: true, ..Change::new(to, redis, run_id, Asker::Nobody, self.now()) };
+        let Some(successor) = self.find_restored_peer() else { return false };
+        let Some((redis, run_id)) = self.redis_run_of(successor) else { return false };
+        let switchover = Switchover {
+            replaces_data: true,
+            ..Switchover::new(successor, redis, run_id, SwitchoverInitiator::Automatic, self.now())
+        };
         if let Some(leader) = self.role.leader_mut() {
-            leader.change = Some(change);
+            leader.switchover = Some(switchover);
         }
-        let what = format!("the master moves to {to}, which has restored data");
-        self.report(EventKind::SwitchoverStep, self.epochs.joined(), what);
-        self.tell_to_hold(self.now());
+        let description = format!("the master moves to {successor}, which has restored data");
+        self.report(EventKind::SwitchoverStep, self.epochs.joined(), description);
+        self.broadcast_hold(self.now());
         true
     }
 
     /// A node with a detached copy that was restored after the data of the master.
-    fn restored_elsewhere(&self) -> Option<NodeId> {
+    fn find_restored_peer(&self) -> Option<NodeId> {
         let restores = |term: Option<Term>| term.unwrap_or_default().restores;
-        let present = restores(self.master_term());
-        let is_newer = |copy: Copy| {
+        let master_restores = restores(self.master_term());
+        let is_newer = |copy: DataCopy| {
             copy.state == CopyState::Complete
-                && copy.passport.parked()
-                && restores(copy.term) > present
+                && copy.info.is_detached()
+                && restores(copy.term) > master_restores
         };
-        let mut states = self.peers.reachable(self.now());
-        let found = states.find(|(node, _, state)| {
-            state.copy.is_some_and(is_newer) && self.bars(*node, state).is_none()
+        let mut heartbeats = self.peers.reachable(self.now());
+        let found = heartbeats.find(|(node, _, heartbeat)| {
+            heartbeat.copy.is_some_and(is_newer)
+                && self.successor_objection(*node, heartbeat).is_none()
         });
         found.map(|(node, _, _)| node).filter(|_| self.ranks_by_term())
     }
 
     /// The master stops accepting writes: its node steps down, and orders the other one to lead.
-    pub(crate) fn hand_over_to_restored(&mut self) {
-        let Some((leadership, change)) = self.leadership().zip(self.change()) else { return };
-        let (to, redis, run_id) = (change.to, change.redis, change.run_id);
-        let Some(epoch) = self.begin_epoch(to).filter(|epoch| *epoch < Epoch::MAX) else { return };
+    pub(crate) fn transfer_to_restored(&mut self) {
+        let Some((leadership, switchover)) = self.leadership().zip(self.switchover()) else {
+            return;
+        };
+        let (successor, redis, run_id) =
+            (switchover.successor, switchover.redis, switchover.run_id);
+        let Some(epoch) = self.try_begin_epoch(successor).filter(|epoch| *epoch < Epoch::MAX)
+        else {
+            return;
+        };
         let master = Master { addr: redis, run_id, ..leadership.master };
-        let order = Order { epoch, from: leadership, master, lease_ms: self.lease_ms() };
-        self.send(to, Message::Order(order));
-        self.step_down(Cause::Better, format!("{to} has restored data"), to);
+        let transfer = TransferLeadership {
+            epoch,
+            previous: leadership,
+            master,
+            lease_ms: self.lease_left_ms(),
+        };
+        self.send(successor, Message::TransferLeadership(transfer));
+        self.step_down_and_detach(
+            Cause::BetterCopy,
+            format!("{successor} has restored data"),
+            successor,
+        );
         self.epochs.join(epoch);
     }
 }

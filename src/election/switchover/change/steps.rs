@@ -4,203 +4,228 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use super::{LAG, Step};
-use crate::Core;
+use super::{MAX_SUCCESSOR_LAG, SwitchoverStep};
+use crate::Election;
 use crate::cause::Cause;
 use crate::events::Phase;
-use crate::frame::{Hold, Message, Order};
-use crate::io::{Action, RedisOrder, RedisView, Target};
-use crate::timing::{HOLD_ANSWERS, SUCCESSOR_ASKED, WRITES_PAUSED_MS};
-use crate::types::{Epoch, Master, NodeId, Passport, Time};
+use crate::frame::{Hold, Message, TransferLeadership};
+use crate::io::{Action, RedisOrder, RedisState, Target};
+use crate::timing::{HOLD_ACK_TIMEOUT, SUCCESSOR_PROBE_INTERVAL, SWITCHOVER_PAUSE_MS};
+use crate::types::{Epoch, Master, NodeId, ReplicationInfo, Time};
 
-impl Core {
+impl Election {
     /// 1. How near the successor is, by its own word: what its hive stated may be half a second old.
-    pub(crate) fn asked_at(&mut self, now: Time) {
-        let Some(change) = self.change() else { return };
-        let (redis, run_id, began) = (change.redis, change.run_id, change.began);
-        let Some(master) = self.master_copy().map(|copy| copy.passport.offset) else { return };
-        let own = self.local.passport().filter(|_| redis == self.set.redis);
-        let probed = self.look.at(redis, now).filter(|answer| answer.asked >= began);
-        let offset = match (own, probed.map(|answer| answer.view)) {
-            (Some(passport), _) => passport.offset,
-            (None, Some(RedisView::Up(passport))) if passport.run_id == run_id => passport.offset,
+    pub(crate) fn check_successor_lag(&mut self, now: Time) {
+        let Some(switchover) = self.switchover() else { return };
+        let (redis, run_id, started_at) =
+            (switchover.redis, switchover.run_id, switchover.started_at);
+        let Some(master_offset) = self.master_copy().map(|copy| copy.info.offset) else { return };
+        let own = self.local.info().filter(|_| redis == self.settings.redis);
+        let probed = self.probes.fresh(redis, now).filter(|probe| probe.sent_at >= started_at);
+        let offset = match (own, probed.map(|probe| probe.state)) {
+            (Some(info), _) => info.offset,
+            (None, Some(RedisState::Up(info))) if info.run_id == run_id => info.offset,
             // It took too long: the next answer may come in time.
-            (None, Some(RedisView::Silent)) => {
-                self.look.want(redis, now - SUCCESSOR_ASKED, now, None, &mut self.out);
+            (None, Some(RedisState::Silent)) => {
+                self.probes.request(
+                    redis,
+                    now - SUCCESSOR_PROBE_INTERVAL,
+                    now,
+                    None,
+                    &mut self.actions,
+                );
                 return;
             }
             _ => {
-                self.look.want(redis, began, now, None, &mut self.out);
+                self.probes.request(redis, started_at, now, None, &mut self.actions);
                 return;
             }
         };
-        let lag = master.saturating_sub(offset);
-        if lag > LAG {
-            if let Some(change) = self.change_mut() {
-                change.behind = true;
+        let lag = master_offset.saturating_sub(offset);
+        if lag > MAX_SUCCESSOR_LAG {
+            if let Some(switchover) = self.switchover_mut() {
+                switchover.successor_lagging = true;
             }
-            return self.undo(format!("its Redis is {lag} bytes behind"));
+            return self.roll_back_switchover(format!("its Redis is {lag} bytes behind"));
         }
-        if let Some(change) = self.change_mut() {
-            change.answered = true;
+        if let Some(switchover) = self.switchover_mut() {
+            switchover.successor_probed = true;
         }
-        if self.successor_is_fed() {
-            return self.tell_to_hold(now);
+        if self.is_successor_in_sync() {
+            return self.broadcast_hold(now);
         }
         // It is asked again: what it had may be old when it is fed.
-        self.look.want(redis, now - SUCCESSOR_ASKED * 5, now, None, &mut self.out);
+        self.probes.request(
+            redis,
+            now - SUCCESSOR_PROBE_INTERVAL * 5,
+            now,
+            None,
+            &mut self.actions,
+        );
     }
 
     /// Whether the master sends the successor what it writes: a new replica is attached before that.
-    fn successor_is_fed(&self) -> bool {
-        let Some(to) = self.change().map(|change| change.to) else { return false };
-        let copy = match to == self.set.me {
-            true => self.local.copy(),
-            false => self.peers.state(to, self.now()).and_then(|state| state.copy),
+    fn is_successor_in_sync(&self) -> bool {
+        let Some(successor) = self.switchover().map(|switchover| switchover.successor) else {
+            return false;
         };
-        copy.is_some_and(|copy| copy.current)
+        let copy = match successor == self.settings.me {
+            true => self.local.copy(),
+            false => {
+                self.peers.heartbeat(successor, self.now()).and_then(|heartbeat| heartbeat.copy)
+            }
+        };
+        copy.is_some_and(|copy| copy.in_sync)
     }
 
     /// 2. All nodes in reach hold their clients, and so do the own proxies.
-    pub(crate) fn tell_to_hold(&mut self, now: Time) {
+    pub(crate) fn broadcast_hold(&mut self, now: Time) {
         let epoch = self.epochs.joined();
         let others: BTreeSet<NodeId> = self.peers.reachable(now).map(|(node, _, _)| node).collect();
         let hold = Hold { epoch, hold: true };
         others.iter().for_each(|node| self.send(*node, Message::Hold(hold)));
-        if let Some(change) = self.change_mut() {
-            change.began = now;
-            change.step = Step::Holding(others.clone());
-            change.told = others;
+        if let Some(switchover) = self.switchover_mut() {
+            switchover.started_at = now;
+            switchover.step = SwitchoverStep::HoldingClients(others.clone());
+            switchover.held_peers = others;
         }
-        self.phase(Phase::Hold);
+        self.report_phase(Phase::Hold);
         if let Some(leadership) = self.leadership() {
             self.open_route(leadership);
         }
     }
 
     /// 2. All hold, or had their time.
-    pub(crate) fn hold_on(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
-        let late = self.change().is_some_and(|change| now.since(change.began) >= HOLD_ANSWERS);
-        if !self.route.is_everywhere() {
+    pub(crate) fn pause_writes_when_held(&mut self, missing: &BTreeSet<NodeId>, now: Time) {
+        let late = self
+            .switchover()
+            .is_some_and(|switchover| now.since(switchover.started_at) >= HOLD_ACK_TIMEOUT);
+        if !self.routing.is_applied() {
             return;
         }
-        self.sessions_settled();
+        self.mark_sessions_held();
         if missing.is_empty() || late {
-            self.order_master(RedisOrder::PauseWrites { ms: WRITES_PAUSED_MS });
-            self.change_to(Step::Pausing);
+            self.send_master_order(RedisOrder::PauseWrites { ms: SWITCHOVER_PAUSE_MS });
+            self.set_switchover_step(SwitchoverStep::PausingWrites);
         }
     }
 
     /// 3. The writes wait: what the master has now, the successor must have.
     ///
     /// Returns `true` if this node is no longer the leader.
-    pub(crate) fn paused_at(&mut self, now: Time) -> bool {
-        let outcome = self.change_mut().and_then(|change| change.outcome.take());
-        if let Some(Ok(passport)) = outcome {
-            if self.change().is_some_and(|change| change.replaces) {
-                self.hand_over_to_restored();
-                if let Some(change) = self.change_mut() {
+    pub(crate) fn advance_after_pause(&mut self, now: Time) -> bool {
+        let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
+        if let Some(Ok(info)) = result {
+            if self.switchover().is_some_and(|switchover| switchover.replaces_data) {
+                self.transfer_to_restored();
+                if let Some(switchover) = self.switchover_mut() {
                     // With --sync-replicas the members have to know the epoch first.
-                    change.outcome = Some(Ok(passport));
+                    switchover.order_result = Some(Ok(info));
                 }
-                return !self.role.leads();
+                return !self.role.is_leader();
             }
-            self.change_to(Step::Nearing(passport.offset, now));
+            self.set_switchover_step(SwitchoverStep::CatchingUp(info.offset, now));
             // With --sync-replicas the members have to know the epoch before it begins.
-            if let Some(to) = self.change().map(|change| change.to) {
-                self.begin_epoch(to);
+            if let Some(successor) = self.switchover().map(|switchover| switchover.successor) {
+                self.try_begin_epoch(successor);
             }
-            self.ask_successor(now);
+            self.probe_successor(now);
         }
         false
     }
 
-    pub(crate) fn demoted_at(&mut self, now: Time) {
-        let outcome = self.change_mut().and_then(|change| change.outcome.take());
-        if let Some(Ok(passport)) = outcome {
-            self.change_to(Step::Catching(passport.offset, now));
+    pub(crate) fn advance_after_demotion(&mut self, now: Time) {
+        let result = self.switchover_mut().and_then(|switchover| switchover.order_result.take());
+        if let Some(Ok(info)) = result {
+            self.set_switchover_step(SwitchoverStep::AwaitingFinalOffset(info.offset, now));
         }
     }
 
     /// Whether the successor's Redis has this offset; asks it again if not.
-    pub(crate) fn successor_has(&mut self, offset: u64, now: Time) -> bool {
-        let Some(change) = self.change() else { return false };
-        let (redis, run_id) = (change.redis, change.run_id);
-        let stream = self.leadership().map(|leadership| leadership.master.replid);
+    pub(crate) fn poll_successor_offset(&mut self, offset: u64, now: Time) -> bool {
+        let Some(switchover) = self.switchover() else { return false };
+        let (redis, run_id) = (switchover.redis, switchover.run_id);
+        let replid = self.leadership().map(|leadership| leadership.master.replid);
         // Offsets of another stream are not comparable: a Redis that followed another master a
         // moment ago may have a higher offset in that stream.
-        let reached = |passport: &Passport| {
-            passport.run_id == run_id
-                && Some(passport.replid) == stream
-                && passport.offset >= offset
+        let reached = |info: &ReplicationInfo| {
+            info.run_id == run_id && Some(info.replid) == replid && info.offset >= offset
         };
-        let probed = self.look.at(redis, now).is_some_and(|answer| match answer.view {
-            RedisView::Up(passport) => reached(&passport),
+        let probed = self.probes.fresh(redis, now).is_some_and(|probe| match probe.state {
+            RedisState::Up(info) => reached(&info),
             _ => false,
         });
-        let own = redis == self.set.redis
-            && self.local.passport().is_some_and(|passport| reached(&passport));
+        let own =
+            redis == self.settings.redis && self.local.info().is_some_and(|info| reached(&info));
         if probed || own {
             return true;
         }
-        self.ask_successor(now);
+        self.probe_successor(now);
         false
     }
 
     /// Whether the successor has every byte, and may lead.
-    pub(crate) fn may_hand_over(&mut self, offset: u64, now: Time) -> bool {
-        let to = self.change().map(|change| change.to);
-        let begins = to.is_some_and(|to| self.begin_epoch(to).is_some());
-        self.successor_has(offset, now) && begins
+    pub(crate) fn poll_ready_to_transfer(&mut self, offset: u64, now: Time) -> bool {
+        let successor = self.switchover().map(|switchover| switchover.successor);
+        let epoch_ready =
+            successor.is_some_and(|successor| self.try_begin_epoch(successor).is_some());
+        self.poll_successor_offset(offset, now) && epoch_ready
     }
 
-    fn ask_successor(&mut self, now: Time) {
-        if let Some(redis) = self.change().map(|change| change.redis)
-            && redis != self.set.redis
+    fn probe_successor(&mut self, now: Time) {
+        if let Some(redis) = self.switchover().map(|switchover| switchover.redis)
+            && redis != self.settings.redis
         {
-            self.look.want(redis, now, now, None, &mut self.out);
+            self.probes.request(redis, now, now, None, &mut self.actions);
         }
     }
 
     /// Gives the master an order of the change.
-    pub(crate) fn order_master(&mut self, order: RedisOrder) {
+    pub(crate) fn send_master_order(&mut self, order: RedisOrder) {
         let Some(leadership) = self.leadership() else { return };
         let id = self.orders.next_id();
-        let own = leadership.master.addr == self.set.redis;
-        let at = if own { Target::Own } else { Target::Watched };
+        let is_local = leadership.master.addr == self.settings.redis;
+        let target = if is_local { Target::Local } else { Target::Watched };
         let now = self.now();
-        if let Some(change) = self.change_mut() {
-            (change.order, change.outcome, change.sent) = (Some(id), None, now);
+        if let Some(switchover) = self.switchover_mut() {
+            (switchover.pending_order, switchover.order_result, switchover.order_sent_at) =
+                (Some(id), None, now);
         }
-        if own {
-            self.orders.replaced_by(order);
+        if is_local {
+            self.orders.record_switchover_order(order);
         }
-        self.out.push(Action::Redis { id, at, run_id: leadership.master.run_id, order });
+        self.actions.push(Action::Redis { id, target, run_id: leadership.master.run_id, order });
     }
 
     /// 4. The order, which is the resignation: from here on there is no way back by a timer.
-    pub(crate) fn hand_over(&mut self) {
+    pub(crate) fn transfer_leadership(&mut self) {
         let Some(leadership) = self.leadership() else { return };
-        let Some(change) = self.change() else { return };
-        let (to, redis, run_id) = (change.to, change.redis, change.run_id);
-        let Some(epoch) = self.begin_epoch(to) else { return };
+        let Some(switchover) = self.switchover() else { return };
+        let (successor, redis, run_id) =
+            (switchover.successor, switchover.redis, switchover.run_id);
+        let Some(epoch) = self.try_begin_epoch(successor) else { return };
         if epoch >= Epoch::MAX {
-            return self.undo(String::from("no epoch is left"));
+            return self.roll_back_switchover(String::from("no epoch is left"));
         }
         let master = Master { addr: redis, run_id, ..leadership.master };
-        let order = Order { epoch, from: leadership, master, lease_ms: self.lease_ms() };
-        if to != self.set.me {
-            self.send(to, Message::Order(order));
+        let transfer = TransferLeadership {
+            epoch,
+            previous: leadership,
+            master,
+            lease_ms: self.lease_left_ms(),
+        };
+        if successor != self.settings.me {
+            self.send(successor, Message::TransferLeadership(transfer));
         }
-        if self.is_regent() {
+        if self.is_acting_leader() {
             // Nobody else may be left to point it there. Both have every byte.
-            self.order_master(RedisOrder::Follow(redis));
+            self.send_master_order(RedisOrder::Follow(redis));
         }
-        let why = format!("hands the leadership to {to}, which has every byte");
-        self.resign(Cause::Planned, why, Some(to), false);
+        let reason = format!("hands the leadership to {successor}, which has every byte");
+        self.step_down(Cause::Planned, reason, Some(successor), false);
         self.epochs.join(epoch);
-        if to == self.set.me {
-            self.promote_by(order);
+        if successor == self.settings.me {
+            self.promote_for_transfer(transfer);
         }
     }
 }

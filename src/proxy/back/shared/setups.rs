@@ -17,149 +17,169 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
-use super::wire::{Queue, Wire};
-use crate::back::talk::RESET;
-use crate::back::{Failed, Master};
-use crate::front::Guest;
-use crate::ledger::{Ledger, Setup, Why};
+use super::wire::{Multiplexer, SendQueue};
+use crate::back::talk::RESET_REQUEST;
+use crate::back::{UpstreamError, UpstreamMaster};
+use crate::front::PooledClient;
+use crate::ledger::{CloseReason, SessionState, SetupRequests};
 use crate::socket;
 
 /// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
-const MOST: usize = 16;
+const MAX_SETUP_CONNECTIONS: usize = 16;
 /// After this time without a reply, a connection no longer counts for that limit. A module can take seconds to check a login.
-const SLOW: Duration = Duration::from_millis(250);
+const SLOW_SETUP_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// The connections for this.
-pub(super) struct Setups {
-    turns: Semaphore,
-    free: RefCell<VecDeque<Free>>,
+pub(super) struct SetupPool {
+    permits: Semaphore,
+    idle: RefCell<VecDeque<IdleConnection>>,
 }
 
-struct Free {
+struct IdleConnection {
     stream: TcpStream,
     generation: u64,
     /// The client that used it last.
-    last: Weak<Guest>,
+    last_client: Weak<PooledClient>,
     /// The requests that set up its login, database and protocol version.
-    common: Setup,
+    pool_setup: SetupRequests,
     /// The requests that remove the names that this client gave it.
-    unname: Setup,
+    clear_names: SetupRequests,
 }
 
-impl Default for Setups {
-    fn default() -> Setups {
-        Setups { turns: Semaphore::new(MOST), free: RefCell::default() }
+impl Default for SetupPool {
+    fn default() -> SetupPool {
+        SetupPool { permits: Semaphore::new(MAX_SETUP_CONNECTIONS), idle: RefCell::default() }
     }
 }
 
-impl Setups {
-    /// Keeps the connection of [`Guest::has_set_up`] for other clients: only this client's setup was executed on it since it was
+impl SetupPool {
+    /// Keeps the connection of [`PooledClient::handle_setup_done`] for other clients: only this client's setup was executed on it since it was
     /// like a new one.
-    pub(super) fn keep(
+    pub(super) fn release(
         &self,
         stream: TcpStream,
         generation: u64,
-        guest: &Rc<Guest>,
-        ledger: &Ledger,
+        client: &Rc<PooledClient>,
+        state: &SessionState,
     ) {
-        let (last, common, unname) = (Rc::downgrade(guest), ledger.common(), ledger.unname());
-        let mut free = self.free.borrow_mut();
-        free.push_back(Free { stream, generation, last, common, unname });
-        if free.len() > MOST {
-            let at = surplus(&free).unwrap_or_default();
-            free.remove(at);
+        let (last_client, pool_setup, clear_names) =
+            (Rc::downgrade(client), state.pool_setup(), state.clear_name_requests());
+        let mut idle = self.idle.borrow_mut();
+        idle.push_back(IdleConnection { stream, generation, last_client, pool_setup, clear_names });
+        if idle.len() > MAX_SETUP_CONNECTIONS {
+            let index = find_surplus(&idle).unwrap_or_default();
+            idle.remove(index);
         }
     }
 
     /// The connection that this client used last, if no other one has used it since.
-    pub(super) fn take_back(&self, generation: u64, guest: &Rc<Guest>) -> Option<TcpStream> {
-        let is_last = |free: &Free| std::ptr::eq(free.last.as_ptr(), Rc::as_ptr(guest));
-        self.take(generation, |all| all.iter().position(is_last)).map(|free| free.stream)
+    pub(super) fn reclaim(&self, generation: u64, client: &Rc<PooledClient>) -> Option<TcpStream> {
+        let is_last_client =
+            |idle: &IdleConnection| std::ptr::eq(idle.last_client.as_ptr(), Rc::as_ptr(client));
+        self.take_idle(generation, |connections| connections.iter().position(is_last_client))
+            .map(|idle| idle.stream)
     }
 
-    fn take(
+    fn take_idle(
         &self,
         generation: u64,
-        choose: impl Fn(&VecDeque<Free>) -> Option<usize>,
-    ) -> Option<Free> {
-        let mut free = self.free.borrow_mut();
-        free.retain(|free| free.generation == generation && socket::is_quiet(&free.stream));
-        let at = choose(&free)?;
-        free.remove(at)
+        select: impl Fn(&VecDeque<IdleConnection>) -> Option<usize>,
+    ) -> Option<IdleConnection> {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|idle| idle.generation == generation && socket::is_open_and_idle(&idle.stream));
+        let index = select(&idle)?;
+        idle.remove(index)
     }
 
     /// A connection that is as if this client alone had used it.
-    async fn connection(&self, master: Master<'_>, guest: &Rc<Guest>) -> Result<TcpStream, Failed> {
-        if let Some(stream) = self.take_back(master.generation, guest) {
+    async fn acquire(
+        &self,
+        master: UpstreamMaster<'_>,
+        client: &Rc<PooledClient>,
+    ) -> Result<TcpStream, UpstreamError> {
+        if let Some(stream) = self.reclaim(master.generation, client) {
             return Ok(stream);
         }
-        let (settings, replies) = guest.settings();
-        if let Some(Free { stream, unname, .. }) = self.take(master.generation, surplus) {
+        let (settings, replies) = client.setup_requests();
+        if let Some(IdleConnection { stream, clear_names, .. }) =
+            self.take_idle(master.generation, find_surplus)
+        {
             // RESET keeps the name of the library.
-            let clean = [&unname.0[..], RESET.0].concat();
-            if master.ask(&stream, (&clean, unname.1 + RESET.1)).await.is_ok() {
-                master.ask(&stream, (&settings, replies)).await?;
+            let reset = [&clear_names.0[..], RESET_REQUEST.0].concat();
+            if master.query(&stream, (&reset, clear_names.1 + RESET_REQUEST.1)).await.is_ok() {
+                master.query(&stream, (&settings, replies)).await?;
                 return Ok(stream);
             }
         }
-        master.open((&settings, replies)).await
+        master.open_with_setup((&settings, replies)).await
     }
 }
 
 /// A new connection for this session has failed. If Redis refuses a login that it has accepted before, the password has
 /// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
 /// are refused there, and it continues without them.
-pub(crate) async fn take_over(
-    master: Master<'_>,
-    ledger: &Ledger,
-    failed: Failed,
-) -> Result<TcpStream, Failed> {
-    let is_refused = matches!(failed, Failed::Denied | Failed::Busy | Failed::Cut(Why::Refused));
+pub(crate) async fn take_logged_in_connection(
+    master: UpstreamMaster<'_>,
+    state: &SessionState,
+    error: UpstreamError,
+) -> Result<TcpStream, UpstreamError> {
+    let is_refused = matches!(
+        error,
+        UpstreamError::Denied | UpstreamError::Busy | UpstreamError::Cut(CloseReason::Refused)
+    );
     // Without a login there may be a password by now, which the client does not know.
-    if !is_refused || !ledger.has_login() {
-        return Err(failed);
+    if !is_refused || !state.has_login() {
+        return Err(error);
     }
-    let (common, names) = (ledger.common(), ledger.names());
-    let same = |all: &VecDeque<Free>| all.iter().position(|free| free.common == common);
-    let Free { stream, unname, .. } =
-        master.pool().setups.take(master.generation, same).ok_or(failed)?;
-    let rename = [&unname.0[..], &names.0].concat();
-    master.talk(&stream).forgiving().ask((&rename, unname.1 + names.1)).await?;
+    let (pool_setup, names) = (state.pool_setup(), state.set_name_requests());
+    let find_same_setup = |connections: &VecDeque<IdleConnection>| {
+        connections.iter().position(|idle| idle.pool_setup == pool_setup)
+    };
+    let IdleConnection { stream, clear_names, .. } =
+        master.pool().setup_pool.take_idle(master.generation, find_same_setup).ok_or(error)?;
+    let rename = [&clear_names.0[..], &names.0].concat();
+    master
+        .setup_client(&stream)
+        .ignoring_errors()
+        .query((&rename, clear_names.1 + names.1))
+        .await?;
     Ok(stream)
 }
 
 /// Sends the client's piece, which sets up its session, on a connection that no other client uses meanwhile.
-pub(super) fn send(master: Master<'_>, guest: Rc<Guest>) {
+pub(super) fn send_setup_request(master: UpstreamMaster<'_>, client: Rc<PooledClient>) {
     let (worker, generation) = (master.worker.clone(), master.generation);
     tokio::task::spawn_local(async move {
-        let master = Master::new(&worker, generation);
-        let (setups, since) = (&master.pool().setups, Instant::now());
+        let master = UpstreamMaster::new(&worker, generation);
+        let (setup_pool, started_at) = (&master.pool().setup_pool, Instant::now());
         // The semaphore is never closed, so this cannot fail.
-        let turn = setups.turns.acquire().await;
-        let connect = async || setups.connection(master, &guest).await;
-        let stream = match master.insist(since, connect).await {
+        let permit = setup_pool.permits.acquire().await;
+        let connect = async || setup_pool.acquire(master, &client).await;
+        let stream = match master.retry_while_busy(started_at, connect).await {
             Ok(stream) => stream,
-            Err(failed) => return guest.is_refused(failed),
+            Err(error) => return client.handle_connect_error(error),
         };
-        let queue = Queue::default();
-        queue.send(guest.clone());
-        let mut served = pin!(Wire::new(&queue, master, stream).run_once());
-        let in_time = timeout(SLOW, &mut served).await;
-        drop(turn);
+        let queue = SendQueue::default();
+        queue.push(client.clone());
+        let mut serving = pin!(Multiplexer::new(&queue, master, stream).run_once());
+        let result = timeout(SLOW_SETUP_THRESHOLD, &mut serving).await;
+        drop(permit);
         // There must be no await between the last reply and the end: the session decides about the connection when it
         // has read the replies.
-        let stream = match in_time {
+        let stream = match result {
             Ok(stream) => stream,
-            Err(_) => served.await,
+            Err(_) => serving.await,
         };
         if let Some(stream) = stream {
-            guest.has_set_up(stream);
+            client.handle_setup_done(stream);
         }
     });
 }
 
 /// The oldest connection that is not the only one with its login.
-fn surplus(all: &VecDeque<Free>) -> Option<usize> {
-    let same = |free: &Free| all.iter().filter(|other| other.common == free.common).count();
-    all.iter().position(|free| same(free) > 1)
+fn find_surplus(connections: &VecDeque<IdleConnection>) -> Option<usize> {
+    let count_same_setup = |idle: &IdleConnection| {
+        connections.iter().filter(|other| other.pool_setup == idle.pool_setup).count()
+    };
+    connections.iter().position(|idle| count_same_setup(idle) > 1)
 }

@@ -5,85 +5,93 @@
 
 use std::task::{Context, Poll, ready};
 
-use super::waiting::{DONE, Settled};
-use super::{End, Link};
-use crate::copies::Waits;
-use crate::ledger::{Change, Why};
+use super::waiting::{LATE_REPLIES_DONE, LateReplyPoll};
+use super::{RelayState, SessionEnd};
+use crate::copies::MarkerWait;
+use crate::ledger::{CloseReason, MasterChangeKind};
 use crate::socket;
-use crate::worker::Flag;
+use crate::worker::TaskFlag;
 
-impl Link {
+impl RelayState {
     /// Passes on the replies that wait for copies. Then what the old master still owes, if the next one has all that it had.
-    pub(super) fn hear_late(&mut self, cx: &mut Context<'_>) -> Settled {
-        ready!(self.settle_waiting())?;
+    pub(super) fn poll_late_replies(&mut self, cx: &mut Context<'_>) -> LateReplyPoll {
+        ready!(self.poll_unconfirmed_replies())?;
         let worker = self.session.worker().clone();
-        let is_whole = worker.shared().routes.has_whole(self.generation);
-        if !is_whole || self.up.is_committed() {
-            return DONE;
+        let is_lossless = worker.shared().routes.is_lossless_since(self.generation);
+        if !is_lossless || self.requests.is_committed() {
+            return LATE_REPLIES_DONE;
         }
-        let mut is_news = !self.down.is_released();
-        while self.is_owed() {
-            if std::mem::take(&mut is_news) {
-                ready!(self.pass_late())?;
+        let mut has_uninspected = !self.replies.is_all_released();
+        while self.expects_late_replies() {
+            if std::mem::take(&mut has_uninspected) {
+                ready!(self.forward_late_replies())?;
                 continue;
             }
-            if self.down.has_released() {
+            if self.replies.has_released() {
                 // The client reads slowly.
                 if self.session.client.poll_write_ready(cx).is_pending() {
-                    return self.wait_for_late();
+                    return self.wait_for_late_replies();
                 }
-                self.flush()?;
+                self.flush_replies()?;
                 continue;
             }
-            match self.master.poll_read_ready(cx) {
+            match self.upstream.poll_read_ready(cx) {
                 Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(_)) => return DONE,
-                Poll::Pending => return self.wait_for_late(),
+                Poll::Ready(Err(_)) => return LATE_REPLIES_DONE,
+                Poll::Pending => return self.wait_for_late_replies(),
             }
             let mut buffer = worker.buffer.borrow_mut();
-            match socket::recv(&self.master, &mut buffer) {
-                Ok(0) => return DONE,
+            match socket::recv(&self.upstream, &mut buffer) {
+                Ok(0) => return LATE_REPLIES_DONE,
                 Ok(received) => {
-                    let (mut said, _) = self.down.take();
-                    said.extend_from_slice(&buffer[..received]);
-                    self.down.put(said, 0, None);
-                    is_news = true;
+                    let (mut bytes, _) = self.replies.take();
+                    bytes.extend_from_slice(&buffer[..received]);
+                    self.replies.put_back(bytes, 0, None);
+                    has_uninspected = true;
                 }
-                Err(error) if socket::is_retry(&error) => {}
-                Err(_) => return DONE,
+                Err(error) if socket::is_retryable(&error) => {}
+                Err(_) => return LATE_REPLIES_DONE,
             }
         }
-        DONE
+        LATE_REPLIES_DONE
     }
 
     /// Passes on what was received, when enough copies have what it shows.
-    fn pass_late(&mut self) -> Settled {
+    fn forward_late_replies(&mut self) -> LateReplyPoll {
         let worker = self.session.worker().clone();
         let (shared, now) = (worker.shared(), worker.now());
-        if !shared.routes.stamp().awaits_copies() {
-            return Poll::Ready(self.release(now));
+        if !shared.routes.stamp().syncs_replicas() {
+            return Poll::Ready(self.release_replies(now));
         }
-        let (said, clear) = self.down.take();
-        let waits = Waits::new(shared.copies.number(), now, &worker.held, said.len());
-        self.down.put(said, clear, Some(waits));
-        self.settle_waiting()
+        let (bytes, released) = self.replies.take();
+        let marker_wait = MarkerWait::new(
+            shared.markers.next_marker(),
+            now,
+            &worker.unconfirmed_bytes,
+            bytes.len(),
+        );
+        self.replies.put_back(bytes, released, Some(marker_wait));
+        self.poll_unconfirmed_replies()
     }
 
     /// Whether replies are outstanding, and the session may continue elsewhere when they have come.
-    fn is_owed(&self) -> bool {
-        let why = self.session.ledger.may_move(Change::Planned);
-        self.session.ledger.owed() > 0
-            && matches!(why, Err(Why::Outstanding | Why::Blocked | Why::Transaction))
+    fn expects_late_replies(&self) -> bool {
+        let movable = self.session.state.check_move(MasterChangeKind::Switchover);
+        self.session.state.outstanding() > 0
+            && matches!(
+                movable,
+                Err(CloseReason::Outstanding | CloseReason::Blocked | CloseReason::Transaction)
+            )
     }
 
-    fn wait_for_late(&self) -> Settled {
-        let seat = &self.session.seat;
+    fn wait_for_late_replies(&self) -> LateReplyPoll {
+        let slot = &self.session.slot;
         // The first call also forgets what an earlier session has left in this slot.
-        let is_over = seat.set(Flag::Late, false);
-        if seat.set(Flag::HearsOut, true) {
-            seat.worker().wait_for_last_replies(seat.slot());
-        } else if is_over {
-            return Poll::Ready(Err(End::Cut(Why::Outstanding)));
+        let timed_out = slot.set_flag(TaskFlag::LateReplyTimeout, false);
+        if slot.set_flag(TaskFlag::AwaitsLateReplies, true) {
+            slot.worker().start_late_reply_timer(slot.task_id());
+        } else if timed_out {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
         }
         Poll::Pending
     }

@@ -2,89 +2,112 @@
 
 use std::task::Poll;
 
-use super::{Core, End, Progress, piece};
-use crate::back::{Connection, Own};
-use crate::front::parted::{Leftover, Parted};
+use super::{ChunkState, PooledSession, SessionEnd, piece};
+use crate::back::{DedicatedReason, Upstream};
+use crate::front::parted::{ReconnectReason, WaitingSession};
 use crate::front::{moving, pass};
-use crate::ledger::Why;
+use crate::ledger::CloseReason;
 
-impl Core {
+impl PooledSession {
     /// The rest of the piece goes to the session's own connection.
-    pub(super) fn ask_again(&mut self) -> End {
-        let piece = self.input.get(..self.piece).unwrap_or_default();
-        if !self.session.ledger.undo(Some(piece)) {
-            return End::Cut(Why::Outstanding);
+    pub(super) fn retry_on_dedicated(&mut self) -> SessionEnd {
+        let chunk_len = self.input.get(..self.chunk_len).unwrap_or_default();
+        if !self.session.state.prepare_retry(Some(chunk_len)) {
+            return SessionEnd::Cut(CloseReason::Outstanding);
         }
-        End::Part(Parted::Again)
+        SessionEnd::Reconnect(ReconnectReason::ReplyTooLarge)
     }
 
     /// The route has changed. The replies of the old master still go out if the next one has all that it had. Otherwise
     /// it can have stated, in a switchover, that it did not execute the requests. Any other reply is lost, and the
     /// session with it.
-    pub(super) fn outdated(&mut self) -> Poll<End> {
+    pub(super) fn poll_master_change(&mut self) -> Poll<SessionEnd> {
         // What was sent to the client, or taken back, cannot be decided again.
-        if let Progress::Over(
-            end @ (End::Crowded(_)
-            | End::Cut(_)
-            | End::Part(Parted::Undone | Parted::Again | Parted::Shared(Some(Own::Slow)))),
-        ) = self.progress
+        if let ChunkState::Ended(
+            end @ (SessionEnd::OverUserLimit(_)
+            | SessionEnd::Cut(_)
+            | SessionEnd::Reconnect(
+                ReconnectReason::NotExecuted
+                | ReconnectReason::ReplyTooLarge
+                | ReconnectReason::SwitchUpstream(Some(DedicatedReason::Slow)),
+            )),
+        ) = self.chunk_state
         {
             return Poll::Ready(end);
         }
-        if self.progress == Progress::Answered {
-            let worker = self.session.seat.worker();
-            if self.waits.is_some() || worker.shared().routes.has_whole(self.generation) {
-                return self.settle();
+        if self.chunk_state == ChunkState::Answered {
+            let worker = self.session.slot.worker();
+            if self.marker_wait.is_some()
+                || worker.shared().routes.is_lossless_since(self.generation)
+            {
+                return self.poll_unconfirmed_replies();
             }
-            let down = pass::hear(worker, &mut self.session.ledger, &self.replies, true);
-            if down.undone && down.send == 0 {
+            let decision =
+                pass::inspect_master_replies(worker, &mut self.session.state, &self.replies, true);
+            if decision.not_executed && decision.released == 0 {
                 self.replies.clear();
-                return Poll::Ready(End::Part(Parted::Undone));
+                return Poll::Ready(SessionEnd::Reconnect(ReconnectReason::NotExecuted));
             }
-            return Poll::Ready(End::Cut(Why::Outstanding));
+            return Poll::Ready(SessionEnd::Cut(CloseReason::Outstanding));
         }
-        Poll::Ready(End::Part(Parted::Outdated))
+        Poll::Ready(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
     }
 
-    pub(super) fn end(mut self, end: End) {
-        self.session.seat.leave();
-        let has_own = self.session.seat.has_own();
-        let goes_alone = matches!(end, End::Part(Parted::Shared(why)) if has_own || why.is_some());
-        let own = self.share.leave(goes_alone);
+    pub(super) fn finish(mut self, end: SessionEnd) {
+        self.session.slot.unregister_task();
+        let has_dedicated = self.session.slot.has_dedicated();
+        let needs_dedicated = matches!(end, SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(dedicated_reason)) if has_dedicated || dedicated_reason.is_some());
+        let dedicated = self.pool_handle.leave(needs_dedicated);
         match end {
-            End::Part(parted) => self.part(parted, own),
-            End::Crowded(owed) => {
-                let behind = piece::requests(self.input.get(self.piece..).unwrap_or_default());
-                self.session.close(End::Crowded(owed + behind.count() as u64));
+            SessionEnd::Reconnect(reason) => self.reconnect(reason, dedicated),
+            SessionEnd::OverUserLimit(outstanding) => {
+                let unsent =
+                    piece::complete_requests(self.input.get(self.chunk_len..).unwrap_or_default());
+                self.session.close(SessionEnd::OverUserLimit(outstanding + unsent.count() as u64));
             }
             end => self.session.close(end),
         }
     }
 
     /// Continues on the connection that only this client has used, or gets another one.
-    fn part(self, parted: Parted, own: Option<Connection>) {
-        let Core { mut session, generation, input: mut tail, piece, replies, .. } = self;
-        if session.seat.has_own() && own.is_none() {
+    fn reconnect(self, reason: ReconnectReason, dedicated: Option<Upstream>) {
+        let PooledSession {
+            mut session,
+            generation,
+            input: mut unsent_requests,
+            chunk_len,
+            replies,
+            ..
+        } = self;
+        if session.slot.has_dedicated() && dedicated.is_none() {
             // The next connection does not know what was written on the last one.
-            session.ledger.writes_shared();
+            session.state.record_shared_write();
         }
-        match parted {
-            Parted::Shared(Some(why)) => session.seat.give_own(why),
-            Parted::Undone | Parted::Again => {
-                session.seat.give_own(if parted == Parted::Again {
-                    Own::Large
+        match reason {
+            ReconnectReason::SwitchUpstream(Some(dedicated_reason)) => {
+                session.slot.set_dedicated(dedicated_reason)
+            }
+            ReconnectReason::NotExecuted | ReconnectReason::ReplyTooLarge => {
+                session.slot.set_dedicated(if reason == ReconnectReason::ReplyTooLarge {
+                    DedicatedReason::Large
                 } else {
-                    Own::Moved
+                    DedicatedReason::Moved
                 });
                 // The session state has these requests.
-                tail.drain(..piece);
+                unsent_requests.drain(..chunk_len);
             }
             _ => {}
         }
-        let left = Leftover { session, generation, tail, owed: replies.into_boxed_slice(), parted };
-        match own {
-            Some(own) => left.start(own, Vec::new(), true),
-            None => moving::outlive(left),
+        let waiting = WaitingSession {
+            session,
+            generation,
+            unsent_requests,
+            unsent_replies: replies.into_boxed_slice(),
+            reason,
+        };
+        match dedicated {
+            Some(dedicated) => waiting.start(dedicated, Vec::new(), true),
+            None => moving::move_session(waiting),
         }
     }
 }

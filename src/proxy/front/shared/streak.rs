@@ -7,40 +7,40 @@
 use hive_resp::{Request, Requests, args};
 
 use super::piece;
-use super::piece::PIECE_MAX;
-use crate::back::Own;
+use super::piece::MAX_CHUNK_BYTES;
+use crate::back::DedicatedReason;
 use crate::commands;
-use crate::commands::Kind;
-use crate::ledger::split;
-use crate::worker::Seat;
+use crate::commands::PoolableKind;
+use crate::ledger::split_requests;
+use crate::worker::ClientSlot;
 
 /// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
-const STREAK: u8 = 16;
+const POOLABLE_SENDS_TO_RETURN: u8 = 16;
 /// More requests than this at once, if they do not fit into one piece, are a long pipeline. Its client stays on its own
 /// connection, where requests are not classified.
-const PIPELINE: usize = 16;
+const LONG_PIPELINE_REQUESTS: usize = 16;
 
 /// Records what a session has sent on its own connection.
 #[inline]
-pub(crate) fn note(seat: &Seat, sent: &[u8]) {
-    let meter = seat.meter();
-    if sent.is_empty() || meter.own.get().is_none_or(Own::is_final) {
+pub(crate) fn record_dedicated_send(slot: &ClientSlot, sent: &[u8]) {
+    let stats = slot.stats();
+    if sent.is_empty() || stats.dedicated.get().is_none_or(DedicatedReason::is_permanent) {
         return;
     }
-    match is_ordinary(sent) {
-        Ok(true) => meter.streak.set(meter.streak.get().saturating_add(1)),
-        Ok(false) => meter.streak.set(0),
-        Err(why) => {
-            meter.streak.set(0);
-            seat.give_own(why);
+    match is_poolable_send(sent) {
+        Ok(true) => stats.poolable_sends.set(stats.poolable_sends.get().saturating_add(1)),
+        Ok(false) => stats.poolable_sends.set(0),
+        Err(reason) => {
+            stats.poolable_sends.set(0);
+            slot.set_dedicated(reason);
         }
     }
 }
 
 /// Whether the session has sent only ordinary requests for long enough.
 #[inline]
-pub(crate) fn is_complete(seat: &Seat) -> bool {
-    seat.meter().streak.get() >= STREAK
+pub(crate) fn has_enough_poolable_sends(slot: &ClientSlot) -> bool {
+    slot.stats().poolable_sends.get() >= POOLABLE_SENDS_TO_RETURN
 }
 
 /// Whether these requests could have been shared.
@@ -48,63 +48,82 @@ pub(crate) fn is_complete(seat: &Seat) -> bool {
 /// # Errors
 ///
 /// Why the session has to stay on its own connection.
-fn is_ordinary(sent: &[u8]) -> Result<bool, Own> {
-    let is_small = sent.len() <= PIECE_MAX;
-    let mut ordinary = is_small;
-    let (count, end) = if is_small { (0, 0) } else { repeated(sent) };
-    if count > PIPELINE {
-        return Err(Own::Large);
+fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
+    let is_small = sent.len() <= MAX_CHUNK_BYTES;
+    let mut poolable = is_small;
+    let (count, end) = if is_small { (0, 0) } else { skip_repeated_command(sent) };
+    if count > LONG_PIPELINE_REQUESTS {
+        return Err(DedicatedReason::Large);
     }
-    for (before, (found, request)) in (count..).zip(split(sent.get(end..).unwrap_or_default())) {
-        match found {
-            Request::Whole { .. } if is_small || before < PIPELINE => {}
+    for (index, (scanned, request)) in
+        (count..).zip(split_requests(sent.get(end..).unwrap_or_default()))
+    {
+        match scanned {
+            Request::Complete { .. } if is_small || index < LONG_PIPELINE_REQUESTS => {}
             // Only large requests are sent in parts.
-            Request::Whole { .. } | Request::Part { .. } => return Err(Own::Large),
-            Request::Lost => return Err(Own::Bound),
+            Request::Complete { .. } | Request::Partial { .. } => {
+                return Err(DedicatedReason::Large);
+            }
+            Request::Invalid => return Err(DedicatedReason::Bound),
         }
-        let mut words = args(request);
-        if words.next().is_some_and(|name| commands::binds(&name, || words.next())) {
-            return Err(Own::Bound);
+        let mut argv = args(request);
+        if argv.next().is_some_and(|name| commands::pins_connection(&name, || argv.next())) {
+            return Err(DedicatedReason::Bound);
         }
-        ordinary = ordinary && matches!(piece::kind(request), Some(Kind::Read | Kind::Write));
+        poolable = poolable
+            && matches!(
+                piece::classify_request(request),
+                Some(PoolableKind::Read | PoolableKind::Write)
+            );
     }
-    Ok(ordinary)
+    Ok(poolable)
 }
 
 /// The number and the length of the first requests, if they repeat one command that does not bind the session. Many
 /// pipelines do, and that command is checked only once.
-fn repeated(sent: &[u8]) -> (usize, usize) {
-    let is_free = |name: &[u8]| commands::is_plain(name) && !commands::binds(name, || None);
-    let Some(first) = args(sent).next().filter(|name| is_free(name)) else { return (0, 0) };
-    let (count, end) = Requests::default().run(sent, |name| name == &*first);
+fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
+    let is_unpinned =
+        |name: &[u8]| commands::is_plain_command(name) && !commands::pins_connection(name, || None);
+    let Some(first) = args(sent).next().filter(|name| is_unpinned(name)) else { return (0, 0) };
+    let (count, end) = Requests::default().skip_plain(sent, |name| name == &*first);
     (count as usize, end)
 }
 
 #[cfg(test)]
 mod tests {
-    use hive_resp::request;
+    use hive_resp::encode_request;
 
     use super::*;
 
     #[test]
-    fn a_send_is_ordinary_needs_the_connection_or_binds_to_it() {
-        let (get, value) = (request(&["GET", "a"]), "x".repeat(PIECE_MAX));
-        let (large, debug) = (request(&["SET", "a", &value]), request(&["SCRIPT", "DEBUG", "YES"]));
+    fn a_send_is_poolable_needs_the_connection_or_pins_it() {
+        let (get, value) = (encode_request(&["GET", "a"]), "x".repeat(MAX_CHUNK_BYTES));
+        let (large, debug) =
+            (encode_request(&["SET", "a", &value]), encode_request(&["SCRIPT", "DEBUG", "YES"]));
         for (sent, expected) in [
-            ([&get[..], &request(&["INCR", "a"])].concat(), Ok(true)),
-            (get.repeat(PIPELINE + 1), Ok(true)),
-            ([&get[..], &request(&["MULTI"])].concat(), Ok(false)),
-            (request(&["SELECT", "1"]).to_vec(), Ok(false)),
+            ([&get[..], &encode_request(&["INCR", "a"])].concat(), Ok(true)),
+            (get.repeat(LONG_PIPELINE_REQUESTS + 1), Ok(true)),
+            ([&get[..], &encode_request(&["MULTI"])].concat(), Ok(false)),
+            (encode_request(&["SELECT", "1"]).to_vec(), Ok(false)),
             (b"GET a\r\n".to_vec(), Ok(false)),
-            (large.repeat(PIPELINE), Ok(false)),
-            ([&large[..], &request(&["CLIENT", "ID"])].concat(), Err(Own::Bound)),
-            (request(&["RENAMED", &value]).repeat(2), Err(Own::Bound)),
-            ([&request(&["SCRIPT", "EXISTS", &value])[..], &debug].concat(), Err(Own::Bound)),
-            ([large.repeat(PIPELINE), get.to_vec()].concat(), Err(Own::Large)),
-            (get.repeat(100), Err(Own::Large)),
-            (large[..100].to_vec(), Err(Own::Large)),
+            (large.repeat(LONG_PIPELINE_REQUESTS), Ok(false)),
+            (
+                [&large[..], &encode_request(&["CLIENT", "ID"])].concat(),
+                Err(DedicatedReason::Bound),
+            ),
+            (encode_request(&["RENAMED", &value]).repeat(2), Err(DedicatedReason::Bound)),
+            (
+                [&encode_request(&["SCRIPT", "EXISTS", &value])[..], &debug].concat(),
+                Err(DedicatedReason::Bound),
+            ),
+            (
+                [large.repeat(LONG_PIPELINE_REQUESTS), get.to_vec()].concat(),
+                Err(DedicatedReason::Large),
+            ),
+            (get.repeat(100), Err(DedicatedReason::Large)),
+            (large[..100].to_vec(), Err(DedicatedReason::Large)),
         ] {
-            assert_eq!(is_ordinary(&sent), expected, "{}", String::from_utf8_lossy(&sent));
+            assert_eq!(is_poolable_send(&sent), expected, "{}", String::from_utf8_lossy(&sent));
         }
     }
 }

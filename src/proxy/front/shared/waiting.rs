@@ -3,58 +3,68 @@
 
 use std::task::{Poll, ready};
 
-use super::{Core, End, Progress};
-use crate::copies::Waits;
-use crate::front::parted::Parted;
-use crate::front::pass::{Pass, Permit, Way};
-use crate::ledger::Why;
+use super::{ChunkState, PooledSession, SessionEnd};
+use crate::copies::MarkerWait;
+use crate::front::parted::ReconnectReason;
+use crate::front::pass::{Direction, ForwardFilter, ForwardPermit};
+use crate::ledger::CloseReason;
 use crate::socket;
 
-impl Core {
+impl PooledSession {
     /// Whether there is a request of the client that was not sent, and no reply is outstanding.
-    pub(super) fn only_waits(&self) -> bool {
-        let nothing_sent = matches!(self.progress, Progress::Idle | Progress::Waits);
+    pub(super) fn has_only_unsent_requests(&self) -> bool {
+        let nothing_sent = matches!(self.chunk_state, ChunkState::Idle | ChunkState::Queued);
         nothing_sent && !self.input.is_empty() && self.replies.is_empty()
     }
 
     /// The client gets errors instead of the replies to writes. Returns the end of the session, if it may not continue.
-    pub(super) fn deny(&mut self, held: bool) -> Option<End> {
-        let (errors, taken) = self.session.ledger.unconfirmed(&self.replies, held);
-        let is_whole = taken == self.replies.len() && self.progress == Progress::Answered;
+    pub(super) fn send_unconfirmed_errors(&mut self, held: bool) -> Option<SessionEnd> {
+        let (errors, consumed) = self.session.state.replace_unconfirmed(&self.replies, held);
+        let is_complete =
+            consumed == self.replies.len() && self.chunk_state == ChunkState::Answered;
         let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
-        if !is_whole || sent < errors.len() {
-            return Some(End::Cut(Why::Outstanding));
+        if !is_complete || sent < errors.len() {
+            return Some(SessionEnd::Cut(CloseReason::Outstanding));
         }
         self.replies.clear();
-        self.finish();
+        self.finish_chunk();
         None
     }
 
     /// The master that sent these replies was replaced.
-    pub(super) fn settle(&mut self) -> Poll<End> {
+    pub(super) fn poll_unconfirmed_replies(&mut self) -> Poll<SessionEnd> {
         let worker = self.session.worker();
         let shared = worker.shared();
         let now = worker.now();
-        if self.waits.is_none() && shared.routes.stamp().awaits_copies() {
+        if self.marker_wait.is_none() && shared.routes.stamp().syncs_replicas() {
             let size = self.replies.len();
-            self.waits = Some(Waits::new(shared.copies.number(), now, &worker.held, size));
+            self.marker_wait = Some(MarkerWait::new(
+                shared.markers.next_marker(),
+                now,
+                &worker.unconfirmed_bytes,
+                size,
+            ));
         }
-        let pass = Pass::new(&self.session.seat, self.generation, Way::Replies);
-        let since = self.waits.as_ref().map_or(now, |waits| waits.since);
-        let goes_out = match &self.waits {
-            Some(waits) => ready!(pass.ask_next_copies(waits.number, since)),
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let since = self.marker_wait.as_ref().map_or(now, |marker_wait| marker_wait.since);
+        let is_confirmed = match &self.marker_wait {
+            Some(marker_wait) => {
+                ready!(filter.poll_confirmed_by_successor(marker_wait.marker, since))
+            }
             None => true,
         };
-        self.waits = None;
-        if goes_out {
+        self.marker_wait = None;
+        if is_confirmed {
             // The old master may have refused requests that the next one can execute.
-            let permit = Permit { now: since, held: true, awaits: false };
-            return Poll::Ready(match self.answer(&permit) {
-                Poll::Ready(end) => end.unwrap_or(End::Part(Parted::Outdated)),
-                Poll::Pending => End::Cut(Why::Outstanding),
+            let permit = ForwardPermit { now: since, held: true, sync_replicas: false };
+            return Poll::Ready(match self.write_replies(&permit) {
+                Poll::Ready(end) => {
+                    end.unwrap_or(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
+                }
+                Poll::Pending => SessionEnd::Cut(CloseReason::Outstanding),
             });
         }
-        let end = self.deny(false);
-        Poll::Ready(end.unwrap_or_else(|| self.session.after_unconfirmed(self.generation)))
+        let end = self.send_unconfirmed_errors(false);
+        Poll::Ready(end.unwrap_or_else(|| self.session.end_after_unconfirmed(self.generation)))
     }
 }

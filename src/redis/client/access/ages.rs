@@ -2,43 +2,44 @@
 
 use std::time::Duration;
 
-use super::{Access, Who};
+use super::{RedisAccess, ServerKind};
 
 /// The values at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccessAges {
+pub struct CredentialMetrics {
     /// Time since the files last changed, or since the start; `None` without a password and without
     /// TLS.
-    pub in_force: Option<Duration>,
+    pub since_change: Option<Duration>,
     /// Time since the files were last read successfully; `None` without files.
-    pub read: Option<Duration>,
+    pub since_read: Option<Duration>,
     /// A server rejects the new credentials.
     pub refused: bool,
     /// When each certificate expires, in seconds since the Unix epoch: `client` and `ca` from the
     /// files, `redis` and `master` as these servers present them.
-    pub certificates: Vec<(&'static str, u64)>,
+    pub certificate_expiries: Vec<(&'static str, u64)>,
 }
 
-impl Access {
+impl RedisAccess {
     /// The current values.
-    pub fn ages(&self) -> AccessAges {
+    pub fn metrics(&self) -> CredentialMetrics {
         let state = self.state.borrow();
         let tls = state.newest.tls.as_ref();
-        let shown = |who| state.shown.get(&who).map(|(_, validity)| *validity);
-        let certificates = [
-            ("client", tls.and_then(|tls| tls.own)),
-            ("ca", tls.and_then(|tls| tls.ca)),
-            ("redis", shown(Who::Local)),
-            ("master", shown(Who::Watched)),
+        let server_validity =
+            |server| state.server_certificates.get(&server).map(|(_, validity)| *validity);
+        let validities = [
+            ("client", tls.and_then(|tls| tls.client_validity)),
+            ("ca", tls.and_then(|tls| tls.ca_validity)),
+            ("redis", server_validity(ServerKind::Local)),
+            ("master", server_validity(ServerKind::Watched)),
         ];
-        let is_something = tls.is_some() || !state.newest.passwords.is_empty();
-        AccessAges {
-            in_force: is_something.then(|| state.changed_at.elapsed()),
-            read: self.settings.has_files().then(|| state.read_at.elapsed()),
-            refused: state.doubts.values().any(|doubt| doubt.is_new),
-            certificates: certificates
+        let has_credentials = tls.is_some() || !state.newest.passwords.is_empty();
+        CredentialMetrics {
+            since_change: has_credentials.then(|| state.changed_at.elapsed()),
+            since_read: self.settings.has_files().then(|| state.read_at.elapsed()),
+            refused: state.refusals.values().any(|refusal| refusal.concerns_new),
+            certificate_expiries: validities
                 .into_iter()
-                .filter_map(|(whose, validity)| Some((whose, validity?.until)))
+                .filter_map(|(label, validity)| Some((label, validity?.not_after)))
                 .collect(),
         }
     }

@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hive_secrets::SecretsError;
-use hive_secrets::reading::read_bytes;
-use hive_secrets::text::Place;
+use hive_secrets::reading::read_small_file;
+use hive_secrets::text::TextSource;
 use secrecy::SecretString;
 use zeroize::Zeroizing;
 
-use super::passwords::{PASSWORD_MAX_BYTES, Passwords};
-use crate::client::tls::{AccessError, Material, Pem, Tls};
+use super::passwords::{MAX_PASSWORD_FILE_BYTES, PasswordList};
+use crate::client::tls::{CredentialsError, PemFile, RedisTls, TlsMaterial};
 
-const PASSWORD_FILE: &str = "--redis-password-file";
+const PASSWORD_FILE_FLAG: &str = "--redis-password-file";
 /// Maximum size of a PEM file. The certificates of a private CA are smaller.
-const PEM_MAX_BYTES: usize = 256 << 10;
+const MAX_PEM_BYTES: usize = 256 << 10;
 
 /// Where the credentials come from.
 #[derive(Clone, Debug, Default)]
@@ -22,19 +22,19 @@ pub struct AccessSettings {
     /// `--redis-username`; also set as `masteruser`.
     pub username: Option<String>,
     /// The password for all Redis servers of the hive; also set as `masterauth`.
-    pub password: Password,
+    pub password: PasswordSource,
     /// `--redis-tls`
     pub tls: Option<TlsFiles>,
 }
 
 /// The source of the password.
 #[derive(Clone, Debug, Default)]
-pub enum Password {
+pub enum PasswordSource {
     /// There is none.
     #[default]
     None,
     /// `HIVE_REDIS_PASSWORD`: it never changes, and is parsed like a file.
-    Given(SecretString),
+    Fixed(SecretString),
     /// `--redis-password-file`: one password a line. The first is used, the others if Redis refuses
     /// it.
     File(PathBuf),
@@ -53,7 +53,7 @@ pub struct TlsFiles {
 
 impl AccessSettings {
     pub(super) fn has_files(&self) -> bool {
-        self.tls.is_some() || matches!(self.password, Password::File(_))
+        self.tls.is_some() || matches!(self.password, PasswordSource::File(_))
     }
 }
 
@@ -64,15 +64,15 @@ pub struct Credentials {
     pub username: Option<String>,
     /// The first is used, the others if Redis refuses it.
     pub passwords: Vec<SecretString>,
-    pub(crate) tls: Option<Tls>,
+    pub(crate) tls: Option<RedisTls>,
     /// The raw content, to detect changes.
-    raw: Raw,
+    raw: RawCredentials,
 }
 
 /// The content of the files.
 #[derive(PartialEq)]
-struct Raw {
-    passwords: Option<Bytes>,
+struct RawCredentials {
+    passwords: Option<SecretBytes>,
     tls: Option<RawTls>,
 }
 
@@ -80,63 +80,65 @@ struct Raw {
 #[derive(PartialEq)]
 struct RawTls {
     files: TlsFiles,
-    ca: Bytes,
-    pair: Option<(Bytes, Bytes)>,
+    ca: SecretBytes,
+    pair: Option<(SecretBytes, SecretBytes)>,
 }
 
 impl RawTls {
-    fn pair(&self) -> Option<(Pem<'_>, Pem<'_>)> {
+    fn pem_pair(&self) -> Option<(PemFile<'_>, PemFile<'_>)> {
         let (paths, (chain, key)) = self.files.pair.as_ref().zip(self.pair.as_ref())?;
-        let chain = Pem { flag: "--redis-cert", path: &paths.0, bytes: chain };
-        Some((chain, Pem { flag: "--redis-key", path: &paths.1, bytes: key }))
+        let chain = PemFile { flag: "--redis-cert", path: &paths.0, bytes: chain };
+        Some((chain, PemFile { flag: "--redis-key", path: &paths.1, bytes: key }))
     }
 }
 
-type Bytes = Zeroizing<Vec<u8>>;
+type SecretBytes = Zeroizing<Vec<u8>>;
 
 /// The credentials with which a connection was opened.
 #[derive(Clone)]
-pub struct Used {
+pub struct RedisLogin {
     /// All offered credentials.
-    pub with: Arc<Credentials>,
+    pub credentials: Arc<Credentials>,
     /// Index of the accepted password, from 0; `None`: none was needed yet.
-    pub line: Option<usize>,
+    pub password_index: Option<usize>,
 }
 
-impl Used {
+impl RedisLogin {
     /// The accepted password.
     pub fn password(&self) -> Option<&SecretString> {
-        self.with.passwords.get(self.line?)
+        self.credentials.passwords.get(self.password_index?)
     }
 
     /// Whether the first password was refused and another one accepted.
-    pub fn is_older(&self) -> bool {
-        self.line > Some(0)
+    pub fn used_fallback_password(&self) -> bool {
+        self.password_index > Some(0)
     }
 }
 
 impl Credentials {
     /// For a server outside of the hive: its password, and for TLS the certificates that sign its own (PEM).
-    pub fn outside(
+    pub fn for_external_server(
         &self,
         username: Option<String>,
         password: Option<SecretString>,
         ca: Option<&[u8]>,
     ) -> Result<Credentials, String> {
-        let pair = self.raw.tls.as_ref().and_then(RawTls::pair);
+        let pair = self.raw.tls.as_ref().and_then(RawTls::pem_pair);
         // The file is on the machine of the command line, which sends only its content.
-        let ca = ca.map(|bytes| Pem { flag: "--redis-ca", path: Path::new("the CA file"), bytes });
-        let tls = ca.map(|ca| Tls::new(&Material { ca, pair, server_name: None }));
+        let ca =
+            ca.map(|bytes| PemFile { flag: "--redis-ca", path: Path::new("the CA file"), bytes });
+        let tls = ca.map(|ca| RedisTls::new(&TlsMaterial { ca, pair, server_name: None }));
         let tls = tls.transpose().map_err(|errors| {
             errors.into_iter().map(|error| error.problem).collect::<Vec<_>>().join("; ")
         })?;
-        let (passwords, raw) = (password.into_iter().collect(), Raw { passwords: None, tls: None });
+        let (passwords, raw) =
+            (password.into_iter().collect(), RawCredentials { passwords: None, tls: None });
         Ok(Credentials { generation: 0, username, passwords, tls, raw })
     }
 
     /// The same without a user and a password.
     pub fn without_login(&self) -> Credentials {
-        let raw = Raw { passwords: None, tls: None };
+        let raw = RawCredentials { passwords: None, tls: None };
         Credentials {
             generation: 0,
             username: None,
@@ -147,18 +149,18 @@ impl Credentials {
     }
 
     /// Reads all files.
-    pub fn read(settings: &AccessSettings) -> Result<Credentials, Vec<AccessError>> {
-        let (raw, errors) = Raw::read(settings);
+    pub fn read(settings: &AccessSettings) -> Result<Credentials, Vec<CredentialsError>> {
+        let (raw, errors) = RawCredentials::read(settings);
         Credentials::parse(settings, raw, errors)
     }
 
     /// Reads all files again; `None` if nothing has changed.
-    pub fn read_again(
+    pub fn read_if_changed(
         settings: &AccessSettings,
-        known: &Credentials,
-    ) -> Result<Option<Credentials>, Vec<AccessError>> {
-        let (raw, errors) = Raw::read(settings);
-        if errors.is_empty() && raw == known.raw {
+        current: &Credentials,
+    ) -> Result<Option<Credentials>, Vec<CredentialsError>> {
+        let (raw, errors) = RawCredentials::read(settings);
+        if errors.is_empty() && raw == current.raw {
             return Ok(None);
         }
         Credentials::parse(settings, raw, errors).map(Some)
@@ -167,29 +169,31 @@ impl Credentials {
     /// Parses the content. `errors` has the files that could not be read.
     fn parse(
         settings: &AccessSettings,
-        raw: Raw,
-        mut errors: Vec<AccessError>,
-    ) -> Result<Credentials, Vec<AccessError>> {
+        raw: RawCredentials,
+        mut errors: Vec<CredentialsError>,
+    ) -> Result<Credentials, Vec<CredentialsError>> {
         let mut passwords = Vec::new();
         match (&settings.password, &raw.passwords) {
-            (Password::Given(password), _) => passwords = Passwords::given(password).all,
-            (Password::File(path), Some(bytes)) => {
-                match Passwords::parse(&Place::file(path), bytes) {
-                    Ok(found) => passwords = found.all,
-                    Err(problem) => errors.push(AccessError::new(PASSWORD_FILE, problem)),
+            (PasswordSource::Fixed(password), _) => {
+                passwords = PasswordList::from_variable(password).passwords
+            }
+            (PasswordSource::File(path), Some(bytes)) => {
+                match PasswordList::parse(&TextSource::file(path), bytes) {
+                    Ok(parsed) => passwords = parsed.passwords,
+                    Err(problem) => errors.push(CredentialsError::new(PASSWORD_FILE_FLAG, problem)),
                 }
             }
-            (Password::File(_), None) | (Password::None, _) => {}
+            (PasswordSource::File(_), None) | (PasswordSource::None, _) => {}
         }
         let tls = settings.tls.as_ref().zip(raw.tls.as_ref()).map(|(files, tls)| {
-            Tls::new(&Material {
-                ca: Pem { flag: "--redis-ca", path: &files.ca, bytes: &tls.ca },
-                pair: tls.pair(),
+            RedisTls::new(&TlsMaterial {
+                ca: PemFile { flag: "--redis-ca", path: &files.ca, bytes: &tls.ca },
+                pair: tls.pem_pair(),
                 server_name: files.server_name.as_deref(),
             })
         });
-        let tls = tls.transpose().unwrap_or_else(|more| {
-            errors.extend(more);
+        let tls = tls.transpose().unwrap_or_else(|tls_errors| {
+            errors.extend(tls_errors);
             None
         });
         if !errors.is_empty() {
@@ -199,35 +203,35 @@ impl Credentials {
     }
 }
 
-impl Raw {
+impl RawCredentials {
     /// Reads all files. Unreadable ones are missing in the result, and their errors are returned.
-    fn read(settings: &AccessSettings) -> (Raw, Vec<AccessError>) {
+    fn read(settings: &AccessSettings) -> (RawCredentials, Vec<CredentialsError>) {
         let mut errors = Vec::new();
         let mut read = |flag, path: &Path, max| {
-            let told = |why: SecretsError| {
-                let advice = match why {
+            let record_error = |reason: SecretsError| {
+                let advice = match reason {
                     SecretsError::Unreadable { .. } => "; mount it there and let this user read it",
                     _ => "",
                 };
-                errors.push(AccessError::new(flag, format!("{why}{advice}")));
+                errors.push(CredentialsError::new(flag, format!("{reason}{advice}")));
             };
-            read_bytes(path, max).map_err(told).ok()
+            read_small_file(path, max).map_err(record_error).ok()
         };
         let passwords = match &settings.password {
-            Password::File(path) => read(PASSWORD_FILE, path, PASSWORD_MAX_BYTES),
-            Password::None | Password::Given(_) => None,
+            PasswordSource::File(path) => read(PASSWORD_FILE_FLAG, path, MAX_PASSWORD_FILE_BYTES),
+            PasswordSource::None | PasswordSource::Fixed(_) => None,
         };
         let tls = settings.tls.as_ref().and_then(|files| {
-            let ca = read("--redis-ca", &files.ca, PEM_MAX_BYTES);
+            let ca = read("--redis-ca", &files.ca, MAX_PEM_BYTES);
             let pair = files.pair.as_ref().map(|(chain, key)| {
-                let chain = read("--redis-cert", chain, PEM_MAX_BYTES);
-                chain.zip(read("--redis-key", key, PEM_MAX_BYTES))
+                let chain = read("--redis-cert", chain, MAX_PEM_BYTES);
+                chain.zip(read("--redis-key", key, MAX_PEM_BYTES))
             });
             match pair {
                 None => Some(RawTls { files: files.clone(), ca: ca?, pair: None }),
                 Some(pair) => Some(RawTls { files: files.clone(), ca: ca?, pair: Some(pair?) }),
             }
         });
-        (Raw { passwords, tls }, errors)
+        (RawCredentials { passwords, tls }, errors)
     }
 }

@@ -6,30 +6,32 @@ use rustls::{AlertDescription, CertificateError, Error};
 
 /// What is seen where the answer to a TLS handshake is plain text. The sidecars of a hive answer so without a master,
 /// because they have no certificate.
-pub const NO_TLS: &str = "it does not speak TLS on this port";
+pub const NO_TLS_MESSAGE: &str = "it does not speak TLS on this port";
 
 /// Why a TLS connection to a Redis failed, and how to fix it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct TlsRefusal {
     /// What happened, as a part of a sentence about that Redis.
-    pub seen: String,
+    pub description: String,
     /// How to fix it.
-    pub cure: &'static str,
+    pub advice: &'static str,
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for TlsRefusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.seen, self.cure)
+        write!(f, "{}: {}", self.description, self.advice)
     }
 }
 
 /// The explanation of an error of a TLS connection; `None` if it is not a TLS error.
-pub fn explain(error: &io::Error) -> Option<Refusal> {
+pub fn explain_tls_error(error: &io::Error) -> Option<TlsRefusal> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    let told = |seen: &str, cure| Some(Refusal { seen: seen.to_owned(), cure });
+    let refusal = |description: &str, advice| {
+        Some(TlsRefusal { description: description.to_owned(), advice })
+    };
     match error {
-        Error::InvalidCertificate(why) => Some(distrust(why)),
-        Error::AlertReceived(AlertDescription::CertificateRequired) => told(
+        Error::InvalidCertificate(cause) => Some(explain_certificate_error(cause)),
+        Error::AlertReceived(AlertDescription::CertificateRequired) => refusal(
             "it demands a certificate of its clients",
             "give --redis-cert and --redis-key, signed by a CA in the tls-ca-cert-file of Redis",
         ),
@@ -44,24 +46,27 @@ pub fn explain(error: &io::Error) -> Option<Refusal> {
             | AlertDescription::HandshakeFailure
             | AlertDescription::DecryptError
             | AlertDescription::AccessDenied),
-        ) => Some(Refusal {
-            seen: format!("it refuses the certificate of this hive, or wants one ({alert:?})"),
-            cure: "give --redis-cert and --redis-key that are valid and signed by a CA in the \
+        ) => Some(TlsRefusal {
+            description: format!(
+                "it refuses the certificate of this hive, or wants one ({alert:?})"
+            ),
+            advice: "give --redis-cert and --redis-key that are valid and signed by a CA in the \
                    tls-ca-cert-file of Redis",
         }),
-        Error::InvalidMessage(_) => {
-            told(NO_TLS, "start Redis with --tls-port for this port, or leave out --redis-tls")
-        }
-        other => Some(Refusal {
-            seen: format!("TLS fails: {other}"),
-            cure: "look at the log of Redis, and at its tls-protocols and tls-ciphers",
+        Error::InvalidMessage(_) => refusal(
+            NO_TLS_MESSAGE,
+            "start Redis with --tls-port for this port, or leave out --redis-tls",
+        ),
+        other => Some(TlsRefusal {
+            description: format!("TLS fails: {other}"),
+            advice: "look at the log of Redis, and at its tls-protocols and tls-ciphers",
         }),
     }
 }
 
 /// Why the certificate of a Redis is not trusted.
-fn distrust(why: &CertificateError) -> Refusal {
-    let (seen, cure) = match why {
+fn explain_certificate_error(cause: &CertificateError) -> TlsRefusal {
+    let (description, advice) = match cause {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => (
             "its certificate has expired".to_owned(),
             "renew it, and let Redis read it: CONFIG SET tls-cert-file with the same name",
@@ -106,5 +111,5 @@ fn distrust(why: &CertificateError) -> Refusal {
             "give Redis a certificate for servers, signed by a CA of --redis-ca",
         ),
     };
-    Refusal { seen, cure }
+    TlsRefusal { description, advice }
 }

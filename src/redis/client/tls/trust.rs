@@ -13,16 +13,16 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::client::certificate::{Standing, Validity};
+use crate::client::certificate::{CertificateStatus, CertificateValidity};
 
 /// The content of `--redis-ca`, as a verifier for rustls.
 #[derive(Debug)]
-pub(super) struct Trust {
-    listed: Vec<CertificateDer<'static>>,
-    signed: Arc<WebPkiServerVerifier>,
+pub(super) struct RedisCertVerifier {
+    pinned: Vec<CertificateDer<'static>>,
+    webpki: Arc<WebPkiServerVerifier>,
 }
 
-impl Trust {
+impl RedisCertVerifier {
     /// Trusts the certificates in `listed`, and the ones that they signed. `roots` is made from
     /// `listed`.
     ///
@@ -30,16 +30,16 @@ impl Trust {
     ///
     /// There is no certificate.
     pub fn new(
-        listed: Vec<CertificateDer<'static>>,
+        pinned: Vec<CertificateDer<'static>>,
         roots: RootCertStore,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Trust, String> {
-        let signed = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
-        Ok(Trust { listed, signed: signed.build().map_err(|error| error.to_string())? })
+    ) -> Result<RedisCertVerifier, String> {
+        let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
+        Ok(RedisCertVerifier { pinned, webpki: webpki.build().map_err(|error| error.to_string())? })
     }
 }
 
-impl ServerCertVerifier for Trust {
+impl ServerCertVerifier for RedisCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -48,8 +48,8 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if !self.listed.contains(end_entity) {
-            return self.signed.verify_server_cert(
+        if !self.pinned.contains(end_entity) {
+            return self.webpki.verify_server_cert(
                 end_entity,
                 intermediates,
                 server_name,
@@ -57,11 +57,12 @@ impl ServerCertVerifier for Trust {
                 now,
             );
         }
-        let validity = Validity::read(end_entity).ok_or(CertificateError::BadEncoding)?;
-        match validity.standing(UNIX_EPOCH + Duration::from_secs(now.as_secs())) {
-            Standing::Valid(_) => Ok(ServerCertVerified::assertion()),
-            Standing::Early(_) => Err(CertificateError::NotValidYet.into()),
-            Standing::Expired(_) => Err(CertificateError::Expired.into()),
+        let validity =
+            CertificateValidity::parse(end_entity).ok_or(CertificateError::BadEncoding)?;
+        match validity.status(UNIX_EPOCH + Duration::from_secs(now.as_secs())) {
+            CertificateStatus::Valid(_) => Ok(ServerCertVerified::assertion()),
+            CertificateStatus::NotYetValid(_) => Err(CertificateError::NotValidYet.into()),
+            CertificateStatus::Expired(_) => Err(CertificateError::Expired.into()),
         }
     }
 
@@ -71,7 +72,7 @@ impl ServerCertVerifier for Trust {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls12_signature(message, cert, dss)
+        self.webpki.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -80,10 +81,10 @@ impl ServerCertVerifier for Trust {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls13_signature(message, cert, dss)
+        self.webpki.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }

@@ -6,7 +6,7 @@
 //! that the next master lacks is reported.
 
 /// Settings that are copied. Unknown ones are skipped, because not every server has all of them.
-pub(super) const CARRIED: &[&str] = &[
+pub(super) const COPIED_SETTINGS: &[&str] = &[
     // Applications wait for these events. Spring Session, for example, switches them on when it
     // starts.
     "notify-keyspace-events",
@@ -31,7 +31,7 @@ pub(super) const CARRIED: &[&str] = &[
     "tcp-keepalive",
     "proto-max-bulk-len",
     "client-query-buffer-limit",
-    OUTPUT_BUFFERS,
+    OUTPUT_BUFFER_SETTING,
     "maxmemory-clients",
     "tracking-table-max-keys",
     // How values are stored and deleted, by the names before 7.0, which later servers also accept.
@@ -55,10 +55,10 @@ pub(super) const CARRIED: &[&str] = &[
 ];
 
 /// The limits of clients, subscribers and replicas. Only the first two are copied: the node itself raises the last one.
-const OUTPUT_BUFFERS: &str = "client-output-buffer-limit";
+const OUTPUT_BUFFER_SETTING: &str = "client-output-buffer-limit";
 
 /// The beginnings of the names of settings that are ignored.
-const IGNORED: &[&str] = &[
+const IGNORED_PREFIXES: &[&str] = &[
     // Replication and Redis Cluster, whose settings the node uses for a text of its own.
     "cluster-",
     "dual-channel-",
@@ -96,21 +96,22 @@ const IGNORED: &[&str] = &[
 ];
 
 /// Patterns for `CONFIG GET` that match all settings but those of TLS and those with passwords.
-pub(super) const ALL: &[&str] =
+pub(super) const ALL_SETTINGS_PATTERNS: &[&str] =
     &["[^mprt]*", "m[^a]*", "ma[^s]*", "p[^r]*", "pr[^i]*", "r[^e]*", "re[^q]*", "t[^l]*"];
 
 /// Whether a change of this setting is reported if the next master lacks it.
 pub(super) fn is_compared(name: &str) -> bool {
-    !CARRIED.contains(&name) && !IGNORED.iter().any(|ignored| name.starts_with(ignored))
+    !COPIED_SETTINGS.contains(&name)
+        && !IGNORED_PREFIXES.iter().any(|ignored| name.starts_with(ignored))
 }
 
 /// Leaves out the part of a value that belongs to one server.
-pub(super) fn common(name: &str, value: String) -> String {
-    if name != OUTPUT_BUFFERS {
+pub(super) fn portable_value(name: &str, value: String) -> String {
+    if name != OUTPUT_BUFFER_SETTING {
         return value;
     }
-    let words: Vec<&str> = value.split_whitespace().collect();
-    let limits = words.chunks(4).filter(|it| !matches!(it.first(), Some(&"slave" | &"replica")));
+    let fields: Vec<&str> = value.split_whitespace().collect();
+    let limits = fields.chunks(4).filter(|it| !matches!(it.first(), Some(&"slave" | &"replica")));
     limits.flatten().copied().collect::<Vec<_>>().join(" ")
 }
 
@@ -125,7 +126,7 @@ mod tests {
         }
         let ignored =
             ["replica-read-only", "cluster-announce-hostname", "masterauth", "save", "port"];
-        for name in ignored.iter().chain(CARRIED) {
+        for name in ignored.iter().chain(COPIED_SETTINGS) {
             assert!(!is_compared(name), "{name}");
         }
     }
@@ -133,8 +134,8 @@ mod tests {
     #[test]
     fn the_limit_of_replicas_is_not_copied() {
         let value = "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60";
-        let kept = common(OUTPUT_BUFFERS, value.to_owned());
-        assert_eq!(kept, "normal 0 0 0 pubsub 33554432 8388608 60");
-        assert_eq!(common("save", "3600 1  300 100".to_owned()), "3600 1  300 100");
+        let portable = portable_value(OUTPUT_BUFFER_SETTING, value.to_owned());
+        assert_eq!(portable, "normal 0 0 0 pubsub 33554432 8388608 60");
+        assert_eq!(portable_value("save", "3600 1  300 100".to_owned()), "3600 1  300 100");
     }
 }
