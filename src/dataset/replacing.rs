@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult};
 use hive_http::{AdminCall, AdminError, AdminReply};
-use hive_redis::RdbLoader;
 use hive_status::journal::{Journal, Transition};
 use hive_status::requester::Requester;
 use hive_status::{RedisStatus, ReportedRedisRole, Status, timestamp_now};
 use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::loader::RdbLoader;
 
 /// How long it may take until the Redis with the new data is the master. An election takes a second at most.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -84,7 +85,7 @@ impl DataReplacer {
     /// Whether the present data may be replaced: it is saved first, there is none, or it may be discarded.
     pub fn check_may_replace(&self, discard: bool) -> Result<(), AdminError> {
         let would_lose_data =
-            self.status.borrow().redis.keys > 0 && !discard && !self.loader.has_rescue_dir();
+            self.status.borrow().redis.keys > 0 && !discard && self.loader.rescuer.is_none();
         if would_lose_data {
             Err((AdminResult::Conflict, DATA_LOSS_MESSAGE.to_owned()))
         } else {
@@ -97,8 +98,8 @@ impl DataReplacer {
         if discard {
             return Ok(None);
         }
-        if self.loader.has_rescue_dir() {
-            let saved = self.loader.save_rescue_copy().await;
+        if let Some(rescuer) = &self.loader.rescuer {
+            let saved = rescuer.save().await;
             let to_refusal = |to_refusal| {
                 let advice = "with --discard it is not saved, and lost";
                 (

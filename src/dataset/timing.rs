@@ -19,6 +19,15 @@ pub const BACKUP_CONFLICT_INTERVAL: Duration = Duration::from_millis(250);
 /// After Redis has received a file and closed the connection, its node needs a moment to see the new data.
 pub const RESTORE_GRACE: Duration = Duration::from_secs(5);
 
+// Loading a file
+
+/// Pause after a connection could not be accepted, for example because no file descriptor is free.
+pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long Redis may take to connect to the sidecar that sends a file. It tries once a second.
+pub const LOADER_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Loading a file is cancelled if Redis neither sends nor reads for this long.
+pub const LOADER_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
 // Imports
 
 /// How long the election may take to hear of a copy that the local Redis has just loaded, which the next `INFO` shows.

@@ -7,7 +7,9 @@ use hive_app_proxy::routes::api::RouteEndpoint;
 use hive_app_proxy::traffic::start_lists;
 use hive_config::Config;
 use hive_dataset::backup::BackupService;
+use hive_dataset::fetcher::RdbFetcher;
 use hive_dataset::import::{ImportService, PeerHttpClient};
+use hive_dataset::loader::RdbLoader;
 use hive_dataset::replacing::DataReplacer;
 use hive_dataset::restore::{InitialRestore, RestoreService};
 use hive_dataset::standby::{StandbyGate, StandbyImporter};
@@ -98,9 +100,9 @@ impl Node {
         let client_keyring = Keyring::start(config.client_secrets.clone(), SecretKind::Client);
         let view_keyring = Keyring::start(config.view_secrets.clone(), SecretKind::View);
         let (backups, backup_requests) =
-            BackupService::start(&config, me, &name, redis.rdb_fetcher(), status_rx.clone());
+            BackupService::start(&config, me, &name, RdbFetcher::new(&redis), status_rx.clone());
         let replacer = DataReplacer {
-            loader: redis.rdb_loader(),
+            loader: RdbLoader::new(&redis),
             status: status_rx.clone(),
             admin_calls: admin_tx.clone(),
             journal: journal_entries.clone(),

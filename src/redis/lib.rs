@@ -24,8 +24,8 @@ use connection::keeper::{
     ConnectionTask, LocalTarget, PendingOrder, ServeStaleState, TaskCommand, TaskTarget,
 };
 use connection::limit::OrderDeadline;
-pub use copies::copier::RdbFetcher;
-pub use copies::loader::{FakeMaster, RdbLoader};
+pub use copies::copy::receive_rdb;
+pub use copies::rescue::Rescuer;
 pub use copies::shelf::FullSyncHeader;
 use copies::shelf::RescueDirectory;
 pub use direct::DirectClients;
@@ -380,9 +380,13 @@ impl RedisController {
         }
     }
 
-    /// Receives copies of the data, for backups.
-    pub fn rdb_fetcher(&self) -> RdbFetcher {
-        RdbFetcher { settings: self.settings.clone(), shutdown: self.shutdown.clone() }
+    pub fn settings(&self) -> &RedisSettings {
+        &self.settings
+    }
+
+    /// A token that is cancelled when the controller is dropped.
+    pub fn shutdown_token(&self) -> CancellationToken {
+        self.shutdown.child_token()
     }
 
     /// Lists and closes connections to the local Redis; `None` for a witness.
@@ -391,14 +395,13 @@ impl RedisController {
         Some(DirectClients(new_connector(&self.settings, endpoint, None, "direct-")))
     }
 
-    /// Loads files into the local Redis.
-    pub fn rdb_loader(&self) -> RdbLoader {
-        RdbLoader {
-            settings: self.settings.clone(),
-            rescue_dir: self.rescue_dir.clone(),
+    /// Saves the data of the local Redis on request; `None` without `--rescue-dir` or a Redis.
+    pub fn rescuer(&self) -> Option<Rescuer> {
+        Some(Rescuer {
+            connector: new_connector(&self.settings, self.settings.local.clone()?, None, "rescue-"),
+            directory: self.rescue_dir.clone()?,
             registry: self.registry.clone(),
-            status: self.status.clone(),
-        }
+        })
     }
 
     /// Credentials and TLS for Redis servers.

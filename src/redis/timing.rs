@@ -89,12 +89,6 @@ pub const FILE_FINISH_TIMEOUT: Duration = Duration::from_secs(600);
 pub const TEMP_FILE_MAX_IDLE: Duration = Duration::from_secs(3600);
 /// Interval at which such files are looked for.
 pub const TEMP_FILE_CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
-/// Pause after a connection could not be accepted, for example because no file descriptor is free.
-pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long Redis may take to connect to the sidecar that sends a file. It tries once a second.
-pub const LOADER_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Loading a file is cancelled if Redis neither sends nor reads for this long.
-pub const LOADER_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length of one pause of a master's writes. Detaching ends it. If this node dies, it ends after
 /// this time.
 pub const RESCUE_PAUSE_MS: u32 = 10_000;

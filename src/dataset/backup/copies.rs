@@ -5,7 +5,6 @@ use std::time::SystemTime;
 
 use hive_election::NodeId;
 use hive_net::lock;
-use hive_redis::RdbFetcher;
 use hive_redis::rdb::forward_validated;
 use hive_status::Status;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -15,6 +14,7 @@ use super::plan::BackupSource;
 use super::store::{BackupFile, BackupStore};
 use super::{BackupReport, DOWNLOAD_QUEUE_SIZE, plan};
 use crate::backup::api::{BackupDownload, BackupLookup};
+use crate::fetcher::RdbFetcher;
 use crate::timing::{BACKUP_ANNOUNCE_DELAY, BACKUP_CONFLICT_INTERVAL};
 
 /// The end of an attempt to write a backup.

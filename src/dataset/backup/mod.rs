@@ -17,7 +17,6 @@ use api::{BackupDownload, BackupLookup, BackupRequest};
 use copies::{BackupOutcome, BackupRunner};
 use hive_config::Config;
 use hive_election::{BackupFlag, NodeId};
-use hive_redis::RdbFetcher;
 use hive_status::problem::{Code, Problem};
 use hive_status::{BackupStatus, Status};
 use store::{BackupFile, BackupStore};
@@ -26,6 +25,7 @@ use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{interval, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::fetcher::RdbFetcher;
 use crate::timing::{
     BACKUP_CHECK_INTERVAL, BACKUP_RETRY_DELAY, DIRECTORY_TEST_INTERVAL, DIRECTORY_TIMEOUT,
 };

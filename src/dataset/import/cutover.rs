@@ -212,7 +212,7 @@ impl ImportTask {
         keys: u64,
         options: &StartImport,
     ) -> Result<(), AdminError> {
-        let is_safe = options.discard || self.replacer.loader.has_rescue_dir();
+        let is_safe = options.discard || self.replacer.loader.rescuer.is_some();
         let flags = match (options.replace, is_safe) {
             _ if keys == 0 => return Ok(()),
             (true, true) => return Ok(()),

@@ -10,7 +10,6 @@ use api::{RestoreRequest, upload_channel};
 pub use first::InitialRestore;
 use hive_election::{AdminRequest, AdminResult, HexId, RedisAddr, ReplId};
 use hive_http::{AdminReply, RoutedReply};
-use hive_redis::FakeMaster;
 use hive_redis::rdb::{
     ForwardRdbError, MAX_METADATA_BYTES, RdbChunk, RdbMetadata, forward_validated,
 };
@@ -19,6 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::loader::FakeMaster;
 use crate::replacing::{DataChange, DataReplacer, flatten_reply};
 use crate::timing::RESTORE_GRACE;
 

@@ -36,7 +36,7 @@ struct RdbTransfer {
 
 /// Receives a copy of this Redis, as long as data arrives. `write` gets it in a thread that may
 /// block, and has `last` for the time after the last byte. Returns its result, or an error.
-pub(crate) async fn receive_rdb<T: Send + 'static>(
+pub async fn receive_rdb<T: Send + 'static>(
     connector: Connector,
     finish_timeout: Duration,
     write: impl FnOnce(FullSyncHeader, mpsc::Receiver<RdbChunk>) -> Result<T, String> + Send + 'static,

@@ -26,7 +26,7 @@ fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
 }
 
 /// Whether this server can read a file. An unknown version is believed to.
-pub(crate) fn can_read_file(server: Version, valkey: bool, file: rdb::RdbVersion) -> bool {
+pub fn can_read_file(server: Version, valkey: bool, file: rdb::RdbVersion) -> bool {
     match file {
         rdb::RdbVersion::Redis(version) => {
             max_rdb_version(server, valkey).is_none_or(|newest| version <= newest)

@@ -1,9 +1,7 @@
 //! Copies of the data: saving, loading, and full resyncs that fail.
 
-pub(super) mod copier;
 pub(super) mod copy;
 pub mod formats;
-pub mod loader;
 pub(super) mod mend;
 pub(super) mod rescue;
 pub(super) mod resync;

@@ -13,10 +13,38 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::copy::receive_rdb;
 use super::shelf::{RescueDirectory, SpacePolicy};
+use crate::board::StatusRegistry;
 use crate::client::{Connector, RedisReply};
 use crate::connection::attend::WaitResult;
 use crate::connection::keeper::{ConnectionTask, PendingOrder};
-use crate::timing::{COPY_STALL_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL};
+use crate::timing::{
+    COPY_STALL_TIMEOUT, FILE_FINISH_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL,
+};
+
+/// Saves the data of the local Redis to `--rescue-dir` before a restore or an import replaces it.
+#[derive(Clone)]
+pub struct Rescuer {
+    pub(crate) connector: Connector,
+    pub(crate) directory: RescueDirectory,
+    pub(crate) registry: StatusRegistry,
+}
+
+impl Rescuer {
+    /// Saves the data and returns the path of the file. No other rescued copy is deleted for it.
+    ///
+    /// # Errors
+    ///
+    /// Why the data is not saved, as the end of a sentence.
+    pub async fn save(&self) -> Result<String, String> {
+        let directory = self.directory.clone();
+        let write =
+            move |header, chunks| directory.write(header, SpacePolicy::FreeSpaceOnly, chunks);
+        let file = receive_rdb(self.connector.clone(), FILE_FINISH_TIMEOUT, write).await?;
+        let path = self.directory.path(&file).display().to_string();
+        self.registry.record_rescue(file);
+        Ok(path)
+    }
+}
 
 /// A save that belongs to an order. Dropping it cancels the save.
 pub(crate) struct RescueTask {

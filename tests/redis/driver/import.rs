@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::spawn;
 
 use hive_dataset::import::source::ExternalAddress;
+use hive_dataset::loader::RdbLoader;
 use hive_election::{RedisAddr, RedisRole};
 
 use crate::driver::support::room::{RedisDriverHarness, soon};
@@ -24,7 +25,7 @@ async fn a_cutover_that_was_suspended_does_not_hold_writers() {
     let address = ExternalAddress::parse(&format!("redis://{}", relay_with_uptime_jump(&old)))
         .expect("an address");
     let mut met = hive_dataset::import::source::connect_external(
-        &driver.redis.rdb_loader(),
+        &RdbLoader::new(&driver.redis),
         &address,
         None,
         None,

@@ -5,7 +5,6 @@ use hive_election::{HexId, RedisAddr, ReplId};
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
 };
-pub(crate) use hive_redis::copies::loader::{FakeMaster, PsyncRequest};
 use hive_redis::timing::{MIN_RESYNC_BACKOFF, STREAM_IDLE_TIMEOUT, STREAM_RETRY_INTERVAL};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;
@@ -17,6 +16,7 @@ use super::control::ControlConnection;
 use super::emptied::{DataLoss, replids};
 use super::place::ServerLocator;
 use super::{ExternalServer, RedisInfo, check_compatible};
+pub(crate) use crate::loader::{FakeMaster, PsyncRequest};
 
 /// After this number of whole copies that the local Redis has not loaded, it will not load the next one either.
 const MAX_LOAD_ATTEMPTS: u32 = 3;

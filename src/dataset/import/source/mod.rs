@@ -18,7 +18,6 @@ pub use feed::{ImportRelay, RelayProgress};
 use hive_election::{RedisAddr, RedisRole, ReplicationInfo};
 use hive_redis::client::{ConnectError, Connector, Endpoint, RedisAccess, RedisReply};
 pub(crate) use hive_redis::copies::formats;
-pub(crate) use hive_redis::copies::loader::RdbLoader;
 use hive_redis::info::{MIN_REDIS_VERSION, MemoryInfo, RedisInfo};
 use hive_redis::new_connector;
 pub(crate) use hive_redis::probes::contact::{classify_reply, connect_and_query_info};
@@ -26,6 +25,8 @@ use hive_redis::timing::EXTERNAL_REPLY_TIMEOUT;
 use place::ServerLocator;
 use secrecy::SecretString;
 use tokio::time::timeout;
+
+pub(crate) use crate::loader::RdbLoader;
 
 /// The server, with a connection to it and one to the local Redis.
 pub struct ExternalServer {

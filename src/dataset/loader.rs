@@ -4,31 +4,24 @@
 use std::io;
 
 use hive_election::{HexId, RedisAddr};
+use hive_redis::copies::formats;
+use hive_redis::rdb::{self, RdbChunk, RdbVersion};
+use hive_redis::{LocalRedisStatus, MemoryInfo, RedisController, RedisSettings, Rescuer};
 use hive_resp::RequestParser;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::copy::receive_rdb;
-use super::formats;
-use super::shelf::{RescueDirectory, SpacePolicy};
-use crate::board::StatusRegistry;
-use crate::facts::LocalRedisStatus;
-use crate::info::MemoryInfo;
-use crate::rdb::{RdbChunk, RdbVersion};
-use crate::timing::{
-    ACCEPT_RETRY_DELAY, FILE_FINISH_TIMEOUT, LOADER_CONNECT_TIMEOUT, LOADER_STALL_TIMEOUT,
-};
-use crate::{RedisSettings, new_connector, rdb};
+use crate::timing::{ACCEPT_RETRY_DELAY, LOADER_CONNECT_TIMEOUT, LOADER_STALL_TIMEOUT};
 
 /// Loads files into the local Redis.
 #[derive(Clone)]
 pub struct RdbLoader {
     pub settings: RedisSettings,
-    pub(crate) rescue_dir: Option<RescueDirectory>,
-    pub(crate) registry: StatusRegistry,
-    pub(crate) status: watch::Receiver<LocalRedisStatus>,
+    /// `None` without `--rescue-dir`.
+    pub(crate) rescuer: Option<Rescuer>,
+    status: watch::Receiver<LocalRedisStatus>,
 }
 
 /// Where the local Redis gets a file.
@@ -45,6 +38,14 @@ pub struct PsyncRequest {
 }
 
 impl RdbLoader {
+    pub fn new(redis: &RedisController) -> RdbLoader {
+        RdbLoader {
+            settings: redis.settings().clone(),
+            rescuer: redis.rescuer(),
+            status: redis.status(),
+        }
+    }
+
     /// Whether the local Redis can load this file. `all_lost`: there is no other data, so a Redis that refuses some writes is
     /// better than an empty one.
     ///
@@ -78,31 +79,6 @@ impl RdbLoader {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Whether there is a directory for copies that are discarded.
-    pub fn has_rescue_dir(&self) -> bool {
-        self.rescue_dir.is_some()
-    }
-
-    /// Saves the present copy of the local Redis, and returns the path of the file. No other saved copy is deleted for it.
-    ///
-    /// # Errors
-    ///
-    /// Why it is not saved, as the end of a sentence.
-    pub async fn save_rescue_copy(&self) -> Result<String, String> {
-        let (Some(rescue_dir), Some(local)) =
-            (self.rescue_dir.clone(), self.settings.local.clone())
-        else {
-            return Err("--rescue-dir is not set".to_owned());
-        };
-        let connector = new_connector(&self.settings, local, None, "rescue-");
-        let writer = rescue_dir.clone();
-        let write = move |header, chunks| writer.write(header, SpacePolicy::FreeSpaceOnly, chunks);
-        let file = receive_rdb(connector, FILE_FINISH_TIMEOUT, write).await?;
-        let path = rescue_dir.path(&file).display().to_string();
-        self.registry.record_rescue(file);
-        Ok(path)
     }
 
     /// Opens the address from which Redis will copy.

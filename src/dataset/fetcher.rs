@@ -1,24 +1,25 @@
 //! Receives copies of the data from any Redis of the hive, for backups.
 
 use hive_election::RedisAddr;
+use hive_redis::rdb::RdbChunk;
+use hive_redis::timing::FILE_FINISH_TIMEOUT;
+use hive_redis::{FullSyncHeader, RedisController, RedisSettings, new_connector, receive_rdb};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-
-use super::copy::receive_rdb;
-use super::shelf::FullSyncHeader;
-use crate::rdb::RdbChunk;
-use crate::timing::FILE_FINISH_TIMEOUT;
-use crate::{RedisSettings, new_connector};
 
 /// Connects to a Redis as a replica that only wants the data. It announces no port and acknowledges
 /// nothing, so neither Redis nor the hive counts it as a copy.
 #[derive(Clone, Debug)]
 pub struct RdbFetcher {
-    pub(crate) settings: RedisSettings,
-    pub(crate) shutdown: CancellationToken,
+    settings: RedisSettings,
+    shutdown: CancellationToken,
 }
 
 impl RdbFetcher {
+    pub fn new(redis: &RedisController) -> RdbFetcher {
+        RdbFetcher { settings: redis.settings().clone(), shutdown: redis.shutdown_token() }
+    }
+
     /// Receives a copy from this Redis, or from the local one. `write` gets it in a thread that may
     /// block. Dropping the future closes the connection, and Redis stops.
     ///
