@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use hive_app_proxy::routes::api::{ROUTE_PATH, ROUTE_PROTOCOL};
-use hive_app_proxy::routes::{PING_INTERVAL, RoutePing, boot_time_us};
+use hive_app_proxy::route_protocol::{PING_INTERVAL, ROUTE_PATH, ROUTE_PROTOCOL, RoutePing};
+use hive_net::boot_time_us;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use crate::figures::{Budget, Metric};

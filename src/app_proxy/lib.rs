@@ -3,32 +3,28 @@
 //! It finds the nodes in DNS and keeps connections to three of them ([`links`], [`link`]). [`selector`] combines their routes
 //! into one. The data plane, [`hive_proxy`], is the same as in a node and forwards clients to the master.
 
-pub mod api;
-mod judge;
-mod link;
-mod nodes;
-mod pages;
-mod released;
-mod room;
-pub mod routes;
-pub mod traffic;
-
+pub mod client_stats;
+mod connection_budget;
+mod http;
+mod links;
+pub mod route_protocol;
+pub mod route_publisher;
+mod route_selector;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use connection_budget::AppConnectionBudget;
 use hive_config::AppProxyConfig;
 use hive_discovery::{Discovery, DiscoverySettings, DnsSearch, LookupOutcome, ServiceState};
 use hive_election::{Epoch, Input, MovePolicy, Time};
 use hive_http::{HttpServer, Liveness};
-use hive_net::yield_to_readers;
+use hive_net::{boot_time_us, yield_to_readers};
 use hive_proxy::{Proxy, ProxyError, ProxySettings};
 use hive_secrets::{Keyring, SecretKind};
-use judge::{ProxyClock, RouteSelector};
-use link::{LinkError, LinkEvent};
-use nodes::NodeLinks;
-use room::AppConnectionBudget;
-use routes::{PublishedRoute, RouteMaster, boot_time_us};
+use links::{LinkError, LinkEvent, NodeLinks};
+use route_protocol::{PublishedRoute, RouteMaster};
+use route_selector::{ProxyClock, RouteSelector};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -135,13 +131,13 @@ impl AppProxy {
             other => other.into(),
         })?;
         let liveness = Arc::new(Liveness::default());
-        let http = config.http_listen.map(|addr| pages::start_http(addr, &proxy, liveness.clone()));
+        let http = config.http_listen.map(|addr| http::start_http(addr, &proxy, liveness.clone()));
         // Forward nothing before a node has reported a lease, or that there is none.
         proxy.set_lease(Some(Time(0)));
         let (sender, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let secrets = Keyring::start(config.secrets, SecretKind::Client);
         let settings =
-            link::RouteLinkSettings { secrets, peer_timeout: config.peer_timeout, events: sender };
+            links::RouteLinkSettings { secrets, peer_timeout: config.peer_timeout, events: sender };
         let mut links = NodeLinks::new(settings, config.peers);
         links.open_links();
         let (dns_tx, dns_results) = mpsc::channel(1);

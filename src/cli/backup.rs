@@ -14,10 +14,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::args::BackupArgs;
-use super::fetch::{CommandError, FetchedResponse};
-use super::progress::ProgressReporter;
-use super::text::format_bytes;
-use super::{EXIT_FAILED, EXIT_USAGE, ask, fetch, print_line};
+use super::node_api::{CommandError, FetchedResponse};
+use super::terminal::{ProgressReporter, format_bytes};
+use super::{EXIT_FAILED, EXIT_USAGE, node_api, print_line, switchover};
 
 /// How long the node may take until it answers. It waits for Redis for up to 20 s.
 const BACKUP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -32,7 +31,7 @@ const MAX_ERROR_BODY_BYTES: u64 = 16 << 10;
 
 /// Receives the copy.
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
-    let secret = ask::load_secret(&args.hive)?;
+    let secret = switchover::load_secret(&args.hive)?;
     let to_stdout = args.file == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
         let reason = "the copy is binary: redirect standard output to a file, or name a file";
@@ -79,7 +78,7 @@ async fn download_backup(
     mut output: BackupOutput,
     progress: &mut ProgressReporter,
 ) -> Result<u64, CommandError> {
-    let addr = fetch::normalize_addr(addr);
+    let addr = node_api::normalize_addr(addr);
     let mut stream = request_backup(&addr, secret, progress).await?;
     let to_failure = |reason: String| (EXIT_FAILED, format!("there is no new file: {reason}"));
     let mut chunk = Vec::new();
@@ -116,8 +115,8 @@ async fn request_backup(
             let mut stream = BufReader::new(connection);
             Ok(client::read_head(&mut stream).await?.map(|head| (head.code, stream)))
         };
-        let opened = fetch::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, opened).await;
-        let (code, stream) = opened.map_err(fetch::node_unavailable)?;
+        let opened = node_api::with_timeout(addr, BACKUP_RESPONSE_TIMEOUT, opened).await;
+        let (code, stream) = opened.map_err(node_api::node_unavailable)?;
         if code == 200 {
             return Ok(stream);
         }
@@ -138,7 +137,7 @@ async fn read_refusal_reason(addr: &str, code: u16, stream: BufReader<TcpStream>
         timeout(STALL_TIMEOUT, stream.take(MAX_ERROR_BODY_BYTES).read_to_end(&mut raw_body)).await;
     let body = String::from_utf8_lossy(&raw_body).into_owned();
     let response = FetchedResponse { code, body, redirect: None };
-    fetch::parse_outcome(addr, &response, "sends no copies").unwrap_or_else(|(_, reason)| reason)
+    node_api::parse_outcome(addr, &response, "sends no copies").unwrap_or_else(|(_, reason)| reason)
 }
 
 /// Where the copy goes.

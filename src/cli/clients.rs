@@ -5,12 +5,12 @@ use std::io::{self, IsTerminal, Write};
 use hive_http::clients::{CLIENTS_PATH, ClientList, ClientListEntry};
 
 use super::args::ClientsArgs;
-use super::ask;
-use super::columns::{Column, TableLayout, number_column, text_column};
-use super::fetch::{self, CommandError};
-use super::text::{
-    TextStyle, format_bytes, format_millis, sanitize, terminal_size, truncate_line, use_colours,
+use super::node_api::CommandError;
+use super::terminal::{
+    Column, TableLayout, TextStyle, format_bytes, format_millis, number_column, sanitize,
+    terminal_size, text_column, truncate_line, use_colours,
 };
+use super::{node_api, switchover};
 
 /// The most important columns come first, because a narrow terminal cuts the others.
 const CLIENT_COLUMNS: [Column; 13] = [
@@ -34,11 +34,11 @@ const MAX_SUMMARY_USERS: usize = 5;
 /// Asks for the clients and prints them.
 pub(super) async fn run(args: ClientsArgs) -> Result<(), CommandError> {
     let addr = args.hive.http.as_str();
-    let secret = ask::load_secret(&args.hive)?;
+    let secret = switchover::load_secret(&args.hive)?;
     let path = format!("{CLIENTS_PATH}?limit={}", args.limit);
     let response =
-        fetch::get(addr, &path, secret.as_ref()).await.map_err(fetch::node_unavailable)?;
-    let clients = fetch::parse_success_json(addr, &response, "has no list of clients")?;
+        node_api::get(addr, &path, secret.as_ref()).await.map_err(node_api::node_unavailable)?;
+    let clients = node_api::parse_success_json(addr, &response, "has no list of clients")?;
     // Only a terminal cuts lines.
     let width = if io::stdout().is_terminal() { terminal_size().0 } else { usize::MAX };
     let text = if args.json { response.body } else { render_clients(&clients, width) };

@@ -1,22 +1,18 @@
 //! `redis-hive explain`: describes the last change of the master, or the change that began an epoch.
 
-mod changes;
-mod sentences;
-
-use std::net::IpAddr;
+use std::fmt::Write;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use changes::format_epoch_range;
-pub(super) use changes::master_since;
-use hive_status::Status;
-use hive_status::journal::Transition;
-pub(super) use sentences::describe_timings;
-use sentences::{describe_silent_nodes, explain_change};
+use hive_status::journal::{CandidateCopy, Transition, VoteRecord};
+use hive_status::{Status, SyncReplicasStatus, SyncWait};
 use serde::de::DeserializeOwned;
 
 use super::args::ExplainArgs;
-use super::fetch::{self, CommandError};
-use super::{EXIT_FAILED, print_line};
+use super::node_api::CommandError;
+use super::{EXIT_FAILED, node_api, print_line};
+use crate::cli::status::primary_cause;
+use crate::cli::terminal::{DEFAULT_WIDTH, sanitize, wrap};
 
 /// More than a node keeps; a limit against endless answers.
 const MAX_TRANSITIONS: usize = 1024;
@@ -29,8 +25,9 @@ const NODE_LOCAL_KINDS: [&str; 3] = [KIND_REQUESTED, "restored", "imported"];
 
 /// Asks a node for its journal and prints the explanation.
 pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
-    let status: Status = get_json(&args.http, "/status").await.map_err(fetch::node_unavailable)?;
-    let mut transitions = fetch_journal(&args.http).await.map_err(fetch::node_unavailable)?;
+    let status: Status =
+        get_json(&args.http, "/status").await.map_err(node_api::node_unavailable)?;
+    let mut transitions = fetch_journal(&args.http).await.map_err(node_api::node_unavailable)?;
     let (peer_entries, silent) = fetch_peer_entries(&args.http, &status).await;
     transitions.extend(peer_entries);
     let Some(explanation) = explain_change(&status, &transitions, args.epoch) else {
@@ -65,7 +62,7 @@ pub(super) async fn fetch_journal(addr: &str) -> Result<Vec<Transition>, String>
 /// The entries that only other nodes have, and the nodes that did not answer.
 async fn fetch_peer_entries(addr: &str, status: &Status) -> (Vec<Transition>, Vec<IpAddr>) {
     let mut tasks = tokio::task::JoinSet::new();
-    for peer in fetch::peer_http_addrs(addr, status) {
+    for peer in node_api::peer_http_addrs(addr, status) {
         tasks.spawn(async move {
             let result =
                 tokio::time::timeout(PEER_JOURNAL_TIMEOUT, fetch_journal(&peer.to_string())).await;
@@ -88,5 +85,555 @@ async fn fetch_peer_entries(addr: &str, status: &Status) -> (Vec<Transition>, Ve
 }
 
 async fn get_json<T: DeserializeOwned>(addr: &str, path: &str) -> Result<T, String> {
-    fetch::parse_json(addr, &fetch::get(addr, path, None).await?)
+    node_api::parse_json(addr, &node_api::get(addr, path, None).await?)
+}
+
+/// The kinds of entries that begin an epoch.
+const LEADER_CHANGE_KINDS: [&str; 4] = ["failover", "switchover", "leads", "follows"];
+
+/// The epochs in a journal.
+pub fn format_epoch_range(transitions: &[Transition]) -> String {
+    let mut epochs = leader_changes(transitions).map(|it| it.epoch);
+    match (epochs.next(), epochs.next_back()) {
+        (None, _) => "none".to_owned(),
+        (Some(only), None) => format!("epoch {only}"),
+        (Some(first), Some(last)) => format!("epochs {first} to {last}"),
+    }
+}
+
+fn leader_changes(transitions: &[Transition]) -> impl DoubleEndedIterator<Item = &Transition> {
+    transitions.iter().filter(|it| LEADER_CHANGE_KINDS.contains(&it.kind.as_str()))
+}
+
+/// The change that began this epoch. Without an epoch: the last one with a new master, or else the last one.
+pub(super) fn select_transition(
+    transitions: &[Transition],
+    epoch: Option<u64>,
+) -> Option<&Transition> {
+    if let Some(epoch) = epoch {
+        return leader_changes(transitions).rfind(|it| it.epoch == epoch);
+    }
+    let moved_master = |it: &&Transition| {
+        ["failover", "switchover"].contains(&it.kind.as_str()) || it.bytes_given_up > Some(0)
+    };
+    leader_changes(transitions)
+        .rfind(moved_master)
+        .or_else(|| leader_changes(transitions).next_back())
+}
+
+/// The change that made this Redis the master, or else the oldest known change with this master.
+pub fn master_since(master: Option<SocketAddr>, transitions: &[Transition]) -> Option<&Transition> {
+    let mut earliest = None;
+    for it in leader_changes(transitions).rev() {
+        if it.to.is_none() || it.to != master {
+            break;
+        }
+        earliest = Some(it);
+        if it.from != it.to {
+            break;
+        }
+    }
+    earliest
+}
+
+/// `None` if the journal has no such change.
+pub fn explain_change(
+    status: &Status,
+    transitions: &[Transition],
+    epoch: Option<u64>,
+) -> Option<String> {
+    let transition = select_transition(transitions, epoch)?;
+    let mut sentences = vec![describe_current_master(status, transitions)];
+    if epoch.is_none() {
+        sentences.extend(describe_requests(transitions));
+    }
+    sentences.push(describe_transition(status, transition));
+    if !transition.why.is_empty() || !transition.cause.is_empty() {
+        sentences.push(describe_cause(transition));
+    }
+    sentences.extend(describe_requester(transitions, transition));
+    sentences.extend(describe_candidates(&transition.offers));
+    sentences.extend(describe_votes(&transition.votes));
+    sentences.extend(describe_data_replacement(transition, transitions, epoch));
+    sentences.push(describe_timings(transition));
+    sentences.extend(describe_lost_bytes(transition));
+    sentences.extend(status.sync.as_ref().map(describe_sync_replicas));
+    Some(wrap_sentences(status, &sentences))
+}
+
+/// Says that these nodes did not answer; without any, nothing.
+pub fn describe_silent_nodes(status: &Status, silent: &[IpAddr]) -> String {
+    let names: Vec<String> = silent.iter().map(IpAddr::to_string).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    let nodes = names.join(", ");
+    wrap_sentences(
+        status,
+        &[format!("Not included: requests to {nodes}, whose HTTP port does not answer.")],
+    )
+}
+
+/// Each sentence begins a line.
+fn wrap_sentences(status: &Status, sentences: &[String]) -> String {
+    let (names, mut text) = (status.directory(), String::new());
+    for sentence in sentences {
+        for line in wrap(&sanitize(&names.insert_names(sentence)), DEFAULT_WIDTH) {
+            // A String takes everything.
+            let _ = writeln!(text, "{line}");
+        }
+    }
+    text
+}
+
+/// The requests for the last pause and the last import, and for their ends, a sentence each.
+fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String> {
+    let last = |request: &str| {
+        let requests =
+            transitions.iter().filter(|it| it.kind == KIND_REQUESTED && it.request == request);
+        requests.max_by(|a, b| a.at.cmp(&b.at))
+    };
+    let pairs =
+        [("pause", "resume"), ("import", "import-abort")].map(|(start_request, end_request)| {
+            let started = last(start_request);
+            // An end that came before belongs to an earlier request.
+            let ended =
+                last(end_request).filter(|it| started.is_none_or(|started| started.at <= it.at));
+            [started, ended]
+        });
+    pairs.into_iter().flatten().flatten().map(|it| format!("{}: {}.", it.at, it.reason))
+}
+
+/// The current master, and since when; or why there is none.
+fn describe_current_master(status: &Status, transitions: &[Transition]) -> String {
+    let Some(master) = status.master else {
+        let explanation = primary_cause(status)
+            .map(|cause| format!(": {}. What to do: {}", cause.text, cause.advice));
+        return format!("{} knows no master now{}.", status.node, explanation.unwrap_or_default());
+    };
+    let since = master_since(status.master, transitions);
+    let since = since.map_or(String::new(), |it| format!(" since {}", it.at));
+    format!("The master is {master}{since}, epoch {} (asked {}).", status.epoch, status.node)
+}
+
+fn describe_transition(status: &Status, transition: &Transition) -> String {
+    let name = |addr: Option<SocketAddr>| addr.map_or("none".to_owned(), |a| a.to_string());
+    let (from, to) = (name(transition.from), name(transition.to));
+    let leader = transition.leader.map_or(String::new(), |leader| match leader == status.node {
+        true => format!(". The leader is {leader}, this node"),
+        false => format!(". The leader is {leader}"),
+    });
+    let (at, epoch) = (&transition.at, transition.epoch);
+    match transition.kind.as_str() {
+        "failover" => format!(
+            "Epoch {epoch} began with a failover (unplanned) at {at}: the master moved from {from} to \
+             {to}{leader}."
+        ),
+        "switchover" => format!(
+            "Epoch {epoch} began with a switchover (planned) at {at}: the master moved from {from} to \
+             {to}{leader}."
+        ),
+        _ if transition.from == transition.to => {
+            format!("Epoch {epoch} began at {at} with the same master, {to}{leader}.")
+        }
+        _ => format!("Epoch {epoch} began at {at} with the master {to}{leader}."),
+    }
+}
+
+fn describe_cause(transition: &Transition) -> String {
+    let cause_text = match transition.cause.as_str() {
+        "started" => "this node had just started",
+        "planned" => "a planned change",
+        _ => "",
+    };
+    match (cause_text, transition.why.as_str()) {
+        // After a split brain only the reason is set.
+        ("", "") if !transition.reason.is_empty() => format!("Why: {}.", transition.reason),
+        ("", "") => format!("Why: {}.", transition.cause),
+        ("", reason) => format!("Why: {reason}."),
+        (cause_text, "") => format!("Why: {cause_text}."),
+        ("this node had just started", _) => format!("Why: {cause_text}."),
+        (cause_text, reason) => format!("Why: {cause_text}: {reason}."),
+    }
+}
+
+/// Who requested a planned change.
+fn describe_requester(transitions: &[Transition], transition: &Transition) -> Option<String> {
+    let is_planned_request = |it: &&Transition| it.kind == KIND_REQUESTED && it.cause == "planned";
+    let request =
+        transitions.iter().filter(is_planned_request).find(|it| it.epoch == transition.epoch)?;
+    Some(format!("{}.", request.reason))
+}
+
+/// Who replaced the data of the hive, if the master moved for that. Without an `epoch` also who did it last: a node that
+/// started later does not know of the move.
+fn describe_data_replacement(
+    transition: &Transition,
+    transitions: &[Transition],
+    epoch: Option<u64>,
+) -> Option<String> {
+    let label = |it: &Transition| match it.kind.as_str() {
+        "restored" => Some("Restored"),
+        "imported" => Some("Imported"),
+        _ => None,
+    };
+    let replacements = || transitions.iter().filter(|it| label(it).is_some());
+    // Another election may follow at once.
+    let matching = replacements().filter(|it| {
+        it.epoch >= transition.epoch && (it.from, it.to) == (transition.from, transition.to)
+    });
+    if let Some(it) = matching.min_by_key(|it| it.epoch) {
+        return Some(format!("{}: {}.", label(it)?, it.reason));
+    }
+    let last = replacements().filter(|_| epoch.is_none()).max_by_key(|it| it.epoch)?;
+    Some(format!("{} at {}: {}.", label(last)?, last.at, last.reason))
+}
+
+/// The candidates of an election.
+fn describe_candidates(candidates: &[CandidateCopy]) -> Option<String> {
+    let descriptions = candidates.iter().map(|candidate| match candidate.state.as_deref() {
+        None => format!("{} without a copy", candidate.node),
+        Some("blank") => format!("{} with an empty copy", candidate.node),
+        Some(state) => format!(
+            "{} with a {} copy, offset {}, {} keys, priority {}",
+            candidate.node,
+            if state == "coming" { "partial" } else { state },
+            candidate.offset,
+            candidate.keys,
+            candidate.priority
+        ),
+    });
+    let parts: Vec<String> = descriptions.collect();
+    (!parts.is_empty()).then(|| format!("Candidates: {}.", parts.join("; ")))
+}
+
+/// The votes of an election.
+fn describe_votes(votes: &[VoteRecord]) -> Option<String> {
+    let descriptions = votes.iter().map(|vote| {
+        let VoteRecord { by, to, epoch, .. } = vote;
+        match vote.granted {
+            true => format!("{by} voted for {to} in epoch {epoch}"),
+            false => format!("{by} refused to vote for {to} in epoch {epoch}: it {}", vote.why),
+        }
+    });
+    let parts: Vec<String> = descriptions.collect();
+    (!parts.is_empty()).then(|| format!("{}.", parts.join("; ")))
+}
+
+/// The duration of a change and of its phases.
+pub fn describe_timings(transition: &Transition) -> String {
+    let parts: Vec<String> = transition
+        .phases
+        .iter()
+        .map(|phase| format!("{} {}", phase_description(&phase.name), format_micros(phase.us)))
+        .collect();
+    let total_us = match (transition.phases.is_empty(), transition.took_ms) {
+        (true, took) => took.unwrap_or_default() * 1000,
+        (false, _) => transition.phases.iter().map(|phase| phase.us).sum(),
+    };
+    let parts = if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) };
+    let held = match transition.held_us {
+        Some(us) => format!(" Clients of this node waited for {}.", format_micros(us)),
+        None => String::new(),
+    };
+    format!("It took {}{parts}.{held}", format_micros(total_us))
+}
+
+fn phase_description(name: &str) -> &str {
+    match name {
+        "prepare" => "checking the successor",
+        "hold" => "holding clients until the successor had every byte",
+        "handover" => "handing over",
+        "ask" => "asking for reachable nodes",
+        "consent" => "collecting votes",
+        "freeze" => "detaching replicas",
+        "promote" => "promoting Redis",
+        "open" => "connecting clients",
+        other => other,
+    }
+}
+
+/// Formats microseconds.
+fn format_micros(us: u64) -> String {
+    let duration = Duration::from_micros(us);
+    match us {
+        0..100_000 => format!("{:.1} ms", duration.as_secs_f64() * 1000.0),
+        100_000..10_000_000 => format!("{} ms", duration.as_millis()),
+        _ => format!("{:.1} s", duration.as_secs_f64()),
+    }
+}
+
+/// The lost data.
+fn describe_lost_bytes(transition: &Transition) -> Option<String> {
+    if !["failover", "switchover"].contains(&transition.kind.as_str()) {
+        let bytes = transition.bytes_given_up?;
+        return Some(format!("Lost: {bytes} bytes that only the other leader had."));
+    }
+    Some(match transition.bytes_given_up {
+        Some(0) => "Lost: nothing that the old master had reported.".to_owned(),
+        Some(bytes) => format!(
+            "Lost: {bytes} bytes that the old master had reported and the new one does not have."
+        ),
+        None => "Lost: not known to this node; ask the leader.".to_owned(),
+    })
+}
+
+/// What `--sync-replicas` does for writes now, and when it last made them wait.
+fn describe_sync_replicas(sync: &SyncReplicasStatus) -> String {
+    if !sync.in_force {
+        return "--sync-replicas is not yet in force: an acknowledged write may be lost."
+            .to_owned();
+    }
+    let took = sync
+        .confirm_us
+        .map_or(String::new(), |us| format!(", the last time in {}", format_micros(us)));
+    let needed = match sync.needed {
+        1 => "1 replica has".to_owned(),
+        count => format!("{count} replicas have"),
+    };
+    let current = format!(
+        "A write is acknowledged when {needed} it; {} confirm writes now{took}.",
+        sync.confirming
+    );
+    match &sync.last_wait {
+        None => current,
+        Some(SyncWait { since, until: Some(until), why: reason }) => {
+            format!("{current} Writes last waited from {since} to {until}: {reason}.")
+        }
+        Some(SyncWait { since, until: None, why: reason }) => {
+            format!("{current} Writes have waited since {since}: {reason}.")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hive_status::Diagnosis;
+    use hive_status::journal::TransitionPhase;
+    use hive_status::problem::{Code, Problem, sort_by_cause};
+
+    use super::{format_epoch_range, *};
+
+    fn example_status() -> Status {
+        let json = include_str!("../../tests/support/status.json");
+        serde_json::from_str(json).expect("the example is a status")
+    }
+
+    fn addr(host: u8) -> Option<SocketAddr> {
+        Some(SocketAddr::from(([10, 0, 0, host], 6379)))
+    }
+
+    fn transition(epoch: u64, kind: &str, from: u8, to: u8) -> Transition {
+        Transition {
+            epoch,
+            at: format!("2026-11-21T06:00:0{epoch}.000Z"),
+            kind: kind.to_owned(),
+            from: addr(from),
+            to: addr(to),
+            leader: Some([10, 0, 0, to].into()),
+            took_ms: Some(12),
+            ..Transition::default()
+        }
+    }
+
+    fn failover() -> Transition {
+        Transition {
+            cause: "leader_silent".to_owned(),
+            why: "10.0.0.3:6390 is silent or gone".to_owned(),
+            held_us: Some(30_500),
+            bytes_given_up: Some(120),
+            phases: vec![
+                TransitionPhase { name: "ask".to_owned(), us: 40_000 },
+                TransitionPhase { name: "promote".to_owned(), us: 5_000 },
+            ],
+            offers: vec![CandidateCopy {
+                node: [10, 0, 0, 1].into(),
+                state: Some("complete".to_owned()),
+                offset: 99,
+                keys: 7,
+                priority: 100,
+            }],
+            votes: vec![VoteRecord {
+                by: [10, 0, 0, 2].into(),
+                to: [10, 0, 0, 1].into(),
+                epoch: 7,
+                granted: true,
+                why: String::new(),
+            }],
+            ..transition(7, "failover", 3, 1)
+        }
+    }
+
+    #[test]
+    fn sync_replicas_are_described_with_the_last_wait() {
+        let reason = "10.0.0.2 does not answer".to_owned();
+        let last_wait = Some(SyncWait { since: "6:00".to_owned(), until: None, why: reason });
+        let (needed, in_force, confirm_us) = (1, true, Some(700));
+        let sync = SyncReplicasStatus {
+            needed,
+            in_force,
+            confirm_us,
+            last_wait,
+            ..SyncReplicasStatus::default()
+        };
+        assert_eq!(
+            describe_sync_replicas(&sync),
+            "A write is acknowledged when 1 replica has it; 0 confirm writes now, the last time in 0.7 ms. \
+             Writes have waited since 6:00: 10.0.0.2 does not answer."
+        );
+        assert!(
+            describe_sync_replicas(&SyncReplicasStatus::default()).contains("not yet in force")
+        );
+    }
+
+    #[test]
+    fn a_failover_is_explained_in_sentences() {
+        let text = explain_change(&example_status(), &[failover()], None).expect("it is known");
+        assert_eq!(
+            text,
+            "The master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z, epoch 7 (asked\n\
+             10.0.0.2).\n\
+             Epoch 7 began with a failover (unplanned) at 2026-11-21T06:00:07.000Z: the\n\
+             master moved from 10.0.0.3:6379 to 10.0.0.1:6379. The leader is 10.0.0.1.\n\
+             Why: 10.0.0.3:6390 is silent or gone.\n\
+             Candidates: 10.0.0.1 with a complete copy, offset 99, 7 keys, priority 100.\n\
+             10.0.0.2 voted for 10.0.0.1 in epoch 7.\n\
+             It took 45.0 ms (asking for reachable nodes 40.0 ms, promoting Redis 5.0 ms).\n\
+             Clients of this node waited for 30.5 ms.\n\
+             Lost: 120 bytes that the old master had reported and the new one does not have.\n"
+        );
+    }
+
+    #[test]
+    fn without_a_master_the_reason_comes_first() {
+        let mut status = example_status();
+        status.master = None;
+        let quorum = Problem::new(Code::NoQuorum, &[&"10.0.0.2", &"only 1 node is reachable"]);
+        let diagnoses = sort_by_cause(vec![Problem::new(Code::NoLeader, &[]), quorum]);
+        status.diagnosis = diagnoses.iter().map(Diagnosis::from).collect();
+        let text =
+            explain_change(&status, &[failover()], None).expect("it is known").replace('\n', " ");
+        let first = "10.0.0.2 knows no master now: 10.0.0.2 cannot lead without a quorum: only 1 node is \
+                     reachable. What to do: restore the missing nodes";
+        assert!(text.starts_with(first), "{text}");
+    }
+
+    #[test]
+    fn the_requester_of_a_switchover_is_named() {
+        let requested = |epoch, cause: &str, reason: &str| Transition {
+            cause: cause.to_owned(),
+            reason: reason.to_owned(),
+            ..transition(epoch, KIND_REQUESTED, 1, 1)
+        };
+        let journal = [
+            transition(7, "switchover", 3, 1),
+            requested(7, "", "Bob at 10.0.0.8 requested a pause of failovers: paused"),
+            requested(7, "planned", "Ada at 10.0.0.9 requested a switchover: 10.0.0.1 leads"),
+            transition(8, "switchover", 1, 3),
+        ];
+        let text =
+            |epoch| explain_change(&example_status(), &journal, Some(epoch)).expect("it is known");
+        assert!(text(7).contains("\nAda at 10.0.0.9 requested a switchover: 10.0.0.1 leads.\n"));
+        assert!(!text(7).contains("Bob") && !text(8).contains("requested"));
+    }
+
+    /// From the journals of several nodes, in any order.
+    #[test]
+    fn requesters_of_start_and_end_of_a_pause_or_import_are_named() {
+        let requested = |second, request: &str, reason: &str| Transition {
+            request: request.to_owned(),
+            reason: reason.to_owned(),
+            ..transition(second, KIND_REQUESTED, 1, 1)
+        };
+        let ada = requested(8, "pause", "Ada at 10.0.0.9 requested a pause of failovers: done");
+        let bob = requested(9, "resume", "Bob at 10.0.0.8 requested the end of the pause: done");
+        let old = requested(2, "resume", "Eve at 10.0.0.7 requested the end of the pause: done");
+        let text = |journal: &[&Transition]| {
+            let journal: Vec<_> =
+                journal.iter().map(|it| (*it).clone()).chain([failover()]).collect();
+            explain_change(&example_status(), &journal, None).expect("it is known")
+        };
+        let both = text(&[&bob, &old, &ada]);
+        let (paused, resumed) = (both.find("Z: Ada at"), both.find("Z: Bob at"));
+        assert!(paused.is_some() && paused < resumed && !both.contains("Eve"), "{both}");
+        let one = text(&[&old, &ada]);
+        assert!(one.contains("Z: Ada at 10.0.0.9 requested") && !one.contains("Eve"), "{one}");
+        let started = requested(3, "import", "Ada at 10.0.0.9 began to import old:6379");
+        let aborted =
+            requested(4, "import-abort", "Bob at 10.0.0.8 aborted the import of old:6379");
+        let both = text(&[&aborted, &started]);
+        let (started, aborted) = (both.find("Z: Ada at"), both.find("Z: Bob at"));
+        assert!(started.is_some() && started < aborted, "{both}");
+    }
+
+    /// Only the node that has the new data has the entry, with numbers of its own.
+    #[test]
+    fn every_node_names_the_requester_of_a_restore() {
+        let restored = Transition {
+            seq: 1,
+            reason: "Ada at 10.0.0.9 restored dump.rdb: 7 keys".to_owned(),
+            ..transition(7, "restored", 3, 1)
+        };
+        let journal =
+            [Transition { seq: 40, ..failover() }, restored, transition(5, "restored", 3, 1)];
+        let text = explain_change(&example_status(), &journal, None).expect("it is known");
+        assert!(
+            text.contains("\nRestored: Ada at 10.0.0.9 restored dump.rdb: 7 keys.\n"),
+            "{text}"
+        );
+        // This node started after that.
+        let late_journal = [transition(9, "leads", 1, 1), journal[1].clone()];
+        let names_requester = |epoch| {
+            explain_change(&example_status(), &late_journal, epoch)
+                .expect("it is known")
+                .contains("Ada")
+        };
+        assert!(names_requester(None) && !names_requester(Some(9)));
+    }
+
+    #[test]
+    fn nodes_that_could_not_be_asked_are_named() {
+        assert_eq!(describe_silent_nodes(&example_status(), &[]), "");
+        let text = describe_silent_nodes(&example_status(), &[[10, 0, 0, 1].into()]);
+        assert!(text.starts_with("Not included: requests to 10.0.0.1, whose"), "{text}");
+    }
+
+    #[test]
+    fn the_last_master_change_is_explained_unless_an_epoch_is_named() {
+        let journal = [transition(5, "switchover", 1, 2), failover(), transition(8, "leads", 1, 1)];
+        let selected_epoch = |epoch| select_transition(&journal, epoch).map(|it| it.epoch);
+        assert_eq!(selected_epoch(None), Some(7));
+        assert_eq!(selected_epoch(Some(8)), Some(8));
+        assert_eq!(selected_epoch(Some(5)), Some(5));
+        assert_eq!(selected_epoch(Some(6)), None);
+        assert_eq!(format_epoch_range(&journal), "epochs 5 to 8");
+        assert_eq!(format_epoch_range(&journal[..1]), "epoch 5");
+        let text = explain_change(&example_status(), &journal, Some(8))
+            .expect("it is known")
+            .replace('\n', " ");
+        assert!(text.contains("with the same master, 10.0.0.1:6379"), "{text}");
+        assert!(text.contains("master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z"), "{text}");
+        let split = Transition {
+            cause: "two_leaders".to_owned(),
+            reason: "10.0.0.3:6390 stepped down: continuing in a new epoch".to_owned(),
+            bytes_given_up: Some(2_707),
+            ..transition(9, "leads", 1, 1)
+        };
+        let text =
+            explain_change(&example_status(), &[failover(), split], None).expect("it is known");
+        assert!(text.contains("Why: 10.0.0.3:6390 stepped down: "), "{text}");
+        assert!(text.contains("Lost: 2707 bytes that only the other leader had."), "{text}");
+        let stepped_down = Transition { kind: "resigned".to_owned(), ..transition(9, "", 1, 1) };
+        assert_eq!(select_transition(&[stepped_down], None), None);
+    }
+
+    #[test]
+    fn control_characters_from_a_node_are_removed() {
+        let hostile = Transition { why: "\x1b[2J".to_owned(), ..failover() };
+        let text = explain_change(&example_status(), &[hostile], None).expect("it is known");
+        assert!(
+            !text.contains('\x1b')
+                && text.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH)
+        );
+    }
 }

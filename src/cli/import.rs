@@ -15,10 +15,9 @@ use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use super::args::{ImportArgs, ImportStep};
-use super::fetch::{CommandError, FetchedResponse, normalize_addr};
-use super::progress::ProgressReporter;
-use super::text::{DEFAULT_WIDTH, format_bytes, sanitize, wrap};
-use super::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE, ask, fetch, print_line};
+use super::node_api::{CommandError, FetchedResponse, normalize_addr};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, format_bytes, sanitize, wrap};
+use super::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE, node_api, print_line, switchover};
 
 /// Interval between two questions for the progress.
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,7 +39,7 @@ type NodeImportStatus = (String, ImportStatus);
 
 /// Runs one step.
 pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
-    let secret = ask::load_secret(&args.change.hive)?;
+    let secret = switchover::load_secret(&args.change.hive)?;
     validate_import_args(&args).map_err(|reason| (EXIT_USAGE, reason))?;
     let result = match args.step {
         ImportStep::Start => start_import(&args, secret.as_ref()).await,
@@ -111,7 +110,7 @@ async fn start_import(
     let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
     let (addr, text) = match import.state.is_running() {
         false => {
-            let path = ask::request_path(IMPORT_PATH, &[], &args.change);
+            let path = switchover::request_path(IMPORT_PATH, &[], &args.change);
             post_following_redirects(&args.change.hive.http, &path, &body, secret).await?
         }
         // Somebody has interrupted this command.
@@ -217,7 +216,7 @@ async fn end_import(
             if is_none { description } else { format!("no import runs: {description}") },
         ));
     }
-    let full_path = ask::request_path(path, params, &args.change);
+    let full_path = switchover::request_path(path, params, &args.change);
     match post_following_redirects(&addr, &full_path, "", secret).await {
         Err((EXIT_UNAVAILABLE, reason)) if path == CUTOVER_PATH => {
             let source = import.from;
@@ -242,9 +241,9 @@ async fn find_importing_node(
     if first_import.state.is_running() {
         return Ok((first_addr, first_import));
     }
-    let status = fetch::fetch_status(&first_addr).await;
+    let status = node_api::fetch_status(&first_addr).await;
     let peers =
-        status.map(|status| fetch::peer_http_addrs(&first_addr, &status)).unwrap_or_default();
+        status.map(|status| node_api::peer_http_addrs(&first_addr, &status)).unwrap_or_default();
     let mut best = (first_addr, first_import);
     for addr in peers.iter().map(ToString::to_string) {
         // Another node may not answer, or run a version that imports nothing.
@@ -273,9 +272,9 @@ async fn fetch_import_status(
     addr: &str,
     secret: Option<&SecretString>,
 ) -> Result<ImportStatus, CommandError> {
-    let response = fetch::get(addr, IMPORT_PATH, secret).await;
+    let response = node_api::get(addr, IMPORT_PATH, secret).await;
     let response = response.map_err(|reason| (EXIT_UNAVAILABLE, reason))?;
-    fetch::parse_success_json(addr, &response, IMPORT_UNSUPPORTED)
+    node_api::parse_success_json(addr, &response, IMPORT_UNSUPPORTED)
 }
 
 /// Sends a request to the node that can serve it. Returns that node and the result.
@@ -288,13 +287,13 @@ async fn post_following_redirects(
     let mut addr = normalize_addr(addr);
     for _ in 0..MAX_IMPORT_REDIRECTS {
         let request = client::fetch(&addr, "POST", path, body, secret);
-        match fetch::with_timeout(&addr, IMPORT_REQUEST_TIMEOUT, request)
+        match node_api::with_timeout(&addr, IMPORT_REQUEST_TIMEOUT, request)
             .await
-            .map_err(fetch::node_unavailable)?
+            .map_err(node_api::node_unavailable)?
         {
             FetchedResponse { redirect: Some(node), .. } => addr = node,
             response => {
-                let text = fetch::parse_outcome(&addr, &response, IMPORT_UNSUPPORTED)?;
+                let text = node_api::parse_outcome(&addr, &response, IMPORT_UNSUPPORTED)?;
                 return Ok((addr, text));
             }
         }

@@ -1,24 +1,20 @@
 //! The commands.
 
 pub mod args;
-mod ask;
 mod backup;
 mod check;
 mod clients;
-mod columns;
 pub mod dev;
-mod examples;
+mod environment;
 mod explain;
-mod fetch;
-mod guard;
 mod import;
 mod log;
-mod outside;
-mod paper;
-mod progress;
+mod man_and_completions;
+mod node_api;
 mod restore;
 mod status;
-mod text;
+mod switchover;
+mod terminal;
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -26,9 +22,11 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use args::{Cli, Command};
-use fetch::CommandError;
 use hive_config::{AppProxyConfig, Config, ConfigErrors, Outside, ProcessConfig};
 use log::LogDeduplicator;
+use node_api::CommandError;
+use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+use rustix::thread::set_no_new_privs;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::node;
@@ -46,7 +44,7 @@ where
     I: IntoIterator,
     I::Item: Into<OsString> + Clone,
 {
-    let hardening_warnings = guard::harden_process();
+    let hardening_warnings = harden_process();
     match args::parse(args) {
         Ok((cli, outside)) => dispatch(cli, &outside, &hardening_warnings),
         Err(error) => {
@@ -63,8 +61,8 @@ fn dispatch(mut cli: Cli, outside: &Outside, hardening_warnings: &[String]) -> E
         hardening_warnings.iter().for_each(|warning| print_error(warning));
     }
     if let Some(http) = cli.command.http()
-        && let Some(name) = fetch::as_node_name(http)
-        && let Some(addr) = block_on(fetch::resolve_node_name(name)).flatten()
+        && let Some(name) = node_api::as_node_name(http)
+        && let Some(addr) = block_on(node_api::resolve_node_name(name)).flatten()
     {
         *http = addr;
     }
@@ -107,15 +105,15 @@ async fn execute(
         Command::Status(args) => status::run(args).await,
         Command::Clients(args) => clients::run(args).await,
         Command::Explain(args) => explain::run(args).await,
-        Command::Switchover(args) => ask::switchover(args).await,
-        Command::Pause(args) => ask::pause(args).await,
-        Command::Resume(args) => ask::resume(args).await,
+        Command::Switchover(args) => switchover::switchover(args).await,
+        Command::Pause(args) => switchover::pause(args).await,
+        Command::Resume(args) => switchover::resume(args).await,
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Import(args) => import::run(args).await,
-        Command::Man(args) => paper::print_man_page(&args),
+        Command::Man(args) => man_and_completions::print_man_page(&args),
         Command::Completions(args) => {
-            paper::print_completions(&args);
+            man_and_completions::print_completions(&args);
             Ok(())
         }
         // It has runtimes of its own.
@@ -173,4 +171,28 @@ fn block_on<T>(task: impl Future<Output = T>) -> Option<T> {
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
     Some(output)
+}
+
+/// Protects this process permanently: it writes no core file, other processes of its user cannot
+/// read its memory, environment or files, and child processes cannot gain rights.
+///
+/// Call this while there is only one thread, and before anything secret is read. Child processes
+/// inherit all protections except the first, which an `exec` resets. Returns a warning for each
+/// protection that the system refuses; the process works without it.
+pub(super) fn harden_process() -> Vec<String> {
+    // The limit is needed on systems whose kernel also dumps protected processes
+    // (fs.suid_dumpable).
+    let no_core = Rlimit { current: Some(0), maximum: Some(0) };
+    let results = [
+        (
+            set_dumpable_behavior(DumpableBehavior::NotDumpable),
+            "other processes of this user can read its memory (PR_SET_DUMPABLE)",
+        ),
+        (setrlimit(Resource::Core, no_core), "a crash may write a core file (RLIMIT_CORE)"),
+        (set_no_new_privs(true), "what it starts may gain rights (PR_SET_NO_NEW_PRIVS)"),
+    ];
+    let to_warning = |(result, consequence): (rustix::io::Result<()>, &str)| {
+        result.err().map(|error| format!("the process cannot be closed: {error}; {consequence}"))
+    };
+    results.into_iter().filter_map(to_warning).collect()
 }

@@ -16,10 +16,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::interval;
 
 use super::args::RestoreArgs;
-use super::fetch::{CommandError, FetchedResponse};
-use super::progress::ProgressReporter;
-use super::text::{DEFAULT_WIDTH, wrap};
-use super::{EXIT_FAILED, EXIT_USAGE, ask, fetch, print_line};
+use super::node_api::{CommandError, FetchedResponse};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, wrap};
+use super::{EXIT_FAILED, EXIT_USAGE, node_api, print_line, switchover};
 
 /// How long a node may take to accept the connection and the request.
 const RESTORE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,7 +37,7 @@ const UPLOAD_HEADERS: &str =
 
 /// Restores the file.
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
-    let secret = ask::load_secret(&args.change.hive)?;
+    let secret = switchover::load_secret(&args.change.hive)?;
     let from_stdin = args.file == Path::new("-");
     if from_stdin && io::stdin().is_terminal() {
         let reason = "name a file, or redirect standard input from one";
@@ -70,8 +69,8 @@ async fn send_restore(
         ("file", Some(&*name)),
         ("discard", args.discard.then_some("yes")),
     ];
-    let path = ask::request_path(RESTORE_PATH, &params, &args.change);
-    let mut addr = fetch::normalize_addr(&args.change.hive.http);
+    let path = switchover::request_path(RESTORE_PATH, &params, &args.change);
+    let mut addr = node_api::normalize_addr(&args.change.hive.http);
     for _ in 0..MAX_RESTORE_REDIRECTS {
         let (mut reader, writer) = open_upload(&addr, &path, secret).await?;
         match read_response(&addr, &mut reader, progress, "the node prepares itself").await? {
@@ -82,8 +81,10 @@ async fn send_restore(
             Some(FetchedResponse { code: 100, .. }) => {
                 return upload(&args.file, &addr, reader, writer, progress).await;
             }
-            Some(response) => return fetch::parse_outcome(&addr, &response, RESTORE_UNSUPPORTED),
-            None => return Err(fetch::node_unavailable(fetch::not_a_node_message(&addr))),
+            Some(response) => {
+                return node_api::parse_outcome(&addr, &response, RESTORE_UNSUPPORTED);
+            }
+            None => return Err(node_api::node_unavailable(node_api::not_a_node_message(&addr))),
         }
     }
     Err((EXIT_FAILED, "the nodes do not agree which one can load the file: try again".to_owned()))
@@ -100,9 +101,9 @@ async fn open_upload(
     let stream = async {
         client::send_request(addr, &request_line, UPLOAD_HEADERS, "", secret).await.map(Some)
     };
-    let stream = fetch::with_timeout(addr, RESTORE_CONNECT_TIMEOUT, stream)
+    let stream = node_api::with_timeout(addr, RESTORE_CONNECT_TIMEOUT, stream)
         .await
-        .map_err(fetch::node_unavailable)?;
+        .map_err(node_api::node_unavailable)?;
     let (reader, writer) = stream.into_split();
     Ok((BufReader::new(reader), writer))
 }
@@ -170,7 +171,7 @@ async fn upload(
         }
     };
     match reply {
-        Some(response) => fetch::parse_outcome(addr, &response, RESTORE_UNSUPPORTED),
+        Some(response) => node_api::parse_outcome(addr, &response, RESTORE_UNSUPPORTED),
         None => {
             let reason = format!(
                 "{addr} ended before it reported a result: ask another node with `redis-hive status`"

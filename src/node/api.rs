@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use hive_app_proxy::routes::api::RouteEndpoint;
-use hive_app_proxy::routes::{self};
+use hive_app_proxy::route_protocol::ROUTE_PATH;
+use hive_app_proxy::route_publisher::RouteEndpoint;
 use hive_dataset::backup::api::BackupEndpoint;
 use hive_dataset::backup::{self};
 use hive_dataset::import::api::ImportEndpoint;
@@ -113,7 +113,7 @@ fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSec
         "/livez" | "/readyz" | "/readyz/read" | "/status" | "/metrics" | "/transitions" => {
             (READ_METHODS, RequiredSecret::None)
         }
-        "/events" | "/page/history" | help::HELP_PATH | routes::api::ROUTE_PATH => {
+        "/events" | "/page/history" | help::HELP_PATH | ROUTE_PATH => {
             (READ_METHODS, RequiredSecret::None)
         }
         clients::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
@@ -190,7 +190,7 @@ impl HttpHandler for NodeRouter {
             help::HELP_PATH => {
                 help::help_response(&query_parameter(query, "problem").unwrap_or_default())
             }
-            routes::api::ROUTE_PATH => {
+            ROUTE_PATH => {
                 sources.routes.handle(context, headers, &self.authorizer.keyring.secrets())
             }
             clients::CLIENTS_PATH => {

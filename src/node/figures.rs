@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use hive_app_proxy::traffic::write_metrics;
+use hive_app_proxy::client_stats::write_metrics;
 use hive_dataset::backup::BackupMetrics;
 use hive_discovery::{LookupCounts, ServiceState};
 use hive_peer::PeerCounts;

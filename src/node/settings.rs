@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hive_app_proxy::routes::RoutePublisher;
+use hive_app_proxy::route_publisher::RoutePublisher;
 use hive_config::Config;
 use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_election::{Incarnation, NodeId, RedisAddr, Settings, Version};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use hive_app_proxy::routes::api::RouteEndpoint;
-use hive_app_proxy::traffic::start_lists;
+use hive_app_proxy::client_stats::start_client_lister;
+use hive_app_proxy::route_publisher::RouteEndpoint;
 use hive_config::Config;
 use hive_dataset::backup::BackupService;
 use hive_dataset::fetcher::RdbFetcher;
@@ -68,7 +68,7 @@ impl Node {
         let (proxy, read_endpoint) =
             settings::start_proxies(&config, clock_origin, &applied_routes_tx)?;
         let readers = read_endpoint.as_ref().map(Proxy::lister);
-        let client_lists = start_lists(proxy.lister(), readers.clone());
+        let client_lists = start_client_lister(proxy.lister(), readers.clone());
         let local_redis = RedisAddr::new(me.ip, config.redis.port());
         let read_endpoint = read_endpoint.map(|read_proxy| {
             ReadEndpoint::new(read_proxy, local_redis, config.timing.peer_timeout)

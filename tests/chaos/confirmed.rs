@@ -9,7 +9,7 @@ use hive_test_support::chaos::lab;
 use hive_test_support::chaos::load::LoadConfig;
 use hive_test_support::chaos::net::Ports;
 use redis::{Connection, RedisResult};
-use redis_hive::cli::dev::launch::PROXY_PORT;
+use redis_hive::cli::dev::nodes::PROXY_PORT;
 
 use super::plan::LIGHT_LOAD;
 use super::run::{

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use hive_test_support::chaos::hive::{NodePart, connect};
 use hive_test_support::chaos::lab;
-use redis_hive::cli::dev::launch::REDIS_PORT;
+use redis_hive::cli::dev::nodes::REDIS_PORT;
 
 use super::run::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,

@@ -9,7 +9,7 @@ use hive_test_support::chaos::hive::{Agreement, ChaosHive, connect};
 use hive_test_support::chaos::registers::REGISTERS;
 use hive_test_support::chaos::watch::ResourceUsage;
 use hive_test_support::chaos::{history, lab, registers};
-use redis_hive::cli::dev::launch::PROXY_PORT;
+use redis_hive::cli::dev::nodes::PROXY_PORT;
 
 use super::run::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepOutcome,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use hive_app_proxy::routes::api::{ROUTE_PATH, ROUTE_PROTOCOL};
+use hive_app_proxy::route_protocol::{ROUTE_PATH, ROUTE_PROTOCOL};
 use hive_test_support::clients::{Writer, WriterGroup, assert_all_have_keys, get, put};
 use hive_test_support::harness::service::SERVICE;
 use hive_test_support::harness::{

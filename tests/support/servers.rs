@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use hive_election::{RedisAddr, ReplicationInfo};
 use hive_redis::RedisInfo;
 /// The flags with which every Redis of a hive starts.
-pub use redis_hive::cli::dev::launch::BOOT_FENCE as BOOT_FLAGS;
+pub use redis_hive::cli::dev::nodes::BOOT_FENCE as BOOT_FLAGS;
 
 /// The port of every test server.
 pub const PORT: u16 = 6379;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use hive_app_proxy::routes::api::RouteEndpoint;
+use hive_app_proxy::route_publisher::RouteEndpoint;
 use hive_dataset::backup::api::BackupEndpoint;
 use hive_dataset::import::api::{ImportEndpoint, ImportStatus};
 use hive_dataset::restore::api::RestoreEndpoint;

@@ -1,23 +1,34 @@
 //! `redis-hive dev`: a whole hive on this machine, for demonstrations and tests.
 
-pub mod control;
-mod keys;
-pub mod launch;
+pub mod endpoint;
+pub mod input;
 pub mod nodes;
 pub mod process;
-pub mod relay;
-mod show;
-pub mod view;
+pub mod screen;
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
+use std::net::SocketAddr;
 use std::process::ExitCode;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
-use launch::LocalHiveOptions;
-use nodes::LocalHive;
-use relay::DevEndpoint;
+use endpoint::{DevEndpoint, EndpointTargets};
+use hive_net::lock;
+use hive_status::Status;
+use input::{DevCommand, KeyCommandParser, KeyDecoder, NodeAction};
+use nodes::{
+    HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT,
+};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use screen::DevNodeState;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
 
 use super::{EXIT_FAILED, EXIT_UNAVAILABLE};
+use crate::cli::node_api;
+use crate::cli::terminal::terminal_size;
 
 /// Number of networks (127.0.0, 127.0.1, ...) to try if addresses are already in use.
 const MAX_NETWORK_ATTEMPTS: u8 = 20;
@@ -66,7 +77,7 @@ fn run_local_hive(args: &DevArgs) -> Result<(), (u8, String)> {
     let unavailable = |reason: String| (EXIT_UNAVAILABLE, reason);
     let exe = std::env::current_exe()
         .map_err(|error| (EXIT_FAILED, format!("cannot find the path of this program: {error}")))?;
-    let redis_server = launch::find_redis_server().map_err(unavailable)?;
+    let redis_server = nodes::find_redis_server().map_err(unavailable)?;
     let port = args.base_port;
     let bind_endpoint = |port: u16| {
         let reason = |error| unavailable(format!("--base-port: port {port} of 127.0.0.1: {error}"));
@@ -82,7 +93,7 @@ fn run_local_hive(args: &DevArgs) -> Result<(), (u8, String)> {
     for host in 1..=args.nodes {
         hive.start(host).map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
     }
-    match show::run_console(&mut hive, write_endpoint, read_endpoint, port) {
+    match run_console(&mut hive, write_endpoint, read_endpoint, port) {
         // The reader of the output is gone: a normal end.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err((EXIT_FAILED, error.to_string()))
@@ -96,7 +107,7 @@ fn reserve_local_hive(options: &LocalHiveOptions, nodes: u8) -> io::Result<Local
     let try_network = |third_octet: u8| {
         let network = Some([127, 0, third_octet]);
         (1..=nodes)
-            .try_for_each(|host| launch::ensure_ports_free([127, 0, third_octet, host].into()))?;
+            .try_for_each(|host| nodes::ensure_ports_free([127, 0, third_octet, host].into()))?;
         LocalHive::new(LocalHiveOptions { network, ..options.clone() })
     };
     try_network(0).or_else(|reason| {
@@ -113,4 +124,332 @@ fn reserve_local_hive(options: &LocalHiveOptions, nodes: u8) -> io::Result<Local
 
 fn program_name(command: &[OsString]) -> String {
     command.first().map(|program| program.to_string_lossy().into_owned()).unwrap_or_default()
+}
+
+/// Interval between two status requests to a node, and between two tables.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
+
+enum DevEvent {
+    Key(char),
+    Line(String),
+    Stop,
+}
+
+type SharedStatuses = Arc<Mutex<Vec<Option<Status>>>>;
+
+/// Shows the nodes, serves the two endpoints and executes commands, until `quit` or a signal.
+///
+/// # Errors
+///
+/// A thread or the runtime cannot be started, or standard output is closed.
+pub fn run_console(
+    hive: &mut LocalHive,
+    write: DevEndpoint,
+    read: DevEndpoint,
+    port: u16,
+) -> io::Result<()> {
+    let (events, receiver) = mpsc::channel();
+    let targets = (write.targets(), read.targets());
+    let statuses = spawn_endpoints(write, read, events.clone(), hive.nodes())?;
+    let terminal = RawModeGuard::enable();
+    spawn_input_reader(events, terminal.is_some())?;
+    let mut screen =
+        DevScreen { is_terminal: terminal.is_some(), drawn_lines: 0, last_summaries: Vec::new() };
+    screen.print_lines(&banner_lines(hive, port))?;
+    let result = run_event_loop(hive, &receiver, &statuses, &targets, &mut screen);
+    drop(terminal);
+    result
+}
+
+fn run_event_loop(
+    hive: &mut LocalHive,
+    receiver: &Receiver<DevEvent>,
+    statuses: &SharedStatuses,
+    (write, read): &(EndpointTargets, EndpointTargets),
+    screen: &mut DevScreen,
+) -> io::Result<()> {
+    let mut parser = KeyCommandParser::default();
+    let mut next_refresh_at = Instant::now();
+    loop {
+        let wait = next_refresh_at.saturating_duration_since(Instant::now());
+        let command = match receiver.recv_timeout(wait) {
+            Ok(DevEvent::Stop) => return Ok(()),
+            Ok(DevEvent::Key(key)) => parser.handle_key(key),
+            Ok(DevEvent::Line(line)) => {
+                let command = input::parse_command_line(&line);
+                if command.is_none() && !line.trim().is_empty() {
+                    screen.print_lines(&[input::COMMANDS_HELP.to_owned()])?;
+                }
+                command
+            }
+            Err(RecvTimeoutError::Timeout) => {
+                next_refresh_at = Instant::now() + REFRESH_INTERVAL;
+                let rows = collect_rows(hive, statuses);
+                write.set(write_targets(&rows));
+                read.set(read_targets(&rows));
+                screen.draw(&rows)?;
+                None
+            }
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        };
+        match command {
+            Some(DevCommand::Quit) => return Ok(()),
+            Some(DevCommand::Help) => screen.print_lines(&screen.help())?,
+            Some(DevCommand::Hint(hint)) => screen.print_lines(&[hint.to_owned()])?,
+            Some(DevCommand::Node { action, part, host }) => {
+                screen.print_lines(&[apply_node_action(hive, action, part, host)])?;
+                next_refresh_at = Instant::now();
+            }
+            None => {}
+        }
+    }
+}
+
+/// Executes a command and returns a line about the result.
+fn apply_node_action(hive: &mut LocalHive, action: NodeAction, part: NodePart, host: u8) -> String {
+    let Ok(node) = hive.node(host) else {
+        return format!("there is no node {host}");
+    };
+    let action = match action {
+        NodeAction::ToggleRunning if node.is_running(part) => NodeAction::Kill,
+        NodeAction::ToggleRunning => NodeAction::Restart,
+        NodeAction::ToggleFreeze if node.is_frozen(part) => NodeAction::Thaw,
+        NodeAction::ToggleFreeze => NodeAction::Freeze,
+        other => other,
+    };
+    let (verb, result) = match action {
+        NodeAction::Kill => ("killed", hive.kill(host, part)),
+        NodeAction::Restart => ("started, empty,", hive.restart(host, part)),
+        NodeAction::Freeze => ("frozen", hive.freeze(host, part)),
+        NodeAction::Thaw => ("thawed", hive.thaw(host, part)),
+        // The table shows when it has stopped. Waiting here would block everything else.
+        _ => ("sent SIGTERM", hive.stop(host, part, Duration::ZERO).map(|_| ())),
+    };
+    let subject = match part {
+        NodePart::Redis => "the Redis of ",
+        NodePart::Sidecar => "the hive of ",
+        NodePart::Both => "",
+    };
+    match result {
+        Ok(()) => format!("{verb} {subject}node {host}"),
+        Err(error) => format!("{subject}node {host}: {error}"),
+    }
+}
+
+fn collect_rows(hive: &mut LocalHive, statuses: &SharedStatuses) -> Vec<DevNodeState> {
+    let latest = lock(statuses).clone();
+    let row = |(node, status): (&mut LocalNode, Option<Status>)| DevNodeState {
+        host: node.host(),
+        ip: node.ip(),
+        redis_running: node.is_running(NodePart::Redis),
+        sidecar_running: node.is_running(NodePart::Sidecar),
+        frozen: node.is_frozen(NodePart::Both),
+        pids: node.pids(),
+        status,
+    };
+    hive.nodes_mut().iter_mut().zip(latest).map(row).collect()
+}
+
+fn write_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
+    let is_running = |r: &&DevNodeState| r.sidecar_running && !r.frozen;
+    rows.iter().filter(is_running).map(|r| (r.ip, PROXY_PORT).into()).collect()
+}
+
+/// The nodes with a copy in sync, or all living nodes if none reports one.
+fn read_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
+    let is_in_sync =
+        |r: &DevNodeState| r.status.as_ref().is_some_and(|status| status.redis.current);
+    let pick = |any_copy: bool| -> Vec<SocketAddr> {
+        let is_eligible = |r: &&DevNodeState| {
+            r.redis_running && !r.frozen && (any_copy || (r.sidecar_running && is_in_sync(r)))
+        };
+        rows.iter().filter(is_eligible).map(|r| (r.ip, REDIS_PORT).into()).collect()
+    };
+    let in_sync = pick(false);
+    if in_sync.is_empty() { pick(true) } else { in_sync }
+}
+
+fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
+    let nodes = hive.nodes();
+    let list = |port: u16| {
+        let addrs = nodes.iter().map(|n| format!("{}:{port}", n.ip()));
+        addrs.collect::<Vec<_>>().join(" ")
+    };
+    let mut lines = vec![
+        format!("{} nodes; their files are in {}", nodes.len(), hive.dir().display()),
+        format!("  write endpoint  127.0.0.1:{port}   try: redis-cli -p {port} SET key value"),
+        format!("  read endpoint   127.0.0.1:{}   try: redis-cli -p {0} GET key", port + 1),
+        format!("  write ports of the nodes: {}", list(PROXY_PORT)),
+        format!("  read ports of the nodes: {}", list(READ_PORT)),
+        format!("  status ports of the nodes: {}", list(HTTP_PORT)),
+    ];
+    if let Some(first) = nodes.first() {
+        let (exe, ip) = (hive.options().exe.display(), first.ip());
+        lines.push(format!("  web page: http://{ip}:{HTTP_PORT}/"));
+        lines.push(format!("  move the master: {exe} switchover --http {ip}:{HTTP_PORT}"));
+    }
+    lines.push(String::new());
+    lines
+}
+
+/// Serves the two endpoints, receives signals and polls the status of all nodes, on one thread.
+fn spawn_endpoints(
+    write: DevEndpoint,
+    read: DevEndpoint,
+    events: Sender<DevEvent>,
+    nodes: &[LocalNode],
+) -> io::Result<SharedStatuses> {
+    let statuses: SharedStatuses = Arc::new(Mutex::new(vec![None; nodes.len()]));
+    let addrs: Vec<SocketAddr> = nodes.iter().map(|node| node.addr(HTTP_PORT)).collect();
+    let shared = Arc::clone(&statuses);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut signals = Vec::new();
+    {
+        let _context = runtime.enter();
+        for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
+            signals.push(signal(kind)?);
+        }
+    }
+    std::thread::Builder::new().name("dev-endpoints".into()).spawn(move || {
+        runtime.block_on(async move {
+            for mut signal in signals {
+                let events = events.clone();
+                tokio::spawn(async move {
+                    signal.recv().await;
+                    let _ = events.send(DevEvent::Stop);
+                });
+            }
+            for (index, addr) in addrs.into_iter().enumerate() {
+                tokio::spawn(poll_node_status(addr, index, Arc::clone(&shared)));
+            }
+            let _ = tokio::join!(write.serve(), read.serve());
+        });
+    })?;
+    Ok(statuses)
+}
+
+/// Polls the status of one node.
+async fn poll_node_status(addr: SocketAddr, index: usize, statuses: SharedStatuses) {
+    loop {
+        let status =
+            timeout(STATUS_TIMEOUT, node_api::fetch_status(&addr.to_string())).await.ok().flatten();
+        if let Some(slot) = lock(&statuses).get_mut(index) {
+            *slot = status;
+        }
+        sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+/// Reads standard input on a thread: keys of a terminal, or lines. The end of the input does not stop `dev`.
+fn spawn_input_reader(events: Sender<DevEvent>, is_terminal: bool) -> io::Result<()> {
+    std::thread::Builder::new().name("dev-input".into()).spawn(move || {
+        let stdin = io::stdin();
+        if is_terminal {
+            let (mut bytes, mut decoder) = ([0_u8; 4096], KeyDecoder::default());
+            while let Ok(count @ 1..) = stdin.lock().read(&mut bytes) {
+                let input = bytes.get(..count).unwrap_or_default();
+                for key in decoder.decode(input, Instant::now()) {
+                    if events.send(DevEvent::Key(key)).is_err() {
+                        return;
+                    }
+                }
+            }
+        } else {
+            for line in stdin.lock().lines().map_while(Result::ok) {
+                if events.send(DevEvent::Line(line)).is_err() {
+                    return;
+                }
+            }
+        }
+    })?;
+    Ok(())
+}
+
+/// The output: a table that is redrawn on a terminal, otherwise a line for each change.
+struct DevScreen {
+    is_terminal: bool,
+    /// Number of lines of the last table, which the next one overwrites.
+    drawn_lines: usize,
+    /// The last line about each node, if the output is not a terminal.
+    last_summaries: Vec<String>,
+}
+
+impl DevScreen {
+    fn help(&self) -> Vec<String> {
+        if self.is_terminal {
+            input::KEYS_HELP.map(String::from).into()
+        } else {
+            vec![input::COMMANDS_HELP.to_owned()]
+        }
+    }
+
+    /// Prints lines above the table.
+    fn print_lines(&mut self, lines: &[String]) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        self.erase(&mut out)?;
+        for line in lines {
+            writeln!(out, "{line}")?;
+        }
+        out.flush()
+    }
+
+    fn draw(&mut self, rows: &[DevNodeState]) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        if self.is_terminal {
+            self.erase(&mut out)?;
+            let mut lines = screen::render_dev_table(rows, terminal_size().0);
+            lines.extend(self.help());
+            for line in &lines {
+                // No line wrapping, because the next table overwrites a fixed number of lines.
+                writeln!(out, "\x1b[?7l{line}\x1b[?7h")?;
+            }
+            self.drawn_lines = lines.len();
+        } else {
+            if self.last_summaries.is_empty() {
+                writeln!(out, "{}", self.help().join("\n"))?;
+            }
+            self.last_summaries.resize(rows.len(), String::new());
+            for (row, last_summary) in rows.iter().zip(&mut self.last_summaries) {
+                let summary = screen::summary_line(row);
+                if *last_summary != summary {
+                    writeln!(out, "{summary}")?;
+                    *last_summary = summary;
+                }
+            }
+        }
+        out.flush()
+    }
+
+    fn erase(&mut self, out: &mut impl io::Write) -> io::Result<()> {
+        match std::mem::take(&mut self.drawn_lines) {
+            0 => Ok(()),
+            lines => write!(out, "\x1b[{lines}A\r\x1b[J"),
+        }
+    }
+}
+
+/// Switches the terminal to single keys without echo, until the value is dropped.
+struct RawModeGuard(Termios);
+
+impl RawModeGuard {
+    /// `None` unless both standard input and output are a terminal.
+    fn enable() -> Option<Self> {
+        if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+            return None;
+        }
+        let original = tcgetattr(io::stdin()).ok()?;
+        let mut raw = original.clone();
+        // Ctrl-C still sends a signal.
+        raw.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+        tcsetattr(io::stdin(), OptionalActions::Now, &raw).ok()?;
+        Some(Self(original))
+    }
+}
+
+impl Drop for RawModeGuard {
+    fn drop(&mut self) {
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
+    }
 }

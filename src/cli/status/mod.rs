@@ -1,21 +1,18 @@
 //! `redis-hive status`: the state of the hive for people and programs, once or repeatedly.
 
-mod brief;
-mod nodes;
-mod problems;
-mod table;
-#[cfg(test)]
-mod tests;
-mod watch;
+mod page;
+use std::io::{self, IsTerminal, Write};
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use std::io::{IsTerminal, Write};
-
-use hive_status::{Diagnosis, Status};
+use hive_status::{Diagnosis, Status, timestamp_now};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 use super::args::StatusArgs;
-use super::fetch::{self, CommandError};
-use super::text::{DEFAULT_WIDTH, TextStyle, sanitize, terminal_size, use_colours};
-use super::{EXIT_FAILED, print_error};
+use super::node_api::CommandError;
+use super::terminal::{DEFAULT_WIDTH, TextStyle, sanitize, terminal_size, use_colours, wrap};
+use super::{EXIT_FAILED, node_api, print_error};
 
 /// A line and how it is shown.
 type StyledLine = (TextStyle, String);
@@ -34,10 +31,10 @@ enum DetailLevel {
 /// Asks and prints, once or until interrupted.
 pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
     if args.watch {
-        return watch::watch_status(&args).await;
+        return watch_status(&args).await;
     }
-    let response = request_status(&args.http).await.map_err(fetch::node_unavailable)?;
-    let groups = problems::group_problems(&response.status);
+    let response = request_status(&args.http).await.map_err(node_api::node_unavailable)?;
+    let groups = page::group_problems(&response.status);
     let detail = if args.all { DetailLevel::All } else { DetailLevel::Brief };
     let text = if args.json {
         response.body
@@ -58,7 +55,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
 
 /// The cause of the most severe problem: without a master, the reason for that.
 pub(super) fn primary_cause(status: &Status) -> Option<Diagnosis> {
-    problems::group_problems(status).into_iter().next().map(|group| group.cause)
+    page::group_problems(status).into_iter().next().map(|group| group.cause)
 }
 
 /// An answer.
@@ -70,8 +67,8 @@ struct StatusResponse {
 
 /// Asks for the status. The error is a sentence that names the address.
 async fn request_status(addr: &str) -> Result<StatusResponse, String> {
-    let response = fetch::get(addr, "/status", None).await?;
-    Ok(StatusResponse { status: fetch::parse_json(addr, &response)?, body: response.body })
+    let response = node_api::get(addr, "/status", None).await?;
+    Ok(StatusResponse { status: node_api::parse_json(addr, &response)?, body: response.body })
 }
 
 /// The width of the terminal; pipes get the width that every terminal has.
@@ -80,6 +77,185 @@ fn output_width() -> usize {
 }
 
 fn render_status(status: &Status, detail: DetailLevel, width: usize, colours: bool) -> String {
-    let lines = table::status_lines(status, detail, width).into_iter();
+    let lines = page::status_lines(status, detail, width).into_iter();
     lines.map(|(style, line)| style.paint(&line, colours) + "\n").collect()
+}
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Asks once a second until it is interrupted or the output is closed. While no node answers, the last table stays
+/// visible.
+pub(super) async fn watch_status(args: &StatusArgs) -> Result<(), CommandError> {
+    let listen_for = |kind| signal(kind).map_err(|error| (EXIT_FAILED, error.to_string()));
+    let mut interrupt = listen_for(SignalKind::interrupt())?;
+    let mut terminate = listen_for(SignalKind::terminate())?;
+    let redraws = io::stdout().is_terminal() && !args.json;
+    let detail = if args.all { DetailLevel::All } else { DetailLevel::Nodes };
+    let mut screen = WatchScreen { redraws, detail, last_page: Vec::new() };
+    let mut poller = StatusPoller { current: args.http.clone(), fallbacks: Vec::new() };
+    loop {
+        let refresh = async {
+            let result = screen.render(poller.poll().await, args.json);
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            result
+        };
+        tokio::select! {
+            result = refresh => if result.is_err() { break },
+            _ = interrupt.recv() => break,
+            _ = terminate.recv() => break,
+        }
+    }
+    screen.finish();
+    Ok(())
+}
+
+/// The node that is asked, and the nodes that can take its place.
+struct StatusPoller {
+    current: String,
+    fallbacks: Vec<SocketAddr>,
+}
+
+impl StatusPoller {
+    /// Asks the node, or if it does not answer, the first of the others that does.
+    async fn poll(&mut self) -> Result<StatusResponse, String> {
+        let reason = match request_status(&self.current).await {
+            Ok(response) => {
+                self.fallbacks = node_api::peer_http_addrs(&self.current, &response.status);
+                return Ok(response);
+            }
+            Err(reason) => reason,
+        };
+        let mut tasks = JoinSet::new();
+        for addr in &self.fallbacks {
+            let addr = addr.to_string();
+            tasks.spawn(async move { (request_status(&addr).await, addr) });
+        }
+        while let Some(joined) = tasks.join_next().await {
+            if let Ok((Ok(response), addr)) = joined {
+                self.fallbacks = node_api::peer_http_addrs(&addr, &response.status);
+                self.current = addr;
+                return Ok(response);
+            }
+        }
+        Err(reason)
+    }
+}
+
+struct WatchScreen {
+    /// The output is a terminal, on which the table is redrawn.
+    redraws: bool,
+    detail: DetailLevel,
+    /// The last table.
+    last_page: Vec<StyledLine>,
+}
+
+impl WatchScreen {
+    fn render(&mut self, response: Result<StatusResponse, String>, json: bool) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        let reason = match response {
+            Ok(response) if json => {
+                out.write_all(response.body.as_bytes())?;
+                return out.flush();
+            }
+            Err(reason) if json => {
+                print_error(&format!("{reason}; retrying every second"));
+                return Ok(());
+            }
+            Ok(response) => {
+                self.last_page = page::status_lines(&response.status, self.detail, output_width());
+                None
+            }
+            Err(reason) => Some(reason),
+        };
+        let page = match reason {
+            Some(reason) => unreachable_page(&reason, &self.last_page),
+            None => self.last_page.clone(),
+        };
+        let text = match self.redraws {
+            true => format_redraw(&page, terminal_size().1),
+            false => format_block(&page, &timestamp_now()),
+        };
+        out.write_all(text.as_bytes())?;
+        out.flush()
+    }
+
+    /// Moves the prompt of the shell below the table.
+    fn finish(&self) {
+        if self.redraws {
+            // A closed output is no error here.
+            let _ = writeln!(io::stdout());
+        }
+    }
+}
+
+/// The page while the node does not answer.
+fn unreachable_page(reason: &str, last_page: &[StyledLine]) -> Vec<StyledLine> {
+    let reason = format!("! {}; retrying every second", sanitize(reason));
+    let mut page: Vec<StyledLine> =
+        wrap(&reason, output_width()).into_iter().map(|it| (TextStyle::Bad, it)).collect();
+    if !last_page.is_empty() {
+        page.push((TextStyle::Faint, "last known state:".to_owned()));
+        page.extend(last_page.iter().map(|(_, line)| (TextStyle::Faint, line.clone())));
+    }
+    page
+}
+
+/// Overwrites the previous table. Lines are not wrapped, and lines below the end of the terminal are left out.
+fn format_redraw(page: &[StyledLine], rows: usize) -> String {
+    let max_lines = rows.max(2) - 1;
+    let mut text = "\x1b[?7l\x1b[H".to_owned();
+    let is_truncated = page.len() > max_lines;
+    let visible = if is_truncated { max_lines - 1 } else { page.len() };
+    for (style, line) in page.iter().take(visible) {
+        text.push_str(&style.paint(line, use_colours(&std::io::stdout())));
+        text.push_str("\x1b[K\n");
+    }
+    if is_truncated {
+        text.push_str(&format!(
+            "... {} more lines: a higher terminal\x1b[K\n",
+            page.len() - visible
+        ));
+    }
+    text.push_str("\x1b[J\x1b[?7h");
+    text
+}
+
+/// A block behind the others, with its time.
+fn format_block(page: &[StyledLine], timestamp: &str) -> String {
+    let lines = page.iter().map(|(_, line)| format!("{line}\n"));
+    format!("-- {timestamp}\n{}\n", lines.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page(lines: usize) -> Vec<StyledLine> {
+        (0..lines).map(|index| (TextStyle::Plain, format!("line {index}"))).collect()
+    }
+
+    #[test]
+    fn a_page_never_scrolls_the_terminal() {
+        let text = format_redraw(&page(50), 24);
+        assert_eq!(text.matches('\n').count(), 23);
+        assert!(text.contains("line 21") && !text.contains("line 22"), "{text}");
+        assert!(text.contains("... 28 more lines"), "{text}");
+        let all = format_redraw(&page(23), 24);
+        assert!(all.contains("line 22") && !all.contains("more lines"), "{all}");
+        assert!(!format_redraw(&page(3), 0).is_empty());
+    }
+
+    #[test]
+    fn the_last_status_stays_while_no_node_answers() {
+        let lines = unreachable_page("cannot reach 10.0.0.1:6391: refused\x1b[2J", &page(2));
+        assert!(lines[0].1.starts_with("! cannot reach"), "{lines:?}");
+        assert!(lines.iter().all(|(_, line)| !line.contains('\x1b')), "{lines:?}");
+        assert_eq!(lines.last().map(|line| line.1.as_str()), Some("line 1"));
+        assert_eq!(unreachable_page("gone", &[]).len(), 1);
+    }
+
+    #[test]
+    fn a_block_has_its_time_and_an_end() {
+        assert_eq!(format_block(&page(1), "2026-11-21"), "-- 2026-11-21\nline 0\n\n");
+    }
 }

@@ -28,7 +28,7 @@ use hive_http::HttpServer;
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
 use ports::free_ports;
-use redis_hive::cli::dev::launch::BOOT_FENCE;
+use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use redis_hive::node::api::HttpSources;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};

@@ -1,6 +1,6 @@
 //! `GET /route`: who may have it, and that the connection leaves the server with all that was sent on it.
 
-use hive_app_proxy::routes::api::{RouteEndpoint, UpgradedConnection};
+use hive_app_proxy::route_publisher::{RouteEndpoint, UpgradedConnection};
 
 use super::*;
 

@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use redis_hive::cli::dev::launch::{HTTP_PORT, PROXY_PORT, REDIS_PORT};
 pub use redis_hive::cli::dev::nodes::NodePart;
+use redis_hive::cli::dev::nodes::{HTTP_PORT, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 use service::{SERVICE, ServiceDns};

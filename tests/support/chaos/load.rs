@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use redis::{Connection, RedisResult};
-use redis_hive::cli::dev::launch::PROXY_PORT;
+use redis_hive::cli::dev::nodes::PROXY_PORT;
 
 use super::history::{AckedWrite, ClientHistory, CounterRegression, now_us};
 use super::hive::connect;

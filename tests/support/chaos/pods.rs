@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redis_hive::cli::dev::launch::{BOOT_FENCE, REDIS_PORT};
+use redis_hive::cli::dev::nodes::{BOOT_FENCE, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
 use super::hive::service::SERVICE;

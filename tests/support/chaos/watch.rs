@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use redis_hive::cli::dev::launch::REDIS_PORT;
+use redis_hive::cli::dev::nodes::REDIS_PORT;
 
 use super::history::now_us;
 use super::hive::connect;

@@ -1,4 +1,4 @@
-//! The HTTP port of `redis-hive proxy`: `/livez`, `/metrics` and `/clients`, as at a node.
+//! What the HTTP port of this proxy shows.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,10 +8,45 @@ use hive_http::answer::{method_not_allowed, not_found, probe_response};
 use hive_http::clients::ClientsEndpoint;
 use hive_http::serve::{HttpContext, HttpHandler};
 use hive_http::{HttpResponse, HttpServer, Liveness, clients, door};
+use hive_proxy::{ClientLister, Proxy};
 use hive_status::metrics;
-use hive_status::metrics::MetricsSource;
+use hive_status::metrics::{MetricsPage, MetricsSource};
 use hyper::body::Incoming;
 use hyper::{Method, Request};
+
+use crate::client_stats::{start_client_lister, write_metrics};
+
+/// Starts the port.
+///
+/// # Errors
+///
+/// The address cannot be listened on.
+pub fn start_http(
+    addr: SocketAddr,
+    proxy: &Proxy,
+    liveness: Arc<Liveness>,
+) -> anyhow::Result<HttpServer> {
+    let clients = start_client_lister(proxy.lister(), None);
+    let pages =
+        AppProxyRouter { liveness, metrics: Arc::new(AppProxyMetrics(proxy.lister())), clients };
+    let started = start_for_app_proxy(addr, pages);
+    started.map_err(|error| anyhow::anyhow!("--http-listen {addr}: cannot listen: {error}"))
+}
+
+/// The metrics of the clients at the time of each request.
+struct AppProxyMetrics(ClientLister);
+
+impl std::fmt::Debug for AppProxyMetrics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Figures").finish_non_exhaustive()
+    }
+}
+
+impl MetricsSource for AppProxyMetrics {
+    fn write(&self, page: &mut MetricsPage) {
+        write_metrics(page, &self.0.counters(), None)
+    }
+}
 
 /// The data for the answers.
 #[derive(Clone, Debug)]

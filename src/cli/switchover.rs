@@ -11,10 +11,9 @@ use hive_status::{Reachability, ReportedRole, Status};
 use secrecy::{ExposeSecret, SecretString};
 
 use super::args::{AskArgs, ChangeArgs, PauseArgs, ResumeArgs, SwitchoverArgs};
-use super::fetch::{CommandError, FetchedResponse};
-use super::progress::ProgressReporter;
-use super::text::{DEFAULT_WIDTH, sanitize, wrap};
-use super::{EXIT_FAILED, EXIT_USAGE, explain, fetch, print_line};
+use super::node_api::{CommandError, FetchedResponse};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, sanitize, wrap};
+use super::{EXIT_FAILED, EXIT_USAGE, explain, node_api, print_line};
 
 /// Interval between two status requests while waiting.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,7 +27,7 @@ pub(super) async fn switchover(args: SwitchoverArgs) -> Result<(), CommandError>
     let SwitchoverArgs { to, change } = args;
     let path = request_path("/switchover", &[("to", to.as_deref())], &change);
     let target = change.hive;
-    let before = fetch::fetch_status(&target.http).await;
+    let before = node_api::fetch_status(&target.http).await;
     let mut progress = ProgressReporter::new();
     let describe_progress =
         |latest: Option<Status>| describe_switchover_phase(before.as_ref(), latest.as_ref());
@@ -103,7 +102,7 @@ async fn post_with_progress(
     let secret = load_secret(args)?;
     let addr = args.http.as_str();
     let result = {
-        let request = fetch::post(addr, path, secret.as_ref());
+        let request = node_api::post(addr, path, secret.as_ref());
         tokio::pin!(request);
         loop {
             tokio::select! {
@@ -115,12 +114,12 @@ async fn post_with_progress(
         }
     };
     progress.clear();
-    parse_admin_response(addr, &result.map_err(fetch::node_unavailable)?)
+    parse_admin_response(addr, &result.map_err(node_api::node_unavailable)?)
 }
 
 fn parse_admin_response(addr: &str, response: &FetchedResponse) -> Result<String, CommandError> {
     let outcome: AdminResponseBody =
-        fetch::parse_json(addr, response).map_err(fetch::node_unavailable)?;
+        node_api::parse_json(addr, response).map_err(node_api::node_unavailable)?;
     let text = sanitize(&outcome.text);
     if response.code == 200 && outcome.verdict == "done" {
         return Ok(text);
@@ -143,7 +142,7 @@ fn next_step_hint(result: &str) -> Option<&'static str> {
 /// The status of a node after a short wait.
 async fn poll_status(addr: &str) -> Option<Status> {
     tokio::time::sleep(STATUS_POLL_INTERVAL).await;
-    fetch::fetch_status(addr).await
+    node_api::fetch_status(addr).await
 }
 
 /// The progress of a switchover, from the status of the node that was asked.
@@ -170,7 +169,7 @@ async fn wait_for_replicas(addr: &str, before: &Status, progress: &mut ProgressR
     let timer = ProgressReporter::new();
     let mut counts = None;
     while timer.elapsed() < REPLICA_SYNC_TIMEOUT {
-        let latest = fetch::fetch_status(addr).await;
+        let latest = node_api::fetch_status(addr).await;
         if latest.as_ref().is_some_and(|latest| latest.epoch <= before.epoch) {
             return; // This node was the master already.
         }

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use hive_status::{ReportedCopyState, ReportedRedisRole, Status};
 
-use crate::cli::columns::{Column, TableLayout, text_column};
+use crate::cli::terminal::{Column, TableLayout, text_column};
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -177,7 +177,7 @@ mod tests {
         }
         let at_eighty = render_dev_table(&[long], 80).concat();
         assert!(at_eighty.contains("candidate") && at_eighty.contains("127.0.19.1:6379"));
-        for help in crate::cli::dev::control::KEYS_HELP {
+        for help in crate::cli::dev::input::KEYS_HELP {
             assert!(help.len() <= 80, "{help}");
         }
     }

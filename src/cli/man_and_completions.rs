@@ -7,7 +7,7 @@ use clap_mangen::Man;
 
 use super::EXIT_USAGE;
 use super::args::{Cli, CompletionsArgs, ManArgs};
-use super::fetch::CommandError;
+use super::node_api::CommandError;
 
 const PROGRAM_NAME: &str = "redis-hive";
 

@@ -7,8 +7,8 @@ use clap::Args;
 use hive_secrets::SecretSource;
 
 use crate::flags::{ForwardingFlags, ProcessFlags};
-use crate::read::FlagReader;
-use crate::{ConfigErrors, Forwarding, Outside, ProcessConfig, relations, values};
+use crate::reader::FlagReader;
+use crate::{ConfigErrors, Forwarding, Outside, ProcessConfig};
 
 /// The flags as text, which [`AppProxyConfig::from_flags`] validates.
 #[derive(Args, Clone, Debug)]
@@ -113,21 +113,21 @@ impl AppProxyConfig {
             _ => reader.socket_addr("--http-listen", text, None),
         });
         let mut duration = |flag, text: &str, min_ms| {
-            reader.duration(flag, text, Duration::from_millis(min_ms)..=values::HOUR)
+            reader.duration(flag, text, Duration::from_millis(min_ms)..=crate::HOUR)
         };
         let peer_timeout = duration("--peer-timeout", &flags.peer_timeout, 20);
         let hold_timeout = duration("--hold-timeout", &flags.hold_timeout, 0);
         let drain_timeout = duration("--drain-timeout", &flags.drain_timeout, 0);
         let config = AppProxyConfig {
-            services: values::parse_services(&mut reader, &flags.service),
-            peers: values::parse_peers(&mut reader, &flags.peer, http_port)
+            services: crate::parse_services(&mut reader, &flags.service),
+            peers: crate::parse_peers(&mut reader, &flags.peer, http_port)
                 .into_iter()
                 .map(|peer| SocketAddr::new(peer.ip, peer.port))
                 .collect(),
             listen: listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 6379))),
             http_listen,
             http_port,
-            secrets: values::parse_secrets(
+            secrets: crate::parse_secrets(
                 &mut reader,
                 ["--client-secret-file", "HIVE_CLIENT_SECRET"],
                 &flags.client_secret_file,
@@ -136,12 +136,12 @@ impl AppProxyConfig {
             peer_timeout,
             hold_timeout,
             drain_timeout,
-            forwarding: values::parse_forwarding(&mut reader, &flags.forwarding, outside),
+            forwarding: crate::parse_forwarding(&mut reader, &flags.forwarding, outside),
             max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
-            process: values::parse_process_config(&mut reader, &flags.process, outside),
+            process: crate::parse_process_config(&mut reader, &flags.process, outside),
         };
         let has_no_peers = config.services.is_empty() && config.peers.is_empty();
-        relations::require_service_or_peer(&mut reader, has_no_peers);
+        crate::require_service_or_peer(&mut reader, has_no_peers);
         let FlagReader { errors, warnings, .. } = reader;
         if errors.is_empty() { Ok((config, warnings)) } else { Err(ConfigErrors(errors)) }
     }

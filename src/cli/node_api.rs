@@ -10,8 +10,8 @@ use hive_status::Status;
 use secrecy::SecretString;
 use serde::de::DeserializeOwned;
 
-use super::dev::launch::HTTP_PORT;
-use super::text::sanitize;
+use super::dev::nodes::HTTP_PORT;
+use super::terminal::sanitize;
 use super::{EXIT_FAILED, EXIT_UNAVAILABLE};
 
 /// Timeout of a GET request.

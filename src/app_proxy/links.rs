@@ -1,23 +1,186 @@
-//! The connection to one node, over which it sends its route.
+//! Keeps links to three of the known nodes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_election::HexId;
 use hive_http::client;
 use hive_http::client::FetchedResponse;
-use hive_net::yield_to_readers;
+use hive_net::{boot_time_us, yield_to_readers};
 use hive_secrets::Keyring;
+use hive_status::{RouteKind, Status};
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::released;
-use crate::routes::api::{ROUTE_PATH, ROUTE_PROTOCOL};
-use crate::routes::{PING_INTERVAL, RouteMessage, RouteNotice, RoutePing, RoutePong, boot_time_us};
+use crate::connection_budget::FreeConnections;
+use crate::route_protocol::{
+    PING_INTERVAL, PublishedRoute, ROUTE_PATH, ROUTE_PROTOCOL, RouteMaster, RouteMessage,
+    RouteNotice, RoutePing, RoutePong, RouteServer,
+};
+use crate::route_selector::NodeReport;
+
+/// Number of links. With several, the loss of one node delays nothing.
+const MAX_LINKS: usize = 3;
+/// Wait before a lost node is tried again. It doubles with every failure.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// The known nodes and the links to some of them.
+pub(super) struct NodeLinks {
+    settings: RouteLinkSettings,
+    /// `--peer`
+    fixed: Vec<SocketAddr>,
+    /// Addresses from DNS.
+    listed: Vec<SocketAddr>,
+    links: BTreeMap<SocketAddr, LinkedNode>,
+    lost: HashMap<SocketAddr, LostNode>,
+    /// Orders the nodes differently in every process, which spreads the proxies over the nodes.
+    hasher: RandomState,
+}
+
+struct LinkedNode {
+    report: Option<NodeReport>,
+    /// The number of connections that clients may still open to its master.
+    free_connections: Option<u64>,
+    /// The number of a held route of the node, and the route of this proxy that holds the clients.
+    pending_ack: Option<(u64, u64)>,
+    acked_route: watch::Sender<u64>,
+    _link: AbortOnDropHandle<()>,
+}
+
+struct LostNode {
+    error: LinkError,
+    retry_at: Instant,
+    backoff: Duration,
+}
+
+impl NodeLinks {
+    pub fn new(settings: RouteLinkSettings, fixed: Vec<SocketAddr>) -> NodeLinks {
+        let (links, lost, hasher) = Default::default();
+        NodeLinks { settings, fixed, listed: Vec::new(), links, lost, hasher }
+    }
+
+    /// Sets the addresses from DNS. `whole`: the answer is complete, and other addresses are forgotten.
+    pub fn set_listed(&mut self, listed: Vec<SocketAddr>, is_complete: bool) {
+        let old = std::mem::replace(&mut self.listed, listed);
+        if !is_complete {
+            let missing = old.into_iter().filter(|addr| !self.listed.contains(addr));
+            let missing: Vec<_> = missing.collect();
+            self.listed.extend(missing);
+        }
+        self.lost.retain(|addr, _| self.listed.contains(addr) || self.fixed.contains(addr));
+        self.open_links();
+    }
+
+    /// Opens links to known nodes until there are [`MAX_LINKS`].
+    pub fn open_links(&mut self) {
+        let now = Instant::now();
+        while self.links.len() < MAX_LINKS {
+            let is_available = |addr: &&SocketAddr| {
+                !self.links.contains_key(addr)
+                    && self.lost.get(addr).is_none_or(|lost| lost.retry_at <= now)
+            };
+            let known = self.fixed.iter().chain(&self.listed).filter(is_available);
+            // Prefer nodes that were not lost recently.
+            let rank = |addr: &&SocketAddr| {
+                (self.lost.get(addr).map(|lost| lost.backoff), self.hasher.hash_one(addr))
+            };
+            let Some(addr) = known.min_by_key(rank).copied() else { return };
+            let (acked_route, acked_rx) = watch::channel(0);
+            let link = tokio::spawn(run_link(addr, self.settings.clone(), acked_rx));
+            let _link = AbortOnDropHandle::new(link);
+            let node = LinkedNode {
+                report: None,
+                free_connections: None,
+                pending_ack: None,
+                acked_route,
+                _link,
+            };
+            self.links.insert(addr, node);
+        }
+    }
+
+    /// Stores the news of a link. Returns why the link has ended, if it has.
+    pub fn handle_event(&mut self, addr: SocketAddr, event: LinkEvent) -> Option<&LinkError> {
+        let node = self.links.get_mut(&addr)?;
+        match event {
+            LinkEvent::Notice { notice, is_pushed } => {
+                self.lost.remove(&addr);
+                node.report = Some(NodeReport { notice, is_pushed });
+                None
+            }
+            LinkEvent::FreeConnections(free_connections) => {
+                node.free_connections = Some(free_connections);
+                None
+            }
+            LinkEvent::Lease(until) => {
+                node.report.as_mut()?.notice.lease = Some(until);
+                None
+            }
+            LinkEvent::Closed(error) => {
+                self.links.remove(&addr);
+                let backoff = self.lost.get(&addr).map_or(MIN_RETRY_DELAY, |lost| lost.backoff * 2);
+                let backoff = backoff.min(MAX_RETRY_DELAY);
+                // Proxies that lose a node at the same time return at different times.
+                let jitter = self.hasher.hash_one((addr, Instant::now())) % 1000;
+                let retry_at = Instant::now() + backoff + backoff.mul_f64(jitter as f64 / 1000.0);
+                self.lost.insert(addr, LostNode { error, retry_at, backoff });
+                self.open_links();
+                self.lost.get(&addr).map(|lost| &lost.error)
+            }
+        }
+    }
+
+    /// The latest reports of all linked nodes.
+    pub fn reports(&self) -> Vec<&NodeReport> {
+        self.links.values().filter_map(|node| node.report.as_ref()).collect()
+    }
+
+    /// The smallest number of free connections to this master that a node reports.
+    pub fn free_connections(&self, master: RouteMaster) -> Option<FreeConnections> {
+        let reported = self.links.values().filter_map(|node| {
+            let notice = &node.report.as_ref()?.notice;
+            // A node reads the master, and repeats its lines, more often than its peer timeout.
+            let max_age = 2 * Duration::from_millis(notice.silence_ms).max(Duration::from_secs(1));
+            let connections =
+                node.free_connections.filter(|_| notice.route.master() == Some(master))?;
+            Some(FreeConnections { connections, max_age })
+        });
+        reported.min_by_key(|free_connections| free_connections.connections)
+    }
+
+    /// If the route of this node is held, the node is answered as soon as the route `own` of this proxy is in force.
+    pub fn ack_when_applied(&mut self, addr: SocketAddr, route_id: u64) {
+        if let Some(node) = self.links.get_mut(&addr)
+            && let Some(NodeReport { notice, .. }) = &node.report
+            && matches!(notice.route, PublishedRoute::Held(_))
+        {
+            node.pending_ack = Some((notice.number, route_id));
+        }
+    }
+
+    /// The route `own` of this proxy is in force: answers the nodes that wait for it.
+    pub fn handle_route_applied(&mut self, route_id: u64) {
+        for node in self.links.values_mut() {
+            if let Some((number, _)) = node.pending_ack.take_if(|(_, route)| *route <= route_id) {
+                node.acked_route.send_replace(number);
+            }
+        }
+    }
+
+    /// Why nodes were lost: a refused secret, if there is one. `None`: no node was lost.
+    pub fn link_error(&self) -> Option<&LinkError> {
+        let errors = self.lost.values().map(|lost| &lost.error);
+        errors.max_by_key(|error| matches!(error, LinkError::SecretRefused(_)))
+    }
+}
 
 /// Polling interval for nodes of an older version, which do not send changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -169,7 +332,7 @@ async fn poll_status(
     let host = addr.to_string();
     let response =
         with_peer_timeout(addr, settings, client::fetch(&host, "GET", "/status", "", None)).await?;
-    released::notice_from_status(&response.body, requested_at).ok_or_else(|| not_a_node(addr))
+    notice_from_status(&response.body, requested_at).ok_or_else(|| not_a_node(addr))
 }
 
 /// An open connection.
@@ -300,6 +463,36 @@ impl ClockSync {
     }
 }
 
+/// Converts a status that was requested at this time. When the master changes, all sessions are closed, because a status
+/// does not show which of them could continue.
+pub(super) fn notice_from_status(status: &str, requested_at: u64) -> Option<RouteNotice> {
+    let status: Status = serde_json::from_str(status).ok()?;
+    let lease = status.lease_ms.map(Duration::from_millis);
+    Some(RouteNotice {
+        route: route_from_status(&status),
+        hive: status.name,
+        // Unknown.
+        started: 0,
+        silence_ms: 0,
+        number: 0,
+        lease: lease.map(|remaining| requested_at.saturating_add(remaining.as_micros() as u64)),
+        moves: None,
+        successors: Vec::new(),
+    })
+}
+
+fn route_from_status(status: &Status) -> PublishedRoute {
+    let (RouteKind::Forward, Some(addr)) = (status.route, status.master) else {
+        return PublishedRoute::Hold;
+    };
+    let run_id = status.master_server().and_then(|redis| redis.run_id.as_ref());
+    let run_id = run_id.and_then(|run_id| HexId::parse(run_id)).unwrap_or_default();
+    PublishedRoute::Forward(RouteMaster {
+        epoch: status.epoch,
+        server: RouteServer { addr, run_id },
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -325,5 +518,16 @@ mod tests {
             clock_sync.add_sample(RoutePong { sign: number, at: number });
         }
         assert_eq!(clock_sync.0.len(), MAX_CLOCK_SAMPLES);
+    }
+
+    #[test]
+    fn the_master_is_found_in_a_status() {
+        let text = include_str!("../../tests/support/status.json");
+        let notice = notice_from_status(text, 7).expect("a status");
+        let status: Status = serde_json::from_str(text).expect("a status");
+        let master = notice.route.master().expect("a master");
+        assert_eq!((Some(master.server.addr), master.epoch), (status.master, status.epoch));
+        assert!(!master.server.run_id.is_none());
+        assert_eq!(notice_from_status("{}", 7), None);
     }
 }

@@ -5,7 +5,7 @@
 
 use hive_election::{MovePolicy, Time};
 
-use crate::routes::{PublishedRoute, RouteMaster, RouteNotice, RouteServer, SessionMoves};
+use crate::route_protocol::{PublishedRoute, RouteMaster, RouteNotice, RouteServer, SessionMoves};
 
 /// Microseconds of silence of the old hive after which nodes with another hive name are accepted.
 const HIVE_CHANGE_TIMEOUT_US: u64 = 10_000_000;
@@ -21,9 +21,9 @@ pub(super) struct NodeReport {
 /// The two clocks of this process, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ProxyClock {
-    /// The current [`crate::routes::boot_time_us`].
+    /// The current [`crate::route_publisher::boot_time_us`].
     pub now: u64,
-    /// The [`crate::routes::boot_time_us`] at which the clock of the data plane was 0.
+    /// The [`crate::route_publisher::boot_time_us`] at which the clock of the data plane was 0.
     pub origin: u64,
 }
 

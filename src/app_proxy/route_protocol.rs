@@ -1,13 +1,21 @@
 //! The lines between a node and a proxy beside an application.
 //!
-//! Times are microseconds on the [`super::boot_time_us`] of the machine that sends them. A [`RoutePong`] relates the clocks of the
+//! Times are microseconds on the [`crate::route_publisher::boot_time_us`] of the machine that sends them. A [`RoutePong`] relates the clocks of the
 //! two machines: whatever the node dates after `at` happened after the proxy had sent `sign`.
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, RunId, Time};
 use serde::{Deserialize, Serialize};
+
+/// The path of the request.
+pub const ROUTE_PATH: &str = "/route";
+/// The protocol of the upgrade.
+pub const ROUTE_PROTOCOL: &str = "redis-hive-route";
+/// Interval of signs from a proxy. The answer of the node relates their clocks.
+pub const PING_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What a node sends, in JSON. Readers skip lines and fields that they do not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

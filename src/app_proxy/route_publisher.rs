@@ -1,0 +1,682 @@
+//! Sends the route of a node to proxies beside applications (`redis-hive proxy`).
+//!
+//! A proxy requests `GET /route`, and the HTTP port hands the connection to [`RoutePublisher::add_connection`]. The node then sends a
+//! [`RouteMessage`] whenever its route changes, and empty lines in between. The proxy sends a [`RoutePing`] every [`PING_INTERVAL`], and also
+//! as soon as it holds its clients: a switchover waits for that, as it waits for the proxy of the node.
+//!
+//! A separate thread, started with the first connection, serves all of them. So many or slow proxies cannot delay an
+//! election: the control plane sends one message to that thread for each change.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hive_election::{MovePolicy, RedisAddr, Route, RunId, Time};
+use hive_http::door::bearer_token;
+use hive_http::serve::HttpContext;
+use hive_http::{HttpResponse, build_response, text_response};
+use hive_net::boot_time_us;
+use hive_secrets::{Keyring, Secrets};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue, UPGRADE, WWW_AUTHENTICATE};
+use tokio::net::TcpStream;
+use tokio::runtime::{self, LocalOptions};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::route_protocol::{
+    PublishedRoute, ROUTE_PROTOCOL, RouteMessage, RouteNotice, RoutePing, RoutePong, RouteServer,
+    SessionMoves,
+};
+
+/// Called with the number of each route when the proxies beside applications use it, or do not have to be waited for.
+pub type RouteAckCallback = Arc<dyn Fn(u64) + Send + Sync>;
+
+/// The route of a node, and the channel to the thread that sends it.
+pub struct RoutePublisher {
+    notice: RouteNotice,
+    /// The run id of the last master.
+    master_run_id: Option<RunId>,
+    /// The [`boot_time_us`] at which the clock of the control plane was 0.
+    clock_origin: u64,
+    /// Connections that clients may still open to the master.
+    free_connections: Option<u64>,
+    intervals: KeepaliveIntervals,
+    on_applied: RouteAckCallback,
+    commands: Option<mpsc::UnboundedSender<PublisherCommand>>,
+}
+
+impl RoutePublisher {
+    /// `hive` is the name of the hive, `origin` the zero of the control plane's clock, and `silence` the time without a line
+    /// after which a proxy uses another node.
+    pub fn new(
+        hive: String,
+        origin: std::time::Instant,
+        peer_timeout: Duration,
+        on_applied: RouteAckCallback,
+    ) -> RoutePublisher {
+        let started = boot_time_us();
+        let notice = RouteNotice {
+            hive,
+            started,
+            silence_ms: peer_timeout.as_millis() as u64,
+            number: 0,
+            route: PublishedRoute::Hold,
+            lease: None,
+            moves: None,
+            successors: Vec::new(),
+        };
+        // If the machine sleeps, converted times are too early, which only closes sessions that could continue.
+        let clock_origin = started.saturating_sub(origin.elapsed().as_micros() as u64);
+        let intervals = KeepaliveIntervals::from_peer_timeout(peer_timeout);
+        RoutePublisher {
+            notice,
+            master_run_id: None,
+            clock_origin,
+            free_connections: None,
+            intervals,
+            on_applied,
+            commands: None,
+        }
+    }
+
+    /// Sends the new route of the node. `keep` selects the sessions that may continue.
+    pub fn set_route(&mut self, number: u64, route: &Route, move_policy: MovePolicy) {
+        if let Some(run_id) = route.run_id()
+            && let Some(from) = self.master_run_id.replace(run_id)
+            && from != run_id
+        {
+            self.notice.moves = SessionMoves::new(from, move_policy, self.clock_origin);
+        }
+        self.notice.number = number;
+        self.notice.route = PublishedRoute::from(route);
+        let is_held = matches!(route, Route::Held { .. });
+        if !(self.send_notice() && is_held) {
+            (self.on_applied)(number);
+        }
+    }
+
+    /// Sends the new end of the lease, on the [`boot_time_us`]; `None`: there are no leases.
+    pub fn set_lease(&mut self, until: Option<Time>) {
+        self.notice.lease = until.map(|until| until.0);
+        self.send_command(|notice| PublisherCommand::Lease(notice.lease));
+    }
+
+    /// Sends which Redis servers may be the next master.
+    pub fn set_successors(&mut self, successors: &[(RedisAddr, RunId)]) {
+        let successors: Vec<RouteServer> =
+            successors.iter().map(|(addr, run_id)| RouteServer::new(*addr, *run_id)).collect();
+        if successors != self.notice.successors {
+            self.notice.successors = successors;
+            self.send_notice();
+        }
+    }
+
+    /// Sends how many connections clients may still open to the master; `None`: unknown.
+    pub fn set_free_connections(&mut self, free_connections: Option<u64>) {
+        if free_connections != self.free_connections {
+            self.free_connections = free_connections;
+            self.send_command(|_| PublisherCommand::FreeConnections(free_connections));
+        }
+    }
+
+    /// Adds the connection of a proxy. `read` was already read from it.
+    pub fn add_connection(&mut self, stream: std::net::TcpStream, buffered: Bytes) {
+        if self.commands.is_none() {
+            match spawn_publisher_thread(
+                self.notice.clone(),
+                self.intervals,
+                self.on_applied.clone(),
+            ) {
+                Ok(commands) => {
+                    self.commands = Some(commands);
+                    let free_connections = self.free_connections;
+                    self.send_command(|_| PublisherCommand::FreeConnections(free_connections));
+                }
+                // The connection closes, and the proxy uses another node.
+                Err(error) => return tracing::debug!(%error, "no thread for routes"),
+            }
+        }
+        self.send_command(|_| PublisherCommand::AddConnection(stream, buffered));
+    }
+
+    /// Returns whether there is a thread that sends it.
+    fn send_notice(&mut self) -> bool {
+        self.send_command(|notice| PublisherCommand::Notice(notice.clone()))
+    }
+
+    fn send_command(
+        &mut self,
+        make_command: impl FnOnce(&RouteNotice) -> PublisherCommand,
+    ) -> bool {
+        let commands = self.commands.as_ref();
+        commands.is_some_and(|commands| commands.send(make_command(&self.notice)).is_ok())
+    }
+}
+
+/// An upgraded connection, and the bytes that were already read from it.
+pub type UpgradedConnection = (std::net::TcpStream, Bytes);
+
+/// The receiver of upgraded connections, and the client secrets.
+#[derive(Clone, Debug)]
+pub struct RouteEndpoint {
+    /// `None`: upgrades are refused.
+    pub connections: mpsc::Sender<UpgradedConnection>,
+    /// If there are none, no secret is needed.
+    pub client_keyring: Keyring,
+}
+
+impl RouteEndpoint {
+    /// Answers the request. `hive` are the secrets of the hive, which are accepted too.
+    pub fn handle(
+        &self,
+        context: &HttpContext,
+        headers: &HeaderMap,
+        hive_secrets: &Secrets,
+    ) -> HttpResponse {
+        let secrets = self.client_keyring.secrets();
+        let is_accepted = |token| secrets.accepts(token) || hive_secrets.accepts(token);
+        if !secrets.is_empty() && !bearer_token(headers).is_some_and(is_accepted) {
+            let reason = match headers.contains_key(AUTHORIZATION) {
+                true => "the client secret is not one that this node accepts\n",
+                false => "this node wants a client secret (Authorization: Bearer)\n",
+            };
+            let mut refusal = text_response(StatusCode::UNAUTHORIZED, reason);
+            refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            return refusal;
+        }
+        let protocol = headers.get(UPGRADE).and_then(|name| name.to_str().ok());
+        let wants_upgrade = protocol.is_some_and(|name| name.eq_ignore_ascii_case(ROUTE_PROTOCOL));
+        let mut response = match wants_upgrade {
+            true => {
+                context.mark_upgraded();
+                build_response(StatusCode::SWITCHING_PROTOCOLS, "text/plain", Bytes::new())
+            }
+            false => {
+                text_response(StatusCode::UPGRADE_REQUIRED, "this is for `redis-hive proxy`\n")
+            }
+        };
+        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(ROUTE_PROTOCOL));
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        response
+    }
+
+    /// Hands over an upgraded connection. It is closed if the channel is full.
+    pub fn hand_over(&self, stream: TcpStream, buffered: Bytes) {
+        if let Ok(stream) = stream.into_std() {
+            let _ = self.connections.try_send((stream, buffered));
+        }
+    }
+}
+
+/// Maximum number of proxies. Further connections are closed, and their proxies use another node.
+const MAX_PROXIES: usize = 4096;
+/// A proxy that is silent for this long is disconnected.
+const PROXY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of reads between two lines of the node: more often means a flood.
+const MAX_READS_PER_UPDATE: u32 = 16;
+/// Maximum length of a [`RoutePing`].
+const MAX_PING_BYTES: usize = 64;
+
+/// How often a line is sent if the route does not change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeepaliveIntervals {
+    /// Without a lease.
+    without_lease: Duration,
+    /// With a lease, which lasts for 0.6 of the peer timeout.
+    with_lease: Duration,
+}
+
+impl KeepaliveIntervals {
+    /// For proxies that use another node after this silence.
+    pub fn from_peer_timeout(peer_timeout: Duration) -> KeepaliveIntervals {
+        let min_interval = Duration::from_millis(10);
+        KeepaliveIntervals {
+            without_lease: (peer_timeout / 2).max(min_interval),
+            with_lease: (peer_timeout * 3 / 20).max(min_interval),
+        }
+    }
+}
+
+/// A message of the control plane.
+pub(super) enum PublisherCommand {
+    /// Send this to all proxies.
+    Notice(RouteNotice),
+    /// The new end of the lease.
+    Lease(Option<u64>),
+    /// The number of connections that clients may still open to the master.
+    FreeConnections(Option<u64>),
+    /// Add this connection; the bytes were already read from it.
+    AddConnection(std::net::TcpStream, Bytes),
+}
+
+/// Starts the thread; it ends when the sender is dropped.
+///
+/// # Errors
+///
+/// The thread cannot be started.
+pub(super) fn spawn_publisher_thread(
+    notice: RouteNotice,
+    intervals: KeepaliveIntervals,
+    on_applied: RouteAckCallback,
+) -> io::Result<mpsc::UnboundedSender<PublisherCommand>> {
+    let (sender, commands) = mpsc::unbounded_channel();
+    std::thread::Builder::new().name("hive-routes".to_owned()).spawn(move || {
+        let runtime = runtime::Builder::new_current_thread()
+            .enable_all()
+            .build_local(LocalOptions::default());
+        match runtime {
+            Ok(runtime) => runtime.block_on(run_publisher(commands, notice, intervals, on_applied)),
+            // The channel closes, and the connections of all proxies with it.
+            Err(error) => tracing::debug!(%error, "no runtime for routes"),
+        }
+    })?;
+    Ok(sender)
+}
+
+async fn run_publisher(
+    mut commands: mpsc::UnboundedReceiver<PublisherCommand>,
+    mut notice: RouteNotice,
+    intervals: KeepaliveIntervals,
+    on_applied: RouteAckCallback,
+) {
+    let state = Rc::new(PublisherState {
+        updates: watch::Sender::new(Arc::new(EncodedUpdate::new(0, &notice))),
+        barrier: HoldBarrier::new(on_applied),
+    });
+    let (mut last_sent_at, mut last_id, mut free_connections) = (Instant::now(), 0, None);
+    loop {
+        let interval =
+            if notice.lease.is_some() { intervals.with_lease } else { intervals.without_lease };
+        let hold_deadline = state.barrier.deadline();
+        tokio::select! {
+            command = commands.recv() => match command {
+                None => return,
+                Some(PublisherCommand::Notice(new_notice)) => {
+                    let route_changed = new_notice.number != notice.number;
+                    notice = new_notice;
+                    state.publish_notice(&notice, free_connections);
+                    last_sent_at = Instant::now();
+                    if route_changed {
+                        let is_held = matches!(notice.route, PublishedRoute::Held(_));
+                        state.barrier.start(is_held.then_some(notice.number));
+                    }
+                }
+                Some(PublisherCommand::Lease(until)) => {
+                    let previous_lease = std::mem::replace(&mut notice.lease, until);
+                    // A longer lease can wait for the next line, unless the last one has expired.
+                    if until < previous_lease || previous_lease.is_none_or(|previous_lease| previous_lease <= boot_time_us()) {
+                        state.send_keepalive(until, free_connections);
+                        last_sent_at = Instant::now();
+                    }
+                }
+                // The next line brings it, unless proxies know nothing yet.
+                Some(PublisherCommand::FreeConnections(count)) => {
+                    if std::mem::replace(&mut free_connections, count).is_none() {
+                        state.send_keepalive(notice.lease, free_connections);
+                    }
+                }
+                Some(PublisherCommand::AddConnection(stream, buffered)) => {
+                    last_id += 1;
+                    state.add_connection(last_id, stream, buffered);
+                }
+            },
+            () = sleep_until(last_sent_at + interval) => {
+                state.send_keepalive(notice.lease, free_connections);
+                last_sent_at = Instant::now();
+            }
+            () = sleep_until(hold_deadline.unwrap_or(last_sent_at)), if hold_deadline.is_some() => {
+                state.barrier.finish();
+            }
+        }
+    }
+}
+
+/// Lines for the proxies, encoded once for all of them.
+struct EncodedUpdate {
+    /// Number of the notice.
+    sequence: u64,
+    /// The newest notice.
+    notice: Bytes,
+    /// The line that followed it.
+    trailer: Bytes,
+}
+
+impl EncodedUpdate {
+    fn new(sequence: u64, notice: &RouteNotice) -> EncodedUpdate {
+        let notice = RouteMessage::Route(notice.clone()).encode().into();
+        EncodedUpdate { sequence, notice, trailer: Bytes::new() }
+    }
+}
+
+/// State of all connections.
+struct PublisherState {
+    updates: watch::Sender<Arc<EncodedUpdate>>,
+    barrier: HoldBarrier,
+}
+
+impl PublisherState {
+    fn publish_notice(&self, notice: &RouteNotice, free_connections: Option<u64>) {
+        let sequence = self.updates.borrow().sequence + 1;
+        let trailer = free_connections
+            .map(|free_connections| RouteMessage::Free(free_connections).encode().into())
+            .unwrap_or_default();
+        self.updates.send_replace(Arc::new(EncodedUpdate {
+            trailer,
+            ..EncodedUpdate::new(sequence, notice)
+        }));
+    }
+
+    /// Sends the lease and the number of free connections, or an empty line.
+    fn send_keepalive(&self, lease: Option<u64>, free_connections: Option<u64>) {
+        let lines = lease
+            .map(RouteMessage::Lease)
+            .into_iter()
+            .chain(free_connections.map(RouteMessage::Free));
+        let lines: String = lines.map(|line| line.encode()).collect();
+        let trailer = if lines.is_empty() { Bytes::from_static(b"\n") } else { lines.into() };
+        self.updates.send_modify(|update| {
+            let EncodedUpdate { sequence, notice, .. } = &**update;
+            *update =
+                Arc::new(EncodedUpdate { sequence: *sequence, notice: notice.clone(), trailer });
+        });
+    }
+
+    fn add_connection(
+        self: &Rc<PublisherState>,
+        id: u64,
+        socket: std::net::TcpStream,
+        buffered: Bytes,
+    ) {
+        if self.barrier.proxy_count() >= MAX_PROXIES {
+            return;
+        }
+        // Without this, Nagle's algorithm delays lines by 40 ms.
+        let Ok(stream) = socket.set_nodelay(true).and_then(|()| TcpStream::from_std(socket)) else {
+            return;
+        };
+        self.barrier.add_proxy(id);
+        let state = self.clone();
+        tokio::task::spawn_local(async move {
+            state.serve_proxy(id, &stream, buffered.to_vec()).await;
+            state.barrier.remove_proxy(id);
+        });
+    }
+
+    /// Serves a proxy until it closes, sends too much, or reads too slowly. It then connects again.
+    async fn serve_proxy(&self, id: u64, stream: &TcpStream, mut buffered: Vec<u8>) {
+        let (mut updates, mut sent_sequence) = (self.updates.subscribe(), None);
+        updates.mark_changed();
+        let (mut reads, mut last_ping_at) = (0, Instant::now());
+        if stream.writable().await.is_err() {
+            return;
+        }
+        loop {
+            tokio::select! {
+                changed = updates.changed() => {
+                    if changed.is_err() || last_ping_at.elapsed() >= PROXY_IDLE_TIMEOUT {
+                        return;
+                    }
+                    let update = updates.borrow_and_update().clone();
+                    let is_new = sent_sequence.replace(update.sequence) != Some(update.sequence);
+                    let sent = !is_new || try_write_all(stream, &update.notice);
+                    if !(sent && try_write_all(stream, &update.trailer)) {
+                        return;
+                    }
+                    reads = 0;
+                }
+                ready = stream.readable() => {
+                    reads += 1;
+                    if ready.is_err() || reads > MAX_READS_PER_UPDATE || !try_read(stream, &mut buffered) {
+                        return;
+                    }
+                    let Some(ping) = take_last_ping(&mut buffered) else { continue };
+                    last_ping_at = Instant::now();
+                    self.barrier.handle_ack(id, ping.acked_route);
+                    let pong = RoutePong { sign: ping.sent_at, at: boot_time_us() };
+                    if !try_write_all(stream, RouteMessage::Heard(pong).encode().as_bytes()) {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether the socket buffer had room for all bytes. If not, the proxy does not read.
+fn try_write_all(stream: &TcpStream, bytes: &[u8]) -> bool {
+    bytes.is_empty() || stream.try_write(bytes).is_ok_and(|sent| sent == bytes.len())
+}
+
+/// Reads waiting bytes. Returns `false` at the end of the connection.
+fn try_read(stream: &TcpStream, buffered: &mut Vec<u8>) -> bool {
+    let mut buffer = [0; MAX_PING_BYTES];
+    match stream.try_read(&mut buffer) {
+        Ok(0) => false,
+        Ok(count) => {
+            buffered.extend_from_slice(buffer.get(..count).unwrap_or_default());
+            true
+        }
+        Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+    }
+}
+
+/// Removes all complete lines and parses the last one.
+fn take_last_ping(buffered: &mut Vec<u8>) -> Option<RoutePing> {
+    let end = buffered.iter().rposition(|byte| *byte == b'\n');
+    let lines: Vec<u8> = buffered.drain(..end.map_or(0, |end| end + 1)).collect();
+    if buffered.len() > MAX_PING_BYTES {
+        buffered.clear();
+    }
+    RoutePing::parse(std::str::from_utf8(&lines).ok()?.lines().last()?)
+}
+
+/// How long a switchover waits for proxies to hold their clients. The leader waits for 150 ms for each node.
+const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(40);
+
+/// Whether switchovers wait for a proxy.
+#[derive(Clone, Copy, Default)]
+struct ProxyAckState {
+    /// It has not missed a switchover since its last sign.
+    is_responsive: bool,
+    /// The current switchover waits for it.
+    is_awaited: bool,
+}
+
+/// A switchover that waits for proxies.
+#[derive(Clone, Copy)]
+struct PendingHold {
+    route_id: u64,
+    missing_acks: usize,
+    deadline: Instant,
+}
+
+impl PendingHold {
+    fn count_ack(self, was_awaited: bool) -> PendingHold {
+        PendingHold { missing_acks: self.missing_acks.saturating_sub(was_awaited.into()), ..self }
+    }
+}
+
+/// The connected proxies, and the switchover that waits for them.
+pub(super) struct HoldBarrier {
+    proxies: RefCell<HashMap<u64, ProxyAckState>>,
+    hold: Cell<Option<PendingHold>>,
+    on_applied: RouteAckCallback,
+}
+
+impl HoldBarrier {
+    pub fn new(on_applied: RouteAckCallback) -> HoldBarrier {
+        HoldBarrier { proxies: RefCell::default(), hold: Cell::new(None), on_applied }
+    }
+
+    /// The number of connected proxies.
+    pub fn proxy_count(&self) -> usize {
+        self.proxies.borrow().len()
+    }
+
+    pub fn add_proxy(&self, id: u64) {
+        self.proxies.borrow_mut().insert(id, ProxyAckState::default());
+    }
+
+    /// When [`HoldBarrier::finish`] has to be called; `None`: no switchover waits.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.hold.get().map(|hold| hold.deadline)
+    }
+
+    /// Confirms this held route as soon as all prompt proxies hold their clients. `None`: the route is not held any more.
+    pub fn start(&self, held_route: Option<u64>) {
+        self.finish();
+        let Some(route_id) = held_route else { return };
+        let mut missing_acks = 0;
+        for proxy in self.proxies.borrow_mut().values_mut() {
+            proxy.is_awaited = proxy.is_responsive;
+            missing_acks += usize::from(proxy.is_responsive);
+        }
+        self.hold.set(Some(PendingHold {
+            route_id,
+            missing_acks,
+            deadline: Instant::now() + HOLD_ACK_TIMEOUT,
+        }));
+        self.confirm_if_complete();
+    }
+
+    /// Confirms the held route. The next switchover does not wait for proxies that have not answered, unless they send a sign.
+    pub fn finish(&self) {
+        let Some(hold) = self.hold.take() else { return };
+        for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.is_awaited) {
+            *proxy = ProxyAckState::default();
+        }
+        (self.on_applied)(hold.route_id);
+    }
+
+    /// A proxy holds its clients as the route with this number demands.
+    pub fn handle_ack(&self, id: u64, route_id: u64) {
+        let is_current = self.hold.get().is_none_or(|hold| route_id >= hold.route_id);
+        if let Some(proxy) = self.proxies.borrow_mut().get_mut(&id).filter(|_| is_current) {
+            let was_awaited = proxy.is_awaited;
+            *proxy = ProxyAckState { is_responsive: true, is_awaited: false };
+            self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
+        }
+        self.confirm_if_complete();
+    }
+
+    pub fn remove_proxy(&self, id: u64) {
+        let removed = self.proxies.borrow_mut().remove(&id);
+        let was_awaited = removed.is_some_and(|proxy| proxy.is_awaited);
+        self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
+        self.confirm_if_complete();
+    }
+
+    fn confirm_if_complete(&self) {
+        if self.hold.get().is_some_and(|hold| hold.missing_acks == 0) {
+            self.finish();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+
+    fn notice() -> RouteNotice {
+        RouteNotice {
+            hive: "shop".to_owned(),
+            started: 1,
+            silence_ms: 1000,
+            number: 1,
+            route: PublishedRoute::Hold,
+            lease: None,
+            moves: None,
+            successors: Vec::new(),
+        }
+    }
+
+    /// Connects to the thread like a proxy.
+    fn connect(commands: &mpsc::UnboundedSender<PublisherCommand>) -> TcpStream {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        let proxy = TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");
+        let (node, _) = listener.accept().expect("connected");
+        node.set_nonblocking(true).expect("set");
+        assert!(commands.send(PublisherCommand::AddConnection(node, Bytes::new())).is_ok());
+        proxy.set_read_timeout(Some(Duration::from_secs(10))).expect("set");
+        proxy
+    }
+
+    fn start_publisher() -> mpsc::UnboundedSender<PublisherCommand> {
+        let intervals = KeepaliveIntervals::from_peer_timeout(Duration::from_secs(1));
+        spawn_publisher_thread(notice(), intervals, Arc::new(|_| {})).expect("a thread")
+    }
+
+    #[test]
+    fn a_proxy_receives_the_route_and_a_pong() {
+        let commands = start_publisher();
+        let mut proxy = connect(&commands);
+        let mut lines = BufReader::new(proxy.try_clone().expect("a clone")).lines();
+        let mut next = || loop {
+            let line = lines.next().expect("it goes on").expect("text");
+            if !line.is_empty() {
+                return serde_json::from_str::<RouteMessage>(&line).expect(&line);
+            }
+        };
+        assert_eq!(next(), RouteMessage::Route(notice()));
+        proxy.write_all(b"12 0\n").expect("sent");
+        assert!(matches!(next(), RouteMessage::Heard(RoutePong { sign: 12, .. })));
+        let changed = RouteNotice { number: 2, lease: Some(u64::MAX), ..notice() };
+        assert!(commands.send(PublisherCommand::Notice(changed.clone())).is_ok());
+        assert_eq!(next(), RouteMessage::Route(changed));
+        assert_eq!(next(), RouteMessage::Lease(u64::MAX), "it is renewed");
+    }
+
+    #[test]
+    fn a_proxy_that_floods_is_closed_and_others_stay() {
+        let commands = start_publisher();
+        let (mut flooding, quiet) = (connect(&commands), connect(&commands));
+        let closed = (0..1_000_000).any(|_| flooding.write_all(b"1 0\n").is_err());
+        assert!(closed, "a million signs were taken");
+        let mut line = String::new();
+        BufReader::new(quiet).read_line(&mut line).expect("it is served");
+        assert!(line.starts_with("{\"route\":"), "{line}");
+    }
+
+    /// A frozen application must not delay every switchover.
+    #[test]
+    fn a_planned_change_waits_only_for_proxies_that_answer() {
+        let confirmed: Arc<Mutex<Vec<u64>>> = Arc::default();
+        let list = confirmed.clone();
+        let confirm = move |route_id| list.lock().expect("a list").push(route_id);
+        let barrier = HoldBarrier::new(Arc::new(confirm));
+        let is_confirmed = |route_id| confirmed.lock().expect("a list").last() == Some(&route_id);
+        barrier.start(Some(1));
+        assert!(is_confirmed(1), "there are none");
+        (1..=3).for_each(|id| barrier.add_proxy(id));
+        barrier.start(Some(2));
+        assert!(is_confirmed(2), "they have not said anything yet");
+        [1, 2].into_iter().for_each(|id| barrier.handle_ack(id, 2));
+        barrier.start(Some(3));
+        assert!(!is_confirmed(3));
+        barrier.handle_ack(1, 2);
+        barrier.handle_ack(1, 3);
+        barrier.handle_ack(1, 3);
+        assert!(!is_confirmed(3), "the second one forwards still");
+        barrier.remove_proxy(2);
+        assert!(is_confirmed(3));
+        barrier.handle_ack(3, 3);
+        barrier.start(Some(4));
+        barrier.handle_ack(1, 4);
+        assert!(!is_confirmed(4));
+        barrier.finish();
+        assert!(is_confirmed(4), "its time is over");
+        barrier.start(Some(5));
+        assert!(!is_confirmed(5));
+        barrier.handle_ack(1, 5);
+        assert!(is_confirmed(5), "the third one is not waited for again");
+    }
+}

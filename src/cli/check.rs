@@ -1,0 +1,892 @@
+//! `redis-hive check`: examines everything that `run` depends on, and says how to correct it.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use hive_config::{Checked, Config, choose_advertised_ip};
+use hive_discovery::{DnsSearch, LookupOutcome, ResolvConf, ServiceState};
+use hive_election::{RedisAddr, RedisRole, Version};
+use hive_net::is_local_ip;
+use hive_redis::client::{RedisAccess, RedisConnection, RedisReply};
+use hive_redis::{
+    CHECK_CLIENT_NAME, INSPECTED_SETTINGS, MARKER_CHANNEL, REQUIRED_SETTINGS, RedisConfigValues,
+    RedisInfo, check_own_address, copy_problem, query_local_redis, read_settings, refused_copy,
+    setting_warnings,
+};
+use hive_secrets::Secret;
+use hive_status::problem::{Code, Problem};
+use hive_status::{Status, format_timestamp};
+use secrecy::ExposeSecret;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::node_api::CommandError;
+use super::terminal::use_colours;
+use super::{EXIT_FAILED, node_api};
+use crate::cli::terminal::{DEFAULT_WIDTH, TextStyle, wrap_with_label};
+use crate::node;
+
+/// 2024-01-01: a clock before this was never set.
+const MIN_CLOCK_MS: u64 = 1_704_067_200_000;
+/// 2100-01-01.
+const MAX_CLOCK_MS: u64 = 4_102_444_800_000;
+
+/// Checks everything and prints the findings. Fails if one of them has to be fixed.
+pub(super) async fn run(checked: Checked, json: bool) -> Result<(), CommandError> {
+    let findings = run_checks(checked).await;
+    let text = match json {
+        true => findings_to_json(&findings),
+        false => findings_to_text(&findings, use_colours(&std::io::stdout())),
+    };
+    // If the pipe is closed, nothing can be written; the exit code remains.
+    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    let has_errors = findings.iter().any(|finding| finding.level == FindingLevel::Bad);
+    // The text says what is wrong.
+    if has_errors { Err((EXIT_FAILED, String::new())) } else { Ok(()) }
+}
+
+async fn run_checks(checked: Checked) -> Vec<Finding> {
+    let Checked { config, warnings } = checked;
+    let mut findings = vec![Finding::ok("config", "the settings are valid")];
+    findings.extend(warnings.into_iter().map(|warning| {
+        Finding::warn(
+            "config.warning",
+            warning,
+            "it may not be what you meant",
+            "see the flag's --help",
+        )
+    }));
+    findings.push(check_clock(SystemTime::now()));
+    let (dns_findings, listed) = check_dns(&config).await;
+    findings.extend(dns_findings);
+    findings.push(check_address(&config, &listed));
+    findings.extend(check_quorum(&config, &listed));
+    findings.extend(check_secret(&config));
+    if config.witness {
+        findings.push(Finding::ok("redis.none", "none: a witness"));
+    } else {
+        findings.extend(check_redis(&config, advertised_address(&config, &listed)).await);
+    }
+    findings.extend(check_ports(&config).await);
+
+    findings
+}
+
+/// Only a clock that was never set is wrong here: hives compare their clocks to break ties only.
+fn check_clock(now: SystemTime) -> Finding {
+    let ms = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis();
+    let ms = u64::try_from(ms).unwrap_or(u64::MAX);
+    let observed = format!("the clock says {}", format_timestamp(ms));
+    if (MIN_CLOCK_MS..MAX_CLOCK_MS).contains(&ms) {
+        return Finding::ok("clock", observed);
+    }
+    Finding::warn(
+        "clock.unset",
+        format!("{observed}, which cannot be"),
+        "between equal copies the hive that lost its leader first wins, by the clock; log lines \
+         cannot be put in order",
+        "set the node's clock (NTP)",
+    )
+}
+
+/// Resolves the services. Also returns all addresses that they list.
+async fn check_dns(config: &Config) -> (Vec<Finding>, Vec<IpAddr>) {
+    let mut listed: Vec<IpAddr> = config.peers.iter().map(|peer| peer.ip).collect();
+    if config.services.is_empty() {
+        let observed = format!("not needed: {} fixed peers", listed.len());
+        return (vec![Finding::ok("dns", observed)], listed);
+    }
+    let settings = node::discovery_settings(config, DnsSearch::system(), config.advertise);
+    let states = hive_discovery::resolve_once(&settings).await;
+    let mut findings = Vec::new();
+    if settings.nameservers.is_empty() {
+        let has_addresses = |state: &ServiceState| !state.addresses.is_empty();
+        findings.extend(check_resolv_conf(&ResolvConf::system(), states.iter().any(has_addresses)));
+    }
+    for state in states {
+        let service = &state.service;
+        let name = hive_discovery::absolute_name(service, &settings.search);
+        let name = state.resolved_name.as_ref().unwrap_or(&name);
+        let addresses: Vec<String> = state.addresses.iter().map(IpAddr::to_string).collect();
+        let addresses = addresses.join(", ");
+        listed.extend(&state.addresses);
+        let count = state.addresses.len();
+        findings.push(match state.outcome {
+            Some(LookupOutcome::Complete) => match state.family_failure {
+                None => Finding::ok("dns", format!("{name} lists {count} addresses: {addresses}")),
+                Some(reason) => Finding::warn(
+                    "dns.partly",
+                    format!(
+                        "{name} lists {count} addresses ({addresses}); to one of A and AAAA: {}",
+                        reason.describe()
+                    ),
+                    "redis-hive needs only one of them, but other programs in this pod may wait seconds for \
+                     every name",
+                    "let the DNS server answer both, if only with nothing; or set `options no-aaaa` in \
+                     resolv.conf",
+                ),
+            },
+            Some(LookupOutcome::Partial(reason)) => Finding::warn(
+                "dns.partly",
+                format!("{name} lists {count} addresses, but {}", reason.describe()),
+                "an empty node waits before it starts the hive, and known addresses stay in use",
+                "give a Service that lists the pods of this hive only",
+            ),
+            Some(LookupOutcome::Failed(reason)) => Finding::bad(
+                "dns.failed",
+                format!("--service {service} ({name}): {}", reason.describe()),
+                "peers are found by this name only",
+                "check the name and the namespace; the Service must be headless (clusterIP: None), \
+                 have publishNotReadyAddresses: true and a selector that matches the pods",
+            ),
+            None => continue,
+        });
+    }
+    (findings, listed)
+}
+
+/// What is odd in `resolv.conf`, and whether it names a server; one on this machine may answer all the
+/// same.
+fn check_resolv_conf(conf: &ResolvConf, has_answers: bool) -> Vec<Finding> {
+    let skipped = conf.warnings.iter().map(|warning| {
+        Finding::warn(
+            "dns.skipped",
+            warning.clone(),
+            "this part of the file is skipped",
+            "correct it, or the dnsConfig of the pod",
+        )
+    });
+    let no_server = (conf.no_server && !has_answers).then(|| {
+        Finding::bad(
+            "dns.resolver",
+            "/etc/resolv.conf names no DNS server, and none on this machine (127.0.0.1) knows the name",
+            "without DNS no peer is found, and an empty node never becomes the master",
+            "give the container an /etc/resolv.conf, or use --peer",
+        )
+    });
+    skipped.chain(no_server).collect()
+}
+
+fn advertised_address(config: &Config, listed: &[IpAddr]) -> Option<IpAddr> {
+    config.advertise.or_else(|| choose_advertised_ip(listed))
+}
+
+/// Checks the address at which other nodes would reach this one.
+fn check_address(config: &Config, listed: &[IpAddr]) -> Finding {
+    let Some(ip) = advertised_address(config, listed) else {
+        return Finding::bad(
+            "address.none",
+            "this machine has no address to advertise",
+            "peers connect to this address, and it decides between equal nodes",
+            "give --advertise IP, or set POD_IP from the downward API",
+        );
+    };
+    let has_remote_peers = listed.iter().any(|other| !other.is_loopback());
+    if ip.is_loopback() && has_remote_peers {
+        return Finding::bad(
+            "address.loopback",
+            format!("{ip} would be advertised"),
+            "other machines cannot connect to a loopback address",
+            "give --advertise IP, or set POD_IP from the downward API",
+        );
+    }
+    Finding::ok("address", format!("peers would know this node as {ip}"))
+}
+
+/// Checks that `--quorum` is more than half of the listed nodes, and not more than all of them. Only
+/// running nodes count in the end, and more may be added.
+fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
+    let quorum = config.quorum;
+    if quorum == 1 {
+        return None;
+    }
+    let members = config.members.len();
+    if members > 0 {
+        let observed = format!("--quorum {quorum} of {members} --members");
+        let tolerated = members.saturating_sub(quorum as usize);
+        return Some(Finding::ok("quorum", format!("{observed}: {tolerated} of them may be lost")));
+    }
+    let own_ip = advertised_address(config, listed);
+    let nodes: BTreeSet<IpAddr> = listed.iter().copied().chain(own_ip).collect();
+    // Two nodes on one machine have one address and two ports.
+    let static_peers: BTreeSet<_> = config.peers.iter().map(|peer| (peer.ip, peer.port)).collect();
+    let nodes = nodes.len().max(static_peers.len());
+    let half = nodes / 2;
+    let observed = format!("--quorum {quorum}, and {nodes} nodes are listed with this one");
+    if quorum as usize <= half {
+        return Some(Finding::bad(
+            "quorum.half",
+            observed,
+            "both sides of a partition could reach this number, so no node would lead",
+            format!("give --quorum {}, more than half of all nodes", half + 1),
+        ));
+    }
+    if quorum as usize > nodes {
+        return Some(Finding::warn(
+            "quorum.unreachable",
+            observed,
+            "no node leads until this many nodes run",
+            format!("start more nodes, or give --quorum {}", half + 1),
+        ));
+    }
+    Some(Finding::ok(
+        "quorum",
+        format!("{observed}: {} of them may be lost", nodes - quorum as usize),
+    ))
+}
+
+/// Whether the listeners could be opened.
+async fn check_ports(config: &Config) -> Vec<Finding> {
+    let in_use: Vec<(&str, u16, std::io::Error)> = config
+        .ports()
+        .into_iter()
+        .filter_map(|(flag, port)| {
+            Some((flag, port, hive_net::open_listener(config.bind, port, 1).err()?))
+        })
+        .collect();
+    if in_use.is_empty() {
+        return vec![Finding::ok("ports", "all ports are free")];
+    }
+    if let Some(status) = local_node_status(config).await {
+        let observed =
+            format!("a node runs here already ({}, {})", status.name, status.role.as_str());
+        return vec![Finding::ok("ports", observed)];
+    }
+    let to_finding = |(flag, port, error): (&str, u16, std::io::Error)| {
+        Finding::bad(
+            "ports.taken",
+            format!("{flag} {port} on {}: {error}", config.bind),
+            "the node could not start",
+            format!("stop what listens there, or give another {flag} or --bind"),
+        )
+    };
+    in_use.into_iter().map(to_finding).collect()
+}
+
+/// The status of a node that has this HTTP port already.
+async fn local_node_status(config: &Config) -> Option<Status> {
+    let ip = if config.bind.is_unspecified() { IpAddr::from([127, 0, 0, 1]) } else { config.bind };
+    let addr = SocketAddr::new(ip, config.http_port).to_string();
+    node_api::fetch_status(&addr).await
+}
+
+/// 32 characters of base64 or 48 of hexadecimal digits are 192 bits; what is shorter was hardly
+/// made by a machine.
+const RECOMMENDED_SECRET_LEN: usize = 32;
+/// The permission to read for all users.
+const WORLD_READABLE: u32 = 0o004;
+
+const SECRET_ADVICE: &str = "put the line that `openssl rand -base64 32` prints into a file, the same for all \
+                    hives, and give --secret-file";
+
+/// Checks the shared secret.
+pub(super) fn check_secret(config: &Config) -> Vec<Finding> {
+    let source = &config.secrets;
+    let Some(first) = source.secrets.first() else {
+        return vec![check_missing_secret(config)];
+    };
+    let mut findings = Vec::new();
+    if source.secrets.all().iter().any(is_short_secret) {
+        findings.push(Finding::warn(
+            "secret.short",
+            format!("a secret is shorter than {RECOMMENDED_SECRET_LEN} characters"),
+            "anyone who records network traffic can test guesses unnoticed",
+            SECRET_ADVICE,
+        ));
+    }
+    let metadata = source.file.as_ref().and_then(|file| std::fs::metadata(file).ok());
+    if metadata.is_some_and(|meta| meta.mode() & WORLD_READABLE != 0) {
+        findings.push(Finding::warn(
+            "secret.readable",
+            "the file of --secret-file can be read by every user",
+            "every process with the secret can become the leader",
+            "give it mode 0440 (defaultMode of the volume) and a group of this user's (fsGroup)",
+        ));
+    }
+    if findings.is_empty() {
+        let count = source.secrets.all().len();
+        let suffix = if count == 1 { "" } else { ", others are accepted" };
+        let len = first.text().expose_secret().len();
+        let observed = format!("peers prove a secret of {len} characters{suffix}");
+        findings.push(Finding::ok("secret", observed));
+    }
+    findings
+}
+
+fn check_missing_secret(config: &Config) -> Finding {
+    if !config.is_open() {
+        return Finding::ok("secret", "none, and only this machine reaches the peer port");
+    }
+    let problem = Problem::new(Code::NoSecret, &[&"this node"]);
+    Finding::from_problem("secret.none", FindingLevel::Odd, &problem)
+}
+
+fn is_short_secret(secret: &Secret) -> bool {
+    secret.text().expose_secret().len() < RECOMMENDED_SECRET_LEN
+}
+
+/// For connecting with everything that belongs to it, and for every question.
+const REDIS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Commands the user must be allowed to give, besides the commands of a replica.
+const REQUIRED_COMMANDS: [&[&str]; 8] = [
+    &["INFO"],
+    &["REPLICAOF", "NO", "ONE"],
+    &["CONFIG", "GET", "save"],
+    &["CONFIG", "SET", "repl-backlog-ttl", "0"],
+    &["CLIENT", "SETNAME", "x"],
+    &["CLIENT", "LIST"],
+    &["CLIENT", "PAUSE", "1", "WRITE"],
+    &["CLIENT", "UNPAUSE"],
+];
+
+/// What `--sync-replicas` needs besides.
+const MARKER_COMMANDS: [&[&str]; 2] =
+    [&["SPUBLISH", MARKER_CHANNEL, "x"], &["SSUBSCRIBE", MARKER_CHANNEL]];
+
+/// What `--sentinel-announce master` needs besides.
+const ANNOUNCE_MASTER_COMMANDS: [&[&str]; 1] = [&["CLIENT", "KILL", "ID", "1"]];
+
+/// Checks the local Redis. `own`: the address at which other nodes reach it.
+pub(super) async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
+    let access = match crate::node::redis_access(config) {
+        Ok(access) => access,
+        Err(error) => return vec![unreadable_tls_finding(&error)],
+    };
+    let local = RedisAddr::new(config.redis.ip(), config.redis.port());
+    let unusable = |problem: &Problem| {
+        vec![Finding::from_problem(finding_id(problem.code), FindingLevel::Bad, problem)]
+    };
+    let (connection, info) =
+        match query_local_redis(&access, local.into(), REDIS_CHECK_TIMEOUT).await {
+            Ok(connected) => connected,
+            Err(problem) => return unusable(&problem),
+        };
+    let mut findings = vec![describe_server(config, &info)];
+    if connection.login().used_fallback_password() {
+        let problem = Problem::new(Code::OldLoginUsed, &[&config.redis]);
+        findings.push(Finding::from_problem("config.warning", FindingLevel::Odd, &problem));
+    }
+    findings.extend(check_certificates(&access, config));
+    findings.extend(check_reachability(config, &access, own_ip).await);
+    let clients = query_with_timeout(&connection, &["CLIENT", "LIST"]).await;
+    let has_sidecar =
+        matches!(clients, RedisReply::Text(clients) if has_sidecar_connection(&clients));
+    findings.push(check_boot_fence(config, &info, has_sidecar));
+    match fetch_settings(&connection, &info).await {
+        Ok(settings) => {
+            findings.extend(check_settings(config, &settings));
+            findings.extend(check_tls_replication(config, &settings));
+        }
+        Err(error) => {
+            let problem = Problem::new(Code::SettingUnknown, &[&"save", &error]);
+            findings.push(Finding::from_problem("redis.config", FindingLevel::Bad, &problem));
+        }
+    }
+    findings.extend(check_permissions(&connection, config, &info).await);
+    findings
+}
+
+/// The id of the finding that a Redis cannot be used for this reason.
+fn finding_id(code: Code) -> &'static str {
+    match code {
+        Code::RedisLogin => "redis.auth",
+        Code::RedisAbsent => "redis.refused",
+        Code::RedisHangs | Code::RedisUnreachable => "redis.silent",
+        Code::RedisCloses => "redis.broken",
+        Code::RedisFull => "redis.full",
+        Code::RedisProtected => "redis.protected",
+        Code::RedisBusy => "redis.busy",
+        Code::RedisOld => "redis.old",
+        Code::RedisCluster => "redis.cluster",
+        Code::RedisTls => "tls.refused",
+        _ => "redis.foreign",
+    }
+}
+
+async fn query_with_timeout(connection: &RedisConnection, args: &[&str]) -> RedisReply {
+    timeout(REDIS_CHECK_TIMEOUT, connection.query(args)).await.unwrap_or(RedisReply::Disconnected)
+}
+
+/// Which server it is.
+fn describe_server(config: &Config, info: &RedisInfo) -> Finding {
+    let product = if info.valkey { "Valkey" } else { "Redis" };
+    let role = match info.replication.role {
+        RedisRole::Master => "master",
+        RedisRole::Replica => "replica",
+    };
+    let version = info.replication.version;
+    Finding::ok("redis", format!("{product} {version} on {}, role {role}", config.redis))
+}
+
+/// Whether other nodes can use it. An address that this machine does not have is not tried.
+async fn check_reachability(
+    config: &Config,
+    access: &RedisAccess,
+    own_ip: Option<IpAddr>,
+) -> Option<Finding> {
+    let addr = RedisAddr::new(own_ip.filter(|ip| is_local_ip(*ip))?, config.redis.port());
+    let local = RedisAddr::new(config.redis.ip(), config.redis.port());
+    Some(match check_own_address(access, local.into(), addr).await {
+        Ok(None) => Finding::ok("outside", format!("other nodes can connect to it at {addr}")),
+        Ok(Some(warning)) => Finding::from_problem("outside.open", FindingLevel::Odd, &warning),
+        Err(problem) => Finding::from_problem("outside.shut", FindingLevel::Bad, &problem),
+    })
+}
+
+/// Whether a node has its connection to this Redis.
+fn has_sidecar_connection(clients: &str) -> bool {
+    let is_sidecar =
+        |line: &str| line.contains(" name=redis-hive") && !line.contains(CHECK_CLIENT_NAME);
+    clients.lines().any(is_sidecar)
+}
+
+/// Whether it was started with the boot fence. That can only be seen until a node has taken it over.
+fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Finding {
+    if info.replication.is_detached() {
+        return Finding::ok("fence", "the boot fence is there: it is detached");
+    }
+    if has_sidecar {
+        return Finding::ok(
+            "fence",
+            "a node uses it already; how it starts can only be seen right after a start",
+        );
+    }
+    let problem = Problem::new(Code::NoBootFence, &[&config.redis]);
+    Finding::from_problem("fence.missing", FindingLevel::Bad, &problem)
+}
+
+/// The rights that the user lacks, and the rights that could not be checked. This is the last use of `link`.
+async fn check_permissions(
+    connection: &RedisConnection,
+    config: &Config,
+    info: &RedisInfo,
+) -> Vec<Finding> {
+    let name = config.redis_username.as_deref();
+    let denied = match name {
+        Some(user) => denied_commands(connection, config, info, user).await,
+        None => None,
+    };
+    let user = name.unwrap_or("default");
+    let Some(replication_refusal) =
+        timeout(REDIS_CHECK_TIMEOUT, refused_copy(connection)).await.ok().flatten()
+    else {
+        return vec![Finding::warn(
+            "user.unchecked",
+            format!("the rights of {user} were not checked: Redis did not answer"),
+            "without the rights to replicate, no replica receives data",
+            "run `redis-hive check` again",
+        )];
+    };
+    let permission_problem = denied.as_ref().filter(|refused| !refused.is_empty()).map(|refused| {
+        let reason = format!("{user} may not: {}", refused.join("; "));
+        Problem::new(Code::RedisLogin, &[&config.redis, &reason])
+    });
+    let problems =
+        permission_problem.into_iter().chain(copy_problem(&config.redis, &replication_refusal));
+    let mut findings: Vec<Finding> = problems
+        .map(|problem| Finding::from_problem("user.rights", FindingLevel::Bad, &problem))
+        .collect();
+    if findings.is_empty() && name.is_some() {
+        let observed = match denied {
+            Some(_) => format!("{user} has the rights that redis-hive needs"),
+            None => format!(
+                "{user} may replicate. Its other rights were not checked: that needs +acl|dryrun \
+                 and Redis 7.0"
+            ),
+        };
+        findings.push(Finding::ok("user", observed));
+    }
+    findings
+}
+
+/// The commands that `ACL DRYRUN` refuses to this user. `None`: the server is too old for that, or
+/// the user may not ask.
+async fn denied_commands(
+    connection: &RedisConnection,
+    config: &Config,
+    info: &RedisInfo,
+    user: &str,
+) -> Option<Vec<String>> {
+    if info.replication.version < (Version { major: 7, minor: 0, patch: 0 }) {
+        return None;
+    }
+    let mut refused = Vec::new();
+    let markers: &[&[&str]] = if config.sync_replicas > 0 { &MARKER_COMMANDS } else { &[] };
+    let announce: &[&[&str]] =
+        if config.announces_master() { &ANNOUNCE_MASTER_COMMANDS } else { &[] };
+    for command in REQUIRED_COMMANDS.iter().chain(markers).chain(announce) {
+        let args = [&["ACL", "DRYRUN", user], *command].concat();
+        match query_with_timeout(connection, &args).await {
+            RedisReply::Text(reply) if reply == "OK" => {}
+            RedisReply::Text(_) => refused.push(command.join(" ")),
+            _ => return None,
+        }
+    }
+    Some(refused)
+}
+
+/// Reads all settings that matter.
+async fn fetch_settings(
+    connection: &RedisConnection,
+    info: &RedisInfo,
+) -> Result<RedisConfigValues, String> {
+    let names = REQUIRED_SETTINGS.iter().map(|(name, _)| *name).chain(INSPECTED_SETTINGS);
+    let names: Vec<&str> = names.chain(["maxclients", TLS_REPLICATION]).collect();
+    let result =
+        timeout(REDIS_CHECK_TIMEOUT, read_settings(connection, info.replication.version, &names))
+            .await;
+    result.ok().flatten().unwrap_or_else(|| Err("there was no answer".to_owned()))
+}
+
+fn check_settings(config: &Config, settings: &RedisConfigValues) -> Vec<Finding> {
+    let differs =
+        |name: &str, expected: &str| settings.get(name).filter(|value| *value != expected);
+    let to_warning = |name: &str, problem: &Problem| {
+        Finding::from_problem(format!("setting.{name}"), FindingLevel::Odd, problem)
+    };
+    let missing =
+        REQUIRED_SETTINGS.iter().filter(|(name, expected)| differs(name, expected).is_some());
+    let mut findings: Vec<Finding> = missing
+        .map(|(name, expected)| {
+            to_warning(name, &Problem::new(Code::MissingFlag, &[&format!("--{name} {expected}")]))
+        })
+        .collect();
+    let to_warning = |(name, problem): (_, Problem)| to_warning(name, &problem);
+    findings.extend(
+        setting_warnings(settings, config.timing.redis_timeout).into_iter().map(to_warning),
+    );
+    if findings.is_empty() {
+        findings.push(Finding::ok("setting", "replication is set up as it should be"));
+    }
+    let number = |name: &str| settings.get(name).and_then(|value| value.parse::<u64>().ok());
+    let clients = u64::try_from(config.max_clients).unwrap_or(u64::MAX);
+    if let Some(max) = number("maxclients").filter(|max| *max < clients) {
+        findings.push(Finding::warn(
+            "setting.maxclients",
+            format!("maxclients is {max}, and --max-clients {clients}"),
+            "the master cannot take as many clients as the nodes would accept",
+            "raise maxclients of Redis, or lower --max-clients",
+        ));
+    }
+    findings
+}
+
+/// Whether replicas dial their master over TLS.
+pub(super) const TLS_REPLICATION: &str = "tls-replication";
+
+/// A file could be read when the flags were parsed, and cannot now.
+pub(super) fn unreadable_tls_finding(error: &anyhow::Error) -> Finding {
+    Finding::bad(
+        "tls.unreadable",
+        error.to_string(),
+        "redis-hive could not log in to Redis",
+        "mount the files there and let this user read them",
+    )
+}
+
+/// Checks how long the certificates of both sides are valid.
+pub(super) fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
+    let now = SystemTime::now();
+    let Some(validity) = access.local_certificate_status(now) else { return Vec::new() };
+    let mut findings: Vec<Finding> = access
+        .problems(now)
+        .into_iter()
+        .map(|problem| Finding::from_problem("tls.certificate", FindingLevel::Odd, &problem))
+        .collect();
+    if findings.is_empty() {
+        let observed = format!("the certificate of {} is trusted and {validity}", config.redis);
+        findings.push(Finding::ok("tls", observed));
+    }
+    findings
+}
+
+/// Checks that replication uses TLS if the nodes do, and only then.
+pub(super) fn check_tls_replication(
+    config: &Config,
+    settings: &RedisConfigValues,
+) -> Option<Finding> {
+    let enabled = settings.get(TLS_REPLICATION).is_some_and(|value| value == "yes");
+    match (config.redis_tls.is_some(), enabled) {
+        (true, false) => {
+            let problem = Problem::new(Code::MissingFlag, &[&format!("--{TLS_REPLICATION} yes")]);
+            Some(Finding::from_problem("tls.replication", FindingLevel::Odd, &problem))
+        }
+        (false, true) => Some(Finding::bad(
+            "tls.replication",
+            format!("{TLS_REPLICATION} is on, and --redis-tls is not given"),
+            "replicas connect to their master over TLS, on a port that redis-hive uses without TLS",
+            "give --redis-tls and --redis-ca, and with --redis the tls-port",
+        )),
+        _ => None,
+    }
+}
+
+/// Where the text of a finding begins.
+const FINDING_INDENT: usize = 15;
+
+/// How serious a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(crate) enum FindingLevel {
+    /// As it should be.
+    #[serde(rename = "ok")]
+    Good,
+    /// Works, and may hurt later.
+    #[serde(rename = "warn")]
+    Odd,
+    /// Does not work.
+    #[serde(rename = "bad")]
+    Bad,
+}
+
+/// The result of one check. Its JSON is for programs: fields and ids stay as they are.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Finding {
+    /// The subject, one word; for a fault followed by a dot and its kind.
+    pub id: Cow<'static, str>,
+    /// How serious it is.
+    pub level: FindingLevel,
+    /// What the check found.
+    pub seen: String,
+    /// Why it matters; empty if nothing is wrong.
+    pub why: String,
+    /// How to correct it; empty if nothing is wrong.
+    pub mend: String,
+}
+
+impl Finding {
+    pub(super) fn ok(id: &'static str, observed: impl Into<String>) -> Finding {
+        let (id, observed) = (id.into(), observed.into());
+        Finding {
+            id,
+            level: FindingLevel::Good,
+            seen: observed,
+            why: String::new(),
+            mend: String::new(),
+        }
+    }
+
+    pub(super) fn warn(
+        id: impl Into<Cow<'static, str>>,
+        observed: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        let (observed, reason, fix) = (observed.into(), reason.into(), fix.into());
+        Finding { id: id.into(), level: FindingLevel::Odd, seen: observed, why: reason, mend: fix }
+    }
+
+    pub(super) fn bad(
+        id: impl Into<Cow<'static, str>>,
+        observed: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        Finding { level: FindingLevel::Bad, ..Finding::warn(id, observed, reason, fix) }
+    }
+
+    /// A problem that `status` would report too, with the texts of the list.
+    pub(super) fn from_problem(
+        id: impl Into<Cow<'static, str>>,
+        level: FindingLevel,
+        problem: &Problem,
+    ) -> Finding {
+        let entry = problem.code.entry();
+        Finding { level, ..Finding::warn(id, &**problem, entry.meaning, entry.advice) }
+    }
+
+    /// The first word of the id.
+    fn subject(&self) -> &str {
+        self.id.split('.').next().unwrap_or_default()
+    }
+}
+
+/// All findings and their number, for people.
+pub(super) fn findings_to_text(findings: &[Finding], colours: bool) -> String {
+    let count = |level| findings.iter().filter(|finding| finding.level == level).count();
+    let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Odd));
+    let body: String = findings.iter().map(|finding| format_finding(finding, colours)).collect();
+    let hint = match (bad, warnings) {
+        (0, 0) => "; next: start the hive, and look at `redis-hive status`",
+        _ => "; each says how",
+    };
+    format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")
+}
+
+/// All findings, for programs.
+pub(super) fn findings_to_json(findings: &[Finding]) -> String {
+    // Texts always serialise.
+    serde_json::to_string_pretty(findings).unwrap_or_default() + "\n"
+}
+
+fn format_finding(finding: &Finding, colours: bool) -> String {
+    let (tag, style) = match finding.level {
+        FindingLevel::Good => ("ok", TextStyle::Good),
+        FindingLevel::Odd => ("warn", TextStyle::Warning),
+        FindingLevel::Bad => ("BAD", TextStyle::Bad),
+    };
+    let tag = style.paint(&format!("{tag:5}"), colours);
+    let parts = [("", &finding.seen), ("why:  ", &finding.why), ("fix:  ", &finding.mend)];
+    let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
+    let lines = parts.flat_map(|(label, part)| {
+        wrap_with_label(label, label.len(), part, DEFAULT_WIDTH - FINDING_INDENT)
+    });
+    let lines = lines.collect::<Vec<_>>().join(&format!("\n{:FINDING_INDENT$}", ""));
+    format!("{tag} {:8} {lines}\n", finding.subject())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+    use std::path::PathBuf;
+    use std::sync::Arc;
+
+    use hive_config::Outside;
+    use hive_election::Member;
+    use hive_secrets::{SecretSource, Secrets};
+
+    use super::*;
+
+    #[test]
+    fn a_quorum_must_be_more_than_half_and_reachable() {
+        let config_for = |n: u32| {
+            let line = format!(
+                "redis-hive check --peer=10.0.0.2,10.0.0.3 --advertise=10.0.0.1 --quorum={n}"
+            );
+            let (cli, outside) = crate::cli::args::parse(line.split(' ')).expect("a command line");
+            let crate::cli::args::Command::Check(args) = cli.command else { unreachable!() };
+            Config::from_flags(&args.flags, &outside).expect("settings").config
+        };
+        let level_for = |n, listed: &[&str]| {
+            let listed: Vec<IpAddr> = listed.iter().map(|ip| ip.parse().expect("an IP")).collect();
+            check_quorum(&config_for(n), &listed).map(|finding| finding.level)
+        };
+        let two = ["10.0.0.2", "10.0.0.3"];
+        assert_eq!(level_for(1, &two), None);
+        assert_eq!(level_for(2, &two), Some(FindingLevel::Good));
+        assert_eq!(level_for(3, &two), Some(FindingLevel::Good));
+        assert_eq!(level_for(4, &two), Some(FindingLevel::Odd));
+        let four = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"];
+        assert_eq!(level_for(2, &four), Some(FindingLevel::Bad));
+        let members = ["a", "b", "c"].map(|name| Member { name: name.to_owned(), witness: false });
+        let config = Config { members: members.into(), ..config_for(2) };
+        let finding = check_quorum(&config, &four.map(|ip| ip.parse().expect("an IP")));
+        assert_eq!(finding.map(|finding| finding.level), Some(FindingLevel::Good), "names count");
+    }
+
+    #[test]
+    fn a_clock_that_was_never_set_is_reported() {
+        assert_eq!(check_clock(UNIX_EPOCH).level, FindingLevel::Odd);
+        let valid_time = UNIX_EPOCH + Duration::from_millis(MIN_CLOCK_MS);
+        assert_eq!(check_clock(valid_time).level, FindingLevel::Good);
+    }
+
+    fn findings_for(
+        bind: &str,
+        secrets: Secrets,
+        file: Option<PathBuf>,
+    ) -> Vec<(FindingLevel, String)> {
+        let bind = format!("--bind={bind}");
+        let line = ["redis-hive", "check", "--peer=10.0.0.2", &bind];
+        let (cli, _) = crate::cli::args::parse(line).expect("a command line");
+        let crate::cli::args::Command::Check(args) = cli.command else { unreachable!() };
+        let mut config =
+            Config::from_flags(&args.flags, &Outside::default()).expect("settings").config;
+        config.secrets = SecretSource { secrets: Arc::new(secrets), file };
+        check_secret(&config).into_iter().map(|finding| (finding.level, finding.seen)).collect()
+    }
+
+    #[test]
+    fn an_open_peer_port_is_a_warning_unless_on_loopback() {
+        assert_eq!(findings_for("::", Secrets::default(), None)[0].0, FindingLevel::Odd);
+        assert_eq!(findings_for("127.0.0.1", Secrets::default(), None)[0].0, FindingLevel::Good);
+    }
+
+    #[test]
+    fn a_short_secret_and_a_readable_file_are_warnings() {
+        let secrets = |text: &str| Secrets::parse(text).expect("secrets");
+        let long_secret = "k".repeat(RECOMMENDED_SECRET_LEN);
+        let file = std::env::temp_dir().join(format!("hive-check-secret-{}", std::process::id()));
+        std::fs::write(&file, &long_secret).expect("a file");
+        let mode = |mode| {
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).expect("mode");
+        };
+        mode(0o440);
+        let findings = findings_for("::", secrets(&long_secret), Some(file.clone()));
+        assert_eq!((findings.len(), findings[0].0), (1, FindingLevel::Good));
+        mode(0o444);
+        let short = format!("{long_secret}\n{}", "s".repeat(RECOMMENDED_SECRET_LEN - 1));
+        let findings = findings_for("::", secrets(&short), Some(file.clone()));
+        std::fs::remove_file(&file).expect("the file");
+        assert_eq!(findings.len(), 2);
+        assert!(findings.iter().all(|(level, _)| *level == FindingLevel::Odd), "{findings:?}");
+        assert!(
+            findings[0].1.contains("shorter") && findings[1].1.contains("every user"),
+            "{findings:?}"
+        );
+        assert!(!format!("{findings:?}").contains(&long_secret), "{findings:?}");
+    }
+
+    #[test]
+    fn a_node_is_known_by_its_connection() {
+        assert!(has_sidecar_connection("id=3 name=redis-hive-10.0.0.1:6390 age=1\n"));
+        assert!(!has_sidecar_connection("id=3 name=redis-hive-check age=1\nid=4 name= age=1\n"));
+    }
+
+    #[test]
+    fn the_documented_permissions_are_enough() {
+        let document = include_str!("../../docs/security.md");
+        let rule = document.lines().find(|line| line.contains("ACL SETUSER hive on >PASSWORD"));
+        let permissions: Vec<_> = rule.expect("the rule").split_whitespace().collect();
+        for command in REQUIRED_COMMANDS.into_iter().chain(ANNOUNCE_MASTER_COMMANDS) {
+            let has_subcommand = ["CONFIG", "CLIENT"].contains(&command[0]);
+            let name = command[..if has_subcommand { 2 } else { 1 }].join("|");
+            let permission = format!("+{}", name.to_lowercase());
+            assert!(permissions.contains(&permission.as_str()), "{permission}");
+        }
+    }
+
+    fn bad_finding(message: &str) -> Finding {
+        Finding::bad("redis.old", message, message, message)
+    }
+
+    #[test]
+    fn a_finding_shows_observation_reason_and_fix_in_eighty_columns() {
+        for long in ["word ".repeat(40), "x".repeat(300)] {
+            let text = format_finding(&bad_finding(&long), false);
+            assert!(text.starts_with(&format!("BAD   redis    {}", &long[..5])), "{text}");
+            assert!(text.contains(&format!("\n               why:  {}", &long[..5])), "{text}");
+            assert!(text.contains(&format!("\n               fix:  {}", &long[..5])), "{text}");
+            assert!(text.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH), "{text}");
+        }
+        assert_eq!(format_finding(&Finding::ok("dns", "fine"), false), "ok    dns      fine\n");
+        assert_eq!(
+            format_finding(&Finding::ok("dns", "a\x1b[2J"), false),
+            "ok    dns      a?[2J\n"
+        );
+        assert!(format_finding(&bad_finding("x"), true).starts_with("\x1b[31mBAD  \x1b[0m redis "));
+    }
+
+    #[test]
+    fn json_output_is_a_stable_list_of_objects() {
+        let parsed = findings_to_json(&[Finding::ok("dns", "fine"), bad_finding("\"x\"")]);
+        let parsed: serde_json::Value = serde_json::from_str(&parsed).expect("JSON");
+        let quoted = "\"x\"";
+        let expected = serde_json::json!([
+            {"id": "dns", "level": "ok", "seen": "fine", "why": "", "mend": ""},
+            {"id": "redis.old", "level": "bad", "seen": quoted, "why": quoted, "mend": quoted},
+        ]);
+        assert_eq!(parsed, expected);
+    }
+
+    #[test]
+    fn the_totals_are_printed_last() {
+        let warning = Finding::warn("clock.unset", "a", "b", "c");
+        let text = findings_to_text(&[bad_finding("x"), warning], false);
+        assert!(text.ends_with("\n1 to fix, 1 to think about; each says how\n"), "{text}");
+    }
+}

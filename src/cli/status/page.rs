@@ -1,0 +1,918 @@
+//! A status as a page: problems first, then all nodes by address, then the details of the node that answered.
+
+use std::net::IpAddr;
+
+use hive_status::names::{NodeDirectory, NodeNames};
+use hive_status::problem::{Code, DiagnosedProblem, Problem, sort_by_cause};
+use hive_status::{
+    Diagnosis, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
+    RouteKind, Status,
+};
+
+use super::{DetailLevel, StyledLine};
+use crate::cli::explain::master_since;
+use crate::cli::terminal::{
+    Column, TableLayout, TextStyle, format_bytes, format_millis, number_column, sanitize,
+    text_column, truncate_line, wrap, wrap_with_label,
+};
+
+/// Number of transitions shown.
+const MAX_SHOWN_TRANSITIONS: usize = 5;
+/// Column of the values in the details.
+const DETAILS_INDENT: usize = 8;
+
+/// The whole page, for a terminal of this width.
+pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -> Vec<StyledLine> {
+    let groups = group_problems(status);
+    let lines = match detail {
+        DetailLevel::Brief if groups.is_empty() => brief_lines(status, width),
+        _ => {
+            let mut lines = problem_lines(&groups, width);
+            lines.extend(header_lines(status, groups.len(), width));
+            lines.push(plain_line(""));
+            lines.extend(node_table_lines(status, width));
+            if detail == DetailLevel::All {
+                lines.push(plain_line(""));
+                lines.extend(node_detail_lines(status, width));
+            }
+            lines
+        }
+    };
+    lines
+        .into_iter()
+        .map(|(style, line)| (style, truncate_line(sanitize(&line).trim_end(), width)))
+        .collect()
+}
+
+fn header_lines(status: &Status, problems: usize, width: usize) -> [StyledLine; 2] {
+    let master = status.master.map_or("none".to_owned(), |addr| addr.to_string());
+    let master = status.directory().insert_names(&master);
+    [
+        (TextStyle::Bold, health_line(status, problems, width)),
+        plain_line(format!("master {master}, epoch {}", status.epoch)),
+    ]
+}
+
+/// The name of the hive, and how it is.
+pub(super) fn health_line(status: &Status, problems: usize, width: usize) -> String {
+    let health = match problems {
+        0 => "healthy".to_owned(),
+        1 => "1 problem".to_owned(),
+        count => format!("{count} problems"),
+    };
+    let name = status.name.trim_end_matches('.');
+    let max_width = width.saturating_sub(health.len() + 2);
+    let name = if name.chars().count() > max_width {
+        truncate_middle(name, max_width)
+    } else {
+        name.to_owned()
+    };
+    format!("{name}: {health}")
+}
+
+/// Shortens a text to `room` characters by leaving out its middle.
+fn truncate_middle(text: &str, max_width: usize) -> String {
+    let chars: Vec<char> = text.chars().collect();
+    let (head_len, tail_len) =
+        (max_width.saturating_sub(1) / 2, max_width.saturating_sub(1).div_ceil(2));
+    let tail_start = chars.len().saturating_sub(tail_len);
+    chars.iter().take(head_len).chain(&['…']).chain(chars.iter().skip(tail_start)).collect()
+}
+
+/// Details that only the node that answered knows.
+fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+    let node = status.directory().insert_names(&status.node.to_string());
+    let title = format!("details of {node}; for another node use --http");
+    let mut lines = vec![(TextStyle::Faint, title)];
+    let mut add_detail = |name: &str, text: &str| {
+        lines
+            .extend(wrap_with_label(name, DETAILS_INDENT, text, width).into_iter().map(plain_line));
+    };
+    if let Some(since) = master_since(status.master, &status.transitions) {
+        add_detail("since", &format!("{}: {}", since.at, since.kind));
+    }
+    add_detail("redis", &redis_details(status));
+    add_detail("proxy", &proxy_details(status));
+    if status.quorum > 1 {
+        let lease = status.lease_ms.map_or("none".to_owned(), |ms| format!("{ms} ms left"));
+        add_detail("quorum", &format!("{}, lease {lease}", status.quorum));
+    }
+    if let Some(members) = &status.members {
+        let counted = match members.in_force {
+            true => format!("{} of {} count", members.counted, members.listed.len()),
+            false => "not yet in force".to_owned(),
+        };
+        add_detail("members", &format!("{counted}: {}", members.listed.join(", ")));
+    }
+    if let Some(sync) = &status.sync {
+        let copies = format!("{} copies confirm writes, {} needed", sync.confirming, sync.needed);
+        add_detail("sync", if sync.in_force { &copies } else { "not yet in force" });
+    }
+    let is_reported = status.problems.iter().any(|problem| problem.contains(&status.change));
+    if !status.change.is_empty() && !is_reported {
+        add_detail("change", &status.change);
+    }
+    if let Some(dns) = &status.dns {
+        let (count, age) = (dns.addresses.len(), format_millis(dns.age_ms));
+        add_detail("dns", &format!("{}, {count} addresses, {age} ago", dns.outcome));
+    }
+    lines.extend(transition_lines(status, width));
+    lines
+}
+
+fn transition_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+    let mut lines = Vec::new();
+    let first = status.transitions.len().saturating_sub(MAX_SHOWN_TRANSITIONS);
+    for transition in status.transitions.iter().skip(first) {
+        if lines.is_empty() {
+            lines.push(plain_line(""));
+        }
+        let took = transition.took_ms.map_or(String::new(), |ms| format!(", {ms} ms"));
+        let text = format!(
+            "{} epoch {} {}{took}: {}",
+            transition.at, transition.epoch, transition.kind, transition.reason
+        );
+        for (index, part) in wrap(&sanitize(&text), width.saturating_sub(4)).iter().enumerate() {
+            let indent = if index == 0 { "" } else { "    " };
+            lines.push((TextStyle::Faint, format!("{indent}{part}")));
+        }
+    }
+    lines
+}
+
+fn redis_details(status: &Status) -> String {
+    let redis = &status.redis;
+    if status.role == ReportedRole::Witness {
+        return "none: a witness".to_owned();
+    }
+    if !redis.up {
+        return "does not answer".to_owned();
+    }
+    let version = redis.version.as_deref().unwrap_or("of an unknown version");
+    let memory = redis.memory.map_or(String::new(), |memory| match memory.max {
+        0 => format!(", {} in use, no maxmemory", format_bytes(memory.used)),
+        max => format!(", {} of {} in use", format_bytes(memory.used), format_bytes(max)),
+    });
+    format!("{version}, offset {}{memory}", redis.offset)
+}
+
+fn proxy_details(status: &Status) -> String {
+    let route = match status.route {
+        RouteKind::Hold => "holds",
+        RouteKind::Forward => "forwards",
+        RouteKind::Refuse => "refuses",
+    };
+    let proxy = &status.proxy;
+    let read = proxy.read.map(|read| {
+        let source = if read.local { "the local copy" } else { "the master" };
+        format!(", {} read from {source}", read.clients)
+    });
+    let read = read.unwrap_or_default();
+    format!(
+        "{route}, {} clients, {} held, {} moved{read}",
+        proxy.clients, proxy.held, proxy.migrated
+    )
+}
+
+fn plain_line(text: impl Into<String>) -> StyledLine {
+    (TextStyle::Plain, text.into())
+}
+
+/// Column of the values.
+const BRIEF_INDENT: usize = 10;
+
+/// Health, master, replicas, clients, and the first site of a standby site.
+pub(super) fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+    let labelled_line = |name: &str, parts: &[String]| {
+        let mut text = format!("{name:BRIEF_INDENT$}");
+        for (index, part) in parts.iter().enumerate() {
+            // The first part is the answer; the others are left out of a narrow terminal.
+            if index > 0 && text.chars().count() + part.chars().count() > width {
+                break;
+            }
+            text += part;
+        }
+        (TextStyle::Plain, text)
+    };
+    let mut lines = vec![
+        (TextStyle::Good, health_line(status, 0, width)),
+        labelled_line("master", &master_summary(status)),
+        labelled_line("replicas", &replicas_summary(status)),
+        labelled_line("clients", &clients_summary(status)),
+    ];
+    lines.extend(status.standby.as_ref().map(|site| {
+        let lag = site.lag_bytes.map(|lag| format!(", {} behind", format_bytes(lag)));
+        let parts = [format!("has a copy of {}", site.of), lag.unwrap_or_default()];
+        labelled_line("standby", &parts)
+    }));
+    lines
+}
+
+fn master_summary(status: &Status) -> Vec<String> {
+    let Some(master) = status.master else { return vec!["none".to_owned()] };
+    let names = status.directory();
+    let mut parts = match names.name(master.ip()) {
+        Some(name) => vec![name.to_owned(), format!(" ({master})")],
+        None => vec![master.to_string()],
+    };
+    let machine = machine_name(status, master.ip());
+    parts.extend((!machine.is_empty()).then(|| format!(" on {machine}")));
+    if let Some(since) = master_since(status.master, &status.transitions) {
+        // To the minute.
+        let index = since.at.get(..16).unwrap_or_default().replace('T', " ");
+        parts.push(format!(", since {index} UTC"));
+    }
+    parts
+}
+
+fn machine_name(status: &Status, ip: IpAddr) -> &str {
+    let mut peers = status.peers.iter().filter(|peer| peer.addr.ip() == ip);
+    match peers.next() {
+        Some(peer) => &peer.names.machine,
+        None if status.node == ip => &status.names.machine,
+        None => "",
+    }
+}
+
+fn replicas_summary(status: &Status) -> Vec<String> {
+    let servers = status.reachable_servers().map(|(_, redis)| redis);
+    let is_replica = |redis: &&RedisStatus| {
+        redis.up && redis.role == Some(ReportedRedisRole::Replica) && !redis.imports
+    };
+    let replicas: Vec<&RedisStatus> = servers.filter(is_replica).collect();
+    let in_sync = replicas.iter().filter(|redis| redis.current).count();
+    let mut parts = vec![format!("{in_sync} of {} in sync", replicas.len())];
+    if let Some(lag) = replicas.iter().filter_map(|redis| redis.lag_bytes).max() {
+        parts.push(format!(", at most {} behind", format_bytes(lag)));
+    }
+    parts
+}
+
+fn clients_summary(status: &Status) -> Vec<String> {
+    let proxy = &status.proxy;
+    let total = proxy.clients + proxy.read.map_or(0, |read| read.clients);
+    let names = status.directory();
+    let node_name = names.name(status.node).map_or(status.node.to_string(), str::to_owned);
+    vec![format!("{total} at {node_name}"), "; all nodes: redis-hive status --all".to_owned()]
+}
+
+/// Maximum number of causes shown; `--json` has all.
+const MAX_CAUSES: usize = 8;
+/// Maximum number of consequences shown for each cause.
+const MAX_CONSEQUENCES: usize = 4;
+/// Advice for a node of an older version, which sends none.
+const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
+
+/// A problem without a known cause, and its consequences.
+pub(super) struct ProblemGroup {
+    pub cause: Diagnosis,
+    consequences: Vec<Diagnosis>,
+}
+
+/// The problems, the most severe first.
+pub(super) fn group_problems(status: &Status) -> Vec<ProblemGroup> {
+    let mut groups: Vec<ProblemGroup> = Vec::new();
+    // A standby site refuses clients and is healthy. Older versions have none.
+    let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
+    for problem in
+        if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() }
+    {
+        match groups.last_mut().filter(|_| problem.cause.is_some()) {
+            Some(group) => group.consequences.push(problem),
+            None => groups.push(ProblemGroup { cause: problem, consequences: Vec::new() }),
+        }
+    }
+    groups
+}
+
+/// A node of version 0.1.0 sends only sentences, and none for a missing master or for clients that wait.
+fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
+    let mut inferred = Vec::new();
+    if status.master.is_none() {
+        inferred.push(Problem::new(Code::NoLeader, &[]));
+    }
+    match status.route {
+        RouteKind::Forward => {}
+        RouteKind::Hold => inferred.push(Problem::new(Code::ClientsHeld, &[&status.node])),
+        RouteKind::Refuse => inferred.push(Problem::new(Code::ClientsRefused, &[&status.node])),
+    }
+    let inferred = sort_by_cause(inferred);
+    let reported = status.problems.iter().map(|text| Diagnosis {
+        code: String::new(),
+        level: String::new(),
+        text: text.clone(),
+        means: String::new(),
+        advice: FALLBACK_ADVICE.to_owned(),
+        cause: None,
+        nodes: Vec::new(),
+    });
+    inferred
+        .iter()
+        .map(|problem: &DiagnosedProblem| Diagnosis::from(problem))
+        .chain(reported)
+        .collect()
+}
+
+/// The groups as lines.
+pub(super) fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
+    let mut lines: Vec<StyledLine> =
+        groups.iter().take(MAX_CAUSES).flat_map(|group| group.lines(width)).collect();
+    if let Some(omitted) = groups.len().checked_sub(MAX_CAUSES + 1) {
+        lines.push((TextStyle::Bad, format!("! and {} more: --json has all", omitted + 1)));
+    }
+    lines
+}
+
+impl ProblemGroup {
+    /// The cause, what it means for clients, its consequences, and what to do.
+    fn lines(&self, width: usize) -> Vec<StyledLine> {
+        let indented = |style, mark: &str, text: &str| {
+            wrap_with_label(mark, mark.len(), text, width)
+                .into_iter()
+                .map(move |line| (style, line))
+        };
+        let mut lines: Vec<StyledLine> = indented(TextStyle::Bad, "! ", &self.cause.text).collect();
+        if !self.cause.means.is_empty() {
+            lines.extend(indented(TextStyle::Plain, "  ", &self.cause.means));
+        }
+        for consequence in self.consequences.iter().take(MAX_CONSEQUENCES) {
+            lines.extend(indented(TextStyle::Plain, "  so: ", &consequence.text));
+        }
+        if let Some(omitted) = self.consequences.len().checked_sub(MAX_CONSEQUENCES + 1) {
+            lines.push((TextStyle::Plain, format!("  so: {} more, see --json", omitted + 1)));
+        }
+        lines.extend(indented(TextStyle::Plain, "  -> ", &self.cause.advice));
+        lines
+    }
+}
+
+/// Columns before the first cell, for the mark of the leader.
+const LEADER_MARK_WIDTH: usize = 2;
+
+/// A node in the table.
+struct NodeRow {
+    ip: IpAddr,
+    cells: Vec<String>,
+    versions: String,
+    is_leader: bool,
+}
+
+const NODE_COLUMNS: [Column; 8] = [
+    text_column("NODE", 4, 0),
+    text_column("ADDRESS", 7, 1),
+    text_column("MACHINE", 7, 2),
+    text_column("ROLE", 9, 0),
+    number_column("EPOCH", 5, 0),
+    text_column("REDIS", 7, 0),
+    text_column("COPY", 8, 0),
+    number_column("LAG", 9, 0),
+];
+
+/// The table, for a terminal of this width.
+pub(super) fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+    let rows = node_rows(status);
+    let cells: Vec<&Vec<String>> = rows.iter().map(|row| &row.cells).collect();
+    let max_width = width.saturating_sub(LEADER_MARK_WIDTH);
+    let mut layout = TableLayout::new(&NODE_COLUMNS, &cells, max_width);
+    // Long names get a line of their own.
+    let name_width = layout.shrink_first_column(max_width);
+    let mut lines = vec![(TextStyle::Faint, format!("  {}", layout.format_header()))];
+    for row in &rows {
+        let style = if row.is_leader { TextStyle::Good } else { TextStyle::Plain };
+        let mark = if row.is_leader { '*' } else { ' ' };
+        match row.cells.split_first() {
+            Some((name, rest)) if name.chars().count() > name_width => {
+                lines.push((style, format!("{mark} {name}")));
+                let rest = [&[String::new()], rest].concat();
+                lines.push((style, format!("  {}", layout.format_row(&rest))));
+            }
+            _ => lines.push((style, format!("{mark} {}", layout.format_row(&row.cells)))),
+        }
+        if has_mixed_versions(status) {
+            lines.push((TextStyle::Faint, format!("    {}", row.versions)));
+        }
+    }
+    lines
+}
+
+/// All nodes, sorted by address, so that the table does not depend on the node that answered.
+fn node_rows(status: &Status) -> Vec<NodeRow> {
+    let directory = status.directory();
+    // Ports are only shown if they differ.
+    let ports: Vec<u16> = status.peers.iter().map(|peer| peer.addr.port()).collect();
+    let same_port = ports.iter().all(|port| Some(port) == ports.first());
+    let own = NodeSummary {
+        names: &status.names,
+        role: Some(status.role),
+        epoch: Some(status.epoch),
+        version: Some(&status.version),
+        redis: (status.role != ReportedRole::Witness).then_some(&status.redis),
+        reach: Reachability::Reachable,
+    };
+    let peers = status.peers.iter().map(|peer| {
+        let summary = NodeSummary {
+            names: &peer.names,
+            role: peer.role,
+            epoch: peer.epoch,
+            version: peer.version.as_deref(),
+            redis: peer.redis.as_ref(),
+            reach: peer.reachability(),
+        };
+        let address = if same_port { peer.addr.ip().to_string() } else { peer.addr.to_string() };
+        summary.to_row(peer.addr.ip(), address, status, &directory)
+    });
+    let own = own.to_row(status.node, status.node.to_string(), status, &directory);
+    let mut rows: Vec<NodeRow> = std::iter::once(own).chain(peers).collect();
+    rows.sort_by(|a, b| (a.ip, &a.cells).cmp(&(b.ip, &b.cells)));
+    rows
+}
+
+/// What is known of a node; the same fields for the local node and its peers.
+struct NodeSummary<'a> {
+    names: &'a NodeNames,
+    role: Option<ReportedRole>,
+    epoch: Option<u64>,
+    version: Option<&'a str>,
+    redis: Option<&'a RedisStatus>,
+    reach: Reachability,
+}
+
+impl NodeSummary<'_> {
+    fn to_row(
+        &self,
+        ip: IpAddr,
+        address: String,
+        status: &Status,
+        names: &NodeDirectory<'_>,
+    ) -> NodeRow {
+        let unknown = || "-".to_owned();
+        let (redis, copy, lag) = match self.redis {
+            _ if self.reach != Reachability::Reachable => ("-", unknown(), unknown()),
+            None => {
+                let redis = match self.role {
+                    Some(ReportedRole::Witness) => "none",
+                    Some(_) => "down",
+                    None => "-",
+                };
+                (redis, unknown(), unknown())
+            }
+            Some(redis) => redis_cells(redis),
+        };
+        let or_unknown = |version: Option<&str>| version.unwrap_or("unknown").to_owned();
+        let redis_version =
+            self.redis.map(|redis| format!(", Redis {}", or_unknown(redis.version.as_deref())));
+        let role = match self.reach {
+            Reachability::Reachable => self.role.map_or("unknown", ReportedRole::as_str),
+            reach => reach.as_str(),
+        };
+        // Without a name the address stands in its place.
+        let (name, address) = match names.name(ip) {
+            Some(name) => (name.to_owned(), address),
+            None => (address, String::new()),
+        };
+        let cells = vec![
+            name,
+            address,
+            self.names.machine.clone(),
+            role.to_owned(),
+            self.epoch.map_or(unknown(), |epoch| epoch.to_string()),
+            redis.to_owned(),
+            copy,
+            lag,
+        ];
+        let versions =
+            format!("redis-hive {}{}", or_unknown(self.version), redis_version.unwrap_or_default());
+        NodeRow { ip, cells, versions, is_leader: status.leader == Some(ip) }
+    }
+}
+
+/// Role, copy and lag of a Redis.
+fn redis_cells(redis: &RedisStatus) -> (&'static str, String, String) {
+    if !redis.up {
+        return ("down", "-".to_owned(), "-".to_owned());
+    }
+    let role = redis.role.map_or("unknown", ReportedRedisRole::as_str);
+    let copy = match redis.state {
+        _ if redis.current => "in sync",
+        _ if redis.imports => "importing",
+        Some(ReportedCopyState::Complete) if !redis.link_up => "no link",
+        Some(ReportedCopyState::Complete) => "behind",
+        Some(ReportedCopyState::Coming) => "syncing",
+        Some(ReportedCopyState::Blank) => "empty",
+        None => "unknown",
+    };
+    let lag = match redis.lag_bytes {
+        _ if redis.role == Some(ReportedRedisRole::Master) || !redis.complete => "-".to_owned(),
+        Some(lag) => format_bytes(lag),
+        None => "unknown".to_owned(),
+    };
+    (role, copy.to_owned(), lag)
+}
+
+/// Whether nodes or Redis servers of several versions run.
+fn has_mixed_versions(status: &Status) -> bool {
+    let mut peers = status.peers.iter().filter(|peer| peer.role.is_some());
+    let sidecars_differ = peers.any(|peer| peer.version.as_ref() != Some(&status.version));
+    let mut versions = status.servers().filter_map(|redis| redis.version.as_ref());
+    let first = versions.next();
+    sidecars_differ || versions.any(|version| Some(version) != first)
+}
+
+#[cfg(test)]
+mod tests {
+    use hive_status::names::NodeNames;
+    use hive_status::problem::{Code, Problem, sort_by_cause};
+    use hive_status::{
+        Diagnosis, MembersStatus, PeerStatus, RedisStatus, ReportedCopyState, ReportedRole,
+        RouteKind, StandbyStatus, SyncReplicasStatus,
+    };
+
+    use super::*;
+    use crate::cli::status::render_status;
+    use crate::cli::terminal::DEFAULT_WIDTH;
+
+    /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
+    fn example_status() -> Status {
+        let json = include_str!("../../../tests/support/status.json");
+        serde_json::from_str(json).expect("the example is a status")
+    }
+
+    /// The same hive, asked at 10.0.0.3.
+    fn status_from_third_node() -> Status {
+        let mut status = example_status();
+        let own = PeerStatus {
+            addr: "10.0.0.2:6390".parse().expect("an address"),
+            names: status.names.clone(),
+            role: Some(status.role),
+            epoch: Some(status.epoch),
+            last_heard_ms: Some(12),
+            offset: Some(status.redis.offset),
+            reachable: true,
+            listed: true,
+            priority: status.priority,
+            troubles: status.troubles.clone(),
+            version: Some(status.version.clone()),
+            clock_ahead_ms: Some(3),
+            backups: Vec::new(),
+            redis: Some(status.redis.clone()),
+        };
+        let index =
+            status.peers.iter().position(|peer| peer.addr.ip() != status.leader.expect("one"));
+        let third = status.peers.remove(index.expect("the third hive"));
+        status.node = third.addr.ip();
+        status.redis = third.redis.expect("its Redis");
+        status.peers.push(own);
+        status
+    }
+
+    fn render_page(status: &Status) -> String {
+        let page = render_status(status, DetailLevel::All, DEFAULT_WIDTH, false);
+        assert!(page.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH), "{page}");
+        assert!(!page.contains('\x1b'), "{page}");
+        page
+    }
+
+    /// The lines of the hives, the heading included.
+    fn render_node_table(status: &Status) -> String {
+        let page = render_page(status);
+        let (_, rest) = page.split_once("\n\n").expect("a table");
+        rest.split("\n\n").next().unwrap_or_default().to_owned()
+    }
+
+    #[test]
+    fn a_healthy_hive_is_shown_with_all_details() {
+        assert_eq!(
+            render_page(&example_status()),
+            "redis-peers.shop.svc.cluster.local: healthy\n\
+             master 10.0.0.1:6379, epoch 7\n\
+             \n\
+            \x20 NODE      ROLE       EPOCH  REDIS    COPY            LAG\n\
+             * 10.0.0.1  leader         7  master   in sync           -\n\
+            \x20 10.0.0.2  follower       7  replica  in sync       100 B\n\
+            \x20 10.0.0.3  follower       7  replica  in sync     1.0 KiB\n\
+             \n\
+             details of 10.0.0.2; for another node use --http\n\
+             since   2026-11-18T11:06:40.000Z: follows\n\
+             redis   8.0.2, offset 123456, 12 MiB of 128 MiB in use\n\
+             proxy   forwards, 12 clients, 0 held, 0 moved, 3 read from the local copy\n\
+             dns     complete, 3 addresses, 300 ms ago\n\
+             \n\
+             2026-11-18T11:06:40.000Z epoch 7 follows, 41 ms: 10.0.0.1 leads\n"
+        );
+        assert!(group_problems(&example_status()).is_empty());
+    }
+
+    #[test]
+    fn a_standby_site_is_healthy_without_clients() {
+        let mut status = example_status();
+        status.route = RouteKind::Refuse;
+        assert_eq!(group_problems(&status).len(), 1);
+        status.standby = Some(StandbyStatus::default());
+        assert_eq!(group_problems(&status).len(), 0);
+    }
+
+    /// The same hive in Kubernetes.
+    fn status_with_names() -> Status {
+        let mut status = example_status();
+        let names = |index: usize| NodeNames {
+            member: format!("redis-hive-7d9f8b6c5d-x{index}x4q"),
+            pod: String::new(),
+            machine: format!("worker-{index}"),
+        };
+        status.names = names(1);
+        for (peer, index) in status.peers.iter_mut().zip([0, 2]) {
+            peer.names = names(index);
+        }
+        status
+    }
+
+    #[test]
+    fn a_healthy_hive_has_four_lines() {
+        let brief =
+            |status: &Status, width| render_status(status, DetailLevel::Brief, width, false);
+        assert_eq!(
+            brief(&example_status(), DEFAULT_WIDTH),
+            "redis-peers.shop.svc.cluster.local: healthy\n\
+             master    10.0.0.1:6379, since 2026-11-18 11:06 UTC\n\
+             replicas  2 of 2 in sync, at most 1.0 KiB behind\n\
+             clients   15 at 10.0.0.2; all nodes: redis-hive status --all\n"
+        );
+        let wide = brief(&status_with_names(), 120);
+        let master =
+            "master    redis-hive-7d9f8b6c5d-x0x4q (10.0.0.1:6379) on worker-0, since 2026-";
+        assert!(wide.contains(master), "{wide}");
+        for width in [20, 40, 80] {
+            let page = brief(&status_with_names(), width);
+            assert_eq!(page.lines().count(), 4, "{page}");
+            assert!(page.lines().all(|line| line.chars().count() <= width), "{page}");
+        }
+    }
+
+    #[test]
+    fn a_wide_terminal_shows_addresses_and_machines() {
+        let page = |width| render_status(&status_with_names(), DetailLevel::Nodes, width, false);
+        let row = page(120);
+        let row = row.lines().nth(4).unwrap_or_default();
+        let expected = "* redis-hive-7d9f8b6c5d-x0x4q  10.0.0.1  worker-0  leader         7  master   in sync           -";
+        assert_eq!(row, expected);
+        let narrow = page(DEFAULT_WIDTH);
+        assert!(narrow.contains("\n* redis-hive-7d9f8b6c5d-x0x4q  leader "), "{narrow}");
+        assert!(page(50).lines().all(|line| line.chars().count() <= 60), "{}", page(50));
+    }
+
+    #[test]
+    fn every_node_shows_the_same_table() {
+        let (second_page, third_page) =
+            (render_page(&example_status()), render_page(&status_from_third_node()));
+        let shared = |page: &str| page.split("details of 10.0.0.").next().map(str::to_owned);
+        assert_eq!(shared(&second_page), shared(&third_page));
+        assert!(third_page.contains("\ndetails of 10.0.0.3;"), "{third_page}");
+    }
+
+    /// As a node tells of these.
+    fn status_with_problems(problems: Vec<Problem>) -> Status {
+        let diagnoses = sort_by_cause(problems);
+        let mut status = example_status();
+        status.problems = diagnoses.iter().map(|it| it.problem.to_string()).collect();
+        status.diagnosis = diagnoses.iter().map(Diagnosis::from).collect();
+        status
+    }
+
+    #[test]
+    fn the_cause_comes_first_with_what_to_do() {
+        let paused = Problem::new(Code::Paused, &[&"`redis-hive resume`"]);
+        let clocks = Problem::new(Code::ClocksDiffer, &[&"a", &7, &"b"]);
+        let status = status_with_problems(vec![Problem::new(Code::NoLeader, &[]), clocks, paused]);
+        let page = render_page(&status);
+        assert!(
+            page.starts_with(
+                "! paused: no failover until `redis-hive resume`\n\
+                \x20 if the master dies during a pause, no other Redis takes its place\n\
+                \x20 so: there is no leader: no Redis accepts writes\n\
+                \x20 -> `redis-hive resume` when the work is done\n\
+                 ! the clock of a is 7 s ahead of the clock of b\n"
+            ),
+            "{page}"
+        );
+        assert!(page.contains(": 2 problems\n"), "{page}");
+        assert!(
+            render_status(&status, DetailLevel::Brief, DEFAULT_WIDTH, true)
+                .contains("\x1b[31m! paused")
+        );
+    }
+
+    /// A reason can contain any words, for example in the name of a directory.
+    #[test]
+    fn the_text_of_another_problem_does_not_change_the_advice() {
+        let templates = Code::entries().iter().map(|entry| entry.template);
+        for reason in ["/mnt/paused is full"].into_iter().chain(templates) {
+            let problem = Problem::new(Code::RescueFails, &[&"10.0.0.2:6379", &reason]);
+            let page = render_page(&status_with_problems(vec![problem]));
+            let advice = page.lines().find(|line| line.starts_with("  -> ")).expect("advice");
+            assert!(advice.contains("--rescue-dir"), "{reason}: {advice}");
+        }
+    }
+
+    #[test]
+    fn long_and_hostile_texts_stay_in_their_lines() {
+        let long = ["word ".repeat(99), "x".repeat(300), "\x1b[2Jsteers".to_owned()];
+        let problems = long.iter().map(|text| Problem::new(Code::MissingFlag, &[text]));
+        render_page(&status_with_problems(problems.collect()));
+    }
+
+    #[test]
+    fn a_flood_of_problems_leaves_space_for_the_table() {
+        let status = status_with_problems(
+            (0..40).map(|index| Problem::new(Code::MissingFlag, &[&index])).collect(),
+        );
+        let page = render_page(&status);
+        assert!(page.contains("! and 32 more: --json has all\n"), "{page}");
+        assert!(page.contains(": 40 problems\n"), "{page}");
+    }
+
+    /// It has sentences only, and leaves out what other fields say.
+    #[test]
+    fn an_older_node_is_understood() {
+        let mut status = example_status();
+        status.problems = vec!["the sky falls".to_owned()];
+        (status.master, status.route) = (None, RouteKind::Hold);
+        let page = render_page(&status);
+        assert!(page.starts_with("! there is no leader"), "{page}");
+        assert!(page.contains("\n  so: clients of 10.0.0.2 wait for a master\n"), "{page}");
+        assert!(page.contains("\n! the sky falls\n  -> see docs/operations.md"), "{page}");
+        assert!(page.contains(": 2 problems\nmaster none, epoch 7\n"), "{page}");
+    }
+
+    /// The longest addresses and the highest epoch there can be.
+    #[test]
+    fn long_addresses_have_a_line_of_their_own() {
+        let mut status = example_status();
+        let long = "2001:db8:aaaa:bbbb:cccc:dddd:eeee:fff";
+        status.node = format!("{long}2").parse().expect("an IP");
+        for (peer, last) in status.peers.iter_mut().zip([1, 3]) {
+            peer.addr = format!("[{long}{last}]:6390").parse().expect("an address");
+        }
+        status.leader = status.peers.first().map(|peer| peer.addr.ip());
+        status.master = status.leader.map(|ip| (ip, 6379).into());
+        let rows = render_node_table(&status);
+        assert!(rows.contains(&format!("\n* {long}1\n{:32}  leader  ", "")), "{rows}");
+        assert_eq!(rows.lines().count(), 7, "{rows}");
+        for epoch in [1 << 20, 1 << 48, u64::MAX] {
+            status.epoch = epoch;
+            assert!(render_node_table(&status).contains(&epoch.to_string()));
+        }
+        status.epoch = 7;
+        status.node = "fd00:10:244:1::17".parse().expect("an IP");
+        assert!(render_page(&status).contains("\n  fd00:10:244:1::17 "), "short ones have not");
+    }
+
+    #[test]
+    fn fifty_nodes_are_listed_by_address() {
+        let mut status = example_status();
+        let peer = status.peers.remove(0);
+        status.peers = (0..50_u8)
+            .rev()
+            .map(|host| PeerStatus { addr: ([10, 0, 1, host], 6390).into(), ..peer.clone() })
+            .collect();
+        let rows = render_node_table(&status);
+        let addresses: Vec<&str> =
+            rows.lines().skip(1).filter_map(|line| line.get(2..12)).collect();
+        assert_eq!(addresses.len(), 51);
+        assert_eq!(
+            (addresses[0], addresses[1], addresses[50]),
+            ("10.0.0.2  ", "10.0.1.0  ", "10.0.1.49 ")
+        );
+    }
+
+    #[test]
+    fn what_is_not_known_is_marked() {
+        let mut status = example_status();
+        let [leader, third] = &mut status.peers[..] else { unreachable!("two peers") };
+        (leader.role, leader.epoch, leader.redis) = (None, None, None);
+        third.reachable = false;
+        let rows = render_node_table(&status);
+        assert!(rows.contains("\n* 10.0.0.1  unknown        -  -        -"), "{rows}");
+        assert!(rows.contains("\n  10.0.0.3  silent         7  -        -"), "{rows}");
+    }
+
+    #[test]
+    fn every_state_of_a_redis_has_a_label() {
+        let cells_for = |modify: fn(&mut RedisStatus)| {
+            let mut status = example_status();
+            modify(status.peers[1].redis.as_mut().expect("its Redis"));
+            let rows = render_node_table(&status);
+            let row = rows.lines().nth(3).unwrap_or_default();
+            row.split_whitespace().skip(3).collect::<Vec<_>>().join(" ")
+        };
+        let behind = |redis: &mut RedisStatus| redis.current = false;
+        assert_eq!(cells_for(behind), "replica behind 1.0 KiB");
+        assert_eq!(
+            cells_for(|it| (it.current, it.link_up) = (false, false)),
+            "replica no link 1.0 KiB"
+        );
+        assert_eq!(cells_for(|it| it.up = false), "down - -");
+        assert_eq!(cells_for(|it| it.lag_bytes = None), "replica in sync unknown");
+        for (state, label) in
+            [(ReportedCopyState::Coming, "syncing"), (ReportedCopyState::Blank, "empty")]
+        {
+            let mut status = example_status();
+            let redis = status.peers[1].redis.as_mut().expect("its Redis");
+            (redis.current, redis.complete, redis.state) = (false, false, Some(state));
+            assert!(render_node_table(&status).contains(&format!("replica  {label}")));
+        }
+    }
+
+    #[test]
+    fn mixed_versions_are_shown_for_each_node() {
+        let mut status = example_status();
+        assert!(!render_node_table(&status).contains("redis-hive 0.1.0"));
+        status.peers[1].version = None;
+        let rows = render_node_table(&status);
+        assert!(rows.contains("\n    redis-hive 0.1.0, Redis 8.0.2\n"), "{rows}");
+        assert!(rows.ends_with("\n    redis-hive unknown, Redis 8.0.2"), "{rows}");
+    }
+
+    #[test]
+    fn quorum_and_change_are_shown() {
+        let mut status = example_status();
+        (status.quorum, status.lease_ms) = (2, Some(412));
+        status.change = "handing over to 10.0.0.1 ".repeat(5);
+        let text = render_page(&status);
+        assert!(text.contains("\nquorum  2, lease 412 ms left\n"), "{text}");
+        assert!(text.contains("\nchange  handing over to 10.0.0.1"), "{text}");
+        status.lease_ms = None;
+        status.problems.push(format!("received SIGTERM and is still running: {}", status.change));
+        let text = render_page(&status);
+        assert!(text.contains("\nquorum  2, lease none\n"), "{text}");
+        status.members = Some(MembersStatus {
+            name: "redis-0".to_owned(),
+            listed: ["redis-0", "redis-1", "redis-2"].map(str::to_owned).into(),
+            counted: 2,
+            in_force: true,
+        });
+        let text = render_page(&status);
+        assert!(text.contains("\nmembers 2 of 3 count: redis-0, redis-1, redis-2\n"), "{text}");
+        status.members = status.members.map(|members| MembersStatus { in_force: false, ..members });
+        assert!(
+            render_page(&status).contains("\nmembers not yet in force: redis-0"),
+            "{}",
+            render_page(&status)
+        );
+        let sync = SyncReplicasStatus {
+            replicas: 1,
+            needed: 1,
+            confirming: 2,
+            in_force: true,
+            ..SyncReplicasStatus::default()
+        };
+        status.sync = Some(sync.clone());
+        assert!(
+            render_page(&status).contains("\nsync    2 copies confirm writes, 1 needed\n"),
+            "{}",
+            render_page(&status)
+        );
+        status.sync = Some(SyncReplicasStatus { in_force: false, ..sync });
+        assert!(
+            render_page(&status).contains("\nsync    not yet in force\n"),
+            "{}",
+            render_page(&status)
+        );
+        assert!(!text.contains("\nchange"), "a problem says it: {text}");
+    }
+
+    #[test]
+    fn a_leader_and_a_witness_can_be_healthy() {
+        let mut leader = example_status();
+        (leader.role, leader.leader) = (ReportedRole::Leader, Some(leader.node));
+        assert!(group_problems(&leader).is_empty());
+        let mut witness = example_status();
+        (witness.role, witness.redis) = (ReportedRole::Witness, Default::default());
+        assert!(group_problems(&witness).is_empty());
+        assert!(render_node_table(&witness).contains("\n  10.0.0.2  witness        7  none     -"));
+    }
+
+    /// One said it before it had these fields.
+    #[test]
+    fn a_node_of_an_older_version_is_shown_with_the_fields_it_has() {
+        let mut json: serde_json::Value = serde_json::to_value(example_status()).expect("JSON");
+        for peer in json["peers"].as_array_mut().expect("peers") {
+            let peer = peer.as_object_mut().expect("a peer");
+            peer.retain(|name, _| !["version", "clock_ahead_ms", "redis"].contains(&name.as_str()));
+        }
+        let redis = json["redis"].as_object_mut().expect("a Redis");
+        redis.retain(|name, _| !["version", "memory"].contains(&name.as_str()));
+        let status: Status = serde_json::from_value(json).expect("still a status");
+        assert!(render_page(&status).contains("\n* 10.0.0.1  leader         7  down "));
+    }
+
+    #[test]
+    fn the_leader_is_green_and_headings_are_not_alike() {
+        let styles: Vec<TextStyle> =
+            status_lines(&example_status(), DetailLevel::All, DEFAULT_WIDTH)
+                .into_iter()
+                .map(|(style, _)| style)
+                .collect();
+        assert_eq!(styles[0], TextStyle::Bold);
+        assert_eq!(styles[4], TextStyle::Good);
+    }
+}
