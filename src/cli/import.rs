@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_dataset::import::api::{ABORT_PATH, CUTOVER_PATH, IMPORT_PATH, ImportPhase, ImportStatus};
-use hive_dataset::import::source::{ExternalAddress, REOPEN_COMMANDS};
+use hive_dataset::import::old_server::{ExternalAddress, REOPEN_COMMANDS};
 use hive_http::client;
 use hive_redis::client::PasswordList;
 use hive_secrets::reading::read_small_file;

@@ -1,23 +1,24 @@
 //! Makes the journal (`/status`, `/transitions`, `/events`) and its counters (`/metrics`) from the events of the
 //! election. `lines` logs them.
 
-mod counts;
-mod draft;
-mod lines;
-
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-pub use counts::ElectionCounters;
-use draft::PendingChange;
-use hive_election::events::{Event, EventKind, NewLeader, Phase};
+use hive_election::events::{
+    CopySummary as Brought, Event, EventKind, NewLeader, Phase, Phase as Step,
+};
 use hive_election::{AdminRequest, Cause, ElectionStatus, Epoch, RedisAddr, Time};
 use hive_status::format_timestamp;
-use hive_status::journal::{Journal as Pages, Transition};
+use hive_status::journal::{
+    CandidateCopy, Journal as Pages, Transition, TransitionPhase, VoteRecord,
+};
+use hive_status::metrics::{
+    HistogramBuckets, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
+};
 use hive_status::names::{NodeDirectory, NodeNames};
-use lines::EventLogger;
 
-use super::asks::PendingRequest;
-use super::show::peer_names;
+use super::admin::PendingRequest;
+use super::status::peer_names;
 
 /// The kinds of changes of the leader.
 const CHANGE_KINDS: [&str; 4] = ["leads", "follows", "failover", "switchover"];
@@ -244,5 +245,654 @@ pub(super) fn redis_socket_addr(addr: RedisAddr) -> SocketAddr {
     SocketAddr::new(addr.ip, addr.port)
 }
 
+/// Maximum number of candidates and votes that are recorded: a real hive has a few dozen nodes at most.
+const MAX_RECORDED: usize = 64;
+
+/// A change that has not ended.
+#[derive(Default)]
+pub(super) struct PendingChange {
+    /// Why the last leadership ended, as a sentence.
+    pub reason: String,
+    pub offers: Vec<CandidateCopy>,
+    pub votes: Vec<VoteRecord>,
+    current_phase: Option<(Step, Time)>,
+    /// The duration of each phase, in the order of [`PHASE_NAMES`].
+    durations: [Duration; PHASE_NAMES.len()],
+}
+
+impl PendingChange {
+    /// Begins a phase, and ends the one before it.
+    pub fn enter_phase(&mut self, phase: Step, now: Time) {
+        self.reset_if_opening();
+        self.end_phase(now);
+        self.current_phase = Some((phase, now));
+    }
+
+    /// The leader is lost.
+    pub fn record_leader_lost(&mut self, reason: String) {
+        self.reset_if_opening();
+        self.reason = reason;
+    }
+
+    /// Whether only clients are waited for.
+    pub fn is_opening(&self) -> bool {
+        matches!(self.current_phase, Some((Step::Open, _)))
+    }
+
+    /// The next change begins before clients are served after the last one.
+    fn reset_if_opening(&mut self) {
+        if self.is_opening() {
+            *self = PendingChange::default();
+        }
+    }
+
+    /// Ends the last phase.
+    pub fn finish(mut self, now: Time) -> PendingChange {
+        self.end_phase(now);
+        self
+    }
+
+    fn end_phase(&mut self, now: Time) {
+        if let Some((phase, since)) = self.current_phase.take() {
+            self.durations[phase as usize] += now.since(since);
+        }
+    }
+
+    /// This node compares these copies. The last comparison counts.
+    pub fn set_offers(&mut self, offers: &[Brought]) {
+        self.offers.clear();
+        offers.iter().for_each(|offer| self.record_offer(offer));
+    }
+
+    /// A copy as a node offers it now.
+    pub fn record_offer(&mut self, offer: &Brought) {
+        let Brought { node, state, offset, keys, priority } = *offer;
+        let state = state.map(|state| state.as_str().to_owned());
+        let offer = CandidateCopy { node: node.ip, state, offset, keys, priority };
+        upsert(&mut self.offers, offer, |existing| existing.node == node.ip);
+    }
+
+    /// The answer to a vote request.
+    pub fn record_vote(
+        &mut self,
+        voter: IpAddr,
+        candidate: IpAddr,
+        epoch: Epoch,
+        refusal: Option<String>,
+    ) {
+        let granted = refusal.is_none();
+        let vote = VoteRecord {
+            by: voter,
+            to: candidate,
+            epoch: epoch.0,
+            granted,
+            why: refusal.unwrap_or_default(),
+        };
+        let key = (voter, candidate, epoch.0);
+        upsert(&mut self.votes, vote, |existing| (existing.by, existing.to, existing.epoch) == key);
+    }
+
+    /// The phases that occurred, in order.
+    pub fn phases(&self) -> Vec<TransitionPhase> {
+        let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        let phase = |(index, duration): (usize, _)| TransitionPhase {
+            name: PHASE_NAMES[index].to_owned(),
+            us: micros(duration),
+        };
+        self.phase_durations().map(phase).collect()
+    }
+
+    /// The duration of all phases.
+    pub fn total_duration(&self) -> Duration {
+        self.durations.iter().sum()
+    }
+
+    /// Adds each phase to its histogram.
+    pub fn observe_phases(&self, histograms: &mut [DurationHistogram; PHASE_NAMES.len()]) {
+        self.phase_durations().for_each(|(index, duration)| histograms[index].observe(duration));
+    }
+
+    fn phase_durations(&self) -> impl Iterator<Item = (usize, Duration)> {
+        self.durations.into_iter().enumerate().filter(|(_, duration)| !duration.is_zero())
+    }
+}
+
+/// Replaces an equal element, or adds the new one if there is room.
+fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
+    match items.iter().position(is_same) {
+        Some(index) => items[index] = item,
+        None if items.len() < MAX_RECORDED => items.push(item),
+        None => {}
+    }
+}
+
+/// The phases of a change, in order: `prepare` to `handover` belong to a switchover, `ask` to
+/// `promote` to an election, `open` to both.
+pub const PHASE_NAMES: [&str; 8] =
+    ["prepare", "hold", "handover", "ask", "consent", "freeze", "promote", "open"];
+/// Upper bounds of the buckets of every histogram, in seconds.
+const DURATION_BUCKETS: [f64; 14] =
+    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
+
+/// The counters since the start of the sidecar.
+#[derive(Clone, Debug)]
+pub struct ElectionCounters {
+    /// Changes of the leader, by kind ([`CHANGE_KINDS`]) and cause, including combinations that never
+    /// occurred.
+    pub(super) changes: Vec<(&'static str, Cause, u64)>,
+    /// Unplanned changes of the master: time from the loss of the leader to the next one.
+    pub failovers: DurationHistogram,
+    /// The same for switchovers.
+    pub switchovers: DurationHistogram,
+    /// How long clients of this node were held or refused during a change.
+    pub holds: DurationHistogram,
+    /// The phases of all changes, in the order of [`PHASE_NAMES`].
+    pub phases: [DurationHistogram; PHASE_NAMES.len()],
+    /// Writes that old masters had reported and new masters lack, in bytes.
+    pub lost_bytes: u64,
+}
+
+/// The number of durations in each of [`DURATION_BUCKETS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct DurationHistogram {
+    /// Not cumulative. The last number counts longer durations.
+    counts: [u64; DURATION_BUCKETS.len() + 1],
+    /// Sum of all durations, in seconds.
+    sum: f64,
+}
+
+impl DurationHistogram {
+    /// Adds a duration.
+    pub fn observe(&mut self, duration: Duration) {
+        let seconds = duration.as_secs_f64();
+        let bucket = DURATION_BUCKETS
+            .iter()
+            .position(|bound| seconds <= *bound)
+            .unwrap_or(DURATION_BUCKETS.len());
+        self.counts[bucket] += 1;
+        self.sum += seconds;
+    }
+
+    /// The number of durations.
+    #[cfg(test)]
+    pub fn count(&self) -> u64 {
+        self.counts.iter().sum()
+    }
+
+    fn buckets(&self) -> HistogramBuckets {
+        let bounds = DURATION_BUCKETS.into_iter().chain([f64::INFINITY]);
+        HistogramBuckets { counts: bounds.zip(self.counts).collect(), sum: self.sum }
+    }
+}
+
+impl Default for ElectionCounters {
+    fn default() -> ElectionCounters {
+        let changes =
+            CHANGE_KINDS.into_iter().flat_map(|kind| Cause::ALL.map(|cause| (kind, cause, 0)));
+        ElectionCounters {
+            changes: changes.collect(),
+            failovers: DurationHistogram::default(),
+            switchovers: DurationHistogram::default(),
+            holds: DurationHistogram::default(),
+            phases: Default::default(),
+            lost_bytes: 0,
+        }
+    }
+}
+
+impl ElectionCounters {
+    /// Counts a change of the leader.
+    pub fn count_change(&mut self, kind: &str, cause: Cause) {
+        let mut changes = self.changes.iter_mut();
+        if let Some((.., count)) = changes.find(|it| it.0 == kind && it.1 == cause) {
+            *count += 1;
+        }
+    }
+
+    /// Writes the metrics.
+    pub fn write_metrics(&self, page: &mut MetricsPage) {
+        let changes = self.changes.iter().map(|(kind, cause, count)| {
+            (to_labels([("kind", *kind), ("reason", cause.as_str())]), *count)
+        });
+        page.counter(MetricFamily::new("leader_changes", "Changes of the leader"), changes);
+        for (name, help, histogram) in [
+            (
+                "failover_duration",
+                "Unplanned changes: from the loss of the leader to the new master",
+                self.failovers,
+            ),
+            ("switchover_duration", "Planned changes: all phases together", self.switchovers),
+            (
+                "write_hold_duration",
+                "How long clients were held or refused during a change",
+                self.holds,
+            ),
+        ] {
+            page.histogram(
+                MetricFamily::seconds(name, help),
+                unlabelled(Some(histogram.buckets())),
+            );
+        }
+        let phases =
+            PHASE_NAMES.into_iter().zip(self.phases.iter().map(DurationHistogram::buckets));
+        let help = "Phases of planned and unplanned changes";
+        page.histogram(
+            MetricFamily::seconds("election_phase_duration", help),
+            by_label("phase", phases),
+        );
+        let help = "Writes that old masters had reported and new masters lack";
+        page.counter(MetricFamily::bytes("given_up", help), unlabelled(Some(self.lost_bytes)))
+    }
+}
+
+// fields (docs/logs.md).
+
+/// Writes the lines.
+#[derive(Default)]
+pub(super) struct EventLogger {
+    /// There was a leader since this node started.
+    had_leader: bool,
+    /// Clients were served since then.
+    has_served: bool,
+}
+
+impl EventLogger {
+    /// Logs an event, if people should hear of it.
+    pub fn log(&mut self, event: &Event, names: &NodeDirectory<'_>) {
+        let (epoch, reason) = (event.epoch.0, event.reason.as_str());
+        match &event.kind {
+            EventKind::SwitchoverStep | EventKind::SwitchoverRolledBack if !reason.is_empty() => {
+                tracing::info!(
+                    event = "switchover_step",
+                    epoch,
+                    reason,
+                    "switchover or shutdown step"
+                );
+            }
+            EventKind::ClientsHeld => {
+                tracing::info!(event = "clients_held", "clients are held until there is a master");
+            }
+            EventKind::LeaderLost { cause: Cause::Started } => {
+                tracing::debug!(epoch, "looking for a leader");
+            }
+            EventKind::LeaderLost { cause } => tracing::info!(
+                event = "leader_lost",
+                epoch,
+                cause = cause.as_str(),
+                reason,
+                "leader lost, election started"
+            ),
+            EventKind::SteppedDown { cause, .. } => tracing::info!(
+                event = "stepped_down",
+                epoch,
+                cause = cause.as_str(),
+                reason,
+                "stepped down as leader"
+            ),
+            EventKind::VotesRequested { .. } => {
+                tracing::info!(event = "vote_requested", epoch, reason, "requesting votes");
+            }
+            EventKind::VoteRequestWithdrawn => tracing::info!(
+                event = "vote_request_withdrawn",
+                epoch,
+                reason,
+                "vote request withdrawn"
+            ),
+            EventKind::VoteGranted { .. } => {
+                tracing::info!(event = "vote_granted", epoch, reason, "vote granted");
+            }
+            EventKind::Promoted { duration: took } => tracing::info!(
+                event = "redis_promoted",
+                took_ms = millis(*took),
+                "Redis promoted to master"
+            ),
+            EventKind::BecameLeader(new_leader) => {
+                let (kind, cause) = (change_kind(event, new_leader), new_leader.cause.as_str());
+                let (master, took_ms) =
+                    (new_leader.leadership.master.addr, millis(new_leader.duration));
+                tracing::info!(
+                    event = "leads", epoch, kind, cause, %master, took_ms, reason,
+                    "this node is the leader"
+                );
+                self.had_leader = true;
+            }
+            EventKind::EpochRenewed(new_leader) => tracing::info!(
+                event = "leads_in_new_epoch",
+                epoch,
+                cause = new_leader.cause.as_str(),
+                reason,
+                "still the leader, in a new epoch"
+            ),
+            EventKind::FollowedLeader(new_leader) => {
+                let (kind, cause, leader) = (
+                    change_kind(event, new_leader),
+                    new_leader.cause.as_str(),
+                    new_leader.leadership.leader,
+                );
+                let leader_name = names.name(leader.ip).unwrap_or_default();
+                let (master, took_ms) =
+                    (new_leader.leadership.master.addr, millis(new_leader.duration));
+                tracing::info!(
+                    event = "follows", epoch, kind, cause, %leader, leader_name, %master, took_ms,
+                    "following a leader"
+                );
+                self.had_leader = true;
+            }
+            EventKind::BytesLost { bytes: bytes @ 0 } => {
+                tracing::info!(
+                    event = "bytes_lost",
+                    epoch,
+                    bytes,
+                    "bytes lost with the old master"
+                );
+            }
+            EventKind::BytesLost { bytes } => {
+                tracing::warn!(
+                    event = "bytes_lost",
+                    epoch,
+                    bytes,
+                    "bytes lost with the old master"
+                );
+            }
+            EventKind::ClientsServed { master, held_for: held }
+                if held.is_some() || !self.has_served =>
+            {
+                tracing::info!(
+                    event = "clients_served", epoch, %master,
+                    held_ms = millis(held.unwrap_or_default()), "clients are served"
+                );
+                self.has_served = true;
+            }
+            EventKind::Paused { on: paused } => {
+                tracing::info!(event = "pause_changed", epoch, paused = *paused, "pause changed");
+            }
+            // At the start every node has a reason to wait.
+            EventKind::Waiting if !self.had_leader => tracing::debug!(epoch, reason, "waiting"),
+            EventKind::Waiting => tracing::info!(event = "waiting", epoch, reason, "waiting"),
+            EventKind::Leaderless { duration: since } => tracing::warn!(
+                event = "no_leader",
+                seconds = since.as_secs(),
+                reason,
+                "still no leader"
+            ),
+            EventKind::Warning => {
+                tracing::warn!(event = "warning", epoch, reason, "needs attention");
+            }
+            EventKind::Phase(_)
+            | EventKind::SwitchoverStep
+            | EventKind::SwitchoverRolledBack
+            | EventKind::VoteAnswered { .. }
+            | EventKind::ClientsServed { .. } => {}
+        }
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::sync::{Arc, Mutex};
+    use std::time::Duration;
+
+    use hive_election::events::CopySummary;
+    use hive_election::examples::{election_status, node_id, redis_addr};
+    use hive_election::{CopyState, HexId, Incarnation, Leadership, Master, WallTime};
+    use tracing::field::{Field, Visit};
+    use tracing_subscriber::layer::{Context, Layer};
+    use tracing_subscriber::prelude::*;
+
+    use super::*;
+
+    fn master(host: u8) -> Master {
+        Master {
+            addr: redis_addr(host),
+            run_id: HexId([host; 20]),
+            replid: HexId::NONE,
+            lineage: HexId::NONE,
+        }
+    }
+
+    /// Another leader, after this master.
+    fn new_leader(host: u8, old_master: Option<u8>) -> NewLeader {
+        let (leader, incarnation) = (node_id(host), Incarnation(1));
+        NewLeader {
+            leadership: Leadership { epoch: Epoch(1), leader, incarnation, master: master(host) },
+            previous_master: old_master.map(master),
+            planned: false,
+            cause: Cause::LeaderSilent,
+            duration: Duration::from_millis(60),
+        }
+    }
+
+    fn event(kind: EventKind, reason: &str) -> Event {
+        Event { at: WallTime(0), epoch: Epoch(1), kind, reason: reason.to_owned() }
+    }
+
+    /// A journal with these events, each with its time in milliseconds.
+    fn journal_with(events: impl IntoIterator<Item = (u64, EventKind)>) -> JournalRecorder {
+        let me = node_id(9).ip;
+        let mut journal = JournalRecorder::new(Pages::new(String::new()), me, NodeNames::default());
+        for (ms, kind) in events {
+            journal.record_events(vec![event(kind, "so")], &election_status(1, 1), Time(ms * 1000));
+        }
+        journal
+    }
+
+    fn kinds(journal: &JournalRecorder) -> Vec<(String, Option<u64>)> {
+        journal
+            .last_entries(99)
+            .into_iter()
+            .map(|entry| (entry.kind, entry.bytes_given_up))
+            .collect()
+    }
+
+    fn served(host: u8, held: Option<u64>) -> EventKind {
+        EventKind::ClientsServed {
+            master: redis_addr(host),
+            held_for: held.map(Duration::from_millis),
+        }
+    }
+
+    #[test]
+    fn the_kind_of_a_change_depends_on_the_master_and_the_plan() {
+        let planned = NewLeader { planned: true, cause: Cause::Planned, ..new_leader(2, Some(1)) };
+        let journal = journal_with([
+            (0, EventKind::FollowedLeader(new_leader(1, None))),
+            (1, EventKind::BecameLeader(planned)),
+            (2, EventKind::Paused { on: true }),
+            (3, EventKind::Paused { on: false }),
+            (4, EventKind::SteppedDown { cause: Cause::RedisLost, lost_bytes: None }),
+            (5, EventKind::FollowedLeader(new_leader(3, Some(2)))),
+            (6, EventKind::BecameLeader(NewLeader { planned: true, ..new_leader(3, Some(3)) })),
+        ]);
+        let kinds = kinds(&journal).into_iter().map(|(kind, _)| kind).collect::<Vec<_>>();
+        let expected =
+            ["follows", "switchover", "paused", "resumed", "resigned", "failover", "leads"];
+        assert_eq!(kinds, expected);
+    }
+
+    /// An election as the new leader sees it.
+    #[test]
+    fn a_failover_is_recorded_with_its_phases_votes_and_cost() {
+        let offer = |host, offset| CopySummary {
+            node: node_id(host),
+            state: Some(CopyState::Complete),
+            offset,
+            keys: 7,
+            priority: 100,
+        };
+        let answered = |offset| EventKind::VoteAnswered {
+            voter: node_id(3),
+            candidate: node_id(2),
+            refusal: None,
+            copy: Some(offer(3, offset)),
+        };
+        let mut journal = journal_with([
+            (0, EventKind::FollowedLeader(new_leader(1, None))),
+            (0, served(1, None)),
+            (100, EventKind::LeaderLost { cause: Cause::LeaderSilent }),
+            (100, EventKind::Phase(Phase::Campaign)),
+            (140, EventKind::Phase(Phase::Vote)),
+            (140, EventKind::VotesRequested { copies: vec![offer(2, 900), offer(3, 800)] }),
+            (150, answered(900)),
+            (150, EventKind::Phase(Phase::Freeze)),
+            (155, EventKind::Phase(Phase::Promote)),
+            (160, EventKind::BecameLeader(new_leader(2, Some(1)))),
+            (161, served(2, Some(11))),
+        ]);
+        let entry = journal.entries.entries_after(1).pop().expect("an entry");
+        assert_eq!((entry.kind.as_str(), entry.cause.as_str()), ("failover", "leader_silent"));
+        assert_eq!(
+            (entry.from, entry.to),
+            (Some(redis_socket_addr(redis_addr(1))), Some(redis_socket_addr(redis_addr(2))))
+        );
+        assert_eq!(
+            (entry.why.as_str(), entry.took_ms, entry.held_us),
+            ("so", Some(60), Some(11_000))
+        );
+        let phases: Vec<_> = entry.phases.iter().map(|it| (it.name.as_str(), it.us)).collect();
+        let expected = [
+            ("ask", 40_000),
+            ("consent", 10_000),
+            ("freeze", 5_000),
+            ("promote", 5_000),
+            ("open", 1_000),
+        ];
+        assert_eq!(phases, expected);
+        assert_eq!(entry.offers.iter().map(|it| it.offset).collect::<Vec<_>>(), [900, 900]);
+        assert!(
+            entry.votes.len() == 1 && entry.votes[0].granted && entry.votes[0].by == node_id(3).ip
+        );
+
+        let lost = event(EventKind::BytesLost { bytes: 100 }, "");
+        journal.record_events(vec![lost], &election_status(1, 1), Time(170_000));
+        assert_eq!(journal.last_entries(1)[0].bytes_given_up, Some(100));
+        let counters = journal.counters();
+        assert_eq!(
+            (counters.lost_bytes, counters.failovers.count(), counters.holds.count()),
+            (100, 1, 1)
+        );
+        let changes: Vec<_> = counters.changes.iter().filter(|(.., count)| *count > 0).collect();
+        assert_eq!(
+            changes,
+            [&("follows", Cause::LeaderSilent, 1), &("failover", Cause::LeaderSilent, 1)]
+        );
+    }
+
+    /// The estimate at the time of the election did not include writes that no node had heard of.
+    #[test]
+    fn lost_bytes_of_a_split_brain_replace_the_estimate() {
+        let journal = journal_with([
+            (0, EventKind::SteppedDown { cause: Cause::SplitBrain, lost_bytes: Some(2_707) }),
+            (1, EventKind::FollowedLeader(new_leader(2, Some(1)))),
+            (2, EventKind::BytesLost { bytes: 7 }),
+            (3, EventKind::BytesLost { bytes: 2_707 }),
+        ]);
+        let lost = |kind: &str| (kind.to_owned(), Some(2_707));
+        assert_eq!(kinds(&journal), [lost("resigned"), lost("failover")]);
+        assert_eq!(journal.counters().lost_bytes, 2_707, "nothing counts twice");
+    }
+
+    /// Nothing of a switchover that was undone is left for the next change, and nothing of a leader that was lost before
+    /// clients were served.
+    #[test]
+    fn an_entry_has_the_phases_of_its_own_change() {
+        let journal = journal_with([
+            (0, EventKind::BecameLeader(new_leader(1, None))),
+            (1, served(1, None)),
+            (10, EventKind::Phase(Phase::Prepare)),
+            (20, EventKind::Phase(Phase::Hold)),
+            (30, EventKind::SwitchoverRolledBack),
+            (31, served(1, Some(10))),
+            (40, EventKind::LeaderLost { cause: Cause::LeaderSilent }),
+            (40, EventKind::Phase(Phase::Campaign)),
+            (45, EventKind::FollowedLeader(new_leader(2, Some(1)))),
+            (49, EventKind::LeaderLost { cause: Cause::LeaderSilent }),
+            (49, EventKind::Phase(Phase::Campaign)),
+            (51, EventKind::FollowedLeader(new_leader(3, Some(2)))),
+        ]);
+        assert_eq!(journal.counters().holds.count(), 1);
+        let phases =
+            journal.last_entries(9).into_iter().map(|entry| (entry.phases.len(), entry.held_us));
+        assert_eq!(phases.collect::<Vec<_>>(), [(1, None), (1, None), (1, None)]);
+        assert_eq!(journal.last_entries(1)[0].phases[0].us, 2_000);
+    }
+
+    /// Keeps lines at `info` and above: the level and the message.
+    #[derive(Clone, Default)]
+    struct CapturedLogs(Arc<Mutex<Vec<String>>>);
+
+    struct CapturedLine(String);
+
+    impl Visit for CapturedLine {
+        fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
+            if field.name() == "message" {
+                self.0.push_str(&format!(" {value:?}"));
+            }
+        }
+    }
+
+    impl<S: tracing::Subscriber> Layer<S> for CapturedLogs {
+        fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+            let level = *event.metadata().level();
+            if level <= tracing::Level::INFO {
+                let mut line = CapturedLine(level.to_string());
+                event.record(&mut line);
+                self.0.lock().expect("no panic").push(line.0);
+            }
+        }
+    }
+
+    /// The lines about these events.
+    fn logged(events: impl IntoIterator<Item = EventKind>) -> Vec<String> {
+        let captured = CapturedLogs::default();
+        let subscriber = tracing_subscriber::registry().with(captured.clone());
+        tracing::subscriber::with_default(subscriber, || {
+            let mut logger = EventLogger::default();
+            for kind in events {
+                logger.log(&event(kind, "so"), &NodeDirectory::default());
+            }
+        });
+        captured.0.lock().expect("no panic").clone()
+    }
+
+    #[test]
+    fn a_start_logs_no_lost_leader() {
+        let lost = |cause| EventKind::LeaderLost { cause };
+        let lines = logged([
+            EventKind::Waiting,
+            lost(Cause::Started),
+            EventKind::BecameLeader(new_leader(1, None)),
+            lost(Cause::LeaderSilent),
+            EventKind::Waiting,
+            EventKind::Warning,
+        ]);
+        assert_eq!(
+            lines,
+            [
+                "INFO this node is the leader",
+                "INFO leader lost, election started",
+                "INFO waiting",
+                "WARN needs attention"
+            ]
+        );
+    }
+
+    #[test]
+    fn lost_bytes_are_a_warning() {
+        let lines = logged([0, 7].map(|bytes| EventKind::BytesLost { bytes }));
+        assert_eq!(
+            lines,
+            ["INFO bytes lost with the old master", "WARN bytes lost with the old master"]
+        );
+    }
+
+    #[test]
+    fn a_new_route_is_logged_if_clients_waited_for_it() {
+        let served = |held| EventKind::ClientsServed { master: redis_addr(1), held_for: held };
+        let lines = logged([None, None, Some(Duration::ZERO)].map(served));
+        assert_eq!(lines, ["INFO clients are served"; 2]);
+    }
+}

@@ -1,36 +1,25 @@
 //! The main loop of a node: takes one input at a time, passes it to the election core, and executes
 //! the resulting actions in order.
 
-mod actions;
-mod announce;
+mod admin;
 pub mod api;
-mod asks;
-mod confirms;
-mod direct;
-mod figures;
-mod journal;
-mod judge;
+mod budget;
+pub(crate) mod journal;
 mod markers;
+mod metrics;
 mod problems;
-mod reads;
-mod room;
-mod settings;
-mod show;
+mod read_endpoint;
+mod sentinel;
+mod shutdown;
 mod start;
-mod stopping;
-mod successors;
+mod status;
 mod timing;
-mod troubles;
-mod waits;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use announce::SentinelAnnouncer;
-use asks::PendingRequests;
-use confirms::RouteAcks;
-use direct::DirectClientCloser;
-use figures::MetricsCollector;
+use admin::PendingRequests;
+use budget::{ConnectionBudget, ProxyClients, SharedConnections};
 use hive_app_proxy::route_publisher::{RoutePublisher, UpgradedConnection};
 use hive_config::Config;
 use hive_dataset::backup::BackupService;
@@ -39,7 +28,8 @@ use hive_dataset::restore::{InitialRestore, RestoreService};
 use hive_dataset::standby::{StandbyGate, StandbyImporter};
 use hive_discovery::Discovery;
 use hive_election::{
-    Action, Clocks, Election, ElectionStatus, Input, RedisAddr, Route, RunId, Time, WallTime,
+    Action, Clocks, DataCopy, Election, ElectionStatus, Input, MovePolicy, PeerState, RedisAddr,
+    RedisRole, Route, RunId, Target, Time, WallTime,
 };
 use hive_http::{AdminCall, HttpServer, Liveness};
 use hive_net::{DeadlineTimer, boot_time_us, yield_to_readers};
@@ -49,17 +39,16 @@ use hive_redis::{LocalRedisStatus, RedisController};
 use hive_secrets::Keyring;
 use hive_status::history::ChartHistory;
 use journal::JournalRecorder;
-use judge::LocalCopyState;
 use markers::MarkerService;
-use reads::ReadEndpoint;
-use room::{ConnectionBudget, ProxyClients, SharedConnections};
-use settings::ClientEndpoint;
-pub use settings::{discovery_settings, redis_access};
-use show::StatusBuilder;
-use stopping::{Shutdown, ShutdownPhase};
+use metrics::MetricsCollector;
+use read_endpoint::{LocalCopyState, ReadEndpoint};
+use sentinel::{DirectClientCloser, SentinelAnnouncer};
+use shutdown::{Shutdown, ShutdownPhase};
+use start::ClientEndpoint;
+pub use start::{discovery_settings, redis_access};
+use status::{StatusBuilder, SyncWaitTracker};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, watch};
-use waits::SyncWaitTracker;
 
 use crate::node::timing::{DRAIN_POLL_INTERVAL, STATUS_INTERVAL};
 
@@ -299,12 +288,12 @@ impl Node {
         }
         let redis_status = Arc::new(self.redis.status().borrow().clone());
         self.update_client_limits(&view, &redis_status);
-        let successors = successors::find_successors(&view, self.local_redis);
+        let successors = find_successors(&view, self.local_redis);
         self.redis.set_successors(&successors);
         self.route_publisher.set_successors(&successors);
         self.proxy.set_successors(successors);
         self.proxy.set_has_legacy_node(view.ranks_by_offset);
-        let sources = show::StatusSources {
+        let sources = status::StatusSources {
             view: ElectionStatus { route: self.standby.effective_route(view.route), ..view },
             redis: &redis_status,
             access_problems: self.redis.access().problems(SystemTime::now()),
@@ -349,7 +338,7 @@ impl Node {
             [redis_status.client_counts, redis_status.master_client_counts].into_iter().flatten();
         let client_counts = known_counts.find(|client_counts| Some(client_counts.run_id) == run_id);
         self.route_publisher.set_free_connections(
-            client_counts.map(|client_counts| room::free_connections(&client_counts)),
+            client_counts.map(|client_counts| budget::free_connections(&client_counts)),
         );
         let node_count = 1 + view.peers.iter().filter(|peer| peer.reachable).count() as u64;
         let reads_use_master = self.read_endpoint.as_ref().is_some_and(ReadEndpoint::is_at_master);
@@ -393,4 +382,245 @@ fn read_clocks(origin: Instant) -> Clocks {
 /// Whether the route names a master for clients, perhaps after a planned change.
 fn has_master(route: &Route) -> bool {
     matches!(route, Route::Forward { .. } | Route::Held { .. })
+}
+
+impl Node {
+    pub(super) fn execute(&mut self, action: Action) {
+        match action {
+            Action::Broadcast(frame) => self.peers.broadcast(&frame),
+            Action::Send { to, frame } => self.peers.send(to, &frame),
+            Action::Dial(addresses) => self.peers.set_dial_targets(addresses),
+            Action::Resolve => self.discovery.resolve_now(),
+            Action::Route { id, route, move_policy } => self.handle_route(id, route, move_policy),
+            Action::Redis { id, target, run_id, order } => {
+                tracing::debug!(at = ?target, ?order, "order to a Redis");
+                let local_copy = self.local_copy();
+                if let (Some(read_endpoint), Target::Local) = (&mut self.read_endpoint, target) {
+                    read_endpoint.handle_order(&order, local_copy);
+                }
+                self.redis.send_order(id, target, run_id, order);
+            }
+            Action::SetMinReplicas { target, run_id, replicas } => {
+                self.redis.set_min_replicas(target, run_id, replicas);
+            }
+            Action::StoreMetadata { target, run_id, metadata } => {
+                self.redis.store_metadata(target, run_id, metadata)
+            }
+            Action::AwaitCopies(master) => {
+                self.proxy.set_sync_replicas(master.is_some());
+                self.markers.iter().for_each(|markers| markers.set_target(master));
+            }
+            Action::MarkerConfirmed(number) => self.proxy.confirm_marker(number),
+            Action::CheckSidecar { addr, node } => self.redis.check_sidecar(addr, node),
+            Action::Lease(until) => {
+                self.proxy.set_lease(until);
+                self.route_publisher.set_lease(until);
+                if let Some(read_endpoint) = &mut self.read_endpoint {
+                    read_endpoint.handle_lease(until);
+                }
+            }
+            Action::AdminResponse { token, result, message: text } => {
+                let epoch = self.election.status().epoch;
+                if let Some(request) = self.pending_requests.complete(token, result, text.clone()) {
+                    self.journal.record_request(request, &text, epoch);
+                }
+            }
+            Action::Watch(master) => self.redis.watch(master),
+            Action::Fence { master, to } => {
+                tracing::warn!(
+                    event = "fence_left", master = %master.addr,
+                    "the old master does not answer: it is told to detach when it returns"
+                );
+                self.redis.fence(master, to);
+            }
+            Action::LiftFence => self.redis.lift_fence(),
+            Action::Probe(addr) if addr == self.local_redis => self.redis.probe_own_address(addr),
+            Action::Probe(addr) => self.redis.probe(addr),
+            Action::Exit => self.shutdown.release(Instant::now()),
+            Action::CancelExit => self.cancel_shutdown(),
+        }
+    }
+
+    /// Other nodes need this one again: it serves clients as before.
+    fn cancel_shutdown(&mut self) {
+        self.shutdown.cancel_release();
+        let reads_reopened = self.read_endpoint.as_ref().map_or(Ok(()), ReadEndpoint::reopen);
+        if let Err(error) = self.proxy.reopen().and(reads_reopened) {
+            tracing::warn!(
+                event = "reopen_failed", %error,
+                "this node is needed again, but cannot accept new clients"
+            );
+        }
+    }
+
+    /// Sends a route to all endpoints.
+    pub(super) fn send_route(&mut self, (id, route, move_policy): (u64, Route, MovePolicy)) {
+        tracing::debug!(id, ?route, keep = ?move_policy, "route");
+        self.route_changed = true;
+        self.direct_clients
+            .iter_mut()
+            .for_each(|direct_clients| direct_clients.handle_route(&route));
+        let local_copy = self.local_copy();
+        if let Some(read_endpoint) = &mut self.read_endpoint {
+            read_endpoint.handle_route(id, &route, local_copy);
+        }
+        match &self.markers {
+            Some(_) => self.route_publisher.set_route(
+                id,
+                &self.route_via_leader(route.clone()),
+                move_policy,
+            ),
+            None => self.route_publisher.set_route(id, &route, move_policy),
+        }
+        self.proxy.set_route(id, route, move_policy);
+    }
+
+    /// With `--sync-replicas`, proxies beside applications connect to the write port of the leader, because only nodes
+    /// know when a write is confirmed.
+    fn route_via_leader(&self, mut route: Route) -> Route {
+        let (_, _, leadership) = self.election.role_summary();
+        let leader = leadership.map_or(self.local_redis.ip, |leadership| leadership.leader.ip);
+        if let Route::Forward { master, .. } | Route::Held { master, .. } = &mut route
+            && let Some(addr) = self.proxy.addresses().first()
+        {
+            *master = RedisAddr::new(leader, addr.port());
+        }
+        route
+    }
+}
+
+impl Node {
+    /// Sends a new route to all endpoints, or what they get instead.
+    pub(super) fn handle_route(&mut self, id: u64, route: Route, move_policy: MovePolicy) {
+        self.status_builder.record_route(&route);
+        let update = self.standby.handle_route((id, route, move_policy), &self.election.status());
+        self.send_route(update);
+    }
+
+    /// Serves clients, or refuses them, if that has changed without a new route.
+    pub(super) fn reevaluate_route(&mut self, view: &ElectionStatus) {
+        if let Some(update) = self.standby.reevaluate(view) {
+            self.send_route(update);
+        }
+    }
+}
+
+/// The latest route that each endpoint has confirmed. Numbers only grow.
+#[derive(Debug)]
+pub(super) struct RouteAcks {
+    write: u64,
+    read: u64,
+    app_proxies: u64,
+    reported: u64,
+}
+
+impl RouteAcks {
+    /// `reads`: whether there is a read endpoint.
+    pub fn new(has_read_endpoint: bool) -> RouteAcks {
+        RouteAcks {
+            write: 0,
+            read: if has_read_endpoint { 0 } else { u64::MAX },
+            app_proxies: 0,
+            reported: 0,
+        }
+    }
+
+    /// Records that an endpoint uses this route. Returns the latest route that all endpoints use,
+    /// if it has changed.
+    pub fn record(&mut self, endpoint: ClientEndpoint, id: u64) -> Option<u64> {
+        let latest = match endpoint {
+            ClientEndpoint::Write => &mut self.write,
+            ClientEndpoint::Read => &mut self.read,
+            ClientEndpoint::AppProxies => &mut self.app_proxies,
+        };
+        *latest = id.max(*latest);
+        let applied_by_all = self.write.min(self.read).min(self.app_proxies);
+        let advanced = applied_by_all > self.reported;
+        self.reported = applied_by_all;
+        advanced.then_some(applied_by_all)
+    }
+}
+
+// advance.
+
+/// Maximum number of servers. If there are more, the ones with the lowest addresses are used.
+const MAX_SUCCESSORS: usize = 8;
+
+/// All servers with a copy in sync, in a stable order; `local` is the one of this node. Passwords
+/// of clients are sent to them, so another node can only name its own IP address.
+pub(super) fn find_successors(
+    view: &ElectionStatus,
+    local_redis: RedisAddr,
+) -> Vec<(RedisAddr, RunId)> {
+    let as_successor = |copy: Option<DataCopy>, addr: Option<RedisAddr>| {
+        let info = copy.filter(|copy| copy.in_sync)?.info;
+        let is_replica = info.role == RedisRole::Replica;
+        Some((addr?, info.run_id)).filter(|_| is_replica)
+    };
+    let redis_is_on_node =
+        |peer: &&PeerState| peer.redis.is_some_and(|redis| redis.ip == peer.node.ip);
+    let peers =
+        view.peers.iter().filter(|peer| peer.reachable && !peer.stopping).filter(redis_is_on_node);
+    let own = as_successor(view.copy, Some(local_redis))
+        .filter(|_| view.redis_responsive && !view.stopping);
+    let mut successors: Vec<_> =
+        peers.filter_map(|peer| as_successor(peer.copy, peer.redis)).chain(own).collect();
+    successors.sort_unstable();
+    successors.dedup();
+    successors.truncate(MAX_SUCCESSORS);
+    successors
+}
+
+#[cfg(test)]
+mod tests {
+    use ClientEndpoint::{AppProxies, Read, Write};
+    use hive_election::examples::{copy, election_status, peer, redis_addr};
+
+    use super::*;
+
+    #[test]
+    fn all_endpoints_have_to_confirm() {
+        let mut acks = RouteAcks::new(true);
+        let steps = [
+            (Write, 1, None),
+            (Read, 1, None),
+            (AppProxies, 1, Some(1)),
+            // What the read endpoint changes by itself has no number.
+            (Read, 0, None),
+            (Read, 3, None),
+            (AppProxies, 3, None),
+            (Write, 2, Some(2)),
+            (Write, 3, Some(3)),
+            (Write, 3, None),
+        ];
+        for (endpoint, id, expected) in steps {
+            assert_eq!(acks.record(endpoint, id), expected, "{endpoint:?} {id}");
+        }
+    }
+
+    #[test]
+    fn the_write_endpoint_alone_is_enough_where_there_is_no_other() {
+        let mut acks = RouteAcks::new(false);
+        assert_eq!(acks.record(AppProxies, 7), None);
+        assert_eq!(acks.record(Write, 7), Some(7));
+    }
+
+    #[test]
+    fn only_replicas_at_the_address_of_their_node_are_successors() {
+        let addresses = |view: &ElectionStatus| {
+            find_successors(view, redis_addr(1)).iter().map(|(addr, _)| *addr).collect::<Vec<_>>()
+        };
+        assert_eq!(addresses(&election_status(2, 2)), [redis_addr(3)]);
+        let own = ElectionStatus {
+            copy: Some(copy(1, Some(2))),
+            redis_responsive: true,
+            ..election_status(2, 2)
+        };
+        assert_eq!(addresses(&own), [redis_addr(1), redis_addr(3)]);
+        let elsewhere = PeerState { redis: Some(redis_addr(9)), ..peer(3, Some(2)) };
+        assert!(
+            addresses(&ElectionStatus { peers: vec![elsewhere], ..election_status(2, 2) })
+                .is_empty()
+        );
+    }
 }

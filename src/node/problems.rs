@@ -1,31 +1,23 @@
 //! Finds the problems of the hive, as far as this node knows them. Nodes that hear all others find
 //! the same problems of the whole hive.
 
-mod copies;
-mod replaced;
-mod standby;
-
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::time::Duration;
 
-pub(super) use copies::is_stopping;
-use copies::{RedisInstance, copy_problems, missing_peers, redis_instances};
+use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
-    ElectionStatus, MAX_ADDRESSES, MembershipStatus, NodeId, NodeProblems, Route, SyncStatus,
-    WaitKind,
+    CopyState, DataCopy, ElectionStatus, MAX_ADDRESSES, MembershipStatus, NodeId, NodeProblem,
+    NodeProblems, PeerState, Route, SyncStatus, WaitKind,
 };
-use hive_redis::LocalRedisStatus;
-use hive_status::format_timestamp;
-use hive_status::problem::{Code, Problem};
-use replaced::replaced_nodes;
-pub(super) use replaced::{HiveRequirements, has_seen_all_replaced};
-use standby::standby_problem;
+use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo};
+use hive_status::problem::{Code, Problem, Severity};
+use hive_status::{StandbyStatus, format_timestamp};
 
-use super::settings::own_version;
-use super::show::{StatusBuilder, StatusSources};
-use super::troubles::ReportedProblems;
-use crate::node::timing::UNHEARD_NODE_TIMEOUT;
+use super::start::own_version;
+use super::status::{StatusBuilder, StatusSources};
+use crate::node::timing::{NODE_RETURN_TIMEOUT, UNHEARD_NODE_TIMEOUT};
 
 /// With a larger difference between the clocks, the logs of two nodes are hard to compare. Messages
 /// take far less time.
@@ -241,15 +233,329 @@ fn version_problems(view: &ElectionStatus, instances: &[RedisInstance]) -> Vec<P
     problems
 }
 
+/// A copy that is further behind its master would lose much in a failover. This much is written in
+/// some seconds of heavy load.
+pub(super) const MAX_LAG_MIB: u64 = 64;
+pub(super) const MIB: u64 = 1 << 20;
+
+/// A Redis of the hive: the local one, or the one of a peer that is heard.
+pub(super) struct RedisInstance {
+    pub ip: IpAddr,
+    up: bool,
+    pub copy: Option<DataCopy>,
+}
+
+impl RedisInstance {
+    fn is_in_sync(&self) -> bool {
+        self.up && self.copy.is_some_and(|copy| copy.in_sync)
+    }
+
+    /// Whether it receives data from outside of the hive.
+    pub fn is_importing(&self) -> bool {
+        self.up && self.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
+    }
+
+    /// Whether it has loaded everything that it copies, and receives every write.
+    pub fn is_linked(&self) -> bool {
+        self.up && self.copy.is_some_and(|copy| copy.info.link_up)
+    }
+}
+
+/// The Redis servers, sorted by address.
+pub(super) fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
+    let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness && !peer.stopping);
+    let peers =
+        peers.map(|it| RedisInstance { ip: it.node.ip, up: it.redis_responsive, copy: it.copy });
+    let local = RedisInstance { ip: me, up: view.redis_responsive, copy: view.copy };
+    let mut instances: Vec<RedisInstance> = peers.chain((!view.witness).then_some(local)).collect();
+    instances.sort_by_key(|instance| instance.ip);
+    instances
+}
+
+/// Nodes that should answer but do not. A node that is no longer listed has left on purpose.
+pub(super) fn missing_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
+    view.peers.iter().filter(|peer| !peer.reachable && peer.listed && !is_stopping(peer))
+}
+
+/// Whether a node has announced its end, and need not be back yet. `--peer` lists a node for ever.
+pub(crate) fn is_stopping(peer: &PeerState) -> bool {
+    peer.stopping && (!peer.listed || peer.silent_for < NODE_RETURN_TIMEOUT)
+}
+
+/// The number of copies in sync and of possible ones, and the problem of each of the others.
+/// Without a leader, none is in sync. `standby`: the hive has no data that could be lost, and one node imports.
+pub(super) fn copy_problems(
+    instances: &[RedisInstance],
+    view: &ElectionStatus,
+    replaced: &[NodeId],
+    is_standby: bool,
+) -> Vec<Problem> {
+    let silent = instances.iter().filter(|instance| !instance.up);
+    let mut problems: Vec<Problem> = silent
+        .map(|instance| Problem::new(Code::RedisSilent, &[&instance.ip]).with_nodes([instance.ip]))
+        .collect();
+    if view.leadership.is_none() {
+        return problems;
+    }
+    let is_needed = |peer: &&PeerState| !peer.witness && !replaced.contains(&peer.node);
+    let possible_copies = instances.len() + missing_peers(view).filter(is_needed).count();
+    match instances.iter().filter(|instance| instance.is_in_sync()).count() {
+        _ if is_standby => {}
+        0 | 1 => problems.push(Problem::new(Code::NoCopy, &[])),
+        2 if possible_copies > 2 => problems.push(Problem::new(Code::OneCopy, &[])),
+        _ => {}
+    }
+    for instance in
+        instances.iter().filter(|instance| instance.up && !(is_standby && instance.is_importing()))
+    {
+        let Some(copy) = instance.copy else { continue };
+        let lag = view.master_offset.map_or(0, |offset| offset.saturating_sub(copy.offset));
+        if !copy.in_sync {
+            let parts: [&dyn Display; 2] = [&instance.ip, &out_of_sync_reason(&copy)];
+            problems.push(Problem::new(Code::CopyBehind, &parts).with_nodes([instance.ip]));
+        } else if lag > MAX_LAG_MIB * MIB {
+            let parts: [&dyn Display; 2] = [&instance.ip, &MAX_LAG_MIB];
+            problems.push(Problem::new(Code::CopyLags, &parts).with_nodes([instance.ip]));
+        }
+    }
+    problems
+}
+
+/// Why a copy is not in sync.
+fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
+    match copy.state {
+        CopyState::Empty if copy.info.is_loading_from_sidecar() => {
+            "it receives the data of a file, or of the server that `redis-hive import status` shows"
+        }
+        CopyState::Empty => "it has no data yet",
+        CopyState::Loading => "it is being copied",
+        CopyState::Complete if copy.info.link_up => "it is catching up",
+        CopyState::Complete => "its replication link is down",
+    }
+}
+
+/// Why it does not. `reason`: what only this node knows about it.
+pub(super) fn standby_problem(
+    standby: &StandbyStatus,
+    reason: Option<&str>,
+    instances: &[RedisInstance],
+) -> Option<Problem> {
+    let importing = instances.iter().find(|instance| instance.is_importing());
+    // While another node copies it, the end of an earlier import here is no problem.
+    let reason = reason.filter(|_| standby.copies || importing.is_none());
+    let lag = standby.lag_bytes.unwrap_or_default();
+    let nodes: Vec<IpAddr> = importing.map(|instance| instance.ip).into_iter().collect();
+    let text = match (reason, importing) {
+        (Some(reason), _) => reason.to_owned(),
+        (None, None) => "no node copies it now: `redis-hive import status` says why".to_owned(),
+        (None, Some(instance)) if !instance.is_linked() => {
+            format!("{} is still copying it, or has lost the connection to it", instance.ip)
+        }
+        (None, Some(_)) if lag > MAX_LAG_MIB * MIB => {
+            format!("more than {MAX_LAG_MIB} MiB of its writes have not arrived")
+        }
+        (None, Some(_)) => return None,
+    };
+    Some(Problem::new(Code::StandbyBehind, &[&standby.of, &text]).with_nodes(nodes))
+}
+
+// machine, which can take days.
+
+/// With fewer copies in sync a silent node is always reported.
+const MIN_COPIES_IN_SYNC: usize = 3;
+
+/// The settings that say which nodes a hive needs.
+#[derive(Clone, Copy)]
+pub(crate) struct HiveRequirements {
+    pub quorum: u32,
+    /// The number of `--members`.
+    pub members: usize,
+}
+
+/// The listed addresses that are silent, and that the hive does not need any more.
+pub(super) fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
+    let unheard = view.unheard_addresses.iter().map(|(node, _)| *node);
+    if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == requirements.members) {
+        return silent_peers(view).map(|peer| peer.node).chain(unheard).collect();
+    }
+    let mut replaced = locally_seen_replaced(view, requirements);
+    // The replacement itself has never heard the dead node.
+    let confirmed = view.peers.iter().any(|peer| peer.reachable && peer.problems.all_replaced());
+    replaced.extend(unheard.filter(|_| confirmed));
+    replaced
+}
+
+/// Whether there are silent addresses, and this node has seen the replacement of each.
+pub(crate) fn has_seen_all_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> bool {
+    let replaced_count = locally_seen_replaced(view, requirements).len();
+    replaced_count > 0
+        && replaced_count == missing_peers(view).count() + view.unheard_addresses.len()
+}
+
+fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
+    missing_peers(view).filter(|peer| !peer.heard)
+}
+
+/// Without members, a replacement is a node with a copy in sync that DNS began to list after the other one fell silent.
+fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
+    let is_in_sync = |peer: &&PeerState| {
+        let is_running = peer.reachable && peer.redis_responsive && !peer.stopping;
+        is_running && peer.copy.is_some_and(|copy| copy.in_sync)
+    };
+    let in_sync = || view.peers.iter().filter(is_in_sync);
+    let local_in_sync = view.redis_responsive && view.copy.is_some_and(|copy| copy.in_sync);
+    // A quorum counts the silent address, or misses the member.
+    if requirements.quorum > 1
+        || in_sync().count() + usize::from(local_in_sync) < MIN_COPIES_IN_SYNC
+    {
+        return Vec::new();
+    }
+    let mut newcomer_ages: Vec<Duration> = in_sync().filter_map(|peer| peer.in_dns_for).collect();
+    newcomer_ages.sort_unstable();
+    let mut dead: Vec<&PeerState> =
+        silent_peers(view).filter(|peer| !peer.witness && peer.in_dns_for.is_some()).collect();
+    dead.sort_by_key(|peer| peer.silent_for);
+    // Each new node replaces one dead node.
+    let mut newcomer_ages = newcomer_ages.into_iter().peekable();
+    dead.retain(|peer| newcomer_ages.next_if(|age| *age < peer.silent_for).is_some());
+    dead.into_iter().map(|peer| peer.node).collect()
+}
+
+// sentences that are the same on every node.
+
+/// Maximum number of nodes that a sentence names.
+const MAX_NAMED_NODES: usize = 3;
+
+/// The problems that this node reports to the others. `open`: other machines reach its peer port
+/// and need no secret. `limit`: the memory limit of the local Redis in bytes; 0: unknown.
+pub(super) fn detect_node_problems(
+    sources: &StatusSources<'_>,
+    is_unprotected: bool,
+    memory_limit: u64,
+) -> NodeProblems {
+    let (has_redis, redis_status) = (!sources.view.witness, sources.redis);
+    let (bad_settings, unusable) = classify_redis_problems(redis_status);
+    let detected = [
+        (NodeProblem::BootFence, has_redis && redis_status.boot_fence == BootFenceState::Missing),
+        (NodeProblem::Memory, has_redis && is_memory_short(&redis_status.memory, memory_limit)),
+        (NodeProblem::Dns, sources.dns.iter().any(is_dns_failing)),
+        (NodeProblem::NoSecret, is_unprotected),
+        (NodeProblem::SecretFile, sources.secret_problem.is_some()),
+        (NodeProblem::Credentials, !sources.access_problems.is_empty()),
+        (NodeProblem::Settings, has_redis && bad_settings),
+        (
+            NodeProblem::Redis,
+            has_redis
+                && (sources.view.redis_unreachable || redis_status.refuses_replicas() || unusable),
+        ),
+        (NodeProblem::Backup, sources.backup.problem.is_some()),
+    ];
+    let detected = detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
+    detected.collect::<NodeProblems>().with_backup_flags(sources.backup.notes())
+}
+
+/// Whether the local Redis has settings that need care, and whether the node cannot use it should.
+fn classify_redis_problems(redis_status: &LocalRedisStatus) -> (bool, bool) {
+    let needs_attention = |it: &Problem| it.code.entry().severity == Severity::Notice;
+    let has_warning = redis_status.problems.iter().any(needs_attention);
+    let bad_settings = !redis_status.missing_flags.is_empty() || !redis_status.warnings.is_empty();
+    (has_warning || bad_settings, !redis_status.problems.iter().all(needs_attention))
+}
+
+fn is_dns_failing(service: &ServiceState) -> bool {
+    matches!(service.outcome, Some(LookupOutcome::Failed(_) | LookupOutcome::Partial(_)))
+}
+
+/// Whether a full copy may need more memory than there is: Redis forks for it, and holds every page
+/// twice that is written during the copy. With `maxmemory` at half of the limit, a full Redis uses
+/// slightly more than half.
+fn is_memory_short(memory: &MemoryInfo, memory_limit: u64) -> bool {
+    let available =
+        [memory_limit, memory.total_system].into_iter().filter(|available| *available > 0).min();
+    available.is_some_and(|available| memory.rss > available / 5 * 3)
+}
+
+/// The problems of all reachable nodes, by address.
+pub(super) struct ReportedProblems {
+    me: IpAddr,
+    /// With the problems of each node, and whether its Redis answers.
+    nodes: Vec<(IpAddr, NodeProblems, bool)>,
+}
+
+impl ReportedProblems {
+    /// The problems of this node, at `me`, and of all reachable nodes.
+    pub fn new(view: &ElectionStatus, me: IpAddr, own_problems: NodeProblems) -> ReportedProblems {
+        let peers = view.peers.iter().filter(|peer| peer.reachable);
+        let peers = peers.map(|peer| (peer.node.ip, peer.problems, peer.redis_responsive));
+        let mut nodes: Vec<_> = peers.chain([(me, own_problems, view.redis_responsive)]).collect();
+        nodes.sort_by_key(|(ip, ..)| *ip);
+        ReportedProblems { me, nodes }
+    }
+
+    /// Each problem with the nodes that have it. Two kinds are left out, because other problems
+    /// describe them better: problems of this node itself, and of a Redis that does not answer.
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+        NodeProblem::ALL.into_iter().filter_map(|problem| {
+            let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
+                let has_detail = has_local_detail(problem) && *ip == self.me;
+                problems.contains(problem)
+                    && !has_detail
+                    && (problem != NodeProblem::Redis || *redis_answers)
+            };
+            let nodes: Vec<IpAddr> =
+                self.nodes.iter().filter(|it| is_affected(it)).map(|it| it.0).collect();
+            (!nodes.is_empty()).then(|| {
+                Problem::new(problem_code(problem), &[&format_nodes(&nodes)]).with_nodes(nodes)
+            })
+        })
+    }
+}
+
+/// Whether this node has a more detailed problem about the same thing.
+fn has_local_detail(problem: NodeProblem) -> bool {
+    match problem {
+        NodeProblem::BootFence | NodeProblem::Memory | NodeProblem::Dns | NodeProblem::NoSecret => {
+            false
+        }
+        NodeProblem::SecretFile | NodeProblem::Credentials => true,
+        NodeProblem::Settings | NodeProblem::Redis | NodeProblem::Backup => true,
+    }
+}
+
+fn format_nodes(nodes: &[IpAddr]) -> String {
+    let named: Vec<String> = nodes.iter().take(MAX_NAMED_NODES).map(IpAddr::to_string).collect();
+    let rest = match nodes.len().saturating_sub(MAX_NAMED_NODES) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    named.join(", ") + &rest
+}
+
+fn problem_code(problem: NodeProblem) -> Code {
+    match problem {
+        NodeProblem::BootFence => Code::NoBootFence,
+        NodeProblem::Memory => Code::MemoryShort,
+        NodeProblem::Dns => Code::DnsFailing,
+        NodeProblem::NoSecret => Code::NoSecret,
+        NodeProblem::SecretFile => Code::SecretFileElsewhere,
+        NodeProblem::Credentials => Code::LoginElsewhere,
+        NodeProblem::Settings => Code::SettingsElsewhere,
+        NodeProblem::Redis => Code::RedisElsewhere,
+        NodeProblem::Backup => Code::BackupElsewhere,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use hive_election::examples::{copy, election_status, node_id, peer};
-    use hive_election::{CopyState, DataCopy, PeerState, Version};
+    use hive_election::{
+        CopyState, DataCopy, ElectionStatus, MembershipStatus, NodeProblems, PeerState, RedisAddr,
+        Version,
+    };
 
-    use super::copies::{MAX_LAG_MIB, MIB};
-    use super::*;
+    use super::{MAX_LAG_MIB, MIB, copy_problems, redis_instances, *};
     use crate::node::timing::NODE_RETURN_TIMEOUT;
 
     const ME: u8 = 1;
@@ -419,5 +725,223 @@ mod tests {
             problem_texts(&view),
             [&*nodes, ranking, "Redis servers of several versions run: 0.0.0, 8.0.1"]
         );
+    }
+
+    /// 10.0.0.1 leads and follows nothing; 10.0.0.2 copies the first site.
+    fn standby_site(linked: bool) -> ElectionStatus {
+        let mut view = ElectionStatus {
+            copy: Some(copy(1, None)),
+            redis_responsive: true,
+            ..election_status(1, 1)
+        };
+        view.peers.truncate(1);
+        if let Some(copy) = &mut view.peers[0].copy {
+            (copy.state, copy.in_sync) = (CopyState::Empty, false);
+            copy.info.upstream = Some(RedisAddr::new(RedisAddr::LOADER_IP, 7000));
+            copy.info.link_up = linked;
+        }
+        view
+    }
+
+    fn standby_texts(
+        view: &ElectionStatus,
+        lag_bytes: Option<u64>,
+        reason: Option<&str>,
+    ) -> Vec<String> {
+        let primary_site = "redis://first:6379".to_owned();
+        let standby =
+            StandbyStatus { of: primary_site, copies: reason == Some("no route"), lag_bytes };
+        let instances = redis_instances(view, node_id(1).ip);
+        let problems = copy_problems(&instances, view, &[], true).into_iter();
+        let all = problems.chain(standby_problem(&standby, reason, &instances));
+        all.map(|problem| problem.to_string()).collect()
+    }
+
+    #[test]
+    fn a_site_that_follows_the_first_one_is_healthy() {
+        assert_eq!(standby_texts(&standby_site(true), None, None), [""; 0]);
+        assert_eq!(standby_texts(&standby_site(true), Some(MAX_LAG_MIB * MIB), None), [""; 0]);
+        assert_eq!(
+            standby_texts(&standby_site(true), None, Some("the local Redis has ended")),
+            [""; 0]
+        );
+    }
+
+    #[test]
+    fn a_copy_that_stops_or_lags_is_reported_by_every_node() {
+        let behind = |view: &ElectionStatus, lag, reason| {
+            let texts = standby_texts(view, lag, reason);
+            assert_eq!(texts.len(), 1, "{texts:?}");
+            assert!(texts[0].starts_with("the copy of redis://first:6379 is not current: "));
+            texts[0].clone()
+        };
+        assert!(behind(&standby_site(false), None, None).contains("10.0.0.2 is still copying it"));
+        assert!(
+            behind(&standby_site(true), Some((MAX_LAG_MIB + 1) * MIB), None)
+                .contains("more than 64 MiB")
+        );
+        assert!(behind(&standby_site(true), None, Some("no route")).ends_with("no route"));
+        let mut no_importer = standby_site(true);
+        no_importer.peers.clear();
+        assert!(behind(&no_importer, None, None).ends_with("says why"));
+    }
+
+    const NO_QUORUM: HiveRequirements = HiveRequirements { quorum: 1, members: 0 };
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// 10.0.0.3 has been silent for ten minutes, and 10.0.0.4 came five minutes ago.
+    fn after_a_death() -> ElectionStatus {
+        let listed = |peer, minutes| PeerState { in_dns_for: Some(MINUTE * minutes), ..peer };
+        let dead = PeerState { reachable: false, heard: false, ..peer(3, Some(2)) };
+        let dead = PeerState { silent_for: MINUTE * 10, ..dead };
+        let peers = vec![listed(peer(2, None), 60), listed(dead, 60), listed(peer(4, Some(2)), 5)];
+        ElectionStatus {
+            copy: Some(copy(1, Some(2))),
+            redis_responsive: true,
+            peers,
+            ..election_status(2, 2)
+        }
+    }
+
+    #[test]
+    fn only_a_later_node_with_a_copy_replaces_a_silent_one() {
+        let replaced = |modify: fn(&mut ElectionStatus)| {
+            let mut view = after_a_death();
+            modify(&mut view);
+            (replaced_nodes(&view, NO_QUORUM), has_seen_all_replaced(&view, NO_QUORUM))
+        };
+        assert_eq!(replaced(|_| {}), (vec![node_id(3)], true));
+        let none = (Vec::new(), false);
+        assert_eq!(
+            replaced(|it| it.peers[2].in_dns_for = Some(MINUTE * 60)),
+            none,
+            "a hive of four"
+        );
+        assert_eq!(replaced(|it| it.peers[2].copy = None), none);
+        assert_eq!(replaced(|it| it.redis_responsive = false), none, "two copies");
+        assert_eq!(replaced(|it| it.peers[1].in_dns_for = None), none, "--peer names it");
+        assert_eq!(replaced(|it| it.peers[1].heard = true), none, "it runs");
+        let second = |it: &mut ElectionStatus| {
+            it.peers.push(PeerState { node: node_id(5), ..it.peers[1].clone() })
+        };
+        assert_eq!(replaced(second), (vec![node_id(3)], false), "two are silent");
+        assert_eq!(
+            replaced_nodes(&after_a_death(), HiveRequirements { quorum: 2, members: 0 }),
+            []
+        );
+    }
+
+    #[test]
+    fn an_address_that_was_never_heard_is_replaced_if_a_peer_or_all_members_confirm() {
+        let mut view = after_a_death();
+        view.peers.remove(1);
+        view.unheard_addresses = vec![(node_id(3), MINUTE)];
+        assert_eq!(replaced_nodes(&view, NO_QUORUM), []);
+        view.members =
+            Some(MembershipStatus { in_force: true, counted: 3, ..MembershipStatus::default() });
+        assert_eq!(replaced_nodes(&view, HiveRequirements { quorum: 2, members: 3 }), [node_id(3)]);
+        assert_eq!(replaced_nodes(&view, HiveRequirements { quorum: 3, members: 4 }), []);
+        view.members = None;
+        view.peers[0].problems = NodeProblems::default().with_all_replaced(true);
+        assert_eq!(replaced_nodes(&view, NO_QUORUM), [node_id(3)]);
+        assert!(!has_seen_all_replaced(&view, NO_QUORUM), "the word of a peer is not passed on");
+    }
+
+    fn reported(own_problems: &[NodeProblem], second: NodeProblems) -> ReportedProblems {
+        let peers = vec![PeerState { problems: second, ..peer(2, None) }, peer(3, Some(2))];
+        let view = ElectionStatus { peers, redis_responsive: true, ..election_status(2, 2) };
+        ReportedProblems::new(&view, node_id(ME).ip, own_problems.iter().copied().collect())
+    }
+
+    impl ReportedProblems {
+        fn sentence(&self, problem: NodeProblem) -> Option<String> {
+            self.problems().find(|it| it.code == problem_code(problem)).map(|it| it.to_string())
+        }
+    }
+
+    fn only(problem: NodeProblem) -> NodeProblems {
+        [problem].into_iter().collect()
+    }
+
+    #[test]
+    fn every_node_with_a_problem_is_named() {
+        let fence = NodeProblem::BootFence;
+        let sentence = reported(&[], only(fence)).sentence(fence).expect("told");
+        assert!(sentence.starts_with("the Redis of 10.0.0.2 has no boot fence"), "{sentence}");
+        let sentence = reported(&[fence], only(fence)).sentence(fence).expect("told");
+        assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
+        let healthy = reported(&[], NodeProblems::default());
+        assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
+        let newer = reported(&[], NodeProblems(!0x1ff));
+        assert!(NodeProblem::ALL.into_iter().all(|problem| newer.sentence(problem).is_none()));
+    }
+
+    #[test]
+    fn problems_with_local_detail_are_summarized_for_peers_only() {
+        let settings = NodeProblem::Settings;
+        assert_eq!(reported(&[settings], NodeProblems::default()).sentence(settings), None);
+        let both = reported(&[settings], only(settings)).sentence(settings).expect("told");
+        assert!(both.contains("of 10.0.0.2 need attention"), "{both}");
+    }
+
+    #[test]
+    fn a_redis_that_does_not_answer_is_reported_once() {
+        let mut all = reported(&[], only(NodeProblem::Redis));
+        assert!(all.sentence(NodeProblem::Redis).is_some());
+        all.nodes[1].2 = false;
+        assert_eq!(all.sentence(NodeProblem::Redis), None);
+    }
+
+    /// Users that only the master has are no reason to look for a broken Redis.
+    #[test]
+    fn the_level_of_a_problem_decides_what_the_others_hear() {
+        let with = |code, parts: &[&dyn std::fmt::Display]| {
+            classify_redis_problems(&LocalRedisStatus {
+                problems: vec![Problem::new(code, parts)],
+                ..LocalRedisStatus::default()
+            })
+        };
+        assert_eq!(classify_redis_problems(&LocalRedisStatus::default()), (false, false));
+        assert_eq!(with(Code::UsersDiffer, &[&"bob is missing there"]), (true, false));
+        assert_eq!(with(Code::MisConf, &[]), (false, true));
+    }
+
+    #[test]
+    fn problems_of_an_unreachable_node_are_not_reported() {
+        let silent = PeerState { problems: NodeProblems(1), reachable: false, ..peer(2, None) };
+        let view = ElectionStatus { peers: vec![silent], ..election_status(2, 2) };
+        let all = ReportedProblems::new(&view, node_id(ME).ip, NodeProblems::default());
+        assert_eq!(all.sentence(NodeProblem::BootFence), None);
+    }
+
+    #[test]
+    fn a_sentence_about_many_stays_short() {
+        let many: Vec<IpAddr> = (1..=50).map(|host| node_id(host).ip).collect();
+        assert_eq!(format_nodes(&many), "10.0.0.1, 10.0.0.2, 10.0.0.3 and 47 more");
+        assert_eq!(format_nodes(&many[..3]), "10.0.0.1, 10.0.0.2, 10.0.0.3");
+    }
+
+    #[test]
+    fn a_redis_that_could_not_fork_is_short_of_memory() {
+        let memory = |resident, system| MemoryInfo {
+            rss: resident,
+            total_system: system,
+            ..MemoryInfo::default()
+        };
+        assert!(!is_memory_short(&memory(600, 1000), 0));
+        assert!(is_memory_short(&memory(601, 1000), 0));
+        assert!(!is_memory_short(&memory(601, 0), 0), "not stated");
+    }
+
+    /// Its container is smaller than the machine, as a rule; where it is not, the machine counts.
+    #[test]
+    fn the_smaller_of_container_and_machine_memory_is_the_limit() {
+        let memory = MemoryInfo { rss: 601, total_system: 8000, ..MemoryInfo::default() };
+        assert!(!is_memory_short(&memory, 0));
+        assert!(is_memory_short(&memory, 1000));
+        assert!(!is_memory_short(&memory, 1005));
+        assert!(is_memory_short(&MemoryInfo { total_system: 1000, ..memory }, 8000));
+        assert!(is_memory_short(&MemoryInfo { total_system: 0, ..memory }, 1000));
+        assert!(!is_memory_short(&MemoryInfo { rss: 600, ..memory }, 1000));
     }
 }

@@ -4,22 +4,22 @@
 //! the restored copy a rank above all others.
 
 pub mod api;
-mod first;
+mod initial;
 
 use api::{RestoreRequest, upload_channel};
-pub use first::InitialRestore;
 use hive_election::{AdminRequest, AdminResult, HexId, RedisAddr, ReplId};
 use hive_http::{AdminReply, RoutedReply};
 use hive_redis::rdb::{
     ForwardRdbError, MAX_METADATA_BYTES, RdbChunk, RdbMetadata, forward_validated,
 };
+pub use initial::InitialRestore;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::loader::FakeMaster;
-use crate::replacing::{DataChange, DataReplacer, flatten_reply};
+use crate::replacer::{DataChange, DataReplacer, flatten_reply};
 use crate::timing::RESTORE_GRACE;
 
 /// The restores of a node, one at a time.

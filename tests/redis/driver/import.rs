@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::spawn;
 
-use hive_dataset::import::source::ExternalAddress;
+use hive_dataset::import::old_server::ExternalAddress;
 use hive_dataset::loader::RdbLoader;
 use hive_election::{RedisAddr, RedisRole};
 
@@ -24,7 +24,7 @@ async fn a_cutover_that_was_suspended_does_not_hold_writers() {
     let driver = RedisDriverHarness::for_addr(own.addr);
     let address = ExternalAddress::parse(&format!("redis://{}", relay_with_uptime_jump(&old)))
         .expect("an address");
-    let mut met = hive_dataset::import::source::connect_external(
+    let mut met = hive_dataset::import::old_server::connect_external(
         &RdbLoader::new(&driver.redis),
         &address,
         None,

@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{DataReplacer, RestoreTask, flatten_reply, read_file_head};
 use crate::backup::store::{BackupFile, BackupStore};
-use crate::replacing::DataChange;
+use crate::replacer::DataChange;
 use crate::restore::api::upload_channel;
 
 /// How often the nodes are compared while the hive is empty.

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use super::source::{ExternalAddress, ExternalServer, ImportedCopyState, REOPEN_COMMANDS};
-use super::{DataReplacer, ImportTask, source};
+use super::old_server::{ExternalAddress, ExternalServer, ImportedCopyState, REOPEN_COMMANDS};
+use super::{DataReplacer, ImportTask, old_server};
 use crate::import::api::{ImportPhase, ImportStatus, StartImport, WATCH_PATH, WatchCutover};
 
 /// How long another node may take to connect to the old server. Nobody waits yet.
@@ -112,7 +112,7 @@ impl ImportTask {
         let unusable = |reason: String| (AdminResult::Ineligible, reason);
         let address = ExternalAddress::parse(&request.old.from).map_err(unusable)?;
         let ca = request.old.ca.as_deref().map(str::as_bytes);
-        let connected = source::connect_external(
+        let connected = old_server::connect_external(
             &self.replacer.loader,
             &address,
             request.old.password.clone(),
@@ -155,7 +155,7 @@ impl CutoverWatcher {
                     continue;
                 }
             }
-            let remains = source::probe_imported_copy(
+            let remains = old_server::probe_imported_copy(
                 &self.replacer.loader,
                 self.redis,
                 &self.run_id,

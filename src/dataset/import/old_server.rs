@@ -1,0 +1,680 @@
+//! A server outside of the hive whose data the hive takes over: what must be known of it, and the end of its writes.
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hive_election::{RedisAddr, RedisRole, ReplicationInfo};
+use hive_redis::client::{
+    BusyReason, ConnectError, Connector, Endpoint, NO_TLS_MESSAGE, RedisAccess, RedisReply,
+};
+use hive_redis::connection::fence::replicaof_command;
+use hive_redis::copies::formats;
+use hive_redis::info::{MIN_REDIS_VERSION, MemoryInfo, RedisInfo};
+use hive_redis::probes::contact::{classify_reply, connect_and_query_info};
+use hive_redis::timing::{
+    CATCH_UP_POLL_INTERVAL, CATCH_UP_TIMEOUT, CUTOVER_HOLD_DURATION, CUTOVER_PAUSE_DURATION,
+    CUTOVER_RELEASE_TIMEOUT, EXTERNAL_REPLY_TIMEOUT, HANDOVER_CONFIRM_TIMEOUT,
+    HANDOVER_STABLE_AFTER, HELD_CUTOVER_TIMEOUT, PROMOTION_TIMEOUT,
+};
+use hive_redis::{CLIENT_NAME_PREFIX, new_connector};
+use secrecy::SecretString;
+use tokio::time::{Instant, sleep, timeout};
+
+pub use super::connection::ExternalAddress;
+use super::connection::{ControlConnection, ServerLocator};
+use crate::loader::RdbLoader;
+
+/// The server, with a connection to it and one to the local Redis.
+pub struct ExternalServer {
+    pub(super) locator: ServerLocator,
+    pub(super) server: ControlConnection,
+    pub(super) local: ControlConnection,
+    /// What it reported last. Another run is another server.
+    server_info: RedisInfo,
+    /// What the local Redis reported last.
+    local_info: RedisInfo,
+    /// The number of databases of the local Redis; `None`: unknown.
+    pub(crate) databases: Option<u32>,
+    /// It belongs to another hive.
+    in_hive: bool,
+    /// How many replicas its writes need, if it is older than Redis 6.2.
+    original_min_replicas: Option<String>,
+}
+
+/// What is left of a copy whose node was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportedCopyState {
+    /// That Redis has ended, or has other data.
+    Lost,
+    /// It is there.
+    Present,
+    /// That Redis does not answer.
+    Unknown,
+}
+
+/// Whether this run of a Redis of the hive still has the data that it imported from the `old` server.
+pub async fn probe_imported_copy(
+    loader: &RdbLoader,
+    redis: SocketAddr,
+    run_id: &str,
+    source: &ReplicationInfo,
+) -> ImportedCopyState {
+    let endpoint = Endpoint { host: redis.ip().to_string(), port: redis.port() };
+    let connector = new_connector(&loader.settings, endpoint, None, "import-");
+    let info = match timeout(EXTERNAL_REPLY_TIMEOUT, connect_and_query_info(connector)).await {
+        Ok(Err(ConnectError::Refused)) => return ImportedCopyState::Lost,
+        Ok(Ok((_, reply))) => classify_reply(&reply).1,
+        _ => None,
+    };
+    let Some(RedisInfo { replication: local, .. }) = info else {
+        return ImportedCopyState::Unknown;
+    };
+    let is_other = local.run_id.to_string() != run_id || !local.shares_replid(source);
+    if is_other { ImportedCopyState::Lost } else { ImportedCopyState::Present }
+}
+
+/// Connects to a server outside of the hive. `ca` has the certificates that sign its own (PEM), for TLS.
+///
+/// # Errors
+///
+/// Why its data cannot be imported, as a sentence that says what to do. Contains no password.
+pub async fn connect_external(
+    loader: &RdbLoader,
+    address: &ExternalAddress,
+    password: Option<SecretString>,
+    ca: Option<&[u8]>,
+) -> Result<ExternalServer, String> {
+    if address.tls && ca.is_none() {
+        return Err("give the CA that signed its certificate with --ca-file".to_owned());
+    }
+    let ca = ca.filter(|_| address.tls);
+    let access = |password| {
+        let own: &RedisAccess = &loader.settings.access;
+        let access = own.for_external_server(address.username.clone(), password, ca);
+        access.map_err(|reason| format!("--ca-file: {reason}"))
+    };
+    let connector = new_connector(&loader.settings, address.endpoint.clone(), None, "import-");
+    let locator = ServerLocator {
+        connector: Connector { access: access(password)?, ..connector },
+        anonymous_access: access(None)?,
+        address: address.clone(),
+    };
+    let local = loader.settings.local.clone().ok_or("this node has no Redis")?;
+    let mut local = ControlConnection::new(new_connector(&loader.settings, local, None, "import-"));
+    let databases = local.get_setting("databases").await.ok().and_then(|count| count.parse().ok());
+    let (mut server, server_info, own) =
+        connect_and_validate(&locator, &mut local, databases).await?;
+    let original_min_replicas =
+        match server_info.replication.version < MIN_REDIS_VERSION && !server_info.valkey {
+            true => {
+                let current = server.get_setting(MIN_REPLICAS_TO_WRITE).await?;
+                // A cutover that failed has left this number.
+                Some(if current == IMPOSSIBLE_REPLICA_COUNT { "0".to_owned() } else { current })
+            }
+            false => None,
+        };
+    let in_hive = false;
+    Ok(ExternalServer {
+        locator,
+        server,
+        local,
+        server_info,
+        local_info: own,
+        databases,
+        in_hive,
+        original_min_replicas,
+    })
+}
+
+/// Connects to the server, and checks that the local Redis can take its data.
+async fn connect_and_validate(
+    locator: &ServerLocator,
+    local: &mut ControlConnection,
+    databases: Option<u32>,
+) -> Result<(ControlConnection, RedisInfo, RedisInfo), String> {
+    let mut server = ControlConnection::new(locator.resolve().await?);
+    let (server_info, local_info) = (server.info().await?, local.info().await?);
+    server.pinned_run_id = Some(server_info.replication.run_id);
+    check_source(&server_info, &local_info, databases)?;
+    Ok((server, server_info, local_info))
+}
+
+/// Whether the local Redis can copy from this server.
+fn check_source(
+    source: &RedisInfo,
+    local_info: &RedisInfo,
+    databases: Option<u32>,
+) -> Result<(), String> {
+    if source.replication.role == RedisRole::Replica {
+        return Err(match source.replication.upstream {
+            Some(RedisAddr::DETACHED | RedisAddr::HANDED_OVER) => {
+                "it accepts no writes since an earlier import: if it has the newest data, \
+                                        run REPLICAOF NO ONE there first"
+                    .to_owned()
+            }
+            Some(master) => format!("it is a replica: import from its master, redis://{master}"),
+            None => {
+                "it is a replica: import from its master, which INFO replication names".to_owned()
+            }
+        });
+    }
+    if source.replication.run_id == local_info.replication.run_id {
+        return Err("it is the Redis of this node".to_owned());
+    }
+    check_compatible(source, local_info, databases)
+}
+
+/// Whether `maxmemory` allows the data. A replica ignores that limit, and a master refuses writes or deletes keys.
+fn check_memory(source: &RedisInfo, local_info: &RedisInfo) -> Result<(), String> {
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+    let (data, max) = (data_bytes(source.memory, source.buffer_bytes), local_info.memory.max);
+    if max > 0 && data > max {
+        return Err(format!(
+            "the data of the old server takes {} MiB of memory, and maxmemory of this node is {} MiB: \
+             raise it on all nodes, during an import with CONFIG SET, because a restart ends the import",
+            mib(data),
+            mib(max)
+        ));
+    }
+    Ok(())
+}
+
+/// Whether the local Redis can load a whole copy. If it cannot, it notices that when it has discarded its own data.
+/// `databases`: how many it has.
+pub(crate) fn check_compatible(
+    source: &RedisInfo,
+    local_info: &RedisInfo,
+    databases: Option<u32>,
+) -> Result<(), String> {
+    if let Some(count) = databases.filter(|count| source.databases > *count) {
+        let last = source.databases - 1;
+        return Err(format!(
+            "the old server has keys in database {last}, and the Redis of this node has only {count} databases: raise \
+             `databases` on all nodes, and import again"
+        ));
+    }
+    if formats::can_load_from(local_info, source) {
+        return Ok(());
+    }
+    Err(format!(
+        "it is {}, whose data the {} of this node cannot read: use the same version in the hive, or a newer one",
+        formats::server_label(source),
+        formats::server_label(local_info)
+    ))
+}
+
+/// What the data of a server takes, without the buffers of its connections. Beyond its `maxmemory` there are only buffers:
+/// otherwise it would evict keys, or refuse writes.
+fn data_bytes(memory: MemoryInfo, buffers: u64) -> u64 {
+    let data = memory.used.saturating_sub(buffers);
+    if memory.max > 0 { data.min(memory.max) } else { data }
+}
+
+impl ExternalServer {
+    /// What it reported last.
+    pub fn last_replication(&self) -> &ReplicationInfo {
+        &self.server_info.replication
+    }
+
+    /// Whether the hive can continue with the data, as both servers have reported it last.
+    ///
+    /// # Errors
+    ///
+    /// Why not, as a sentence that says what to do.
+    pub fn check_importable(&self) -> Result<(), String> {
+        check_compatible(&self.server_info, &self.local_info, self.databases)?;
+        check_memory(&self.server_info, &self.local_info)
+    }
+
+    /// Whether the local Redis refuses clients that log in as they do at this server, with the password of the default user.
+    pub async fn would_lock_clients_out(&self) -> bool {
+        let access = self.locator.connector.access.clone();
+        let query = connect_and_query_info(Connector { access, ..self.local.connector.clone() });
+        let denied = matches!(
+            timeout(EXTERNAL_REPLY_TIMEOUT, query).await,
+            Ok(Ok((_, RedisReply::Denied(_))) | Err(ConnectError::Failed(RedisReply::Denied(_))))
+        );
+        denied && self.locator.address.username.is_none()
+    }
+
+    /// Its own address, also if a Sentinel named it.
+    pub fn address(&self) -> ExternalAddress {
+        let endpoint = self.server.connector.endpoint.clone();
+        ExternalAddress { endpoint, master_name: None, ..self.locator.address.clone() }
+    }
+
+    /// Whether it refuses writes since a cutover.
+    ///
+    /// # Errors
+    ///
+    /// It does not answer.
+    pub async fn is_detached(&mut self) -> Result<bool, String> {
+        Ok(self.server.info().await?.replication.is_detached())
+    }
+
+    /// The present state of the server and of the local Redis.
+    ///
+    /// # Errors
+    ///
+    /// One of them does not answer, or another server has taken its place.
+    pub async fn query_both(&mut self) -> Result<(ReplicationInfo, ReplicationInfo), String> {
+        let remote = self.server.info().await?;
+        if self.server.is_replaced() {
+            return Err("the old server has restarted, or another one has taken over".to_owned());
+        }
+        self.server_info = remote;
+        Ok((self.server_info.replication, self.query_local().await?))
+    }
+
+    /// As [`ExternalServer::query_both`]. If the server has restarted or is no master any more, the one that has taken its place
+    /// counts from now on.
+    ///
+    /// # Errors
+    ///
+    /// There is no server that can be imported now.
+    pub async fn query_or_relocate(
+        &mut self,
+    ) -> Result<(ReplicationInfo, ReplicationInfo), String> {
+        match self.query_both().await {
+            Ok((remote, local)) if remote.role == RedisRole::Master => Ok((remote, local)),
+            _ => {
+                let connected =
+                    connect_and_validate(&self.locator, &mut self.local, self.databases).await?;
+                (self.server, self.server_info, self.local_info) = connected;
+                self.query_both().await
+            }
+        }
+    }
+
+    /// The state of the local Redis.
+    ///
+    /// # Errors
+    ///
+    /// It does not answer.
+    pub async fn query_local(&mut self) -> Result<ReplicationInfo, String> {
+        self.local_info = self.local.info().await?;
+        Ok(self.local_info.replication)
+    }
+}
+
+/// Sentinels subscribe to this channel at each master that they watch.
+const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
+
+/// The setting with which a master refuses writes if it has fewer replicas, and a number that no server has.
+pub(super) const MIN_REPLICAS_TO_WRITE: &str = "min-replicas-to-write";
+pub(super) const IMPOSSIBLE_REPLICA_COUNT: &str = "2147483647";
+
+/// The setting with which a replica refuses writes.
+const READ_ONLY_SETTING: &str = "replica-read-only";
+
+/// With these commands an old server accepts writes again, whatever a cutover has left there.
+pub const REOPEN_COMMANDS: &str =
+    "REPLICAOF NO ONE, then CLIENT UNPAUSE (before Redis 6.2: CONFIG SET min-replicas-to-write 0)";
+
+/// The setting that refuses writes is only in memory.
+pub const UNTIL_RESTART_NOTE: &str = " until it restarts, so stop it soon";
+
+impl ExternalServer {
+    /// Whether the server would execute the commands of a cutover. Changes nothing there, except that it ends what a cutover that
+    /// failed may have left.
+    ///
+    /// # Errors
+    ///
+    /// Which command it refuses, as a sentence that says what to do.
+    pub async fn check_cutover_rights(&mut self) -> Result<(), String> {
+        let refusal_message = |reason: String| {
+            format!(
+                "the cutover would fail, because the old server refuses a command ({reason}): give the user the rights in \
+                 docs/migrate.md, and remove `rename-command`"
+            )
+        };
+        // Another hive ends its writes in its own way.
+        if self.detect_hive().await.map_err(refusal_message)? {
+            return Ok(());
+        }
+        self.has_sentinels().await.map_err(refusal_message)?;
+        let current = self.server.get_setting(READ_ONLY_SETTING).await.map_err(refusal_message)?;
+        self.server
+            .query(&["CONFIG", "SET", READ_ONLY_SETTING, &current])
+            .await
+            .map_err(refusal_message)?;
+        // The port is not valid, so this is never executed. A Sentinel may be changing the role of the server just now.
+        let reply = self.server.query(&["REPLICAOF", "NO", "PORT"]).await;
+        let is_denied =
+            |reason: &String| reason.contains("NOPERM") || reason.contains("unknown command");
+        if let Some(reason) = reply.err().filter(is_denied) {
+            return Err(refusal_message(reason));
+        }
+        self.unpause_writes().await.map(drop).map_err(refusal_message)
+    }
+
+    /// Whether Sentinels watch this server. They would make one of its replicas the master.
+    ///
+    /// # Errors
+    ///
+    /// It does not answer, or refuses the question.
+    pub async fn has_sentinels(&mut self) -> Result<bool, String> {
+        let channels = self.server.query(&["PUBSUB", "CHANNELS", SENTINEL_CHANNEL]).await?;
+        Ok(matches!(channels, RedisReply::List(channels) if !channels.is_empty()))
+    }
+
+    /// Ends the writes to this server. Its writers wait until the local Redis has everything. Then the server is a
+    /// replica of nothing: it refuses writes, and still answers reads. If its writers are `held`, they wait instead until
+    /// [`ExternalServer::release_clients`]. Returns the state of the server, which the local copy has too.
+    ///
+    /// # Errors
+    ///
+    /// Why not. The server accepts writes again; otherwise the text says so.
+    pub async fn stop_writes(&mut self, hold_writers: bool) -> Result<ReplicationInfo, String> {
+        if self.in_hive {
+            return self.hand_over().await;
+        }
+        let result = match self.pause_writes(CUTOVER_PAUSE_DURATION).await {
+            Ok(_) => self.drain_and_detach(hold_writers).await,
+            Err(reason) => Err(reason),
+        };
+        match result {
+            Ok(remote) => Ok(remote),
+            Err(reason) => Err(self.roll_back(reason).await),
+        }
+    }
+
+    /// Whether its writers can wait. Redis before 6.2 can only let all clients wait, also this node, which then could not end the
+    /// pause. So it refuses writes instead.
+    pub fn supports_write_pause(&self) -> bool {
+        self.original_min_replicas.is_none()
+    }
+
+    /// Lets the writers wait.
+    pub(super) async fn pause_writes(&mut self, duration: Duration) -> Result<RedisReply, String> {
+        if !self.supports_write_pause() {
+            return self
+                .server
+                .query(&["CONFIG", "SET", MIN_REPLICAS_TO_WRITE, IMPOSSIBLE_REPLICA_COUNT])
+                .await;
+        }
+        let duration = duration.as_millis().to_string();
+        self.server.query(&["CLIENT", "PAUSE", &duration, "WRITE"]).await
+    }
+
+    async fn unpause_writes(&mut self) -> Result<RedisReply, String> {
+        match &self.original_min_replicas {
+            Some(original) => {
+                self.server.query(&["CONFIG", "SET", MIN_REPLICAS_TO_WRITE, original]).await
+            }
+            None => self.server.query(&["CLIENT", "UNPAUSE"]).await,
+        }
+    }
+
+    async fn drain_and_detach(&mut self, hold_writers: bool) -> Result<ReplicationInfo, String> {
+        // The clock of the server runs on while this machine is suspended. It was last read before another node was asked to
+        // watch the cutover.
+        let start_uptime = self.server_info.uptime;
+        // A copy that could not be loaded may still have the replication id and the offset.
+        self.wait_for_catch_up(|local| local.link_up).await?;
+        if hold_writers {
+            self.pause_writes(CUTOVER_HOLD_DURATION).await?;
+        }
+        // A replica that refuses writes does so at once, also during a pause.
+        self.set_read_only(!hold_writers).await?;
+        self.server.query(&replicaof_command(RedisAddr::DETACHED)).await?;
+        // A ping to its replicas may have come in between.
+        let remote = self.wait_for_catch_up(|_| true).await?;
+        let elapsed = self
+            .server_info
+            .uptime
+            .zip(start_uptime)
+            .map(|(uptime, start_uptime)| uptime.saturating_sub(start_uptime));
+        if hold_writers && elapsed.is_some_and(|elapsed| elapsed >= HELD_CUTOVER_TIMEOUT) {
+            // The offset does not count writes to a replica.
+            return Err("this node was suspended in the cutover, and the old server may have accepted writes: repeat the \
+                        cutover"
+                .to_owned());
+        }
+        if remote.role == RedisRole::Replica {
+            Ok(remote)
+        } else {
+            Err("it is still a master".to_owned())
+        }
+    }
+
+    /// Waits until the local Redis is `fit` and has everything that the server has. Returns the state of the server.
+    pub(super) async fn wait_for_catch_up(
+        &mut self,
+        is_ready: fn(&ReplicationInfo) -> bool,
+    ) -> Result<ReplicationInfo, String> {
+        let started = Instant::now();
+        loop {
+            let (remote, local) = self.query_both().await?;
+            if remote.offset == local.offset && remote.replid == local.replid && is_ready(&local) {
+                return Ok(remote);
+            }
+            if started.elapsed() >= CATCH_UP_TIMEOUT {
+                let missing = remote.offset.saturating_sub(local.offset);
+                return Err(format!(
+                    "the hive still lacks {missing} bytes after {} s",
+                    CATCH_UP_TIMEOUT.as_secs()
+                ));
+            }
+            sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until the local Redis is a master, or has had its time.
+    pub async fn wait_for_promotion(&mut self) {
+        let started = Instant::now();
+        while started.elapsed() < PROMOTION_TIMEOUT {
+            let local = self.local.info().await;
+            if local.is_ok_and(|local| local.replication.role == RedisRole::Master) {
+                return;
+            }
+            sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Ends a pause of the writes to this server.
+    pub async fn resume_writes(&mut self) {
+        // Without an answer the pause ends by itself.
+        let _ = self.unpause_writes().await;
+    }
+
+    /// Lets the server accept writes again. Returns the reason, with a warning if that failed.
+    pub async fn roll_back(&mut self, mut reason: String) -> String {
+        if self.in_hive {
+            // Its nodes forward no request now.
+            return reason
+                + "; the old hive may refuse its clients now: run `redis-hive resume --take-back` there";
+        }
+        let started = Instant::now();
+        // An order without an answer must not be executed later.
+        self.server.close();
+        while let Err(error) = self.restore_master().await {
+            if started.elapsed() >= CUTOVER_RELEASE_TIMEOUT || self.server.is_replaced() {
+                // Writing to a String does not fail.
+                let _ = write!(
+                    reason,
+                    "; the old server may refuse writes now ({error}): run {REOPEN_COMMANDS} there"
+                );
+                break;
+            }
+            sleep(CATCH_UP_POLL_INTERVAL * 100).await;
+        }
+        reason
+    }
+
+    /// Makes the server a master again, and ends the pause of its writers.
+    async fn restore_master(&mut self) -> Result<(), String> {
+        let result = self.server.query(&["REPLICAOF", "NO", "ONE"]).await;
+        // A server that refuses this order has refused the one before too, and is still a master.
+        if self.is_detached().await? {
+            result?;
+        }
+        // `--hold` has changed it. Without an answer the next order fails too.
+        let _ = self.set_read_only(true).await;
+        self.unpause_writes().await.map(drop)
+    }
+
+    /// Lets the server refuse writes, and disconnects its clients, so that they look up the address again. Returns until when
+    /// it refuses writes, as the end of a sentence.
+    pub async fn release_clients(&mut self) -> &'static str {
+        if self.in_hive {
+            return ", until somebody runs `redis-hive resume --take-back` there";
+        }
+        // Before the end of the pause, and again while the server does not answer: otherwise it accepts writes.
+        let started = Instant::now();
+        while self.set_read_only(true).await.is_err() && started.elapsed() < CUTOVER_RELEASE_TIMEOUT
+        {
+            if self.server.is_replaced() {
+                return UNTIL_RESTART_NOTE;
+            }
+            sleep(CATCH_UP_POLL_INTERVAL * 100).await;
+        }
+        self.disconnect_clients().await;
+        match self.server.query(&["CONFIG", "REWRITE"]).await {
+            Ok(_) => "",
+            Err(_) => UNTIL_RESTART_NOTE,
+        }
+    }
+
+    /// Whether its address leads to another server now, which gets no orders.
+    pub fn is_replaced(&self) -> bool {
+        self.server.is_replaced()
+    }
+
+    async fn set_read_only(&mut self, enabled: bool) -> Result<RedisReply, String> {
+        let enabled = if enabled { "yes" } else { "no" };
+        self.server.query(&["CONFIG", "SET", READ_ONLY_SETTING, enabled]).await
+    }
+
+    /// Disconnects its clients.
+    async fn disconnect_clients(&mut self) {
+        for kind in ["normal", "pubsub"] {
+            // Without this right its clients get errors for their writes instead.
+            let _ = self.server.query(&["CLIENT", "KILL", "TYPE", kind]).await;
+        }
+        let _ = self.unpause_writes().await;
+    }
+}
+
+// that this hive takes over (ELECTION 2.14).
+
+/// What a new client of that hive finds.
+enum OldHiveState {
+    /// The nodes refuse it, because they have no master.
+    NoMaster,
+    /// The connection leads to the old master itself, which is detached.
+    Detached,
+    /// A master.
+    HasMaster,
+}
+
+impl ExternalServer {
+    /// Whether this server belongs to another hive.
+    ///
+    /// # Errors
+    ///
+    /// It does not answer, or refuses the question.
+    pub async fn detect_hive(&mut self) -> Result<bool, String> {
+        let clients = self.server.query(&["CLIENT", "LIST", "TYPE", "normal"]).await?;
+        let RedisReply::Text(clients) = clients else { return Ok(false) };
+        let mut names = clients.split(' ').filter_map(|field| field.strip_prefix("name="));
+        self.in_hive = names.any(|name| {
+            let purpose = name.strip_prefix(CLIENT_NAME_PREFIX);
+            // The import itself has such names too.
+            purpose.is_some_and(|purpose| !purpose.starts_with("import-"))
+        });
+        Ok(self.in_hive)
+    }
+
+    /// Ends the writes to that hive: its writers wait until the local Redis has everything, and are refused from then on.
+    /// Returns the state of its master, which the local copy has too.
+    ///
+    /// # Errors
+    ///
+    /// Why not. The hive continues to serve its clients; otherwise the text says so.
+    pub async fn hand_over(&mut self) -> Result<ReplicationInfo, String> {
+        self.pause_writes(CUTOVER_PAUSE_DURATION).await?;
+        let remote = match self.wait_for_catch_up(|local| local.link_up).await {
+            Ok(remote) => remote,
+            Err(reason) => {
+                self.resume_writes().await;
+                return Err(reason);
+            }
+        };
+        // The reply may get lost, because the clients of that hive are disconnected.
+        let result = self.server.query(&replicaof_command(RedisAddr::HANDED_OVER)).await;
+        match (self.confirm_handover().await, result) {
+            (Some(true), _) => Ok(remote),
+            (Some(false), result) => {
+                self.resume_writes().await;
+                let update_advice = "the old server belongs to a hive that continues with another master: update its nodes to the \
+                             version of this hive first";
+                Err(result.err().unwrap_or_else(|| update_advice.to_owned()))
+            }
+            (None, _) => {
+                Err(self.roll_back("the hive of the old server does not answer".to_owned()).await)
+            }
+        }
+    }
+
+    /// Whether that hive continues without a master; `None`: it is not known.
+    async fn confirm_handover(&mut self) -> Option<bool> {
+        let started = Instant::now();
+        let mut detached_since = None;
+        while started.elapsed() < HANDOVER_CONFIRM_TIMEOUT {
+            match self.probe_hive().await {
+                Some(OldHiveState::NoMaster) => return Some(true),
+                Some(OldHiveState::HasMaster) => return Some(false),
+                // That it has not been promoted yet says little.
+                Some(OldHiveState::Detached) => {
+                    let since = *detached_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() >= HANDOVER_STABLE_AFTER {
+                        return Some(true);
+                    }
+                }
+                None => {}
+            }
+            sleep(CATCH_UP_POLL_INTERVAL * 10).await;
+        }
+        None
+    }
+
+    /// Connects as a new client. `None`: there is no answer, or clients have to wait.
+    async fn probe_hive(&mut self) -> Option<OldHiveState> {
+        let query = connect_and_query_info(self.server.connector.clone());
+        let (Ok((_, reply)) | Err(ConnectError::Failed(reply))) =
+            timeout(EXTERNAL_REPLY_TIMEOUT, query).await.ok()?
+        else {
+            return None;
+        };
+        match &reply {
+            RedisReply::Busy(BusyReason::MasterDown) => return Some(OldHiveState::NoMaster),
+            // There was TLS until now.
+            RedisReply::TlsRefused(reason) if reason.starts_with(NO_TLS_MESSAGE) => {
+                return Some(OldHiveState::NoMaster);
+            }
+            _ => {}
+        }
+        let remote = classify_reply(&reply).1?.replication;
+        Some(if remote.role == RedisRole::Master {
+            OldHiveState::HasMaster
+        } else {
+            OldHiveState::Detached
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffers_do_not_count_as_data() {
+        let memory = |used, max| MemoryInfo { used, max, ..MemoryInfo::default() };
+        assert_eq!(data_bytes(memory(600, 0), 80), 520);
+        assert_eq!(data_bytes(memory(513, 512), 0), 512, "a full cache");
+        assert_eq!(data_bytes(memory(300, 512), 0), 300);
+        assert_eq!(data_bytes(memory(10, 0), 80), 0, "they were counted at another moment");
+    }
+}
