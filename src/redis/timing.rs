@@ -108,38 +108,6 @@ pub const MIN_RESYNC_BACKOFF: Duration = Duration::from_secs(60);
 /// have been repaired meanwhile.
 pub const MAX_RESYNC_BACKOFF: Duration = Duration::from_secs(120);
 
-// A server outside of the hive
-
-/// Longest silence of the old server. A Redis sends its replicas something every ten seconds, and less while it
-/// prepares a copy.
-pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two attempts to connect to the old server. The local Redis waits for the answer meanwhile, and hears from its
-/// sidecar as often.
-pub const STREAM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the old server may take to answer.
-pub const EXTERNAL_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The writers of the old server wait at most this long if this node dies before the end of its writes.
-pub const CUTOVER_PAUSE_DURATION: Duration = Duration::from_secs(5);
-/// The same for writers that are to be held after the cutover. It must not end before their server refuses writes again: if
-/// this node dies, the node that watches the cutover ends it.
-pub const CUTOVER_HOLD_DURATION: Duration = Duration::from_secs(24 * 3600);
-/// A cutover that holds writers is cancelled if it takes longer. After a minute the watching node ends their pause.
-pub const HELD_CUTOVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The clients of the old server are disconnected when the local Redis is a master, at the latest after this time: then
-/// their pause is about to end.
-pub const PROMOTION_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long the local Redis may take to receive the last writes.
-pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval at which it is asked for them. Writers wait meanwhile.
-pub const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// How long another hive may take to show that it elects no new master. Its nodes read the state of the old one several
-/// times a second.
-pub const HANDOVER_CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nodes that would elect another master do that within this time.
-pub const HANDOVER_STABLE_AFTER: Duration = Duration::from_secs(1);
-/// How long the old server is asked to accept writes again, after a failure.
-pub const CUTOVER_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,7 +119,6 @@ mod tests {
         );
         assert!(BACKLOG_POLL_INTERVAL * 10 < BACKLOG_TIMEOUT && BACKLOG_TIMEOUT < REPLY_TIMEOUT);
         assert!(RESUBSCRIBE_DELAY < MARKER_TIMEOUT);
-        assert!(CATCH_UP_POLL_INTERVAL * 10 < CATCH_UP_TIMEOUT);
     }
 
     /// A pause of writes ends by itself if this node dies, so it outlasts what happens under it.
@@ -159,15 +126,6 @@ mod tests {
     fn writes_stay_paused_until_the_copy_is_complete() {
         let rescue = Duration::from_millis(RESCUE_PAUSE_MS.into());
         assert!(RESCUE_PAUSE_RENEW_INTERVAL * 2 < rescue);
-        assert!(CATCH_UP_TIMEOUT + EXTERNAL_REPLY_TIMEOUT < CUTOVER_PAUSE_DURATION);
-        assert!(
-            CATCH_UP_TIMEOUT + HANDOVER_CONFIRM_TIMEOUT < CUTOVER_PAUSE_DURATION
-                && HANDOVER_STABLE_AFTER < HANDOVER_CONFIRM_TIMEOUT
-        );
-        assert!(
-            PROMOTION_TIMEOUT < CUTOVER_PAUSE_DURATION
-                && CUTOVER_PAUSE_DURATION < CUTOVER_RELEASE_TIMEOUT
-        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hive_election::RunId;
 use hive_redis::client::{
@@ -9,10 +10,11 @@ use hive_redis::client::{
 };
 use hive_redis::info::{MIN_IMPORT_VERSION, RedisInfo};
 use hive_redis::probes::contact::{classify_reply, connect_and_query_info};
-use hive_redis::timing::EXTERNAL_REPLY_TIMEOUT;
 use hive_status::problem::Code;
 use tokio::time::timeout;
 
+/// How long a server may take to accept a connection or to answer a command.
+pub(super) const EXTERNAL_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
 

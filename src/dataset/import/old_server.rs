@@ -12,18 +12,37 @@ use hive_redis::connection::fence::replicaof_command;
 use hive_redis::copies::formats;
 use hive_redis::info::{MIN_REDIS_VERSION, MemoryInfo, RedisInfo};
 use hive_redis::probes::contact::{classify_reply, connect_and_query_info};
-use hive_redis::timing::{
-    CATCH_UP_POLL_INTERVAL, CATCH_UP_TIMEOUT, CUTOVER_HOLD_DURATION, CUTOVER_PAUSE_DURATION,
-    CUTOVER_RELEASE_TIMEOUT, EXTERNAL_REPLY_TIMEOUT, HANDOVER_CONFIRM_TIMEOUT,
-    HANDOVER_STABLE_AFTER, HELD_CUTOVER_TIMEOUT, PROMOTION_TIMEOUT,
-};
 use hive_redis::{CLIENT_NAME_PREFIX, new_connector};
 use secrecy::SecretString;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use super::connection::ExternalAddress;
-use super::connection::{ControlConnection, ServerLocator};
+use super::connection::{ControlConnection, EXTERNAL_REPLY_TIMEOUT, ServerLocator};
 use crate::loader::RdbLoader;
+
+/// How long a cutover pauses the writes to the old server. The pause ends by itself after this
+/// time, so writers continue if this node dies during the cutover.
+const CUTOVER_PAUSE_DURATION: Duration = Duration::from_secs(5);
+/// The length of the pause with `--hold`. The old server is a writable replica during that pause,
+/// so the pause must not end by itself. If this node dies, the watching node ends the pause.
+const CUTOVER_HOLD_DURATION: Duration = Duration::from_secs(24 * 3600);
+/// A cutover with `--hold` that takes longer is rolled back: after a minute the watching node ends
+/// the pause, and the old server may accept writes that the copy lacks.
+const HELD_CUTOVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The clients of the old server are disconnected when the local Redis has become a master, or
+/// after this time, because the pause of their writes is then about to end.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the local Redis may take to receive the last writes of the old server.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the offsets of both servers are compared in a cutover. Short, because writers wait.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How long the old hive may take to show that it elects no new master. Its nodes poll their
+/// master several times a second.
+const HANDOVER_CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+/// An old hive that does not understand the handover elects a new master within this time.
+const HANDOVER_STABLE_AFTER: Duration = Duration::from_secs(1);
+/// How long the commands that roll back or finish a cutover are retried at the old server.
+const CUTOVER_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server, with a connection to it and one to the local Redis.
 pub struct ExternalServer {
@@ -668,6 +687,21 @@ impl ExternalServer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The pause ends by itself, so it has to outlast every step that relies on it.
+    #[test]
+    fn writes_stay_paused_until_the_cutover_is_complete() {
+        assert!(CATCH_UP_POLL_INTERVAL * 10 < CATCH_UP_TIMEOUT);
+        assert!(CATCH_UP_TIMEOUT + EXTERNAL_REPLY_TIMEOUT < CUTOVER_PAUSE_DURATION);
+        assert!(
+            CATCH_UP_TIMEOUT + HANDOVER_CONFIRM_TIMEOUT < CUTOVER_PAUSE_DURATION
+                && HANDOVER_STABLE_AFTER < HANDOVER_CONFIRM_TIMEOUT
+        );
+        assert!(
+            PROMOTION_TIMEOUT < CUTOVER_PAUSE_DURATION
+                && CUTOVER_PAUSE_DURATION < CUTOVER_RELEASE_TIMEOUT
+        );
+    }
 
     #[test]
     fn buffers_do_not_count_as_data() {

@@ -1,12 +1,14 @@
 //! Passes the data of a server outside of the hive on to the local Redis, which sees a master: first a whole copy, then
 //! every write. Neither of the two needs to reach the other, or to know its password.
 
+use std::time::Duration;
+
 use hive_election::{HexId, RedisAddr, ReplId};
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
 };
 use hive_redis::info::RedisInfo;
-use hive_redis::timing::{MIN_RESYNC_BACKOFF, STREAM_IDLE_TIMEOUT, STREAM_RETRY_INTERVAL};
+use hive_redis::timing::MIN_RESYNC_BACKOFF;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -19,7 +21,12 @@ use crate::loader::{FakeMaster, PsyncRequest};
 
 /// After this number of whole copies that the local Redis has not loaded, it will not load the next one either.
 const MAX_LOAD_ATTEMPTS: u32 = 3;
-/// The size of one read.
+/// The longest silence of the old server. A Redis pings its replicas every ten seconds, and may
+/// send less while it prepares a full sync.
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two attempts to connect to the old server. The waiting local Redis gets an
+/// empty line at the same interval, so that it does not time out.
+const STREAM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const RELAY_BUFFER_SIZE: usize = 64 << 10;
 
 /// The way from the old server to the local Redis.
