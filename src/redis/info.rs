@@ -5,13 +5,15 @@
 //! missing, or have a value that cannot be (a negative time after a step of the clock, a size that underflowed):
 //! it is unknown then.
 
-mod fields;
-
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::str::FromStr;
 use std::time::Duration;
 
-use fields::{InfoFields, parse_version};
-use hive_election::{RedisRole, ReplicationInfo, Version};
+use hive_election::{HexId, RedisAddr, RedisRole, ReplicationInfo, RunId, Version};
 use thiserror::Error;
+
+use crate::client::sanitize_text;
 
 /// The oldest version that is of use: `CLIENT PAUSE … WRITE`, `repl-diskless-load` and
 /// `rdb-del-sync-files` are all there.
@@ -226,5 +228,541 @@ impl RedisInfo {
     }
 }
 
+/// Maximum memory of a process on a 64-bit machine.
+const MAX_PLAUSIBLE_BYTES: u64 = 1 << 47;
+
+/// The fields of an `INFO` as it lists them. Sorting its two hundred lines takes longer than comparing
+/// them with the forty names that are read.
+pub(super) struct InfoFields<'a>(Vec<(&'a str, &'a str)>);
+
+impl<'a> InfoFields<'a> {
+    pub fn parse(text: &'a str) -> InfoFields<'a> {
+        InfoFields(text.lines().filter_map(|line| line.split_once(':')).collect())
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.0.iter().copied()
+    }
+
+    /// If a name occurs twice, the first one counts.
+    pub fn get(&self, name: &str) -> Option<&'a str> {
+        self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| value.trim_end())
+    }
+
+    /// Whether the field has this value.
+    pub fn equals(&self, name: &str, value: &str) -> bool {
+        self.get(name) == Some(value)
+    }
+
+    pub fn require(&self, name: &'static str) -> Result<&'a str, InfoError> {
+        self.get(name).ok_or(InfoError::Missing(name))
+    }
+
+    pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.get(name)?.parse().ok()
+    }
+
+    /// A number that is only shown.
+    pub fn number_or_zero(&self, name: &str) -> u64 {
+        self.number(name).unwrap_or(0)
+    }
+
+    /// A size in bytes; 0 if it is missing or impossible.
+    pub fn bytes(&self, name: &str) -> u64 {
+        self.number(name).filter(|bytes| *bytes <= MAX_PLAUSIBLE_BYTES).unwrap_or(0)
+    }
+
+    pub fn seconds(&self, name: &str) -> Option<Duration> {
+        parse_seconds(self.get(name)?)
+    }
+
+    pub fn memory(&self) -> MemoryInfo {
+        MemoryInfo {
+            used: self.bytes("used_memory"),
+            not_counted_for_evict: self.bytes("mem_not_counted_for_evict"),
+            rss: self.bytes("used_memory_rss"),
+            max: self.bytes("maxmemory"),
+            evicts: self.get("maxmemory_policy").is_some_and(|policy| policy != "noeviction"),
+            total_system: self.bytes("total_system_memory"),
+        }
+    }
+
+    /// The size of the data. Redis subtracts the size of client buffers at the last check from its
+    /// current memory. While the buffers shrink, the result can be negative, which Redis prints as
+    /// about 2^64.
+    pub fn dataset_bytes(&self, memory: &MemoryInfo) -> u64 {
+        let bytes = self.bytes("used_memory_dataset");
+        if memory.used > 0 && bytes > memory.used { 0 } else { bytes }
+    }
+
+    /// A replication offset. Redis uses signed numbers.
+    pub fn offset(&self, name: &'static str) -> Result<u64, InfoError> {
+        let offset = self.require(name)?.parse::<i64>().ok().and_then(|it| u64::try_from(it).ok());
+        offset.ok_or(InfoError::Invalid(name))
+    }
+
+    pub fn flag(&self, name: &'static str) -> Result<bool, InfoError> {
+        match self.require(name)? {
+            "0" => Ok(false),
+            "1" => Ok(true),
+            _ => Err(InfoError::Invalid(name)),
+        }
+    }
+
+    pub fn id(&self, name: &'static str) -> Result<HexId, InfoError> {
+        HexId::parse(self.require(name)?).ok_or(InfoError::Invalid(name))
+    }
+
+    /// Progress of a full copy. A replica that loads the received copy still reports that it syncs,
+    /// and then only the load progresses. So the sum grows as long as either does.
+    pub fn loaded_bytes(&self, syncing: bool, loading: bool) -> u64 {
+        let read = if syncing { self.number_or_zero("master_sync_read_bytes") } else { 0 };
+        let loaded = if loading { self.number_or_zero("loading_loaded_bytes") } else { 0 };
+        read.saturating_add(loaded)
+    }
+
+    pub fn upstream(&self) -> Option<RedisAddr> {
+        let ip = self.get("master_host")?.parse::<IpAddr>().ok()?;
+        Some(RedisAddr::new(ip, self.number("master_port")?))
+    }
+
+    /// The lines `slaveN:ip=…,port=…,state=…,offset=…,lag=…`. Invalid lines are skipped, because no
+    /// decision depends on them. Port 0 is not a replica, but a connection that only reads a copy.
+    pub fn attached_replicas(&self) -> Vec<AttachedReplica> {
+        let parse_replica = |value: &str| {
+            let part = |name: &str| {
+                let mut parts = value.split(',').filter_map(|part| part.split_once('='));
+                parts.find(|(key, _)| *key == name).map(|(_, value)| value)
+            };
+            let port = part("port").filter(|port| *port != "0")?;
+            Some(AttachedReplica {
+                name: sanitize_text(&format!("{}:{port}", part("ip")?)),
+                online: part("state")? == "online",
+                ack_offset: part("offset")?.parse().ok()?,
+                ack_age: part("lag").and_then(parse_seconds),
+            })
+        };
+        let lines = self.pairs().filter(|(field, _)| is_numbered_field(field, "slave"));
+        lines
+            .filter_map(|(_, value)| parse_replica(value.trim_end()))
+            .take(MAX_ATTACHED_REPLICAS)
+            .collect()
+    }
+
+    pub fn syncs(&self) -> Option<SyncCounters> {
+        Some(SyncCounters {
+            full: self.number("sync_full")?,
+            partial: self.number_or_zero("sync_partial_ok"),
+            partial_refused: self.number_or_zero("sync_partial_err"),
+        })
+    }
+
+    pub fn clients(&self) -> Option<ClientsInfo> {
+        // Redis counts both in 32 bits.
+        let number = |name| self.number::<u32>(name).map(u64::from);
+        let max = number("maxclients").filter(|max| *max > 0)?;
+        Some(ClientsInfo { connected: number("connected_clients")?, max })
+    }
+
+    /// Sums up `dbN:keys=K,…`. Without such a line there are no keys. A line with an impossible
+    /// number counts as one key, so that a copy with keys never counts as empty.
+    pub fn keys(&self, memory: &MemoryInfo) -> u64 {
+        let max_keys = if memory.used > 0 { memory.used } else { MAX_PLAUSIBLE_BYTES };
+        let databases = self.pairs().filter(|(field, _)| is_numbered_field(field, "db"));
+        let keys = databases.map(|(_, value)| {
+            let keys = value.strip_prefix("keys=").and_then(|rest| rest.split(',').next());
+            let keys = keys.and_then(|text| text.trim_end().parse::<u64>().ok());
+            keys.filter(|keys| *keys <= max_keys).unwrap_or(1)
+        });
+        keys.fold(0, u64::saturating_add)
+    }
+
+    /// One more than the highest N of the lines `dbN:keys=…`.
+    pub fn databases(&self) -> u32 {
+        let number = |field: &str| field.strip_prefix("db")?.parse::<u32>().ok();
+        let last = self.pairs().filter_map(|(field, _)| number(field)).max();
+        last.map_or(0, |last| last.saturating_add(1))
+    }
+}
+
+/// A plausible duration: negative and huge values come from a changed clock.
+fn parse_seconds(text: &str) -> Option<Duration> {
+    text.parse::<u32>().ok().map(|seconds| Duration::from_secs(seconds.into()))
+}
+
+/// Whether a field has this name followed by a number.
+fn is_numbered_field(field: &str, name: &str) -> bool {
+    let number = field.strip_prefix(name);
+    number.is_some_and(|n| !n.is_empty() && n.bytes().all(|digit| digit.is_ascii_digit()))
+}
+
+/// Parses `7.0.15`. A suffix such as `-rc1` is ignored, and a missing patch version is 0.
+pub(super) fn parse_version(text: &str) -> Result<Version, InfoError> {
+    let invalid = InfoError::Invalid("redis_version");
+    let mut parts = text.splitn(3, '.');
+    let mut part = || parts.next().unwrap_or_default();
+    let (Ok(major), Ok(minor)) = (part().parse(), part().parse()) else {
+        return Err(invalid);
+    };
+    let patch = part();
+    let digits = patch.find(|c: char| !c.is_ascii_digit()).unwrap_or(patch.len());
+    let patch = patch.get(..digits).unwrap_or_default();
+    let patch = if patch.is_empty() { Ok(0) } else { patch.parse() };
+    patch.map(|patch| Version { major, minor, patch }).map_err(|_| invalid)
+}
+
+/// Number of answers. With a heartbeat of 200 ms they cover more than the second that Redis needs.
+const SIZE_SAMPLES: usize = 9;
+
+#[derive(Debug, Default)]
+pub(crate) struct DatasetSizeFilter {
+    run_id: Option<RunId>,
+    samples: VecDeque<u64>,
+}
+
+impl DatasetSizeFilter {
+    /// Replaces the size in the newest copy state by the median of the last ones. While Redis loads
+    /// a copy, its own value is used.
+    pub fn smooth(&mut self, replication: &mut ReplicationInfo) {
+        if self.run_id != Some(replication.run_id) || replication.loading || replication.syncing {
+            self.run_id = Some(replication.run_id);
+            self.samples.clear();
+        }
+        self.samples.truncate(SIZE_SAMPLES - 1);
+        self.samples.push_front(replication.dataset_bytes);
+        let mut sizes: Vec<u64> = self.samples.iter().copied().collect();
+        sizes.sort_unstable();
+        if let Some(median) = sizes.get((sizes.len() - 1) / 2) {
+            replication.dataset_bytes = *median;
+        }
+    }
+}
+
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests {
+    use hive_election::{HexId, RedisAddr};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    pub(crate) const REPLICA_INFO: &str = "# Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\n\
+        run_id:1111111111111111111111111111111111111111\r\nuptime_in_seconds:7\r\n\
+        # Memory\r\nused_memory:9000\r\nused_memory_dataset:4096\r\nmaxmemory:0\r\n# Persistence\r\nloading:0\r\nasync_loading:0\r\n\
+        rdb_changes_since_last_save:3\r\nrdb_last_bgsave_status:ok\r\naof_last_write_status:ok\r\n# Replication\r\nrole:slave\r\n\
+        master_host:10.0.0.9\r\nmaster_port:6379\r\nmaster_link_status:up\r\n\
+        master_sync_in_progress:0\r\nslave_repl_offset:17\r\nconnected_slaves:0\r\n\
+        master_replid:2222222222222222222222222222222222222222\r\n\
+        master_replid2:0000000000000000000000000000000000000000\r\nmaster_repl_offset:16\r\n\
+        second_repl_offset:-1\r\nrepl_backlog_active:1\r\n# Cluster\r\ncluster_enabled:0\r\n\
+        # Keyspace\r\ndb0:keys=3,expires=1,avg_ttl=0\r\ndb11:keys=4,expires=0,avg_ttl=0\r\n";
+
+    fn without_field(name: &str) -> String {
+        REPLICA_INFO
+            .lines()
+            .filter(|line| !line.starts_with(name))
+            .map(|l| format!("{l}\r\n"))
+            .collect()
+    }
+
+    fn with_field(name: &str, value: &str) -> String {
+        let text = without_field(&format!("{name}:"));
+        format!("{text}{name}:{value}\r\n")
+    }
+
+    #[test]
+    fn reads_every_field_of_a_replicas_replication_info() {
+        let replication = RedisInfo::parse(REPLICA_INFO).expect("complete").replication;
+        let expected = ReplicationInfo {
+            run_id: HexId([0x11; 20]),
+            version: Version { major: 7, minor: 0, patch: 15 },
+            role: RedisRole::Replica,
+            loading: false,
+            loaded_bytes: 0,
+            has_backlog: true,
+            offset: 16,
+            keys: 7,
+            dataset_bytes: 4096,
+            replid: HexId([0x22; 20]),
+            replid2: HexId::NONE,
+            second_offset: 0,
+            upstream: Some(RedisAddr::new([10, 0, 0, 9].into(), 6379)),
+            link_up: true,
+            syncing: false,
+            replicas: 0,
+        };
+        assert_eq!(replication, expected);
+        assert_eq!(RedisInfo::parse(REPLICA_INFO).map(|info| info.databases), Ok(12));
+    }
+
+    #[test]
+    fn a_missing_or_invalid_required_field_is_an_error() {
+        for name in REQUIRED_INFO_FIELDS {
+            let error = RedisInfo::parse(&without_field(&format!("{name}:"))).expect_err(name);
+            assert_eq!(error, InfoError::Missing(name));
+            for value in ["", "-2", "1e3", "text", "18446744073709551615", &"9".repeat(10_000)] {
+                assert_eq!(
+                    RedisInfo::parse(&with_field(name, value)),
+                    Err(InfoError::Invalid(name)),
+                    "{value:.30}"
+                );
+            }
+        }
+    }
+
+    /// What real servers say: a master with a replica, and that replica.
+    const REAL_INFOS: [(&str, &str); 6] = [
+        ("redis-6.2-master", include_str!("../../tests/corpus/info/redis-6-2-master")),
+        ("redis-6.2-replica", include_str!("../../tests/corpus/info/redis-6-2-replica")),
+        ("redis-8.2-master", include_str!("../../tests/corpus/info/redis-8-2-master")),
+        ("redis-8.2-replica", include_str!("../../tests/corpus/info/redis-8-2-replica")),
+        ("valkey-9.1-master", include_str!("../../tests/corpus/info/valkey-9-1-master")),
+        ("valkey-9.1-replica", include_str!("../../tests/corpus/info/valkey-9-1-replica")),
+    ];
+
+    /// The fields of a text by name, without those that are needed.
+    fn optional_fields(text: &str) -> Vec<&str> {
+        let names = text.lines().filter_map(|line| Some(line.split_once(':')?.0));
+        names.filter(|name| !REQUIRED_INFO_FIELDS.contains(name)).collect()
+    }
+
+    /// The text with this field replaced: gone, or with another value.
+    fn replace_field(text: &str, name: &str, value: Option<&str>) -> String {
+        let line = |line: &str| match (line.split_once(':'), value) {
+            (Some((key, _)), None) if key == name => String::new(),
+            (Some((key, _)), Some(value)) if key == name => format!("{name}:{value}\r\n"),
+            _ => format!("{line}\r\n"),
+        };
+        text.lines().map(line).collect()
+    }
+
+    /// What may never come of a value that no Redis can have.
+    fn assert_plausible(text: &str, real: &RedisInfo, context: &str) {
+        let info = RedisInfo::parse(text).unwrap_or_else(|error| panic!("{context}: {error}"));
+        let (it, real) = (&info.replication, &real.replication);
+        let identity = |it: &ReplicationInfo| {
+            (it.run_id, it.role, it.replid, it.offset, it.loading, it.has_backlog)
+        };
+        assert_eq!(identity(it), identity(real), "{context}");
+        assert!(it.dataset_bytes <= 1 << 20, "{context}: a data set of {} bytes", it.dataset_bytes);
+        assert!(it.keys <= 1 << 20, "{context}: {} keys", it.keys);
+        let memory = [info.memory.used, info.memory.rss, info.memory.max, info.memory.total_system];
+        assert!(memory.iter().all(|bytes| *bytes <= 1 << 47), "{context}: {memory:?}");
+    }
+
+    #[test]
+    fn no_invalid_optional_field_makes_a_redis_unusable() {
+        let (long, commas) = ("x".repeat(10_000), ",".repeat(1000));
+        let values = [
+            None,
+            Some(""),
+            Some("-1"),
+            Some("18446744073709551615"),
+            Some("18446744073709551616"),
+            Some("1e3"),
+            Some("text"),
+            Some("keys=18446744073709551615,expires=-1"),
+            Some(&long),
+            Some(&commas),
+        ];
+        for (server, text) in REAL_INFOS {
+            let real = RedisInfo::parse(text).expect(server);
+            assert!(real.replication.keys == 20 && real.replication.dataset_bytes > 0, "{server}");
+            let names = optional_fields(text);
+            assert!(names.len() > 100, "{server}: {}", names.len());
+            for name in names {
+                for value in values {
+                    let context = format!("{server}, {name}:{:.30}", value.unwrap_or("missing"));
+                    assert_plausible(&replace_field(text, name, value), &real, &context);
+                }
+            }
+        }
+    }
+
+    /// While the buffers of its clients shrink a Redis prints the size of its data as about 2^64.
+    #[test]
+    fn a_size_that_underflowed_never_outweighs_another() {
+        for (server, text) in REAL_INFOS {
+            for invalid in [u64::MAX, u64::MAX - (300 << 20), 900 << 20] {
+                let text = replace_field(text, "used_memory_dataset", Some(&invalid.to_string()));
+                assert_eq!(
+                    RedisInfo::parse(&text).expect(server).replication.dataset_bytes,
+                    0,
+                    "{server}: {invalid}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_uptime_is_unknown_after_the_clock_was_set_back() {
+        let uptime = |value| {
+            RedisInfo::parse(&with_field("uptime_in_seconds", value)).expect("usable").uptime
+        };
+        assert_eq!(uptime("-3600"), None);
+        assert_eq!(uptime("3600"), Some(Duration::from_secs(3600)));
+    }
+
+    #[test]
+    fn a_database_with_an_invalid_count_still_has_keys() {
+        for line in ["db3:keys=x,expires=0", "db3:", "db3:keys=-1", "db3:keys=18446744073709551615"]
+        {
+            let text = format!("{}{line}\r\n", without_field("db"));
+            assert_eq!(RedisInfo::parse(&text).expect("usable").replication.keys, 1, "{line}");
+        }
+    }
+
+    #[test]
+    fn replicas_are_read_as_far_as_they_can_be() {
+        let text = without_field("nothing")
+            + "slave0:ip=10.0.0.2,port=6379,state=online,offset=17,lag=0\r\n\
+               slave1:ip=10.0.0.3,port=0,state=send_bulk,offset=0,lag=0\r\n\
+               slave2:ip=10.0.0.4,port=6379,state=wait_bgsave,offset=0,lag=0\r\n\
+               slave3:nonsense\r\n";
+        let attached = RedisInfo::parse(&text).expect("readable").attached_replicas;
+        let parsed: Vec<_> =
+            attached.iter().map(|it| (it.name.as_str(), it.online, it.ack_offset)).collect();
+        assert_eq!(parsed, [("10.0.0.2:6379", true, 17), ("10.0.0.4:6379", false, 0)]);
+        assert!(attached.iter().all(|it| it.ack_age == Some(Duration::ZERO)));
+    }
+
+    #[test]
+    fn sync_counters_are_parsed_if_present() {
+        assert_eq!(RedisInfo::parse(REPLICA_INFO).expect("readable").syncs, None);
+        let counts = "sync_full:2\r\nsync_partial_ok:3\r\nsync_partial_err:4\r\n";
+        let parse = |ago: &str| {
+            let text = with_field("master_last_io_seconds_ago", ago) + counts;
+            RedisInfo::parse(&text).expect("readable")
+        };
+        assert_eq!(
+            parse("5").syncs,
+            Some(SyncCounters { full: 2, partial: 3, partial_refused: 4 })
+        );
+        assert_eq!(parse("5").master_silence, Some(Duration::from_secs(5)));
+        assert_eq!(parse("-1").master_silence, None);
+    }
+
+    #[test]
+    fn client_counts_are_parsed_or_unknown() {
+        assert_eq!(RedisInfo::parse(REPLICA_INFO).expect("readable").clients, None);
+        let text = with_field("connected_clients", "12") + "maxclients:10000\r\n";
+        let clients = RedisInfo::parse(&text).expect("readable").clients;
+        assert_eq!(clients, Some(ClientsInfo { connected: 12, max: 10_000 }));
+        let text = with_field("connected_clients", "many") + "maxclients:10000\r\n";
+        assert_eq!(RedisInfo::parse(&text).expect("readable").clients, None);
+    }
+
+    #[test]
+    fn a_master_without_memory_for_writes_is_full() {
+        let memory = |used| MemoryInfo {
+            used,
+            not_counted_for_evict: 50,
+            max: 1000,
+            ..MemoryInfo::default()
+        };
+        assert!(!memory(1050).is_full(), "buffers of replicas do not count");
+        assert!(memory(1051).is_full());
+        assert!(!MemoryInfo { evicts: true, ..memory(2000) }.is_full());
+        assert!(!MemoryInfo { max: 0, ..memory(2000) }.is_full());
+    }
+
+    #[test]
+    fn a_master_host_that_is_a_name_is_no_address() {
+        let info = RedisInfo::parse(&with_field("master_host", "redis-0.redis")).expect("readable");
+        assert_eq!(info.replication.upstream, None);
+    }
+
+    #[test]
+    fn valkey_version_takes_precedence_over_redis_version() {
+        let info = RedisInfo::parse(&with_field("valkey_version", "9.1.2")).expect("readable");
+        assert_eq!(info.replication.version, Version { major: 9, minor: 1, patch: 2 });
+        assert!(info.valkey);
+    }
+
+    #[test]
+    fn versions_before_6_2_are_too_old_whatever_else_they_print() {
+        let old = Version { major: 6, minor: 0, patch: 16 };
+        assert_eq!(RedisInfo::parse("redis_version:6.0.16\r\n"), Err(InfoError::TooOld(old)));
+        assert_eq!(parse_version("8.4-rc1"), Err(InfoError::Invalid("redis_version")));
+        assert_eq!(parse_version("8.4.0-rc1"), Ok(Version { major: 8, minor: 4, patch: 0 }));
+    }
+
+    #[test]
+    fn loading_progress_is_parsed() {
+        let text = with_field("loading", "1") + "loading_loaded_bytes:77\r\n";
+        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        assert_eq!((replication.loading, replication.loaded_bytes), (true, 77));
+        let text = with_field("async_loading", "1") + "loading_loaded_bytes:78\r\n";
+        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        assert_eq!((replication.loading, replication.loaded_bytes), (true, 78));
+    }
+
+    #[test]
+    fn sync_progress_keeps_growing_while_the_copy_is_loaded() {
+        let text = with_field("master_sync_in_progress", "1") + "master_sync_read_bytes:500\r\n";
+        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        assert_eq!((replication.syncing, replication.loaded_bytes), (true, 500));
+        let text = text.replace("\r\nloading:0", "\r\nloading:1") + "loading_loaded_bytes:20\r\n";
+        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        assert_eq!(
+            (replication.syncing, replication.loading, replication.loaded_bytes),
+            (true, true, 520)
+        );
+    }
+
+    proptest! {
+        /// Several odd values at once, of any kind. A small number could be right.
+        #[test]
+        fn a_redis_with_valid_required_fields_stays_usable(
+            server in 0..REAL_INFOS.len(),
+            invalid in proptest::collection::vec((any::<proptest::sample::Index>(), "[^\r\n]{0,40}|-[1-9][0-9]{0,24}|[1-9][0-9]{20,24}"), 1..20),
+        ) {
+            let (name, text) = REAL_INFOS[server];
+            let real = RedisInfo::parse(text).expect(name);
+            let names = optional_fields(text);
+            let mut text = text.to_owned();
+            for (at, value) in &invalid {
+                // Both sizes at once may be anything that a machine can have.
+                let field = at.get(&names);
+                if *field != "used_memory" {
+                    text = replace_field(&text, field, Some(value));
+                }
+            }
+            assert_plausible(&text, &real, &format!("{name}, {invalid:?}"));
+        }
+
+        #[test]
+        fn any_text_is_read_without_a_panic(text in "(?s).{0,400}", at in 0usize..900) {
+            let _ = RedisInfo::parse(&text);
+            let at = at.min(REPLICA_INFO.len());
+            let _ = RedisInfo::parse(&format!("{}{text}{}", &REPLICA_INFO[..at], &REPLICA_INFO[at..]));
+        }
+    }
+
+    fn smoothed_sizes(reported: &[u64]) -> Vec<u64> {
+        let text = include_str!("../../tests/corpus/info/redis-6-2-master");
+        let mut replication = RedisInfo::parse(text).expect("readable").replication;
+        let mut filter = DatasetSizeFilter::default();
+        let smooth = |reported: &u64| {
+            replication.dataset_bytes = *reported;
+            filter.smooth(&mut replication);
+            replication.dataset_bytes
+        };
+        reported.iter().map(smooth).collect()
+    }
+
+    /// As Redis 6.2 said it of 1 MB of data, in MiB, while clients read it in pipelines; 0 where it underflowed.
+    #[test]
+    fn client_buffers_do_not_inflate_the_size() {
+        let reported =
+            [2, 0, 0, 0, 0, 0, 0, 0, 84, 0, 0, 0, 0, 76, 0, 0, 0, 0, 81, 0, 94, 0, 0, 0, 48];
+        assert!(smoothed_sizes(&reported).iter().all(|size| *size <= 2));
+    }
+
+    #[test]
+    fn a_set_that_grows_is_followed() {
+        assert_eq!(smoothed_sizes(&[150]), [150], "one answer is enough");
+        assert_eq!(smoothed_sizes(&[10; 9])[8], 10);
+        let grown: Vec<u64> = [1; 9].into_iter().chain([150; 5]).collect();
+        assert_eq!(smoothed_sizes(&grown).last(), Some(&150));
+    }
+}

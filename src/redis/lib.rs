@@ -2,34 +2,28 @@
 //!
 //! Results arrive as [`Input`]s. Requests are methods of [`RedisController`], which never wait.
 
-mod board;
 pub mod client;
-pub mod connection;
-pub mod copies;
-mod direct;
-mod facts;
+mod client_list;
+pub mod connection_task;
 pub mod info;
 mod markers;
-pub mod probes;
+pub mod probe;
 pub mod rdb;
+mod resync;
 mod settings;
+mod status;
+mod task_context;
 pub mod timing;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use board::StatusRegistry;
 use client::{Connector, Endpoint, RedisAccess, ServerKind};
-use connection::keeper::{
+pub use client_list::DirectClients;
+use client_list::SidecarChecker;
+use connection_task::{
     ConnectionTask, LocalTarget, PendingOrder, ServeStaleState, TaskCommand, TaskTarget,
 };
-use connection::limit::OrderDeadline;
-pub use copies::copy::receive_rdb;
-pub use copies::rescue::Rescuer;
-pub use copies::shelf::FullSyncHeader;
-use copies::shelf::RescueDirectory;
-pub use direct::DirectClients;
-pub use facts::{BootFenceState, LocalRedisStatus, RedisClientCounts};
 use hive_election::{
     Input, Master, NodeId, OrderError, RedisAddr, RedisOrder, RedisState, RunId, StoredMetadata,
     Target,
@@ -41,21 +35,23 @@ pub use info::{
     RedisInfo, SyncCounters,
 };
 pub use markers::{MARKER_CHANNEL, MarkerConnection, MarkerPublisher, check_marker_rights};
-pub use probes::contact::query_local_redis;
-use probes::outside;
-pub use probes::outside::check_own_address;
-use probes::remote::RedisProber;
-use probes::rights::{RightsCheck, RightsChecker};
-pub use probes::rights::{
-    refused_replication_commands as refused_copy, replication_rights_problem as copy_problem,
+use probe::{RedisProber, RightsCheck, RightsChecker};
+pub use probe::{
+    check_own_address, query_local_redis, refused_replication_commands as refused_copy,
+    replication_rights_problem as copy_problem,
 };
-use probes::tended::SidecarChecker;
 pub use rdb::Rescue;
-use settings::carry::SharedSuccessors;
+use rdb::rescue::RescueDirectory;
+pub use rdb::rescue::{FullSyncHeader, Rescuer};
+pub use rdb::transfer::receive_rdb;
 pub use settings::checks::{INSPECTED_SETTINGS, REQUIRED_SETTINGS, setting_warnings};
-use settings::kept::PendingMetadata;
-pub use settings::values::{RedisConfigValues, read_settings};
-use settings::wishes::PendingMinReplicas;
+use settings::metadata::PendingMetadata;
+use settings::pending::PendingMinReplicas;
+use settings::sync::SharedSuccessors;
+pub use settings::{RedisConfigValues, read_settings};
+use status::StatusRegistry;
+pub use status::{BootFenceState, LocalRedisStatus, RedisClientCounts};
+use task_context::OrderDeadline;
 use timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -329,10 +325,10 @@ impl RedisController {
         let (next_check, rights_checker) =
             (self.next_open_access_check.clone(), self.rights_checker.clone());
         let probe = async move {
-            let result = outside::query_own_address(&external, timeout).await;
+            let result = probe::query_own_address(&external, timeout).await;
             let rights = rights_checker.check_if_due(&result, timeout).await;
-            let outside::OwnAddressProbe { state, problem } =
-                outside::diagnose_own_address(local, &external, result).await;
+            let probe::OwnAddressProbe { state, problem } =
+                probe::diagnose_own_address(local, &external, result).await;
             registry.set_unreachable_problem(
                 problem.or_else(|| copy_problem(&addr, &rights.as_ref()?.refused)),
             );
@@ -354,7 +350,7 @@ impl RedisController {
                 return;
             }
             *lock(&next_check) = Some((now + CREDENTIAL_CHECK_INTERVAL, run_id));
-            if let Some(open) = outside::allows_anonymous_access(&external, timeout).await {
+            if let Some(open) = probe::allows_anonymous_access(&external, timeout).await {
                 registry
                     .set_open_access_problem(open.then(|| Problem::new(Code::RedisOpen, &[&addr])));
                 if !open {

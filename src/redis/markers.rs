@@ -15,9 +15,9 @@ use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::board::StatusRegistry;
 use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
-use crate::probes::contact::classify_reply;
+use crate::probe::classify_reply;
+use crate::status::StatusRegistry;
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
 use crate::{RedisSettings, new_connector};
 

@@ -9,7 +9,7 @@ use hive_redis::client::{
     ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,
 };
 use hive_redis::info::{MIN_IMPORT_VERSION, RedisInfo};
-use hive_redis::probes::contact::{classify_reply, connect_and_query_info};
+use hive_redis::probe::{classify_reply, connect_and_query_info};
 use hive_status::problem::Code;
 use tokio::time::timeout;
 

@@ -8,10 +8,10 @@ use hive_election::{RedisAddr, RedisRole, ReplicationInfo};
 use hive_redis::client::{
     BusyReason, ConnectError, Connector, Endpoint, NO_TLS_MESSAGE, RedisAccess, RedisReply,
 };
-use hive_redis::connection::fence::replicaof_command;
-use hive_redis::copies::formats;
+use hive_redis::connection_task::replicaof_command;
 use hive_redis::info::{MIN_REDIS_VERSION, MemoryInfo, RedisInfo};
-use hive_redis::probes::contact::{classify_reply, connect_and_query_info};
+use hive_redis::probe::{classify_reply, connect_and_query_info};
+use hive_redis::rdb::format;
 use hive_redis::{CLIENT_NAME_PREFIX, new_connector};
 use secrecy::SecretString;
 use tokio::time::{Instant, sleep, timeout};
@@ -213,13 +213,13 @@ pub(crate) fn check_compatible(
              `databases` on all nodes, and import again"
         ));
     }
-    if formats::can_load_from(local_info, source) {
+    if format::can_load_from(local_info, source) {
         return Ok(());
     }
     Err(format!(
         "it is {}, whose data the {} of this node cannot read: use the same version in the hive, or a newer one",
-        formats::server_label(source),
-        formats::server_label(local_info)
+        format::server_label(source),
+        format::server_label(local_info)
     ))
 }
 

@@ -4,20 +4,18 @@
 //! memory. [`RedisAccess`] has the passwords and certificates.
 
 mod access;
-mod answer;
-mod certificate;
-mod dialer;
-mod link;
+mod connection;
+mod credentials;
+mod reply;
 mod tls;
-mod wire;
 
-pub use access::{
-    AccessSettings, CredentialMetrics, PasswordList, PasswordSource, RedisAccess, TlsFiles,
+pub(crate) use access::ServerKind;
+pub use access::{CredentialMetrics, RedisAccess};
+pub use connection::{
+    ConnectError, Connector, Endpoint, RedisConnection, RedisStream, StreamingConnection,
+    StreamingError, protocol_error,
 };
-pub(crate) use access::{Credentials, RedisLogin, ServerKind};
-pub use answer::{BusyReason, RedisReply, sanitize_text};
-pub use dialer::{ConnectError, Connector, Endpoint, RedisStream};
-pub use link::RedisConnection;
-pub use tls::CredentialsError;
-pub use tls::refusal::NO_TLS_MESSAGE;
-pub use wire::{StreamingConnection, StreamingError, protocol_error};
+pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
+pub(crate) use credentials::{Credentials, RedisLogin};
+pub use reply::{BusyReason, RedisReply, sanitize_text};
+pub use tls::{CredentialsError, NO_TLS_MESSAGE};

@@ -4,26 +4,29 @@
 //! store of the system, because a hive uses a private CA. Sessions are not resumed, so that every
 //! connection checks the currently valid certificates.
 
-mod pem;
-pub(super) mod refusal;
-mod trust;
-
-use std::io;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fmt, io};
 
-pub(super) use pem::PemFile;
-use rustls::client::Resumption;
+use hive_secrets::text::{BYTE_ORDER_MARK, DecodedText, numbered_lines};
+use hive_status::dates::parse_compact_utc;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore};
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error,
+    InconsistentKeys, RootCertStore, SignatureScheme,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trust::RedisCertVerifier;
-
-use super::certificate::CertificateValidity;
+use zeroize::Zeroizing;
 
 /// The TLS files.
 pub(crate) struct TlsMaterial<'a> {
@@ -99,7 +102,7 @@ impl RedisTls {
     ///
     /// # Errors
     ///
-    /// An error of the socket, or one that contains a [`rustls::Error`], which [`refusal::explain_tls_error`]
+    /// An error of the socket, or one that contains a [`rustls::Error`], which [`explain_tls_error`]
     /// explains.
     pub async fn handshake(
         &self,
@@ -188,4 +191,556 @@ fn client_config(
     };
     config.resumption = Resumption::disabled();
     Ok(config)
+}
+
+/// The content of `--redis-ca`, as a verifier for rustls.
+#[derive(Debug)]
+pub(super) struct RedisCertVerifier {
+    pinned: Vec<CertificateDer<'static>>,
+    webpki: Arc<WebPkiServerVerifier>,
+}
+
+impl RedisCertVerifier {
+    /// Trusts the certificates in `listed`, and the ones that they signed. `roots` is made from
+    /// `listed`.
+    ///
+    /// # Errors
+    ///
+    /// There is no certificate.
+    pub fn new(
+        pinned: Vec<CertificateDer<'static>>,
+        roots: RootCertStore,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<RedisCertVerifier, String> {
+        let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
+        Ok(RedisCertVerifier { pinned, webpki: webpki.build().map_err(|error| error.to_string())? })
+    }
+}
+
+impl ServerCertVerifier for RedisCertVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.pinned.contains(end_entity) {
+            return self.webpki.verify_server_cert(
+                end_entity,
+                intermediates,
+                server_name,
+                ocsp_response,
+                now,
+            );
+        }
+        let validity =
+            CertificateValidity::parse(end_entity).ok_or(CertificateError::BadEncoding)?;
+        match validity.status(UNIX_EPOCH + Duration::from_secs(now.as_secs())) {
+            CertificateStatus::Valid(_) => Ok(ServerCertVerified::assertion()),
+            CertificateStatus::NotYetValid(_) => Err(CertificateError::NotValidYet.into()),
+            CertificateStatus::Expired(_) => Err(CertificateError::Expired.into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.webpki.verify_tls12_signature(message, cert, dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.webpki.verify_tls13_signature(message, cert, dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.webpki.supported_verify_schemes()
+    }
+}
+
+const PEM_BEGIN: &str = "-----BEGIN";
+const BROKEN_PEM_MESSAGE: &str = "is broken: a line is missing or damaged";
+
+/// A PEM file.
+#[derive(Clone, Copy)]
+pub(crate) struct PemFile<'a> {
+    pub flag: &'static str,
+    pub path: &'a Path,
+    pub bytes: &'a [u8],
+}
+
+/// A part of a file, from one `BEGIN` line to the next.
+struct PemBlock {
+    line: usize,
+    text: Zeroizing<String>,
+}
+
+impl PemFile<'_> {
+    /// An error that concerns the whole file. `what` follows its name.
+    pub(super) fn error(&self, message: &str) -> CredentialsError {
+        CredentialsError::new(self.flag, format!("{} {message}", self.path.display()))
+    }
+
+    /// An error in the certificate or the key that begins in this line.
+    pub(super) fn error_at(&self, line: usize, kind: &str, message: &str) -> CredentialsError {
+        let path = self.path.display();
+        CredentialsError::new(self.flag, format!("the {kind} in line {line} of {path} {message}"))
+    }
+
+    /// All certificates, each with its line: at least one.
+    pub(super) fn certificates(
+        &self,
+    ) -> Result<Vec<(usize, CertificateDer<'static>)>, CredentialsError> {
+        let mut certificates = Vec::new();
+        for PemBlock { line, text } in self.blocks() {
+            match CertificateDer::from_pem_slice(text.as_bytes()) {
+                Ok(certificate) => certificates.push((line, certificate)),
+                // A file may hold the key too.
+                Err(pem::Error::NoItemsFound) => {}
+                Err(_) => return Err(self.error_at(line, "certificate", BROKEN_PEM_MESSAGE)),
+            }
+        }
+        if certificates.is_empty() {
+            return Err(self.missing_error("certificate"));
+        }
+        Ok(certificates)
+    }
+
+    /// The first private key.
+    pub(super) fn private_key(
+        &self,
+    ) -> Result<Zeroizing<PrivateKeyDer<'static>>, CredentialsError> {
+        for PemBlock { line, text } in self.blocks() {
+            if text.lines().take(2).any(|header| header.contains("ENCRYPTED")) {
+                let message = "is encrypted: remove its passphrase with `openssl pkey`";
+                return Err(self.error_at(line, "key", message));
+            }
+            match PrivateKeyDer::from_pem_slice(text.as_bytes()) {
+                Ok(key) => return Ok(Zeroizing::new(key)),
+                Err(pem::Error::NoItemsFound) => {}
+                Err(_) => return Err(self.error_at(line, "key", BROKEN_PEM_MESSAGE)),
+            }
+        }
+        Err(self.missing_error("unencrypted private key"))
+    }
+
+    fn missing_error(&self, kind: &str) -> CredentialsError {
+        CredentialsError::new(
+            self.flag,
+            format!("there is no {kind} in {} (PEM)", self.path.display()),
+        )
+    }
+
+    /// The blocks without indentation and byte-order marks: files that were joined have a mark in the middle.
+    fn blocks(&self) -> Vec<PemBlock> {
+        let content = match DecodedText::decode(self.bytes) {
+            Ok(text) => text.content,
+            // Comments outside of the blocks may have any encoding.
+            Err(_) => Zeroizing::new(String::from_utf8_lossy(self.bytes).into_owned()),
+        };
+        let is_padding = |c: char| c.is_whitespace() || c == BYTE_ORDER_MARK;
+        let numbered_lines: Vec<_> = numbered_lines(&content)
+            .map(|(number, line)| (number, line.trim_matches(is_padding)))
+            .collect();
+        let groups = numbered_lines.chunk_by(|_, (_, next)| !next.starts_with(PEM_BEGIN));
+        let block = |group: &[(usize, &str)]| {
+            let (line, _) = group.first().filter(|(_, first)| first.starts_with(PEM_BEGIN))?;
+            // A buffer that does not grow leaves no copies in memory.
+            let size = group.iter().map(|(_, text)| text.len() + 1).sum();
+            let mut text = Zeroizing::new(String::with_capacity(size));
+            text.extend(group.iter().flat_map(|(_, text)| [*text, "\n"]));
+            Some(PemBlock { line: *line, text })
+        };
+        groups.filter_map(block).collect()
+    }
+}
+
+/// A certificate that expires within this time is reported.
+pub const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * SECONDS_PER_DAY);
+const SECONDS_PER_DAY: u64 = 86_400;
+
+const TAG_SEQUENCE: u8 = 0x30;
+const TAG_UTC_TIME: u8 = 0x17;
+const TAG_GENERALIZED_TIME: u8 = 0x18;
+/// The tag of the version, which is missing in version 1.
+const TAG_VERSION: u8 = 0xa0;
+
+/// The validity period of a certificate, in seconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CertificateValidity {
+    /// Last second (`notAfter`). It is the first field, so that the certificate that expires
+    /// earlier sorts first.
+    pub not_after: u64,
+    /// First second (`notBefore`).
+    pub not_before: u64,
+}
+
+/// The state of a certificate at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CertificateStatus {
+    /// It becomes valid in this many seconds.
+    NotYetValid(u64),
+    /// It expires in this many seconds.
+    Valid(u64),
+    /// It expired this many seconds ago.
+    Expired(u64),
+}
+
+impl CertificateValidity {
+    /// Parses the dates of a DER certificate; `None` if that is not possible.
+    pub fn parse(der: &[u8]) -> Option<CertificateValidity> {
+        let (certificate, _) = expect_der_element(der, TAG_SEQUENCE)?;
+        let (mut fields, _) = expect_der_element(certificate, TAG_SEQUENCE)?;
+        if fields.first() == Some(&TAG_VERSION) {
+            fields = expect_der_element(fields, TAG_VERSION)?.1;
+        }
+        // Serial number, signature algorithm, issuer.
+        for _ in 0..3 {
+            fields = skip_der_element(fields)?;
+        }
+        let (dates, _) = expect_der_element(fields, TAG_SEQUENCE)?;
+        let (not_before, rest) = parse_der_time(dates)?;
+        let (not_after, _) = parse_der_time(rest)?;
+        Some(CertificateValidity { not_after, not_before })
+    }
+
+    /// The state at this time.
+    pub fn status(&self, now: SystemTime) -> CertificateStatus {
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        if now < self.not_before {
+            CertificateStatus::NotYetValid(self.not_before - now)
+        } else if now > self.not_after {
+            CertificateStatus::Expired(now - self.not_after)
+        } else {
+            CertificateStatus::Valid(self.not_after - now)
+        }
+    }
+
+    /// Whether to report it.
+    pub fn needs_warning(&self, now: SystemTime) -> bool {
+        !matches!(self.status(now), CertificateStatus::Valid(remaining) if remaining > EXPIRY_WARNING_PERIOD.as_secs())
+    }
+}
+
+impl fmt::Display for CertificateStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CertificateStatus::NotYetValid(seconds) => {
+                write!(f, "is valid only in {}", HumanSeconds(*seconds))
+            }
+            CertificateStatus::Valid(seconds) => write!(f, "expires in {}", HumanSeconds(*seconds)),
+            CertificateStatus::Expired(seconds) => {
+                write!(f, "expired {} ago", HumanSeconds(*seconds))
+            }
+        }
+    }
+}
+
+/// Seconds, formatted in a suitable unit.
+struct HumanSeconds(u64);
+
+impl fmt::Display for HumanSeconds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            seconds @ ..120 => write!(f, "{seconds} s"),
+            seconds @ ..7_200 => write!(f, "{} minutes", seconds / 60),
+            seconds @ ..172_800 => write!(f, "{} hours", seconds / 3_600),
+            seconds => write!(f, "{} days", seconds / SECONDS_PER_DAY),
+        }
+    }
+}
+
+/// The content of the first element, which must have this tag, and the rest.
+fn expect_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+    let (actual_tag, content, rest) = parse_der_element(der)?;
+    (actual_tag == tag).then_some((content, rest))
+}
+
+fn skip_der_element(der: &[u8]) -> Option<&[u8]> {
+    Some(parse_der_element(der)?.2)
+}
+
+/// Tag, content and rest.
+fn parse_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (&tag, rest) = der.split_first()?;
+    let (&first, rest) = rest.split_first()?;
+    let (length, rest) = match first {
+        0..=0x7f => (usize::from(first), rest),
+        // Three bytes of length are enough for 16 MiB. No certificate is larger.
+        0x81..=0x83 => {
+            let (bytes, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
+            (bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)), rest)
+        }
+        _ => return None,
+    };
+    let (content, rest) = rest.split_at_checked(length)?;
+    Some((tag, content, rest))
+}
+
+/// `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` as seconds since the Unix epoch, and the rest.
+fn parse_der_time(der: &[u8]) -> Option<(u64, &[u8])> {
+    let (tag, text, rest) = parse_der_element(der)?;
+    let text = std::str::from_utf8(text).ok()?;
+    let century = match tag {
+        TAG_UTC_TIME if text < "5" => "20",
+        TAG_UTC_TIME => "19",
+        TAG_GENERALIZED_TIME => "",
+        _ => return None,
+    };
+    let text = format!("{century}{text}");
+    let (day, time) = text.split_at_checked(8)?;
+    // Dates before the epoch count as the epoch.
+    let before_epoch = day.get(..4)?.parse::<u64>().ok()? < 1970;
+    let seconds = if before_epoch { 0 } else { parse_compact_utc(&format!("{day}T{time}"))? };
+    Some((seconds, rest))
+}
+
+/// What is seen where the answer to a TLS handshake is plain text. The sidecars of a hive answer so without a master,
+/// because they have no certificate.
+pub const NO_TLS_MESSAGE: &str = "it does not speak TLS on this port";
+
+/// Why a TLS connection to a Redis failed, and how to fix it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsRefusal {
+    /// What happened, as a part of a sentence about that Redis.
+    pub description: String,
+    /// How to fix it.
+    pub advice: &'static str,
+}
+
+impl std::fmt::Display for TlsRefusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.description, self.advice)
+    }
+}
+
+/// The explanation of an error of a TLS connection; `None` if it is not a TLS error.
+pub fn explain_tls_error(error: &io::Error) -> Option<TlsRefusal> {
+    let error = error.get_ref()?.downcast_ref::<Error>()?;
+    let refusal = |description: &str, advice| {
+        Some(TlsRefusal { description: description.to_owned(), advice })
+    };
+    match error {
+        Error::InvalidCertificate(cause) => Some(explain_certificate_error(cause)),
+        Error::AlertReceived(AlertDescription::CertificateRequired) => refusal(
+            "it demands a certificate of its clients",
+            "give --redis-cert and --redis-key, signed by a CA in the tls-ca-cert-file of Redis",
+        ),
+        // With TLS 1.2 a missing client certificate causes the same alert.
+        Error::AlertReceived(
+            alert @ (AlertDescription::UnknownCA
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::UnsupportedCertificate
+            | AlertDescription::HandshakeFailure
+            | AlertDescription::DecryptError
+            | AlertDescription::AccessDenied),
+        ) => Some(TlsRefusal {
+            description: format!(
+                "it refuses the certificate of this hive, or wants one ({alert:?})"
+            ),
+            advice: "give --redis-cert and --redis-key that are valid and signed by a CA in the \
+                   tls-ca-cert-file of Redis",
+        }),
+        Error::InvalidMessage(_) => refusal(
+            NO_TLS_MESSAGE,
+            "start Redis with --tls-port for this port, or leave out --redis-tls",
+        ),
+        other => Some(TlsRefusal {
+            description: format!("TLS fails: {other}"),
+            advice: "look at the log of Redis, and at its tls-protocols and tls-ciphers",
+        }),
+    }
+}
+
+/// Why the certificate of a Redis is not trusted.
+fn explain_certificate_error(cause: &CertificateError) -> TlsRefusal {
+    let (description, advice) = match cause {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => (
+            "its certificate has expired".to_owned(),
+            "renew it, and let Redis read it: CONFIG SET tls-cert-file with the same name",
+        ),
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => (
+            "its certificate is not valid yet".to_owned(),
+            "set the clocks of both machines, or wait",
+        ),
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => (
+            "its certificate was signed by no CA of --redis-ca".to_owned(),
+            "give the CA that signed the certificate of Redis with --redis-ca",
+        ),
+        CertificateError::NotValidForName => (
+            "its certificate has another name".to_owned(),
+            "give the name that all certificates have with --redis-tls-server-name",
+        ),
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => (
+            "its certificate has no name (subjectAltName); a common name (CN) does not count"
+                .to_owned(),
+            "make it anew with subjectAltName=DNS:NAME and give --redis-tls-server-name NAME; or put this \
+             certificate itself into --redis-ca, which is then trusted under any name",
+        ),
+        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => (
+            "it shows the certificate of a CA (CA:TRUE), not one of a server".to_owned(),
+            "put this certificate itself into --redis-ca, or give Redis one with CA:FALSE",
+        ),
+        CertificateError::Other(other) if format!("{other:?}").contains("CertVersion") => (
+            "its certificate has no extensions (X.509 version 1), so no name".to_owned(),
+            "make it anew with subjectAltName=DNS:NAME: `openssl x509 -req` takes that with -extfile",
+        ),
+        CertificateError::NotValidForNameContext { expected, presented } => {
+            let presented = presented.iter().take(4).map(|name| name.chars().take(100).collect());
+            let presented: Vec<String> = presented.collect();
+            let presented = presented.join(", ");
+            (
+                format!("its certificate is not for {}, but for {presented}", expected.to_str()),
+                "give a name that the certificates of all servers have with --redis-tls-server-name",
+            )
+        }
+        other => (
+            format!("its certificate is not accepted: {other:?}").chars().take(200).collect(),
+            "give Redis a certificate for servers, signed by a CA of --redis-ca",
+        ),
+    };
+    TlsRefusal { description, advice }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pem_file(bytes: &[u8]) -> PemFile<'_> {
+        PemFile { flag: "--redis-ca", path: Path::new("/tls/file.pem"), bytes }
+    }
+
+    /// A certificate and its key.
+    fn generate_pair() -> (String, String) {
+        let generated = rcgen::generate_simple_self_signed(Vec::new()).expect("a certificate");
+        (generated.cert.pem(), generated.signing_key.serialize_pem())
+    }
+
+    #[test]
+    fn every_way_to_save_a_file_is_read_alike() {
+        let ((first, key), (second, _)) = (generate_pair(), generate_pair());
+        let text = format!("{first}{second}{key}");
+        let read = |bytes: &[u8]| {
+            let certificates =
+                pem_file(bytes).certificates()?.into_iter().map(|(_, der)| der.to_vec());
+            let key = pem_file(bytes).private_key()?.secret_der().to_vec();
+            Ok::<_, CredentialsError>((certificates.collect::<Vec<_>>(), key))
+        };
+        let expected = read(text.as_bytes()).expect("the plain file");
+        assert_eq!(expected.0.len(), 2);
+        let windows = format!("{BYTE_ORDER_MARK}{}", text.replace('\n', "\r\n"));
+        let indented = format!("  {}", text.replace('\n', " \n\t "));
+        let forms: [(&str, Vec<u8>); 9] = [
+            ("a mark and CRLF", windows.clone().into()),
+            ("UTF-16 LE", windows.encode_utf16().flat_map(u16::to_le_bytes).collect()),
+            ("UTF-16 BE", windows.encode_utf16().flat_map(u16::to_be_bytes).collect()),
+            ("CR", text.replace('\n', "\r").into()),
+            ("indented", indented.clone().into()),
+            ("no last line end", text.trim_end().into()),
+            ("empty lines", text.replace('\n', "\n\n").into()),
+            (
+                "joined files with marks",
+                format!("{BYTE_ORDER_MARK}{first}{BYTE_ORDER_MARK}{second}{BYTE_ORDER_MARK}{key}")
+                    .into(),
+            ),
+            ("a comment in Latin-1", [b"# M\xfcller\n", indented.as_bytes()].concat()),
+        ];
+        for (form, bytes) in forms {
+            assert_eq!(read(&bytes).as_ref(), Ok(&expected), "{form}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_file_and_the_line() {
+        let (certificate, key) = generate_pair();
+        let next = certificate.lines().count() + 1;
+        let cut = |text: &str| text.lines().take(2).flat_map(|it| [it, "\n"]).collect::<String>();
+        let ca_error =
+            |text: &str| pem_file(text.as_bytes()).certificates().expect_err("refused").problem;
+        let key_error =
+            |text: &str| pem_file(text.as_bytes()).private_key().expect_err("refused").problem;
+        let broken =
+            |kind| format!("the {kind} in line {next} of /tls/file.pem {BROKEN_PEM_MESSAGE}");
+        let damaged = certificate.replacen("\nM", "\n?", 1);
+        assert_eq!(ca_error(&format!("{certificate}{damaged}")), broken("certificate"));
+        assert_eq!(ca_error(&format!("{certificate}{}", cut(&certificate))), broken("certificate"));
+        assert_eq!(key_error(&format!("{certificate}{}", cut(&key))), broken("key"));
+        assert_eq!(ca_error(&key), "there is no certificate in /tls/file.pem (PEM)");
+        assert_eq!(key_error(""), "there is no unencrypted private key in /tls/file.pem (PEM)");
+        let encrypted = key_error(&key.replace("PRIVATE", "ENCRYPTED PRIVATE"));
+        assert!(encrypted.starts_with("the key in line 1 of /tls/file.pem is encrypted"));
+    }
+
+    fn parse_time(text: &str) -> Option<u64> {
+        let tag = if text.len() == 13 { TAG_UTC_TIME } else { TAG_GENERALIZED_TIME };
+        let mut der = vec![tag, u8::try_from(text.len()).expect("short")];
+        der.extend_from_slice(text.as_bytes());
+        parse_der_time(&der).map(|(at, _)| at)
+    }
+
+    /// Checked with `date -u -d @SECONDS`.
+    #[test]
+    fn dates_are_seconds() {
+        assert_eq!(parse_time("700101000000Z"), Some(0));
+        assert_eq!(parse_time("000229000000Z"), Some(951_782_400));
+        assert_eq!(parse_time("241231235959Z"), Some(1_735_689_599));
+        assert_eq!(parse_time("21000301000000Z"), Some(4_107_542_400));
+        assert_eq!(parse_time("19500101000000Z"), Some(0));
+        for bad in
+            ["2412312359Z", "241331000000Z", "24123100000xZ", "2412310000000", "é41231000000Z"]
+        {
+            assert_eq!(parse_time(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_dates_of_a_certificate_are_found() {
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let mut params = rcgen::CertificateParams::new(vec!["redis".to_owned()]).expect("a name");
+        params.not_before = rcgen::date_time_ymd(2024, 2, 29);
+        params.not_after = rcgen::date_time_ymd(2060, 1, 1);
+        let certificate = params.self_signed(&key).expect("a certificate");
+        let der = certificate.der();
+        let expected = CertificateValidity { not_before: 1_709_164_800, not_after: 2_840_140_800 };
+        assert_eq!(CertificateValidity::parse(der), Some(expected));
+        for length in 0..der.len().min(200) {
+            // Cut anywhere it is no certificate, and nothing panics.
+            assert_eq!(CertificateValidity::parse(&der[..length]), None);
+        }
+        for at in 0..200 {
+            let mut corrupted = der.to_vec();
+            corrupted[at] ^= 0xff;
+            let _ = CertificateValidity::parse(&corrupted);
+        }
+    }
+
+    #[test]
+    fn a_certificate_that_expires_soon_needs_a_warning() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        let validity = CertificateValidity {
+            not_before: 10 * SECONDS_PER_DAY,
+            not_after: 100 * SECONDS_PER_DAY,
+        };
+        assert!(validity.needs_warning(at(9 * SECONDS_PER_DAY)));
+        assert!(!validity.needs_warning(at(85 * SECONDS_PER_DAY)));
+        assert!(validity.needs_warning(at(87 * SECONDS_PER_DAY)));
+        assert_eq!(validity.status(at(87 * SECONDS_PER_DAY)).to_string(), "expires in 13 days");
+        assert_eq!(validity.status(at(101 * SECONDS_PER_DAY)).to_string(), "expired 24 hours ago");
+        assert_eq!(
+            validity.status(at(10 * SECONDS_PER_DAY - 90)).to_string(),
+            "is valid only in 90 s"
+        );
+    }
 }

@@ -2,17 +2,18 @@
 //!
 //! `redis` and `http` transfer the data, `node` decides when, and `cli` writes to a file of the user.
 
-mod crc64;
-mod draft;
-mod facts;
+mod file;
 pub mod folder;
-mod reader;
+pub mod format;
+pub(super) mod rescue;
+pub(super) mod transfer;
 
 use std::path::PathBuf;
 
-pub use draft::{RdbWriter, TEMP_SUFFIX, TempFile};
-pub use facts::{MAX_METADATA_BYTES, RdbMetadata};
-pub use reader::{RdbError, RdbValidator, RdbVersion, validate_rdb};
+pub use file::{RdbWriter, TEMP_SUFFIX, TempFile};
+pub use format::{
+    MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, validate_rdb,
+};
 use tokio::sync::mpsc;
 
 /// Where diverged copies are saved.

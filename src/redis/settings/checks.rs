@@ -6,13 +6,16 @@ use std::time::Duration;
 use hive_election::{RedisRole, Version};
 use hive_status::problem::{Code, Problem};
 use secrecy::{ExposeSecret, SecretString};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::values::{RedisConfigValues, read_settings, set_setting, try_get_setting};
+use super::{RedisConfigValues, read_settings, set_setting, try_get_setting};
 use crate::client::{RedisAccess, RedisConnection, RedisReply, sanitize_text};
-use crate::facts::{BootFenceState, LocalRedisStatus};
+use crate::connection_task::{ConnectionTask, TaskTarget};
 use crate::info::RedisInfo;
-use crate::timing::MAX_BOOT_FENCE_UPTIME;
+use crate::status::{BootFenceState, LocalRedisStatus};
+use crate::task_context::WaitResult;
+use crate::timing::{MAX_BOOT_FENCE_UPTIME, SETTINGS_CHECK_INTERVAL};
 
 /// Settings that can be corrected on a running Redis, with their required values.
 pub const REQUIRED_SETTINGS: [(&str, &str); 6] = [
@@ -245,4 +248,54 @@ fn parse_busy_threshold(values: &RedisConfigValues) -> Option<Duration> {
     let [name, legacy_name] = BUSY_THRESHOLD_SETTINGS;
     let text = values.get(name).or_else(|| values.get(legacy_name))?;
     text.parse().ok().map(Duration::from_millis)
+}
+
+/// What the last check has reported.
+#[derive(Default)]
+pub(crate) struct LastSettingsCheck {
+    warnings: Vec<Problem>,
+    checked_at: Option<Instant>,
+}
+
+impl LastSettingsCheck {
+    /// These warnings were found just now.
+    pub fn new(warnings: &[Problem]) -> LastSettingsCheck {
+        LastSettingsCheck { warnings: warnings.to_vec(), checked_at: Some(Instant::now()) }
+    }
+
+    fn is_due(&self) -> bool {
+        !self.warnings.is_empty()
+            && self
+                .checked_at
+                .is_none_or(|checked_at| checked_at.elapsed() >= SETTINGS_CHECK_INTERVAL)
+    }
+}
+
+impl ConnectionTask {
+    /// Returns `false` if the connection is no longer needed.
+    pub(crate) async fn recheck_settings(&mut self, info: &RedisInfo) -> bool {
+        // An import needs other settings.
+        let is_importing =
+            self.plaintext_run.is_some() || info.replication.is_loading_from_sidecar();
+        if !self.last_check.is_due() || self.pending_order.is_some() || is_importing {
+            return true;
+        }
+        let TaskTarget::Local(local) = &self.target else { return true };
+        let (Some(connection), timeout) = (self.connection.clone(), local.redis_timeout) else {
+            return true;
+        };
+        self.last_check.checked_at = Some(Instant::now());
+        let (access, info) = (self.connector.access.clone(), info.clone());
+        let check = async move { check_settings(&connection, &access, &info, timeout).await };
+        match self.await_reply(check).await {
+            WaitResult::Done(Some(result)) => {
+                let checked = LastSettingsCheck::new(&result.status.warnings);
+                let previous = std::mem::replace(&mut self.last_check, checked);
+                self.registry.record_recheck(&previous.warnings, result.status);
+                true
+            }
+            WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => true,
+            WaitResult::Stopped => false,
+        }
+    }
 }

@@ -1,9 +1,73 @@
 //! Settings of Redis servers: checks, corrections, and what has to survive a change of the master.
 
-pub(super) mod again;
-pub(super) mod carry;
-pub(super) mod checks;
-pub(super) mod kept;
-pub(super) mod renew;
-pub(super) mod values;
-pub(super) mod wishes;
+pub(crate) mod checks;
+pub(crate) mod metadata;
+pub(crate) mod pending;
+pub(crate) mod rotation;
+pub(crate) mod sync;
+
+use std::collections::BTreeMap;
+
+use hive_election::Version;
+
+use crate::client::{RedisConnection, RedisReply};
+
+/// Values by the names of their settings.
+pub type RedisConfigValues = BTreeMap<String, String>;
+
+/// Before this version, `CONFIG GET` takes one name.
+const MULTI_CONFIG_GET_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
+
+/// Reads these settings. The result lacks names that the server does not know. `Err` has the error of a Redis that
+/// refuses the question, and `None` means that there was no answer.
+pub async fn read_settings(
+    connection: &RedisConnection,
+    version: Version,
+    names: &[&str],
+) -> Option<Result<RedisConfigValues, String>> {
+    let batch_size = if version >= MULTI_CONFIG_GET_SINCE { names.len().max(1) } else { 1 };
+    let commands: Vec<Vec<&str>> =
+        names.chunks(batch_size).map(|names| [&["CONFIG", "GET"], names].concat()).collect();
+    let mut values = RedisConfigValues::new();
+    for reply in connection.query_all(&commands).await? {
+        match reply {
+            RedisReply::List(items) => {
+                let mut items = items.into_iter();
+                while let (Some(name), Some(value)) = (items.next(), items.next()) {
+                    values.insert(name, value);
+                }
+            }
+            RedisReply::Error(text) | RedisReply::Denied(text) => return Some(Err(text)),
+            _ => return None,
+        }
+    }
+    Some(Ok(values))
+}
+
+/// The value of one setting, if Redis returns it.
+pub(crate) async fn get_setting(connection: &RedisConnection, name: &str) -> Option<String> {
+    try_get_setting(connection, name).await.flatten()
+}
+
+/// The same; the outer `None`: no answer came.
+pub(crate) async fn try_get_setting(
+    connection: &RedisConnection,
+    name: &str,
+) -> Option<Option<String>> {
+    let result = read_settings(connection, Version::default(), &[name]).await?;
+    Some(result.ok().and_then(|values| values.into_values().next()))
+}
+
+/// Changes one setting. Returns `Err` with the error of Redis if it refused, and `None` if it did
+/// not answer.
+pub(crate) async fn set_setting(
+    connection: &RedisConnection,
+    name: &str,
+    value: &str,
+) -> Option<Result<(), String>> {
+    match connection.query(&["CONFIG", "SET", name, value]).await {
+        RedisReply::Text(_) => Some(Ok(())),
+        RedisReply::Error(text) | RedisReply::Denied(text) => Some(Err(text)),
+        _ => None,
+    }
+}

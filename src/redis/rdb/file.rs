@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 
-use super::reader::{RdbError, RdbValidator, validate_rdb};
+use super::format::{RdbError, RdbValidator, validate_rdb};
 
 /// Suffix of unfinished files.
 pub const TEMP_SUFFIX: &str = ".part";

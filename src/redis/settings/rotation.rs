@@ -9,13 +9,13 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::checks::{MASTERAUTH_SET_MESSAGE, set_masterauth};
-use super::values::{get_setting, set_setting};
+use super::{get_setting, set_setting};
 use crate::client::{
     ConnectError, Credentials, RedisConnection, RedisLogin, RedisReply, ServerKind,
 };
-use crate::connection::attend::WaitInterrupted;
-use crate::connection::keeper::{ConnectionTask, TaskTarget};
-use crate::probes::contact::InfoQueryResult;
+use crate::connection_task::{ConnectionTask, TaskTarget};
+use crate::probe::InfoQueryResult;
+use crate::task_context::WaitInterrupted;
 use crate::timing::{
     CREDENTIAL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CREDENTIAL_TEST_TIMEOUT,
 };

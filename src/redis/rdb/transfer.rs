@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::shelf::FullSyncHeader;
+use super::rescue::FullSyncHeader;
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
 use crate::rdb::RdbChunk;
 use crate::timing::{COPY_CLOSE_TIMEOUT, COPY_RETRY_INTERVAL, COPY_STALL_TIMEOUT};

@@ -5,9 +5,9 @@ use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
 use super::checks::{SERVE_STALE_SETTING, TLS_REPLICATION_SETTING};
-use super::values;
-use crate::connection::attend::WaitInterrupted;
-use crate::connection::keeper::{ConnectionTask, ServeStaleState, TaskTarget};
+use super::set_setting;
+use crate::connection_task::{ConnectionTask, ServeStaleState, TaskTarget};
+use crate::task_context::WaitInterrupted;
 use crate::timing::SETTINGS_CHECK_INTERVAL;
 
 /// Number of replicas that a master needs to accept writes.
@@ -93,7 +93,7 @@ impl ConnectionTask {
         if self.refused_settings.iter().any(|(refused_setting, _)| *refused_setting == setting) {
             return Ok(false);
         }
-        let set = async move { values::set_setting(&connection, name, &value).await };
+        let set = async move { set_setting(&connection, name, &value).await };
         let Some(result) = self.try_query(set).await?.flatten() else { return Ok(false) };
         let subject = format!("The Redis at {}", self.connector.endpoint);
         let refused = result.err().map(|text| {

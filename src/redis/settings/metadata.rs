@@ -8,10 +8,10 @@ use hive_election::{
 };
 use hive_status::problem::{Code, Problem};
 
-use super::values;
+use super::{set_setting, try_get_setting};
 use crate::client::RedisConnection;
-use crate::connection::attend::{WaitInterrupted, WaitResult};
-use crate::connection::keeper::{ConnectionTask, TaskTarget};
+use crate::connection_task::{ConnectionTask, TaskTarget};
+use crate::task_context::{WaitInterrupted, WaitResult};
 
 /// The second one is for Redis 6.2, which lacks the first. Newer servers limit its length.
 const METADATA_SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
@@ -135,7 +135,7 @@ pub async fn read_metadata(
     run_id: RunId,
 ) -> Option<Option<StoredMetadata>> {
     for setting in METADATA_SETTINGS {
-        if let Some(text) = values::try_get_setting(connection, setting).await? {
+        if let Some(text) = try_get_setting(connection, setting).await? {
             return Some(parse_metadata(&text, run_id));
         }
     }
@@ -144,9 +144,9 @@ pub async fn read_metadata(
 
 async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Result<(), String>> {
     let [setting, legacy_setting] = METADATA_SETTINGS;
-    match values::set_setting(connection, setting, text).await? {
+    match set_setting(connection, setting, text).await? {
         Ok(()) => Some(Ok(())),
-        Err(_) => values::set_setting(connection, legacy_setting, text).await,
+        Err(_) => set_setting(connection, legacy_setting, text).await,
     }
 }
 

@@ -1,0 +1,877 @@
+//! Opens connections and logs in.
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use std::{fmt, io};
+
+use hive_election::RedisAddr;
+use hive_net::lock;
+use hive_resp::{Replies, Reply};
+use secrecy::ExposeSecret;
+use socket2::SockRef;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use zeroize::Zeroizing;
+
+use super::access::{RedisAccess, ServerKind};
+use super::credentials::{Credentials, RedisLogin};
+use super::reply::{
+    BusyReason, RedisReply, is_max_clients_error, redact_auth_error, sanitize_text,
+};
+use super::tls;
+
+/// Connect timeout. After it the address counts as silent.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The kernel aborts a connection whose data stays unacknowledged for this long.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of addresses of a name that are tried.
+const MAX_RESOLVED_ADDRESSES: usize = 16;
+
+/// The address of a Redis.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// An IP address, or a name that is resolved for every connection.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+impl From<RedisAddr> for Endpoint {
+    fn from(addr: RedisAddr) -> Endpoint {
+        Endpoint { host: addr.ip.to_string(), port: addr.port }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+/// A byte stream, with or without TLS.
+pub trait AsyncReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncReadWrite for T {}
+
+pub type RedisStream = Box<dyn AsyncReadWrite>;
+
+/// Everything that is needed to open a connection.
+#[derive(Clone, Debug)]
+pub struct Connector {
+    pub endpoint: Endpoint,
+    pub access: RedisAccess,
+    /// The server for reports about accepted credentials and certificates; `None`: no reports.
+    pub server: Option<ServerKind>,
+    /// For `CLIENT SETNAME`.
+    pub client_name: String,
+}
+
+/// Why a connection could not be opened.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ConnectError {
+    /// Nothing listens there.
+    Refused,
+    /// No answer, no route, or the name does not resolve.
+    Unreachable,
+    /// TLS or the login failed.
+    Failed(RedisReply),
+}
+
+impl Connector {
+    /// Opens a connection and logs in, with the newest credentials first and then with the previous
+    /// ones. If all are refused, returns the refusal of the newest.
+    pub async fn connect(&self) -> Result<Arc<RedisConnection>, ConnectError> {
+        self.try_all_credentials(|credentials| async move { self.connect_with(&credentials).await })
+            .await
+    }
+
+    /// The same, and asks for `INFO`. The login and the question take one round trip together, because servers at other
+    /// sites are far away.
+    pub async fn connect_and_info(
+        &self,
+    ) -> Result<(Arc<RedisConnection>, RedisReply), ConnectError> {
+        self.try_all_credentials(|credentials| async move {
+            self.connect_and_info_with(&credentials).await
+        })
+        .await
+    }
+
+    async fn try_all_credentials<T, F>(
+        &self,
+        connect: impl Fn(Arc<Credentials>) -> F,
+    ) -> Result<T, ConnectError>
+    where
+        F: Future<Output = Result<T, ConnectError>>,
+    {
+        let mut first_refusal = None;
+        for credentials in self.access.candidates() {
+            match connect(credentials).await {
+                Err(
+                    refusal @ ConnectError::Failed(
+                        RedisReply::Denied(_) | RedisReply::TlsRefused(_),
+                    ),
+                ) => _ = first_refusal.get_or_insert(refusal),
+                result => return result,
+            }
+        }
+        Err(first_refusal.unwrap_or(ConnectError::Unreachable))
+    }
+
+    /// Opens a connection and logs in with these credentials. The TLS handshake has no timeout of its
+    /// own, like a command.
+    pub async fn connect_with(
+        &self,
+        credentials: &Arc<Credentials>,
+    ) -> Result<Arc<RedisConnection>, ConnectError> {
+        let connection =
+            RedisConnection::new(self.open_stream(credentials).await?, credentials.clone());
+        self.log_in(&connection, credentials).await?;
+        Ok(connection)
+    }
+
+    /// As [`Connector::connect_and_info`], with these credentials.
+    pub async fn connect_and_info_with(
+        &self,
+        credentials: &Arc<Credentials>,
+    ) -> Result<(Arc<RedisConnection>, RedisReply), ConnectError> {
+        let connection =
+            RedisConnection::new(self.open_stream(credentials).await?, credentials.clone());
+        let info_query = async { Ok(connection.info().await) };
+        let ((), pipelined_reply) =
+            tokio::try_join!(biased; self.log_in(&connection, credentials), info_query)?;
+        let reply = if connection.login().used_fallback_password() {
+            connection.info().await
+        } else {
+            pipelined_reply
+        };
+        Ok((connection, reply))
+    }
+
+    /// Logs in and names the connection, in one round trip. If the first password is refused, everything that was sent
+    /// behind it has to be sent again.
+    async fn log_in(
+        &self,
+        connection: &RedisConnection,
+        credentials: &Arc<Credentials>,
+    ) -> Result<(), ConnectError> {
+        let command = ["CLIENT", "SETNAME", &self.client_name];
+        let login = async {
+            let refusal = connection.authenticate(credentials).await;
+            refusal.map_or(Ok(()), |refusal| Err(ConnectError::Failed(refusal)))
+        };
+        let set_name = async { Ok(connection.query(&command).await) };
+        let ((), pipelined_reply) = tokio::try_join!(biased; login, set_name)?;
+        match if connection.login().used_fallback_password() { connection.query(&command).await } else { pipelined_reply } {
+            RedisReply::Denied(text) if !text.starts_with("NOAUTH") => Ok(()),
+            fatal @ (RedisReply::Disconnected
+            | RedisReply::Unexpected
+            | RedisReply::TlsRefused(_)
+            | RedisReply::ProtectedMode
+            | RedisReply::Denied(_)
+            // No Redis answers so, only the nodes of a hive without a master: they close the connection.
+            | RedisReply::Busy(BusyReason::MaxClients | BusyReason::MasterDown)) => Err(ConnectError::Failed(fatal)),
+            // The name is only for people, so other errors are ignored.
+            _ => Ok(()),
+        }
+    }
+
+    /// Opens the byte stream of a connection.
+    async fn open_stream(&self, credentials: &Credentials) -> Result<RedisStream, ConnectError> {
+        let socket = self.open_socket().await?;
+        let Some(tls) = &credentials.tls else { return Ok(Box::new(socket)) };
+        let handshake = tls.handshake(&self.endpoint.host, socket).await;
+        let (stream, certificate) = handshake.map_err(|error| {
+            ConnectError::Failed(match tls::explain_tls_error(&error) {
+                Some(refusal) => RedisReply::TlsRefused(refusal.to_string()),
+                None => RedisReply::Disconnected,
+            })
+        })?;
+        if let (Some(server), Some(validity)) = (self.server, certificate) {
+            self.access.record_certificate(server, &self.endpoint, validity);
+        }
+        Ok(Box::new(stream))
+    }
+
+    /// Opens the socket of a connection.
+    async fn open_socket(&self) -> Result<TcpStream, ConnectError> {
+        let stream = timeout(CONNECT_TIMEOUT, self.connect_tcp()).await;
+        let stream = stream.unwrap_or(Err(ConnectError::Unreachable))?;
+        // These calls only fail on a dead socket, which the next read detects.
+        let _ = stream.set_nodelay(true);
+        let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
+        // Data that the other kernel does not acknowledge must not arrive later, when a partition
+        // heals: an old order could then decide between two masters. This does not affect a stopped
+        // Redis. Its kernel acknowledges the data, and Redis executes the order when it wakes.
+        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
+        Ok(stream)
+    }
+
+    async fn connect_tcp(&self) -> Result<TcpStream, ConnectError> {
+        let Endpoint { host, port } = &self.endpoint;
+        let addresses: Vec<SocketAddr> = match host.parse::<IpAddr>() {
+            Ok(ip) => vec![SocketAddr::new(ip, *port)],
+            Err(_) => match lookup_host((host.as_str(), *port)).await {
+                Ok(resolved) => resolved.take(MAX_RESOLVED_ADDRESSES).collect(),
+                Err(_) => return Err(ConnectError::Unreachable),
+            },
+        };
+        match TcpStream::connect(addresses.as_slice()).await {
+            Ok(stream) => Ok(stream),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                Err(ConnectError::Refused)
+            }
+            Err(_) => Err(ConnectError::Unreachable),
+        }
+    }
+}
+
+/// Maximum size of one read.
+const READ_BUFFER_SIZE: usize = 4 << 10;
+/// Maximum size of an answer in memory. `INFO` has about 8 KiB. A server that sends more is not Redis,
+/// unless it is one long string.
+const MAX_REPLY_BYTES: usize = 1 << 20;
+/// How much is kept of the beginning and of the end of such a string. `INFO` may have any length, because
+/// `errorstats` has no limit, but the replication state is at its beginning and the number of keys at its
+/// end.
+const TRUNCATED_EDGE_BYTES: usize = MAX_REPLY_BYTES / 4;
+
+/// The sections of `INFO` that most questions ask for. The others only have figures for people, and
+/// `errorstats` can be long.
+const SHORT_INFO_COMMAND: [&str; 8] =
+    ["INFO", "server", "clients", "memory", "persistence", "replication", "cluster", "keyspace"];
+/// The heading of the last of them.
+const LAST_INFO_SECTION: &str = "# Keyspace";
+/// One of this many answers has all sections.
+const FULL_INFO_EVERY: usize = 5;
+
+/// An open connection. It is closed when its last handle is dropped.
+pub struct RedisConnection {
+    requests: mpsc::UnboundedSender<ConnectionRequest>,
+    closed: CancellationToken,
+    /// The answer to all requests that have none when the connection has ended.
+    final_reply: Arc<OnceLock<RedisReply>>,
+    login: Mutex<RedisLogin>,
+    /// How often `INFO` was sent.
+    info_count: AtomicUsize,
+    /// The server accepts several sections in one `INFO`.
+    supports_sections: AtomicBool,
+}
+
+/// A request to the task of a connection.
+enum ConnectionRequest {
+    /// Send these commands, and pass on the answer to each.
+    Query(Zeroizing<Vec<u8>>, Vec<oneshot::Sender<RedisReply>>),
+    /// Hand over the connection. No answer is outstanding.
+    TakeStream(oneshot::Sender<RedisStream>),
+}
+
+impl RedisConnection {
+    /// Nothing was sent on `stream` yet. `with` will be offered to the server.
+    pub(super) fn new(stream: RedisStream, credentials: Arc<Credentials>) -> Arc<RedisConnection> {
+        let (requests, request_rx) = mpsc::unbounded_channel();
+        let (closed, final_reply) =
+            (CancellationToken::new(), Arc::<OnceLock<RedisReply>>::default());
+        let (task_closed, task_final_reply) = (closed.clone(), final_reply.clone());
+        tokio::spawn(async move {
+            task_closed
+                .run_until_cancelled(run_connection(stream, request_rx, &task_final_reply))
+                .await;
+            task_closed.cancel();
+        });
+        Arc::new(RedisConnection {
+            requests,
+            closed,
+            final_reply,
+            login: Mutex::new(RedisLogin { credentials, password_index: None }),
+            info_count: AtomicUsize::new(0),
+            supports_sections: AtomicBool::new(false),
+        })
+    }
+
+    /// The offered credentials, and the accepted password.
+    pub fn login(&self) -> RedisLogin {
+        lock(&self.login).clone()
+    }
+
+    /// `AUTH`, with one password after the other; `None` if one was accepted or none is needed. If
+    /// all are refused, the connection keeps its previous login.
+    pub async fn authenticate(&self, credentials: &Arc<Credentials>) -> Option<RedisReply> {
+        let mut refusal = None;
+        for (password_index, password) in credentials.passwords.iter().enumerate() {
+            let mut auth = vec!["AUTH"];
+            auth.extend(credentials.username.as_deref());
+            auth.push(password.expose_secret());
+            match self.query(&auth).await {
+                RedisReply::Text(_) => {
+                    self.record_login(credentials, Some(password_index));
+                    return None;
+                }
+                RedisReply::Error(text) | RedisReply::Denied(text) => {
+                    refusal.get_or_insert(RedisReply::Denied(redact_auth_error(text)));
+                }
+                other => return Some(other),
+            }
+        }
+        if refusal.is_none() {
+            self.record_login(credentials, None);
+        }
+        refusal
+    }
+
+    fn record_login(&self, credentials: &Arc<Credentials>, password_index: Option<usize>) {
+        let mut login = lock(&self.login);
+        *login = RedisLogin { credentials: credentials.clone(), password_index };
+    }
+
+    /// Sends a command and waits for its answer, without a timeout. Commands are sent in the order
+    /// in which these futures are first polled. Dropping a future does not cancel its command.
+    pub async fn query<W: AsRef<[u8]>>(&self, command: &[W]) -> RedisReply {
+        let (reply_tx, reply_rx) = oneshot::channel();
+        self.send(hive_resp::encode_request(command), vec![reply_tx]);
+        self.await_reply(reply_rx).await
+    }
+
+    /// Sends several commands at once. `None` if an answer is missing.
+    pub async fn query_all(&self, commands: &[Vec<&str>]) -> Option<Vec<RedisReply>> {
+        let (mut bytes, mut senders, mut receivers) = (Vec::new(), Vec::new(), Vec::new());
+        for command in commands {
+            let (sender, receiver) = oneshot::channel();
+            bytes.extend_from_slice(&hive_resp::encode_request(command));
+            senders.push(sender);
+            receivers.push(receiver);
+        }
+        self.send(Zeroizing::new(bytes), senders);
+        let mut replies = Vec::new();
+        for receiver in receivers {
+            replies.push(receiver.await.ok()?);
+        }
+        Some(replies)
+    }
+
+    fn send(&self, commands: Zeroizing<Vec<u8>>, senders: Vec<oneshot::Sender<RedisReply>>) {
+        // After the end of the connection this drops `told`, which the receivers notice.
+        let _ = self.requests.send(ConnectionRequest::Query(commands, senders));
+    }
+
+    async fn await_reply(&self, reply_rx: oneshot::Receiver<RedisReply>) -> RedisReply {
+        let final_reply = || self.final_reply.get().cloned().unwrap_or(RedisReply::Disconnected);
+        reply_rx.await.unwrap_or_else(|_| final_reply())
+    }
+
+    /// Sends `INFO`. If the server can leave sections out, most answers have only [`SHORT_INFO_COMMAND`].
+    pub async fn info(&self) -> RedisReply {
+        let info_count = self.info_count.fetch_add(1, Ordering::Relaxed);
+        if !info_count.is_multiple_of(FULL_INFO_EVERY)
+            && self.supports_sections.load(Ordering::Relaxed)
+        {
+            let reply = self.query(&SHORT_INFO_COMMAND).await;
+            let complete = match &reply {
+                RedisReply::Text(text) => text.contains(LAST_INFO_SECTION),
+                RedisReply::Error(_) => false,
+                _ => true,
+            };
+            if complete {
+                return reply;
+            }
+            // The server only claims to be a recent Redis.
+            self.supports_sections.store(false, Ordering::Relaxed);
+        }
+        let reply = self.query(&["INFO"]).await;
+        match (info_count, &reply) {
+            (0, RedisReply::Text(text)) => {
+                self.supports_sections.store(supports_sections(text), Ordering::Relaxed);
+            }
+            // It was sent before the login succeeded.
+            (0, RedisReply::Denied(_)) => self.info_count.store(0, Ordering::Relaxed),
+            _ => {}
+        }
+        reply
+    }
+
+    /// Takes the byte stream out of a connection without outstanding answers; `None` if it has ended.
+    pub(super) async fn into_stream(self: Arc<RedisConnection>) -> Option<RedisStream> {
+        let (stream_tx, stream) = oneshot::channel();
+        self.requests.send(ConnectionRequest::TakeStream(stream_tx)).ok()?;
+        stream.await.ok()
+    }
+
+    /// Completes when the connection has ended.
+    pub async fn wait_closed(&self) {
+        self.closed.cancelled().await;
+    }
+
+    /// Whether it has.
+    pub fn is_closed(&self) -> bool {
+        self.closed.is_cancelled()
+    }
+
+    /// Closes the connection for all its users.
+    pub fn close(&self) {
+        self.closed.cancel();
+    }
+}
+
+impl Drop for RedisConnection {
+    fn drop(&mut self) {
+        self.closed.cancel();
+    }
+}
+
+/// Whether the server with this `INFO` accepts several sections: Redis 7.0 and later, and Valkey.
+fn supports_sections(info: &str) -> bool {
+    let version =
+        info.lines().find_map(|password_index| password_index.strip_prefix("redis_version:"));
+    let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    major.is_some_and(|major| major >= 7)
+}
+
+/// Sends commands and receives their answers until the connection ends. Then it sets `last`, before it
+/// drops the senders for missing answers.
+async fn run_connection(
+    mut stream: RedisStream,
+    mut requests: mpsc::UnboundedReceiver<ConnectionRequest>,
+    final_reply: &OnceLock<RedisReply>,
+) {
+    let (mut pending, mut has_replied) = (VecDeque::new(), false);
+    let (mut decoder, mut buffer) = (ReplyDecoder::default(), [0; READ_BUFFER_SIZE]);
+    let reason = 'open: loop {
+        let mut input = tokio::select! {
+            request = requests.recv() => match request {
+                Some(ConnectionRequest::Query(commands, reply_tx)) => {
+                    pending.extend(reply_tx);
+                    // If this fails, the next read has the reason.
+                    if stream.write_all(&commands).await.is_ok() {
+                        let _ = stream.flush().await;
+                    }
+                    continue;
+                }
+                Some(ConnectionRequest::TakeStream(reply_tx)) => {
+                    let _ = reply_tx.send(stream);
+                    return;
+                }
+                None => return,
+            },
+            read = stream.read(&mut buffer) => match read {
+                Ok(count @ 1..) => buffer.get(..count).unwrap_or_default(),
+                Ok(0) => break RedisReply::Disconnected,
+                // With TLS 1.3 a server refuses a certificate only after the handshake.
+                Err(error) => break match tls::explain_tls_error(&error).filter(|_| !has_replied) {
+                    Some(refusal) => RedisReply::TlsRefused(refusal.to_string()),
+                    None => RedisReply::Disconnected,
+                },
+            },
+        };
+        while !input.is_empty() {
+            match decoder.decode(&mut input) {
+                DecodeResult::Incomplete => {}
+                DecodeResult::Invalid => break 'open RedisReply::Unexpected,
+                DecodeResult::Reply(reply) => match pending.pop_front() {
+                    Some(reply_tx) => {
+                        has_replied = true;
+                        // The receiver is gone if the question was cancelled.
+                        let _ = reply_tx.send(reply);
+                    }
+                    None if has_replied => break 'open RedisReply::Disconnected,
+                    // A server that refuses a connection sends the reason without a command.
+                    None => break 'open reply,
+                },
+            }
+        }
+    };
+    let _ = final_reply.set(reason);
+}
+
+/// The answer that is being received.
+#[derive(Default)]
+struct ReplyDecoder {
+    scanner: Replies,
+    /// Its bytes. If it is one long string, the middle is left out.
+    bytes: Vec<u8>,
+    is_truncated: bool,
+}
+
+enum DecodeResult {
+    Reply(RedisReply),
+    /// The answer is incomplete, and all input was processed.
+    Incomplete,
+    /// This is not an answer of Redis.
+    Invalid,
+}
+
+impl ReplyDecoder {
+    /// Processes input up to the end of an answer, and removes it from `input`.
+    fn decode(&mut self, input: &mut &[u8]) -> DecodeResult {
+        match self.scanner.next(input) {
+            Reply::Complete { end, .. } => {
+                let unread = *input;
+                let (bytes, rest) = unread.split_at_checked(end).unwrap_or((unread, &[]));
+                self.bytes.extend_from_slice(bytes);
+                *input = rest;
+                let mut raw_reply = std::mem::take(&mut self.bytes);
+                if std::mem::take(&mut self.is_truncated) {
+                    fix_bulk_length(&mut raw_reply);
+                }
+                DecodeResult::Reply(RedisReply::parse(&raw_reply))
+            }
+            Reply::Partial { .. } => {
+                self.bytes.extend_from_slice(std::mem::take(input));
+                if self.bytes.len() <= MAX_REPLY_BYTES {
+                    return DecodeResult::Incomplete;
+                }
+                if self.bytes.first() != Some(&b'$') {
+                    return DecodeResult::Invalid;
+                }
+                self.bytes.drain(TRUNCATED_EDGE_BYTES..self.bytes.len() - TRUNCATED_EDGE_BYTES);
+                self.is_truncated = true;
+                DecodeResult::Incomplete
+            }
+            Reply::Invalid => DecodeResult::Invalid,
+        }
+    }
+}
+
+/// Corrects the length at the beginning of a string that was shortened.
+fn fix_bulk_length(string: &mut Vec<u8>) {
+    let body_start = string.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let length = string.len().saturating_sub(body_start + 2);
+    string.splice(..body_start, format!("${length}\r\n").into_bytes());
+}
+
+/// Maximum size of one read.
+const STREAM_BUFFER_SIZE: usize = 64 << 10;
+/// Maximum length of a line: an error, or the header of a longer answer.
+const MAX_LINE_BYTES: usize = 4 << 10;
+
+/// Why nothing was read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StreamingError {
+    /// Redis is alive but busy: try again.
+    Busy,
+    /// Redis answered with this error.
+    Refused(String),
+    /// The connection failed, made no progress, or received invalid data.
+    Failed(String),
+}
+
+impl From<io::Error> for StreamingError {
+    fn from(error: io::Error) -> StreamingError {
+        StreamingError::Failed(error.to_string())
+    }
+}
+
+/// See the module.
+pub struct StreamingConnection {
+    stream: BufReader<RedisStream>,
+    idle_timeout: Duration,
+}
+
+impl StreamingConnection {
+    /// Connects and logs in. `patience` is the maximum time for that, and later the maximum time without
+    /// data.
+    pub async fn open(
+        connector: &Connector,
+        idle_timeout: Duration,
+    ) -> Result<StreamingConnection, StreamingError> {
+        let connection = timeout(idle_timeout, connector.connect()).await;
+        let connection =
+            connection.unwrap_or(Err(ConnectError::Unreachable)).map_err(|error| match error {
+                ConnectError::Failed(RedisReply::Busy(_)) => StreamingError::Busy,
+                ConnectError::Failed(RedisReply::Denied(text)) => StreamingError::Refused(text),
+                ConnectError::Failed(RedisReply::TlsRefused(reason)) => {
+                    StreamingError::Failed(reason)
+                }
+                ConnectError::Failed(RedisReply::ProtectedMode) => {
+                    StreamingError::Refused("protected mode is on".to_owned())
+                }
+                _ => unreachable_error(),
+            })?;
+        let stream = connection.into_stream().await.ok_or_else(unreachable_error)?;
+        Ok(StreamingConnection {
+            stream: BufReader::with_capacity(STREAM_BUFFER_SIZE, stream),
+            idle_timeout,
+        })
+    }
+
+    /// Sends a command and reads the first line of its answer, without the line end.
+    pub async fn query(&mut self, args: &[&str]) -> Result<String, StreamingError> {
+        self.stream.get_mut().write_all(&hive_resp::encode_request(args)).await?;
+        // TLS has a buffer of its own.
+        self.stream.get_mut().flush().await?;
+        let line = self.read_line().await?;
+        match line.strip_prefix('-') {
+            None => Ok(line),
+            Some(error)
+                if error.starts_with("BUSY ")
+                    || error.starts_with("LOADING ")
+                    || is_max_clients_error(error) =>
+            {
+                Err(StreamingError::Busy)
+            }
+            Some(error) => Err(StreamingError::Refused(sanitize_text(error))),
+        }
+    }
+
+    /// Requests a long string and returns its length. Its bytes and a line end follow.
+    pub async fn query_bulk_len(&mut self, args: &[&str]) -> Result<usize, StreamingError> {
+        let line = self.query(args).await?;
+        let length = line.strip_prefix('$').and_then(|length| length.parse().ok());
+        length.ok_or_else(protocol_error)
+    }
+
+    /// Requests a long string and passes it on piece by piece, until `done` returns `true`. Returns whether it did.
+    pub async fn query_bulk_chunks(
+        &mut self,
+        args: &[&str],
+        mut on_chunk: impl FnMut(&[u8]) -> bool,
+    ) -> Result<bool, StreamingError> {
+        let mut remaining = self.query_bulk_len(args).await?;
+        while remaining > 0 {
+            let chunk = self.fill_buf().await?;
+            let count = chunk.len().min(remaining);
+            if on_chunk(chunk.get(..count).unwrap_or_default()) {
+                return Ok(true);
+            }
+            self.consume(count);
+            remaining -= count;
+        }
+        Ok(false)
+    }
+
+    /// Requests a string of at most `max` bytes.
+    pub async fn query_text(
+        &mut self,
+        args: &[&str],
+        max: usize,
+    ) -> Result<String, StreamingError> {
+        let length = self.query_bulk_len(args).await?;
+        if length > max {
+            return Err(protocol_error());
+        }
+        let mut body = Vec::with_capacity(length);
+        while body.len() < length + 2 {
+            let chunk = self.fill_buf().await?;
+            let count = chunk.len().min(length + 2 - body.len());
+            body.extend(chunk.iter().take(count));
+            self.consume(count);
+        }
+        Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+
+    /// Reads a line that is not empty, because Redis sends empty lines while it prepares a copy.
+    pub async fn read_line(&mut self) -> Result<String, StreamingError> {
+        let mut line = Vec::new();
+        loop {
+            let chunk = self.fill_buf().await?;
+            let end = chunk.iter().position(|byte| *byte == b'\n');
+            let count = end.map_or(chunk.len(), |end| end + 1);
+            line.extend_from_slice(chunk.get(..count).unwrap_or_default());
+            self.consume(count);
+            if line.len() > MAX_LINE_BYTES {
+                return Err(protocol_error());
+            }
+            if end.is_some() {
+                let text = String::from_utf8_lossy(&line);
+                let text = text.trim_end_matches(['\r', '\n']);
+                if !text.is_empty() {
+                    return Ok(text.to_owned());
+                }
+                line.clear();
+            }
+        }
+    }
+
+    /// The available bytes, at least one. They stay available until [`StreamingConnection::consume`].
+    pub async fn fill_buf(&mut self) -> Result<&[u8], StreamingError> {
+        let idle_timeout = self.idle_timeout;
+        match timeout(idle_timeout, self.stream.fill_buf()).await {
+            Ok(Ok([])) => Err(StreamingError::Failed("Redis closed the connection".to_owned())),
+            Ok(chunk) => Ok(chunk?),
+            Err(_) => Err(StreamingError::Failed(format!("no byte came for {idle_timeout:?}"))),
+        }
+    }
+
+    /// The longest time without a byte from now on.
+    pub fn set_idle_timeout(&mut self, idle_timeout: Duration) {
+        self.idle_timeout = idle_timeout;
+    }
+
+    /// The connection, with everything that was not consumed yet.
+    pub fn into_stream(self) -> BufReader<RedisStream> {
+        self.stream
+    }
+
+    /// Consumes this many of the available bytes.
+    pub fn consume(&mut self, count: usize) {
+        self.stream.consume(count);
+    }
+}
+
+fn unreachable_error() -> StreamingError {
+    StreamingError::Failed("it cannot be reached".to_owned())
+}
+
+/// The answer is not one of Redis.
+pub fn protocol_error() -> StreamingError {
+    StreamingError::Failed("this is not the answer of a Redis".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Over a network the error arrives after the first command was sent.
+    #[tokio::test]
+    async fn the_refusal_of_a_hive_without_a_master_is_the_result() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+        let port = listener.local_addr().expect("an address").port();
+        let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port };
+        let client_name = "test".to_owned();
+        let connector =
+            Connector { endpoint, access: RedisAccess::none(), server: None, client_name };
+        let refused = tokio::spawn(async move { connector.connect().await.map(|_| ()) });
+        let (mut client, _) = listener.accept().await.expect("a client");
+        client.read_u8().await.expect("a command");
+        client.write_all(b"-MASTERDOWN no master\r\n").await.expect("an error");
+        client.shutdown().await.expect("the end");
+        let stale = ConnectError::Failed(RedisReply::Busy(BusyReason::MasterDown));
+        assert_eq!(refused.await.expect("it ends"), Err(stale));
+    }
+
+    /// The first contact with a server that follows this script: when it has received the text on the left, it sends the one
+    /// on the right.
+    async fn connect_to_mock(
+        password: &str,
+        script: &[(&str, &str)],
+    ) -> Result<RedisReply, ConnectError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+        let port = listener.local_addr().expect("an address").port();
+        let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port };
+        let password = (!password.is_empty()).then(|| password.to_owned().into());
+        let access = RedisAccess::fixed(None, password);
+        let connector =
+            Connector { endpoint, access, server: None, client_name: "test".to_owned() };
+        let serve = async {
+            let (mut client, _) = listener.accept().await.expect("a client");
+            for (expected, replies) in script {
+                let mut received = Vec::new();
+                while !received.ends_with(format!("{expected}\r\n").as_bytes()) {
+                    client.read_buf(&mut received).await.expect("commands");
+                }
+                client.write_all(replies.as_bytes()).await.expect("answers");
+            }
+            std::future::pending::<()>().await
+        };
+        let client_task = async { connector.connect_and_info().await.map(|(_, info)| info) };
+        let client_task = async {
+            tokio::select! { result = client_task => result, () = serve => unreachable!("it never ends") }
+        };
+        timeout(Duration::from_secs(10), client_task)
+            .await
+            .expect("no answer is waited for in vain")
+    }
+
+    #[tokio::test]
+    async fn the_login_and_the_first_query_take_one_round_trip() {
+        let info_reply = Ok(RedisReply::Text("facts".to_owned()));
+        let denied = |text: &str| Err(ConnectError::Failed(RedisReply::Denied(text.to_owned())));
+        let script = |replies| [("INFO", replies)];
+        assert_eq!(connect_to_mock("", &script("+OK\r\n+facts\r\n")).await, info_reply);
+        assert_eq!(connect_to_mock("new", &script("+OK\r\n+OK\r\n+facts\r\n")).await, info_reply);
+        let loading =
+            connect_to_mock("new", &script("+OK\r\n+OK\r\n-LOADING Redis is loading\r\n")).await;
+        assert_eq!(loading, Ok(RedisReply::Busy(BusyReason::Loading)));
+        // Nothing else is waited for.
+        assert_eq!(
+            connect_to_mock("new", &script("-WRONGPASS no\r\n")).await,
+            denied("WRONGPASS no")
+        );
+        assert_eq!(connect_to_mock("", &script("-NOAUTH no\r\n")).await, denied("NOAUTH no"));
+        let full = connect_to_mock("new", &script("-ERR max number of clients reached\r\n")).await;
+        assert_eq!(full, Err(ConnectError::Failed(RedisReply::Busy(BusyReason::MaxClients))));
+    }
+
+    #[tokio::test]
+    async fn after_a_refused_password_everything_is_sent_again() {
+        let script = [
+            ("INFO", "-WRONGPASS no\r\n-NOAUTH no\r\n-NOAUTH no\r\n"),
+            ("old", "+OK\r\n"),
+            ("test", "+OK\r\n"),
+            ("INFO", "+facts\r\n"),
+        ];
+        assert_eq!(
+            connect_to_mock("new\nold", &script).await,
+            Ok(RedisReply::Text("facts".to_owned()))
+        );
+    }
+
+    /// The answers in this input, given in pieces of this size.
+    fn decode_replies(mut input: &[u8], size: usize) -> Vec<RedisReply> {
+        let (mut decoder, mut replies) = (ReplyDecoder::default(), Vec::new());
+        while !input.is_empty() {
+            let (mut chunk, rest) = input.split_at(size.min(input.len()));
+            input = rest;
+            while !chunk.is_empty() {
+                match decoder.decode(&mut chunk) {
+                    DecodeResult::Reply(reply) => replies.push(reply),
+                    DecodeResult::Incomplete => {}
+                    DecodeResult::Invalid => return replies,
+                }
+            }
+        }
+        replies
+    }
+
+    #[test]
+    fn replies_do_not_depend_on_chunking() {
+        let text = |text: &str| RedisReply::Text(text.to_owned());
+        let list = RedisReply::List(vec!["save".to_owned(), "$9\n".to_owned()]);
+        let input =
+            b"+OK\r\n$0\r\n\r\n*2\r\n$4\r\nsave\r\n$3\r\n$9\n\r\n-ERR no\r\n:7\r\nHTTP/1.1 400\r\n";
+        let expected = [
+            text("OK"),
+            text(""),
+            list,
+            RedisReply::Error("ERR no".to_owned()),
+            RedisReply::Unexpected,
+        ];
+        for size in 1..=input.len() {
+            assert_eq!(decode_replies(input, size), expected, "pieces of {size}");
+        }
+    }
+
+    #[test]
+    fn a_long_string_is_truncated_in_the_middle() {
+        for length in [MAX_REPLY_BYTES - 100, MAX_REPLY_BYTES + 1, 5 << 20] {
+            let text = format!("begin{}end", "x".repeat(length - 8));
+            let input = format!("${length}\r\n{text}\r\n+next\r\n");
+            for size in [READ_BUFFER_SIZE, input.len()] {
+                let replies = decode_replies(input.as_bytes(), size);
+                let [RedisReply::Text(truncated), next] = &replies[..] else {
+                    panic!("{length}: two answers")
+                };
+                assert!(truncated.starts_with("beginx") && truncated.ends_with("xend"));
+                assert!(truncated.len() >= TRUNCATED_EDGE_BYTES * 2 - 100);
+                assert_eq!(next, &RedisReply::Text("next".to_owned()));
+            }
+        }
+        let list = "*3\r\n$9000000\r\n".to_owned() + &"x".repeat(2 * MAX_REPLY_BYTES);
+        assert_eq!(
+            decode_replies(list.as_bytes(), READ_BUFFER_SIZE),
+            [],
+            "a list is not shortened"
+        );
+    }
+}

@@ -1,0 +1,549 @@
+//! Asks a Redis once for its state, and judges whether it can be used.
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hive_election::{Input, RedisAddr, RedisRole, RedisState, RunId, StoredMetadata, Version};
+use hive_net::lock;
+use hive_status::problem::{Code, Problem};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::CHECK_CLIENT_NAME;
+use crate::client::{
+    BusyReason, ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,
+    ServerKind, sanitize_text,
+};
+use crate::info::{InfoError, RedisInfo};
+use crate::settings::{metadata, read_settings};
+use crate::timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, DIAGNOSIS_TIMEOUT};
+
+pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The answer to `INFO`, with its connection.
+pub(crate) type InfoQueryResult = Result<(Arc<RedisConnection>, RedisReply), ConnectError>;
+
+/// Asks over an existing connection.
+pub(crate) fn query_info(connection: Arc<RedisConnection>) -> BoxFuture<InfoQueryResult> {
+    Box::pin(async move {
+        let reply = connection.info().await;
+        Ok((connection, reply))
+    })
+}
+
+/// Connects and asks.
+pub fn connect_and_query_info(connector: Connector) -> BoxFuture<InfoQueryResult> {
+    Box::pin(async move { connector.connect_and_info().await })
+}
+
+/// Asks the local Redis for its state as a node does, for `check`. Returns the connection too.
+///
+/// # Errors
+///
+/// Why a node cannot use this Redis.
+pub async fn query_local_redis(
+    access: &RedisAccess,
+    local: Endpoint,
+    max_wait: Duration,
+) -> Result<(Arc<RedisConnection>, RedisInfo), Problem> {
+    let client_name = CHECK_CLIENT_NAME.to_owned();
+    let (access, server) = (access.clone(), Some(ServerKind::Local));
+    let connector = Connector { endpoint: local.clone(), access, server, client_name };
+    let problem = |code| Err(Problem::new(code, &[&local]));
+    let Ok(result) = timeout(max_wait, connect_and_query_info(connector)).await else {
+        return problem(Code::RedisHangs);
+    };
+    let (connection, reply) = match result {
+        Err(ConnectError::Refused) => return problem(Code::RedisAbsent),
+        Err(ConnectError::Unreachable) => return problem(Code::RedisUnreachable),
+        Err(ConnectError::Failed(reply)) => (None, reply),
+        Ok((connection, reply)) => (Some(connection), reply),
+    };
+    match (classify_reply(&reply), connection) {
+        ((_, Some(info), _), Some(connection)) => Ok((connection, info)),
+        ((_, _, Some((code, reason))), _) => Err(Problem::new(code, &[&local, &reason])),
+        _ => problem(Code::RedisCloses),
+    }
+}
+
+/// Why a Redis cannot be used: the problem, and the text after the address.
+pub(crate) type UnusableReason = (Code, String);
+
+fn busy_problem(reason: BusyReason) -> UnusableReason {
+    let busy = |activity: &str| (Code::RedisBusy, activity.to_owned());
+    match reason {
+        BusyReason::Script => busy("a script"),
+        BusyReason::Loading => busy("loading its data"),
+        BusyReason::MasterDown => busy("waiting for its master"),
+        BusyReason::MaxClients => {
+            (Code::RedisFull, "all that maxclients allows are in use".to_owned())
+        }
+    }
+}
+
+/// What an answer to `INFO` means, with the reason if this Redis cannot be used.
+pub fn classify_reply(
+    reply: &RedisReply,
+) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
+    let unusable_with = |code, reason: String| (RedisState::Unusable, None, Some((code, reason)));
+    let unusable = |reason: String| unusable_with(Code::RedisUnusable, reason);
+    match reply {
+        RedisReply::Busy(reason) => (RedisState::Busy, None, Some(busy_problem(*reason))),
+        RedisReply::ProtectedMode => {
+            unusable_with(Code::RedisProtected, "protected mode is on".to_owned())
+        }
+        RedisReply::Disconnected => (RedisState::Silent, None, None),
+        RedisReply::Denied(text) => unusable_with(Code::RedisLogin, text.clone()),
+        RedisReply::TlsRefused(reason) => unusable_with(Code::RedisTls, reason.to_string()),
+        RedisReply::Unexpected | RedisReply::List(_) => {
+            unusable("what answers there is no Redis".to_owned())
+        }
+        RedisReply::Error(text) => unusable(format!("it refuses INFO: {text}")),
+        RedisReply::Text(text) => match RedisInfo::parse(text) {
+            Err(error @ InfoError::TooOld(_)) => unusable_with(Code::RedisOld, error.to_string()),
+            Err(error) => unusable(error.to_string()),
+            Ok(info) if info.cluster_enabled => unusable_with(
+                Code::RedisCluster,
+                "it is a node of a Redis Cluster; a hive needs a plain Redis".to_owned(),
+            ),
+            Ok(info) => (RedisState::Up(info.replication), Some(info), None),
+        },
+    }
+}
+
+/// The same for a Redis that could not be asked.
+pub(crate) fn classify_result(
+    result: &InfoQueryResult,
+) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
+    match result {
+        Err(ConnectError::Refused) => (RedisState::Gone, None, None),
+        Err(ConnectError::Unreachable) => (RedisState::Silent, None, None),
+        Err(ConnectError::Failed(reply)) | Ok((_, reply)) => classify_reply(reply),
+    }
+}
+
+/// Maximum number of simultaneous probes. Further ones wait, within their own time limit.
+const MAX_CONCURRENT_PROBES: usize = 64;
+/// Maximum number of addresses with a running probe. Further questions count as unanswered.
+const MAX_PROBED_ADDRESSES: usize = 1024;
+
+pub(crate) struct RedisProber {
+    timeout: Duration,
+    inputs: mpsc::Sender<Input>,
+    shutdown: CancellationToken,
+    permits: Arc<Semaphore>,
+    in_flight: Arc<Mutex<BTreeSet<RedisAddr>>>,
+}
+
+impl RedisProber {
+    pub fn new(
+        timeout: Duration,
+        inputs: mpsc::Sender<Input>,
+        shutdown: CancellationToken,
+    ) -> RedisProber {
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES));
+        RedisProber { timeout, inputs, shutdown, permits, in_flight: Arc::default() }
+    }
+
+    /// Probes this address. If a probe is already running, its answer serves both.
+    pub fn start(&self, connector: Connector, addr: RedisAddr) {
+        let at_capacity = {
+            let mut in_flight = lock(&self.in_flight);
+            let at_capacity = in_flight.len() >= MAX_PROBED_ADDRESSES;
+            if !at_capacity && !in_flight.insert(addr) {
+                return;
+            }
+            at_capacity
+        };
+        let (permits, in_flight) = (self.permits.clone(), self.in_flight.clone());
+        let (inputs, probe_timeout) = (self.inputs.clone(), self.timeout);
+        let probe = async move {
+            let (state, metadata) = if at_capacity {
+                (RedisState::Silent, None)
+            } else {
+                let query = timeout(probe_timeout, async {
+                    let _permit = permits.acquire().await;
+                    probe_with_metadata(connector, probe_timeout / 4).await
+                });
+                let result = query.await.unwrap_or((RedisState::Silent, None));
+                lock(&in_flight).remove(&addr);
+                result
+            };
+            if let Some((run_id, metadata)) = metadata {
+                let _ = inputs
+                    .send(Input::MetadataRead { run_id, metadata: Some(metadata), is_local: false })
+                    .await;
+            }
+            // Without a receiver the node is stopping.
+            let _ = inputs.send(Input::ProbeResult { addr, state }).await;
+        };
+        tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(probe));
+    }
+}
+
+/// What is at this address; of a master also its stored text, which shows the rank of its copy when its own node
+/// does not.
+async fn probe_with_metadata(
+    connector: Connector,
+    metadata_timeout: Duration,
+) -> (RedisState, Option<(RunId, StoredMetadata)>) {
+    let result = connect_and_query_info(connector).await;
+    let (state, _, _) = classify_result(&result);
+    let (Ok((connection, _)), RedisState::Up(replication)) = (result, state) else {
+        return (state, None);
+    };
+    if replication.role != RedisRole::Master {
+        return (state, None);
+    }
+    let metadata =
+        timeout(metadata_timeout, metadata::read_metadata(&connection, replication.run_id)).await;
+    let metadata = metadata.ok().flatten().flatten();
+    (state, metadata.map(|metadata| (replication.run_id, metadata)))
+}
+
+/// Asks the local Redis for its state at the address that other nodes use.
+pub(crate) async fn query_own_address(external: &Connector, max_wait: Duration) -> InfoQueryResult {
+    timeout(max_wait, connect_and_query_info(external.clone()))
+        .await
+        .unwrap_or(Err(ConnectError::Unreachable))
+}
+
+/// Judges the answer to [`query_own_address`], and searches the settings behind `local` for the reason of a refusal.
+pub(crate) async fn diagnose_own_address(
+    local: Connector,
+    external: &Connector,
+    result: InfoQueryResult,
+) -> OwnAddressProbe {
+    let (state, _, refusal) = classify_result(&result);
+    // If Redis only closes the connection, protected mode can be the reason: it sends an error and closes, possibly
+    // before it reads the question.
+    if matches!(result, Err(ConnectError::Unreachable))
+        || matches!(state, RedisState::Up(_) | RedisState::Busy)
+    {
+        return OwnAddressProbe { state, problem: None };
+    }
+    let lookup = NetworkSettings::read(&local);
+    let settings = timeout(DIAGNOSIS_TIMEOUT, lookup).await.ok().flatten();
+    explain_refusal(&external.endpoint, state, refusal, settings.as_ref())
+}
+
+/// Whether clients without a login can read the data of a Redis at which the nodes log in. `None`: it did not say so.
+pub(crate) async fn allows_anonymous_access(
+    external: &Connector,
+    max_wait: Duration,
+) -> Option<bool> {
+    if !external.access.has_password() {
+        return Some(false);
+    }
+    let anonymous = Arc::new(external.access.newest().without_login());
+    let query = async {
+        match external.connect_with(&anonymous).await {
+            // The name of a key that no client has; a rule can allow only some keys, or only `PING`.
+            Ok(connection) => Ok(connection.query(&["TYPE", CHECK_CLIENT_NAME]).await),
+            Err(error) => Err(error),
+        }
+    };
+    match timeout(max_wait, query).await.ok()? {
+        Ok(RedisReply::Text(_)) => Some(true),
+        Ok(RedisReply::Denied(_))
+        | Err(ConnectError::Failed(RedisReply::Denied(_) | RedisReply::ProtectedMode)) => {
+            Some(false)
+        }
+        _ => None,
+    }
+}
+
+/// The result of a test.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct OwnAddressProbe {
+    pub state: RedisState,
+    pub problem: Option<Problem>,
+}
+
+/// The settings, read over loopback.
+#[derive(Debug, Default)]
+struct NetworkSettings {
+    bind: String,
+    protected_mode: bool,
+    acl_file: String,
+    /// Empty if Redis was started without a file.
+    config_file: String,
+}
+
+impl NetworkSettings {
+    /// `None`: Redis refuses new connections over loopback too.
+    async fn read(local: &Connector) -> Option<NetworkSettings> {
+        let connection: Arc<RedisConnection> = local.connect().await.ok()?;
+        let names = ["bind", "protected-mode", "aclfile"];
+        let values =
+            read_settings(&connection, Version::default(), &names).await?.unwrap_or_default();
+        let [bind, protected_mode, acl_file] =
+            names.map(|name| sanitize_text(values.get(name).map_or("", String::as_str)));
+        let server = match connection.query(&["INFO", "server"]).await {
+            RedisReply::Text(text) => text,
+            _ => String::new(),
+        };
+        let file = server.lines().find_map(|line| line.strip_prefix("config_file:"));
+        Some(NetworkSettings {
+            bind,
+            protected_mode: protected_mode == "yes",
+            acl_file,
+            config_file: sanitize_text(file.unwrap_or_default().trim()),
+        })
+    }
+
+    /// A line of the configuration, with its file if that is known.
+    fn describe_line(&self, line: &str) -> String {
+        match self.config_file.as_str() {
+            "" => format!("its setting `{line}`"),
+            file => format!("the line `{line}` of {file}"),
+        }
+    }
+}
+
+fn explain_refusal(
+    addr: &Endpoint,
+    state: RedisState,
+    refusal: Option<UnusableReason>,
+    settings: Option<&NetworkSettings>,
+) -> OwnAddressProbe {
+    let refused = |state, code, reason: String| OwnAddressProbe {
+        state,
+        problem: Some(Problem::new(code, &[addr, &reason])),
+    };
+    match (state, settings) {
+        (RedisState::Gone, None) => OwnAddressProbe { state, problem: None },
+        (RedisState::Gone, Some(settings)) => refused(
+            state,
+            Code::RedisBound,
+            settings.describe_line(&format!("bind {}", settings.bind)),
+        ),
+        // Redis accepts the same credentials over loopback, so protected mode is the reason.
+        (_, Some(settings)) if settings.protected_mode => {
+            let mode = settings.describe_line("protected-mode yes");
+            let reason = match settings.acl_file.as_str() {
+                "" => mode,
+                file => format!("{mode}, and {file}, which gives the user default no password"),
+            };
+            refused(RedisState::Gone, Code::RedisClosed, reason)
+        }
+        (RedisState::Silent, _) => OwnAddressProbe { state, problem: None },
+        _ => refused(
+            state,
+            Code::RedisRelogin,
+            refusal.map_or_else(String::new, |(_, reason)| reason),
+        ),
+    }
+}
+
+/// Tests the local Redis once at the address that other nodes use, for `check`. Returns a problem if clients without a login can
+/// use it too.
+///
+/// # Errors
+///
+/// Why other nodes cannot use it.
+pub async fn check_own_address(
+    access: &RedisAccess,
+    local: Endpoint,
+    addr: RedisAddr,
+) -> Result<Option<Problem>, Problem> {
+    let connector = |endpoint| Connector {
+        endpoint,
+        access: access.clone(),
+        server: None,
+        client_name: CHECK_CLIENT_NAME.to_owned(),
+    };
+    let external = connector(addr.into());
+    let result = diagnose_own_address(
+        connector(local),
+        &external,
+        query_own_address(&external, DIAGNOSIS_TIMEOUT).await,
+    )
+    .await;
+    if let Some(problem) = result.problem {
+        return Err(problem);
+    }
+    let open = allows_anonymous_access(&external, DIAGNOSIS_TIMEOUT).await == Some(true);
+    Ok(open.then(|| Problem::new(Code::RedisOpen, &[&addr])))
+}
+
+/// With this setting a replica of a Valkey takes its copy over a second connection, with `SYNC`.
+const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
+
+/// The commands of a replica that this Redis refuses; `None` if an answer is missing. Close `link`
+/// afterwards.
+///
+/// `ACL DRYRUN` needs Redis 7.0 and a right of its own, so the commands are really sent, in one
+/// write. Redis checks the right first. Then it refuses to begin a copy, because the answer to the
+/// command before is not sent yet. That counts as an error in `INFO errorstats`.
+pub async fn refused_replication_commands(
+    connection: &RedisConnection,
+) -> Option<Vec<&'static str>> {
+    let dual_channel = connection.query(&["CONFIG", "GET", DUAL_CHANNEL_SETTING]).await;
+    let dual_channel =
+        matches!(dual_channel, RedisReply::List(pair) if pair.get(1).is_some_and(|it| it == "yes"));
+    let mut commands = vec![vec!["REPLCONF"], vec!["PSYNC", "?", "no-offset"]];
+    commands.extend(dual_channel.then(|| vec!["SYNC"]));
+    let replies = connection.query_all(&commands).await?;
+    let refused = commands.iter().zip(&replies).filter(|(_, reply)| match reply {
+        RedisReply::Denied(text) => text.starts_with("NOPERM"),
+        // `rename-command`
+        RedisReply::Error(text) => text.starts_with("ERR unknown command"),
+        _ => false,
+    });
+    Some(refused.filter_map(|(command, _)| command.first().copied()).collect())
+}
+
+/// The problem of the Redis at this address, if it refuses any commands.
+pub fn replication_rights_problem(
+    addr: &dyn std::fmt::Display,
+    refused: &[&str],
+) -> Option<Problem> {
+    (!refused.is_empty()).then(|| Problem::new(Code::CopyRights, &[addr, &refused.join(", ")]))
+}
+
+/// The latest test of the local Redis.
+#[derive(Clone, Default)]
+pub(crate) struct RightsChecker(Arc<Mutex<Option<RightsCheck>>>);
+
+/// The result of a test.
+#[derive(Clone)]
+pub(crate) struct RightsCheck {
+    pub run_id: RunId,
+    pub refused: Vec<&'static str>,
+    checked_at: Instant,
+    /// How many commands Redis had refused for a missing right, to any user.
+    noperm_count: u64,
+}
+
+impl RightsCheck {
+    /// Each test adds an error to the statistics of Redis. So a Redis that passed is rarely tested again, unless
+    /// it has refused a command since.
+    fn is_current(&self, run_id: RunId, noperm_count: u64, now: Instant) -> bool {
+        let max_age = if noperm_count == self.noperm_count {
+            ACL_CHECK_INTERVAL
+        } else {
+            CREDENTIAL_CHECK_INTERVAL
+        };
+        self.run_id == run_id && self.refused.is_empty() && now < self.checked_at + max_age
+    }
+}
+
+impl RightsChecker {
+    /// Tests the Redis that has just answered `INFO`, if a test is due. Returns the latest result.
+    pub async fn check_if_due(
+        &self,
+        result: &InfoQueryResult,
+        max_wait: Duration,
+    ) -> Option<RightsCheck> {
+        if let Ok((connection, reply @ RedisReply::Text(info))) = result
+            && let (RedisState::Up(replication), ..) = classify_reply(reply)
+        {
+            let (run_id, noperm_count, checked_at) =
+                (replication.run_id, parse_noperm_count(info), Instant::now());
+            let is_current = lock(&self.0)
+                .as_ref()
+                .is_some_and(|last| last.is_current(run_id, noperm_count, checked_at));
+            if !is_current
+                && let Ok(Some(refused)) =
+                    timeout(max_wait, refused_replication_commands(connection)).await
+            {
+                *lock(&self.0) = Some(RightsCheck { run_id, refused, checked_at, noperm_count });
+            }
+        }
+        lock(&self.0).clone()
+    }
+}
+
+/// How many commands the Redis with this `INFO` has refused for a missing right.
+fn parse_noperm_count(info: &str) -> u64 {
+    let count = info.lines().find_map(|line| line.strip_prefix("errorstat_NOPERM:count="));
+    count.and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use hive_election::HexId;
+
+    use super::*;
+
+    fn settings() -> NetworkSettings {
+        NetworkSettings {
+            bind: "127.0.0.1 -::1".to_owned(),
+            config_file: "/etc/redis/redis.conf".to_owned(),
+            ..NetworkSettings::default()
+        }
+    }
+
+    fn explained(state: RedisState, settings: Option<&NetworkSettings>) -> OwnAddressProbe {
+        let addr = Endpoint { host: "10.0.0.3".to_owned(), port: 6379 };
+        let refusal =
+            (state == RedisState::Unusable).then(|| (Code::RedisLogin, "WRONGPASS".to_owned()));
+        explain_refusal(&addr, state, refusal, settings)
+    }
+
+    #[track_caller]
+    fn assert_problem(
+        result: &OwnAddressProbe,
+        state: RedisState,
+        code: Code,
+        expected_text: &str,
+    ) {
+        let problem = result.problem.as_ref().expect("a reason");
+        assert_eq!((result.state, problem.code), (state, code));
+        assert!(problem.contains("10.0.0.3:6379") && problem.contains(expected_text), "{problem}");
+    }
+
+    #[test]
+    fn the_setting_that_is_the_reason_is_named_with_its_file() {
+        let bound = explained(RedisState::Gone, Some(&settings()));
+        let line = "the line `bind 127.0.0.1 -::1` of /etc/redis/redis.conf";
+        assert_problem(&bound, RedisState::Gone, Code::RedisBound, line);
+        let protected_mode =
+            NetworkSettings { protected_mode: true, config_file: String::new(), ..settings() };
+        // Whatever came before the connection was closed. No client gets in.
+        for state in [RedisState::Unusable, RedisState::Silent] {
+            let result = explained(state, Some(&protected_mode));
+            let line = "its setting `protected-mode yes`";
+            assert_problem(&result, RedisState::Gone, Code::RedisClosed, line);
+        }
+        let with_acl_file = NetworkSettings { acl_file: "/users.acl".to_owned(), ..protected_mode };
+        let result = explained(RedisState::Unusable, Some(&with_acl_file));
+        assert_problem(&result, RedisState::Gone, Code::RedisClosed, "/users.acl");
+        for settings in [None, Some(&settings())] {
+            let result = explained(RedisState::Unusable, settings);
+            assert_problem(&result, RedisState::Unusable, Code::RedisRelogin, "WRONGPASS");
+        }
+    }
+
+    #[test]
+    fn failures_unrelated_to_a_setting_report_no_problem() {
+        assert_eq!(explained(RedisState::Silent, Some(&settings())).problem, None);
+        assert_eq!(explained(RedisState::Gone, None).problem, None, "it is not there at all");
+    }
+
+    #[test]
+    fn a_redis_that_passed_is_tested_again_after_a_denial_or_an_hour() {
+        let id = |digit: &str| HexId::parse(&digit.repeat(40)).expect("an id");
+        let (run_id, checked_at) = (id("a"), Instant::now());
+        let passed = RightsCheck { run_id, refused: Vec::new(), checked_at, noperm_count: 0 };
+        let denied = parse_noperm_count(
+            "# Errorstats\r\nerrorstat_ERR:count=1\r\nerrorstat_NOPERM:count=3\r\n",
+        );
+        assert!(passed.is_current(run_id, 0, checked_at + ACL_CHECK_INTERVAL / 2));
+        assert!(!passed.is_current(run_id, 0, checked_at + ACL_CHECK_INTERVAL));
+        assert!(
+            passed.is_current(run_id, denied, checked_at),
+            "clients may be denied all the time"
+        );
+        assert!(!passed.is_current(run_id, denied, checked_at + CREDENTIAL_CHECK_INTERVAL));
+        assert!(!passed.is_current(id("b"), 0, checked_at), "Redis has restarted");
+        assert!(
+            !RightsCheck { refused: vec!["PSYNC"], ..passed }.is_current(run_id, 0, checked_at)
+        );
+    }
+}
