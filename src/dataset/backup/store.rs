@@ -239,15 +239,24 @@ fn sanitize_name(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hive_redis::rdb::folder::TestDir;
+    use tempfile::{TempDir, tempdir};
 
     use super::*;
 
     /// A whole file: `REDIS0011`, the end, and no checksum.
     const EMPTY_RDB: &[u8] = b"REDIS0011\xff\0\0\0\0\0\0\0\0";
 
-    fn store(folder: &TestDir, node: &str, retention: usize) -> BackupStore {
-        BackupStore::new(folder.0.clone(), "peers.shop.svc.", node, retention)
+    fn store(dir: &TempDir, node: &str, retention: usize) -> BackupStore {
+        BackupStore::new(dir.path().to_owned(), "peers.shop.svc.", node, retention)
+    }
+
+    /// The names of the files in this directory, sorted.
+    fn file_names(dir: &TempDir) -> Vec<String> {
+        let entries = fs::read_dir(dir).expect("the directory exists").flatten();
+        let mut names: Vec<String> =
+            entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        names.sort();
+        names
     }
 
     fn chunk_receiver(chunks: Vec<RdbChunk>) -> mpsc::Receiver<RdbChunk> {
@@ -262,10 +271,10 @@ mod tests {
 
     #[test]
     fn a_complete_copy_gets_a_name_with_hive_time_and_offset() {
-        let folder = TestDir::new();
-        let store = store(&folder, "10.0.0.1", 2);
+        let dir = tempdir().expect("a temporary directory");
+        let store = store(&dir, "10.0.0.1", 2);
         let backup = store.write(42, complete_copy()).expect("written");
-        assert_eq!(folder.file_names(), [&*backup.name]);
+        assert_eq!(file_names(&dir), [&*backup.name]);
         assert!(backup.name.starts_with("backup_peers.shop.svc_2"), "{}", backup.name);
         assert!(backup.name.ends_with("Z_42.rdb"), "{}", backup.name);
         assert_eq!(store.list().expect("listed").first(), Some(&backup));
@@ -279,8 +288,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_copy_leaves_nothing_and_deletes_nothing() {
-        let folder = TestDir::new();
-        let store = store(&folder, "10.0.0.1", 1);
+        let dir = tempdir().expect("a temporary directory");
+        let store = store(&dir, "10.0.0.1", 1);
         let old = store.write(1, complete_copy()).expect("written").name;
         let incomplete = chunk_receiver(vec![RdbChunk::Bytes(EMPTY_RDB.to_vec())]);
         assert_eq!(store.write(2, incomplete), Err("the copy was not complete".to_owned()));
@@ -289,13 +298,13 @@ mod tests {
         assert!(
             store.write(2, truncated).is_err_and(|reason| reason.contains("its end is missing"))
         );
-        assert_eq!(folder.file_names(), [old]);
+        assert_eq!(file_names(&dir), [old]);
     }
 
     #[test]
     fn the_oldest_backups_of_this_hive_are_deleted_after_a_new_one() {
-        let folder = TestDir::new();
-        let store = store(&folder, "10.0.0.1", 2);
+        let dir = tempdir().expect("a temporary directory");
+        let store = store(&dir, "10.0.0.1", 2);
         let retained = [
             "backup_peers.shop.svc_20260102T000000Z_7.rdb",
             "backup_other_20200101T000000Z_7.rdb",
@@ -304,24 +313,24 @@ mod tests {
         ];
         let pruned = "backup_peers.shop.svc_20260101T000000Z_9.rdb";
         for name in retained.iter().chain([&pruned]) {
-            fs::write(folder.0.join(name), EMPTY_RDB).expect("a file");
+            fs::write(dir.path().join(name), EMPTY_RDB).expect("a file");
         }
         let new = store.write(8, complete_copy()).expect("written").name;
         let mut expected: Vec<&str> = retained.into_iter().chain([&*new]).collect();
         expected.sort_unstable();
-        assert_eq!(folder.file_names(), expected);
+        assert_eq!(file_names(&dir), expected);
         assert_eq!(store.other_hives().expect("listed"), ["other".to_owned()].into());
     }
 
     #[test]
     fn a_backup_from_the_future_has_no_age_and_does_not_count_for_retention() {
-        let folder = TestDir::new();
-        let store = store(&folder, "10.0.0.1", 1);
+        let dir = tempdir().expect("a temporary directory");
+        let store = store(&dir, "10.0.0.1", 1);
         let later = format_compact_utc(SystemTime::now() + 2 * MAX_CLOCK_SKEW);
         let future_name = format!("backup_peers.shop.svc_{later}_7.rdb");
-        fs::write(folder.0.join(&future_name), EMPTY_RDB).expect("a file");
+        fs::write(dir.path().join(&future_name), EMPTY_RDB).expect("a file");
         let new = store.write(8, complete_copy()).expect("written").name;
-        assert_eq!(folder.file_names(), [new, future_name]);
+        assert_eq!(file_names(&dir), [new, future_name]);
         let ages: Vec<bool> =
             store.list().expect("listed").iter().map(|it| BackupStore::age(it).is_some()).collect();
         assert_eq!(ages, [true, false]);
@@ -329,38 +338,38 @@ mod tests {
 
     #[test]
     fn files_of_a_killed_node_are_deleted_and_those_of_a_busy_one_stay() {
-        let folder = TestDir::new();
+        let dir = tempdir().expect("a temporary directory");
         let (busy, killed) =
             ("backup_peers.shop.svc_10.0.0.2.part", "backup_peers.shop.svc_10.0.0.3.part");
-        fs::write(folder.0.join(busy), "").expect("a file");
-        let old = File::create(folder.0.join(killed)).expect("a file");
+        fs::write(dir.path().join(busy), "").expect("a file");
+        let old = File::create(dir.path().join(killed)).expect("a file");
         old.set_modified(SystemTime::now() - 2 * ABANDONED_AFTER).expect("an older file");
-        store(&folder, "10.0.0.1", 1).prepare().expect("writable");
-        assert_eq!(folder.file_names(), [busy]);
+        store(&dir, "10.0.0.1", 1).prepare().expect("writable");
+        assert_eq!(file_names(&dir), [busy]);
     }
 
     /// Else no backup could ever be written again.
     #[test]
     fn files_of_a_killed_node_are_deleted_from_a_full_disk() {
-        let folder = TestDir::new();
-        let killed = File::create(folder.0.join("backup_peers.shop.svc_10.0.0.3.0.part"));
+        let dir = tempdir().expect("a temporary directory");
+        let killed = File::create(dir.path().join("backup_peers.shop.svc_10.0.0.3.0.part"));
         killed.and_then(|file| file.set_modified(UNIX_EPOCH)).expect("an old file");
-        let test_file = folder.0.join("backup_peers.shop.svc_10.0.0.1.trial");
+        let test_file = dir.path().join("backup_peers.shop.svc_10.0.0.1.trial");
         std::os::unix::fs::symlink("/dev/full", test_file).expect("a file without space");
-        let reason = store(&folder, "10.0.0.1", 1).prepare().expect_err("no space");
+        let reason = store(&dir, "10.0.0.1", 1).prepare().expect_err("no space");
         assert!(reason.contains("No space left"), "{reason}");
-        assert_eq!(folder.file_names(), [""; 0]);
+        assert_eq!(file_names(&dir), [""; 0]);
     }
 
     #[test]
     fn a_backup_that_is_being_written_does_not_lack_its_own_space() {
-        let folder = TestDir::new();
+        let dir = tempdir().expect("a temporary directory");
         let create = |name: &str| {
-            let file = File::create(folder.0.join(name)).expect("a file");
+            let file = File::create(dir.path().join(name)).expect("a file");
             file.set_len(8 << 40).expect("a sparse file");
         };
         create("backup_peers.shop.svc_20260102T000000Z_7.rdb");
-        let store = store(&folder, "10.0.0.1", 1);
+        let store = store(&dir, "10.0.0.1", 1);
         let reason = store.prepare().expect_err("no disk has 8 TiB of free space");
         assert!(reason.contains("free space"), "{reason}");
         create("backup_peers.shop.svc_10.0.0.2.part");

@@ -633,7 +633,8 @@ mod tests {
 
     #[test]
     fn unchanged_files_are_not_reloaded() {
-        let path = std::env::temp_dir().join(format!("redis-hive-password-{}", std::process::id()));
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("password");
         let settings = AccessSettings {
             password: PasswordSource::File(path.clone()),
             ..AccessSettings::default()
@@ -650,7 +651,6 @@ mod tests {
         let errors =
             Credentials::read_if_changed(&settings, &current).err().expect("nothing is in it");
         assert_eq!(errors[0].flag, "--redis-password-file");
-        std::fs::remove_file(&path).expect("the file");
     }
 
     #[test]

@@ -170,13 +170,14 @@ fn invalid_data(error: RdbError) -> io::Error {
 mod tests {
     use std::time::SystemTime;
 
+    use tempfile::tempdir;
+
     use super::*;
-    use crate::rdb::folder::TestDir;
 
     #[test]
     fn a_file_that_is_read_does_not_look_abandoned() {
-        let folder = TestDir::new();
-        let mut temp = TempFile::create(folder.0.join("draft")).expect("a file");
+        let dir = tempdir().expect("a temporary directory");
+        let mut temp = TempFile::create(dir.path().join("draft")).expect("a file");
         temp.write(&[0; 9]).expect("written");
         let hour = Duration::from_secs(3600);
         temp.file.set_modified(SystemTime::now() - hour).expect("an older file");
@@ -198,12 +199,12 @@ mod tests {
     /// A slow disk delays the end of a cancelled backup.
     #[test]
     fn a_cancelled_writer_does_not_touch_the_file_of_the_next_one() {
-        let folder = TestDir::new();
-        let create = || TempFile::create(folder.0.join("draft")).expect("a file");
+        let dir = tempdir().expect("a temporary directory");
+        let create = || TempFile::create(dir.path().join("draft")).expect("a file");
         let (cancelled, mut next) = (create(), create());
         next.write(b"whole").expect("written");
         drop(cancelled);
-        next.persist(&folder.0.join("done")).expect("finished");
-        assert_eq!(fs::read(folder.0.join("done")).expect("the file"), b"whole");
+        next.persist(&dir.path().join("done")).expect("finished");
+        assert_eq!(fs::read(dir.path().join("done")).expect("the file"), b"whole");
     }
 }

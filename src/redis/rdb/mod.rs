@@ -3,7 +3,6 @@
 //! `redis` and `http` transfer the data, `node` decides when, and `cli` writes to a file of the user.
 
 mod file;
-pub mod folder;
 pub mod format;
 pub(super) mod rescue;
 pub(super) mod transfer;

@@ -427,33 +427,42 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use hive_election::HexId;
+    use tempfile::{TempDir, tempdir};
 
     use super::*;
-    use crate::rdb::folder::TestDir;
 
     /// A directory with files of these lengths, whose last change was so long ago.
-    fn dir_with_files(files: &[(&str, usize, Duration)]) -> TestDir {
-        let folder = TestDir::new();
+    fn dir_with_files(files: &[(&str, usize, Duration)]) -> TempDir {
+        let dir = tempdir().expect("a temporary directory");
         for (name, bytes, age) in files {
-            let path = folder.0.join(name);
+            let path = dir.path().join(name);
             fs::write(&path, vec![0; *bytes]).expect("a file");
             let file = File::options().write(true).open(path).expect("the file");
             file.set_modified(SystemTime::now() - *age).expect("an older file");
         }
-        folder
+        dir
     }
 
-    fn rescue_dir(folder: &TestDir, node: &str) -> RescueDirectory {
-        RescueDirectory::new(Rescue { dir: folder.0.clone(), max_bytes: 1000 }, node)
+    /// The names of the files in this directory, sorted.
+    fn file_names(dir: &TempDir) -> Vec<String> {
+        let entries = fs::read_dir(dir).expect("the directory exists").flatten();
+        let mut names: Vec<String> =
+            entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        names.sort();
+        names
+    }
+
+    fn rescue_dir(dir: &TempDir, node: &str) -> RescueDirectory {
+        RescueDirectory::new(Rescue { dir: dir.path().to_owned(), max_bytes: 1000 }, node)
     }
 
     #[test]
     fn two_nodes_evict_at_the_same_time() {
         let old = format!("{RESCUE_PREFIX}10.0.0.9_{}_42_19700101T000000Z.rdb", "07".repeat(20));
-        let folder = dir_with_files(&[(&old, 900, Duration::ZERO)]);
+        let dir = dir_with_files(&[(&old, 900, Duration::ZERO)]);
         let start_writer = |node| {
             let (chunks, receiver) = mpsc::channel(1);
-            let rescue_dir = rescue_dir(&folder, node);
+            let rescue_dir = rescue_dir(&dir, node);
             let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
             let writer =
                 thread::spawn(move || rescue_dir.write(header, SpacePolicy::EvictOldest, receiver));
@@ -467,11 +476,11 @@ mod tests {
             let _ = chunks.blocking_send(RdbChunk::End);
             writer.join().expect("no panic").expect("saved")
         });
-        assert_eq!(folder.file_names(), saved);
+        assert_eq!(file_names(&dir), saved);
     }
 
     /// Saves a copy of this size.
-    fn save(folder: &TestDir, policy: SpacePolicy, bytes: usize) -> Result<String, String> {
+    fn save(dir: &TempDir, policy: SpacePolicy, bytes: usize) -> Result<String, String> {
         let (chunks, receiver) = mpsc::channel(3);
         // The limit is also exceeded in the middle of a copy.
         for chunk in
@@ -482,7 +491,7 @@ mod tests {
         chunks.try_send(RdbChunk::End).expect("room");
         // Copies of one second have different names.
         let header = FullSyncHeader { replid: HexId([7; 20]), offset: bytes as u64 };
-        rescue_dir(folder, "10.0.0.1:6390").write(header, policy, receiver)
+        rescue_dir(dir, "10.0.0.1:6390").write(header, policy, receiver)
     }
 
     fn file_of_day(day: u32) -> String {
@@ -491,13 +500,13 @@ mod tests {
 
     #[test]
     fn a_copy_that_cannot_be_saved_deletes_no_other_one() {
-        let folder = dir_with_files(&[
+        let dir = dir_with_files(&[
             (&file_of_day(1), 400, Duration::ZERO),
             (&file_of_day(2), 400, Duration::ZERO),
         ]);
-        let before = folder.file_names();
+        let before = file_names(&dir);
         assert!(
-            save(&folder, SpacePolicy::EvictOldest, 1001)
+            save(&dir, SpacePolicy::EvictOldest, 1001)
                 .is_err_and(|reason| reason.contains("larger"))
         );
         let (chunks, receiver) = mpsc::channel(1);
@@ -505,23 +514,23 @@ mod tests {
         drop(chunks);
         let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
         let cancelled =
-            rescue_dir(&folder, "10.0.0.1:6390").write(header, SpacePolicy::EvictOldest, receiver);
+            rescue_dir(&dir, "10.0.0.1:6390").write(header, SpacePolicy::EvictOldest, receiver);
         assert_eq!(cancelled, Err("it was cancelled".to_owned()));
-        assert_eq!(folder.file_names(), before);
-        let saved = save(&folder, SpacePolicy::EvictOldest, 300).expect("saved");
-        assert_eq!(folder.file_names(), [saved, file_of_day(2)]);
+        assert_eq!(file_names(&dir), before);
+        let saved = save(&dir, SpacePolicy::EvictOldest, 300).expect("saved");
+        assert_eq!(file_names(&dir), [saved, file_of_day(2)]);
     }
 
     /// The master saves its copy soon, which must not delete another one either.
     #[test]
     fn a_manual_rescue_needs_free_space_for_two_copies() {
-        let folder = dir_with_files(&[(&file_of_day(1), 400, Duration::ZERO)]);
-        let refused = save(&folder, SpacePolicy::FreeSpaceOnly, 301).expect_err("no room");
+        let dir = dir_with_files(&[(&file_of_day(1), 400, Duration::ZERO)]);
+        let refused = save(&dir, SpacePolicy::FreeSpaceOnly, 301).expect_err("no room");
         assert!(refused.contains("beside the 400 bytes of saved copies"), "{refused}");
-        assert_eq!(folder.file_names(), [file_of_day(1)]);
-        let own = save(&folder, SpacePolicy::FreeSpaceOnly, 300).expect("saved");
-        let master_copy = save(&folder, SpacePolicy::EvictOldest, 299).expect("saved");
-        assert_eq!(folder.file_names(), [master_copy, own, file_of_day(1)]);
+        assert_eq!(file_names(&dir), [file_of_day(1)]);
+        let own = save(&dir, SpacePolicy::FreeSpaceOnly, 300).expect("saved");
+        let master_copy = save(&dir, SpacePolicy::EvictOldest, 299).expect("saved");
+        assert_eq!(file_names(&dir), [master_copy, own, file_of_day(1)]);
     }
 
     #[test]
@@ -534,12 +543,12 @@ mod tests {
         ];
         let new = Duration::ZERO;
         let files = [(busy, 1, new), (killed, 1, TEMP_FILE_MAX_IDLE), (own, 1, new)];
-        let folder = dir_with_files(&[&files[..], &[(other, 1, TEMP_FILE_MAX_IDLE)]].concat());
-        let rescue_dir = rescue_dir(&folder, "10.0.0.1:6390");
+        let dir = dir_with_files(&[&files[..], &[(other, 1, TEMP_FILE_MAX_IDLE)]].concat());
+        let rescue_dir = rescue_dir(&dir, "10.0.0.1:6390");
         rescue_dir.remove_abandoned(false);
-        assert_eq!(folder.file_names(), [other, own, busy]);
+        assert_eq!(file_names(&dir), [other, own, busy]);
         rescue_dir.remove_abandoned(true);
-        assert_eq!(folder.file_names(), [other, busy]);
+        assert_eq!(file_names(&dir), [other, busy]);
     }
 
     #[test]
