@@ -14,8 +14,8 @@ use hive_net::is_local_ip;
 use hive_redis::client::{RedisAccess, RedisConnection, RedisReply};
 use hive_redis::{
     CHECK_CLIENT_NAME, INSPECTED_SETTINGS, MARKER_CHANNEL, REQUIRED_SETTINGS, RedisConfigValues,
-    RedisInfo, check_own_address, copy_problem, query_local_redis, read_settings, refused_copy,
-    setting_warnings,
+    RedisInfo, check_own_address, query_local_redis, read_settings, refused_replication_commands,
+    replication_rights_problem, setting_warnings,
 };
 use hive_secrets::Secret;
 use hive_status::problem::{Code, Problem};
@@ -473,7 +473,7 @@ async fn check_permissions(
     };
     let user = name.unwrap_or("default");
     let Some(replication_refusal) =
-        timeout(REDIS_CHECK_TIMEOUT, refused_copy(connection)).await.ok().flatten()
+        timeout(REDIS_CHECK_TIMEOUT, refused_replication_commands(connection)).await.ok().flatten()
     else {
         return vec![Finding::warn(
             "user.unchecked",
@@ -486,8 +486,9 @@ async fn check_permissions(
         let reason = format!("{user} may not: {}", refused.join("; "));
         Problem::new(Code::RedisLogin, &[&config.redis, &reason])
     });
-    let problems =
-        permission_problem.into_iter().chain(copy_problem(&config.redis, &replication_refusal));
+    let problems = permission_problem
+        .into_iter()
+        .chain(replication_rights_problem(&config.redis, &replication_refusal));
     let mut findings: Vec<Finding> = problems
         .map(|problem| Finding::from_problem("user.rights", FindingLevel::Bad, &problem))
         .collect();

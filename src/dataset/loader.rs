@@ -4,7 +4,7 @@
 use std::io;
 
 use hive_election::{HexId, RedisAddr};
-use hive_redis::rdb::{self, RdbChunk, RdbVersion, format};
+use hive_redis::rdb::{self, RdbChunk, RdbVersion};
 use hive_redis::{LocalRedisStatus, MemoryInfo, RedisController, RedisSettings, Rescuer};
 use hive_resp::RequestParser;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -58,7 +58,7 @@ impl RdbLoader {
     ) -> Result<(), String> {
         let status = self.status.borrow();
         let server = status.version.unwrap_or_default();
-        if !format::can_read_file(server, status.valkey, file.version) {
+        if !rdb::can_read_file(server, status.valkey, file.version) {
             let format = match file.version {
                 RdbVersion::Redis(version) => format!("Redis format {version}"),
                 RdbVersion::Valkey(version) => format!("Valkey format {version}"),

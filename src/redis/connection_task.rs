@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::client::{BusyReason, ConnectError, Connector, RedisConnection, RedisReply};
-use crate::info::{DatasetSizeFilter, RedisInfo};
-use crate::probe::{
-    BoxFuture, InfoQueryResult, classify_reply, connect_and_query_info, query_info,
+use crate::client::{
+    BusyReason, ConnectError, Connector, RedisConnection, RedisReply, replicaof_command,
 };
+use crate::info::{DatasetSizeFilter, RedisInfo};
+use crate::probe::{BoxFuture, InfoQueryResult, classify_reply, query_info};
 use crate::rdb::rescue::{RescueDirectory, RescueTask};
 use crate::resync::{ResyncBackoff, ResyncTracker};
 use crate::settings::checks::LastSettingsCheck;
@@ -452,9 +452,14 @@ impl ConnectionTask {
         if connection.is_none() {
             self.drop_connection();
         }
+        let connector = self.connector.clone();
+        let connect = || -> BoxFuture<InfoQueryResult> {
+            let connector = connector.clone();
+            Box::pin(async move { connector.connect_and_info().await })
+        };
         let mut query = match connection {
             Some(connection) => query_info(connection),
-            None => connect_and_query_info(self.connector.clone()),
+            None => connect(),
         };
         let mut deadline = Instant::now() + REPLY_TIMEOUT;
         let mut spare: Option<BoxFuture<InfoQueryResult>> = None;
@@ -477,7 +482,7 @@ impl ConnectionTask {
                         Code::RedisHangs,
                         &[&self.connector.endpoint],
                     )));
-                    spare = Some(connect_and_query_info(self.connector.clone()));
+                    spare = Some(connect());
                     deadline = Instant::now() + SPARE_CONNECTION_TIMEOUT;
                 }
                 WaitResult::Done((true, result)) => return Some(result),
@@ -874,9 +879,4 @@ pub(crate) fn spawn_fence(
         lifted.run_until_cancelled(fence).await;
         connection.close();
     });
-}
-
-/// `REPLICAOF host port`
-pub fn replicaof_command(addr: RedisAddr) -> Vec<String> {
-    vec!["REPLICAOF".to_owned(), addr.ip.to_string(), addr.port.to_string()]
 }

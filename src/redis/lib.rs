@@ -4,10 +4,10 @@
 
 pub mod client;
 mod client_list;
-pub mod connection_task;
-pub mod info;
+mod connection_task;
+mod info;
 mod markers;
-pub mod probe;
+mod probe;
 pub mod rdb;
 mod resync;
 mod settings;
@@ -31,14 +31,14 @@ use hive_election::{
 use hive_net::{boot_time_us, lock};
 use hive_status::problem::{Code, Problem};
 pub use info::{
-    AttachedReplica, ClientsInfo, InfoError, MIN_REDIS_VERSION, MemoryInfo, REQUIRED_INFO_FIELDS,
-    RedisInfo, SyncCounters,
+    AttachedReplica, ClientsInfo, InfoError, MIN_IMPORT_VERSION, MIN_REDIS_VERSION, MemoryInfo,
+    REQUIRED_INFO_FIELDS, RedisInfo, SyncCounters,
 };
 pub use markers::{MARKER_CHANNEL, MarkerConnection, MarkerPublisher, check_marker_rights};
 use probe::{RedisProber, RightsCheck, RightsChecker};
 pub use probe::{
-    check_own_address, query_local_redis, refused_replication_commands as refused_copy,
-    replication_rights_problem as copy_problem,
+    check_own_address, classify_reply, query_local_redis, refused_replication_commands,
+    replication_rights_problem,
 };
 pub use rdb::Rescue;
 use rdb::rescue::RescueDirectory;
@@ -85,6 +85,19 @@ pub struct RedisSettings {
     pub sync_replicas: bool,
 }
 
+impl RedisSettings {
+    /// A connector to this Redis. `purpose` becomes a part of the connection's name, and ends with
+    /// a hyphen.
+    pub fn connector(&self, endpoint: Endpoint, purpose: &str) -> Connector {
+        Connector {
+            endpoint,
+            access: self.access.clone(),
+            server: None,
+            client_name: format!("{CLIENT_NAME_PREFIX}{purpose}{}", self.node_name),
+        }
+    }
+}
+
 /// When the local Redis is next asked without a login, and which run of it was asked last.
 type NextOpenAccessCheck = (Instant, Option<RunId>);
 
@@ -129,7 +142,8 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
             redis_timeout: settings.redis_timeout,
             serve_stale: ServeStaleState::Disabled,
         }));
-        let connector = new_connector(&settings, endpoint, Some(ServerKind::Local), "");
+        let connector =
+            Connector { server: Some(ServerKind::Local), ..settings.connector(endpoint, "") };
         let (registry, inputs) = (registry.clone(), inputs.clone());
         let mut task =
             ConnectionTask::new(connector, settings.heartbeat, target, registry, inputs, commands);
@@ -139,7 +153,7 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
         local
     });
     if let Some(endpoint) = settings.local.clone().filter(|_| settings.sync_replicas) {
-        let connector = new_connector(&settings, endpoint, None, "marker-");
+        let connector = settings.connector(endpoint, "marker-");
         let reader = markers::run_marker_reader(connector, registry.clone(), inputs.clone());
         tokio::spawn(shutdown.clone().run_until_cancelled_owned(reader));
     }
@@ -161,20 +175,6 @@ pub fn start(settings: RedisSettings, inputs: mpsc::Sender<Input>) -> RedisContr
         next_open_access_check: Arc::default(),
         rights_checker: RightsChecker::default(),
         shutdown,
-    }
-}
-
-pub fn new_connector(
-    settings: &RedisSettings,
-    endpoint: Endpoint,
-    server: Option<ServerKind>,
-    purpose: &str,
-) -> Connector {
-    Connector {
-        endpoint,
-        access: settings.access.clone(),
-        server,
-        client_name: format!("{CLIENT_NAME_PREFIX}{purpose}{}", settings.node_name),
     }
 }
 
@@ -238,11 +238,7 @@ impl RedisController {
     pub fn check_sidecar(&self, addr: RedisAddr, node: NodeId) {
         let watched = lock(&self.watched);
         if watched.as_ref().is_some_and(|watched| watched.addr == addr) {
-            self.sidecar_checker.start(
-                new_connector(&self.settings, addr.into(), None, "tended-"),
-                addr,
-                node,
-            );
+            self.sidecar_checker.start(self.settings.connector(addr.into(), "tended-"), addr, node);
         }
     }
 
@@ -260,8 +256,10 @@ impl RedisController {
         }
         self.settings.access.set_watching(true);
         let (commands, receiver) = mpsc::unbounded_channel();
-        let connector =
-            new_connector(&self.settings, addr.into(), Some(ServerKind::Watched), "watch-");
+        let connector = Connector {
+            server: Some(ServerKind::Watched),
+            ..self.settings.connector(addr.into(), "watch-")
+        };
         let mut task = ConnectionTask::new(
             connector,
             // A lost connection is noticed at once anyway, and asking half as often halves the idle
@@ -309,7 +307,7 @@ impl RedisController {
         {
             return;
         }
-        self.prober.start(new_connector(&self.settings, addr.into(), None, "probe-"), addr);
+        self.prober.start(self.settings.connector(addr.into(), "probe-"), addr);
     }
 
     /// Tests the local Redis at `addr`, the address that other nodes use. `Input::Probed` reports
@@ -319,8 +317,8 @@ impl RedisController {
         let Some(endpoint) = self.settings.local.clone() else { return };
         let (registry, inputs) = (self.registry.clone(), self.inputs.clone());
         let purpose = "probe-";
-        let local = new_connector(&self.settings, endpoint, None, purpose);
-        let external = new_connector(&self.settings, addr.into(), None, purpose);
+        let local = self.settings.connector(endpoint, purpose);
+        let external = self.settings.connector(addr.into(), purpose);
         let timeout = self.settings.election_timeout;
         let (next_check, rights_checker) =
             (self.next_open_access_check.clone(), self.rights_checker.clone());
@@ -330,7 +328,7 @@ impl RedisController {
             let probe::OwnAddressProbe { state, problem } =
                 probe::diagnose_own_address(local, &external, result).await;
             registry.set_unreachable_problem(
-                problem.or_else(|| copy_problem(&addr, &rights.as_ref()?.refused)),
+                problem.or_else(|| replication_rights_problem(&addr, &rights.as_ref()?.refused)),
             );
             if let Some(RightsCheck { run_id, refused, .. }) = rights {
                 let _ = inputs
@@ -388,13 +386,13 @@ impl RedisController {
     /// Lists and closes connections to the local Redis; `None` for a witness.
     pub fn direct_clients(&self) -> Option<DirectClients> {
         let endpoint = self.settings.local.clone()?;
-        Some(DirectClients(new_connector(&self.settings, endpoint, None, "direct-")))
+        Some(DirectClients(self.settings.connector(endpoint, "direct-")))
     }
 
     /// Saves the data of the local Redis on request; `None` without `--rescue-dir` or a Redis.
     pub fn rescuer(&self) -> Option<Rescuer> {
         Some(Rescuer {
-            connector: new_connector(&self.settings, self.settings.local.clone()?, None, "rescue-"),
+            connector: self.settings.connector(self.settings.local.clone()?, "rescue-"),
             directory: self.rescue_dir.clone()?,
             registry: self.registry.clone(),
         })

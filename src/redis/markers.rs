@@ -15,11 +15,11 @@ use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use crate::RedisSettings;
 use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
 use crate::probe::classify_reply;
 use crate::status::StatusRegistry;
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
-use crate::{RedisSettings, new_connector};
 
 /// The channel of the markers.
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";
@@ -41,7 +41,7 @@ pub struct MarkerConnection {
 impl MarkerPublisher {
     /// A connection to this very run, if it is there and a master.
     pub async fn connect(&self, master: &Master) -> Option<MarkerConnection> {
-        let connector = new_connector(&self.0, master.addr.into(), None, "marker-");
+        let connector = self.0.connector(master.addr.into(), "marker-");
         let connect = async {
             let (connection, reply) = connector.connect_and_info().await.ok()?;
             let (state, _, _) = classify_reply(&reply);
@@ -126,7 +126,7 @@ async fn query_sharded_or_plain(
 /// Why the local Redis refuses the rights that `--sync-replicas` needs, with the command that grants them.
 /// `None` if it does not, or does not answer: then [`run_marker_reader`] reports it later.
 pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
-    let connector = new_connector(settings, settings.local.clone()?, None, "marker-");
+    let connector = settings.connector(settings.local.clone()?, "marker-");
     let attempt = timeout(MARKER_TIMEOUT, async {
         let mut connection = StreamingConnection::open(&connector, MARKER_TIMEOUT).await?;
         query_sharded_or_plain(&mut connection, &["SPUBLISH", MARKER_CHANNEL, ""]).await?;

@@ -35,11 +35,6 @@ pub(crate) fn query_info(connection: Arc<RedisConnection>) -> BoxFuture<InfoQuer
     })
 }
 
-/// Connects and asks.
-pub fn connect_and_query_info(connector: Connector) -> BoxFuture<InfoQueryResult> {
-    Box::pin(async move { connector.connect_and_info().await })
-}
-
 /// Asks the local Redis for its state as a node does, for `check`. Returns the connection too.
 ///
 /// # Errors
@@ -54,7 +49,7 @@ pub async fn query_local_redis(
     let (access, server) = (access.clone(), Some(ServerKind::Local));
     let connector = Connector { endpoint: local.clone(), access, server, client_name };
     let problem = |code| Err(Problem::new(code, &[&local]));
-    let Ok(result) = timeout(max_wait, connect_and_query_info(connector)).await else {
+    let Ok(result) = timeout(max_wait, connector.connect_and_info()).await else {
         return problem(Code::RedisHangs);
     };
     let (connection, reply) = match result {
@@ -191,7 +186,7 @@ async fn probe_with_metadata(
     connector: Connector,
     metadata_timeout: Duration,
 ) -> (RedisState, Option<(RunId, StoredMetadata)>) {
-    let result = connect_and_query_info(connector).await;
+    let result = connector.connect_and_info().await;
     let (state, _, _) = classify_result(&result);
     let (Ok((connection, _)), RedisState::Up(replication)) = (result, state) else {
         return (state, None);
@@ -207,9 +202,7 @@ async fn probe_with_metadata(
 
 /// Asks the local Redis for its state at the address that other nodes use.
 pub(crate) async fn query_own_address(external: &Connector, max_wait: Duration) -> InfoQueryResult {
-    timeout(max_wait, connect_and_query_info(external.clone()))
-        .await
-        .unwrap_or(Err(ConnectError::Unreachable))
+    timeout(max_wait, external.connect_and_info()).await.unwrap_or(Err(ConnectError::Unreachable))
 }
 
 /// Judges the answer to [`query_own_address`], and searches the settings behind `local` for the reason of a refusal.

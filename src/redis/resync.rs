@@ -8,11 +8,10 @@ use hive_election::{RedisAddr, RedisRole, ReplicationInfo, RunId, Version};
 use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
-use crate::client::{RedisConnection, RedisReply};
-use crate::connection_task::{ConnectionTask, TaskTarget, replicaof_command};
+use crate::client::{RedisConnection, RedisReply, replicaof_command};
+use crate::connection_task::{ConnectionTask, TaskTarget};
 use crate::info::{AttachedReplica, MemoryInfo, RedisInfo};
-use crate::probe::connect_and_query_info;
-use crate::rdb::format::{can_load_from, may_be_too_old, server_label};
+use crate::rdb::{can_load_from, may_be_too_old, server_label};
 use crate::settings::{get_setting, set_setting};
 use crate::task_context::WaitResult;
 use crate::timing::{
@@ -116,7 +115,7 @@ impl ConnectionTask {
     async fn query_remote_info(&mut self, addr: Option<RedisAddr>) -> Option<RedisInfo> {
         let connector = self.connector_to(addr?, "version");
         let query = async move {
-            match connect_and_query_info(connector).await {
+            match connector.connect_and_info().await {
                 Ok((_, RedisReply::Text(text))) => RedisInfo::parse(&text).ok(),
                 _ => None,
             }

@@ -18,7 +18,7 @@ use hive_election::{BackupFlag, NodeId, RedisAddr};
 use hive_net::lock;
 use hive_redis::rdb::{RdbChunk, forward_validated};
 use hive_redis::timing::FILE_FINISH_TIMEOUT;
-use hive_redis::{FullSyncHeader, RedisController, RedisSettings, new_connector, receive_rdb};
+use hive_redis::{FullSyncHeader, RedisController, RedisSettings, receive_rdb};
 use hive_status::problem::{Code, Problem};
 use hive_status::{BackupStatus, Status};
 use plan::BackupSource;
@@ -527,7 +527,7 @@ impl RdbFetcher {
     ) -> Result<T, String> {
         let endpoint = source.map(Into::into).or_else(|| self.settings.local.clone());
         let Some(endpoint) = endpoint else { return Err("this node has no Redis".to_owned()) };
-        let connector = new_connector(&self.settings, endpoint, None, "backup-");
+        let connector = self.settings.connector(endpoint, "backup-");
         let result = self
             .shutdown
             .run_until_cancelled(receive_rdb(connector, FILE_FINISH_TIMEOUT, write))

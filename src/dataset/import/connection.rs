@@ -8,8 +8,7 @@ use hive_election::RunId;
 use hive_redis::client::{
     ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,
 };
-use hive_redis::info::{MIN_IMPORT_VERSION, RedisInfo};
-use hive_redis::probe::{classify_reply, connect_and_query_info};
+use hive_redis::{MIN_IMPORT_VERSION, RedisInfo, classify_reply};
 use hive_status::problem::Code;
 use tokio::time::timeout;
 
@@ -237,8 +236,7 @@ impl ControlConnection {
     /// Connects, logs in, and returns the answer to the first `INFO`.
     async fn connect(&mut self) -> Result<RedisReply, String> {
         (self.connection, self.run_id) = (None, None);
-        match timeout(EXTERNAL_REPLY_TIMEOUT, connect_and_query_info(self.connector.clone())).await
-        {
+        match timeout(EXTERNAL_REPLY_TIMEOUT, self.connector.connect_and_info()).await {
             Ok(Ok((connection, reply))) => {
                 self.connection = Some(connection);
                 Ok(reply)

@@ -7,12 +7,11 @@ use std::time::Duration;
 use hive_election::{RedisAddr, RedisRole, ReplicationInfo};
 use hive_redis::client::{
     BusyReason, ConnectError, Connector, Endpoint, NO_TLS_MESSAGE, RedisAccess, RedisReply,
+    replicaof_command,
 };
-use hive_redis::connection_task::replicaof_command;
-use hive_redis::info::{MIN_REDIS_VERSION, MemoryInfo, RedisInfo};
-use hive_redis::probe::{classify_reply, connect_and_query_info};
-use hive_redis::rdb::format;
-use hive_redis::{CLIENT_NAME_PREFIX, new_connector};
+use hive_redis::{
+    CLIENT_NAME_PREFIX, MIN_REDIS_VERSION, MemoryInfo, RedisInfo, classify_reply, rdb,
+};
 use secrecy::SecretString;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -80,8 +79,8 @@ pub async fn probe_imported_copy(
     source: &ReplicationInfo,
 ) -> ImportedCopyState {
     let endpoint = Endpoint { host: redis.ip().to_string(), port: redis.port() };
-    let connector = new_connector(&loader.settings, endpoint, None, "import-");
-    let info = match timeout(EXTERNAL_REPLY_TIMEOUT, connect_and_query_info(connector)).await {
+    let connector = loader.settings.connector(endpoint, "import-");
+    let info = match timeout(EXTERNAL_REPLY_TIMEOUT, connector.connect_and_info()).await {
         Ok(Err(ConnectError::Refused)) => return ImportedCopyState::Lost,
         Ok(Ok((_, reply))) => classify_reply(&reply).1,
         _ => None,
@@ -113,14 +112,14 @@ pub async fn connect_external(
         let access = own.for_external_server(address.username.clone(), password, ca);
         access.map_err(|reason| format!("--ca-file: {reason}"))
     };
-    let connector = new_connector(&loader.settings, address.endpoint.clone(), None, "import-");
+    let connector = loader.settings.connector(address.endpoint.clone(), "import-");
     let locator = ServerLocator {
         connector: Connector { access: access(password)?, ..connector },
         anonymous_access: access(None)?,
         address: address.clone(),
     };
     let local = loader.settings.local.clone().ok_or("this node has no Redis")?;
-    let mut local = ControlConnection::new(new_connector(&loader.settings, local, None, "import-"));
+    let mut local = ControlConnection::new(loader.settings.connector(local, "import-"));
     let databases = local.get_setting("databases").await.ok().and_then(|count| count.parse().ok());
     let (mut server, server_info, own) =
         connect_and_validate(&locator, &mut local, databases).await?;
@@ -213,13 +212,13 @@ pub(crate) fn check_compatible(
              `databases` on all nodes, and import again"
         ));
     }
-    if format::can_load_from(local_info, source) {
+    if rdb::can_load_from(local_info, source) {
         return Ok(());
     }
     Err(format!(
         "it is {}, whose data the {} of this node cannot read: use the same version in the hive, or a newer one",
-        format::server_label(source),
-        format::server_label(local_info)
+        rdb::server_label(source),
+        rdb::server_label(local_info)
     ))
 }
 
@@ -249,7 +248,8 @@ impl ExternalServer {
     /// Whether the local Redis refuses clients that log in as they do at this server, with the password of the default user.
     pub async fn would_lock_clients_out(&self) -> bool {
         let access = self.locator.connector.access.clone();
-        let query = connect_and_query_info(Connector { access, ..self.local.connector.clone() });
+        let connector = Connector { access, ..self.local.connector.clone() };
+        let query = connector.connect_and_info();
         let denied = matches!(
             timeout(EXTERNAL_REPLY_TIMEOUT, query).await,
             Ok(Ok((_, RedisReply::Denied(_))) | Err(ConnectError::Failed(RedisReply::Denied(_))))
@@ -661,7 +661,7 @@ impl ExternalServer {
 
     /// Connects as a new client. `None`: there is no answer, or clients have to wait.
     async fn probe_hive(&mut self) -> Option<OldHiveState> {
-        let query = connect_and_query_info(self.server.connector.clone());
+        let query = self.server.connector.connect_and_info();
         let (Ok((_, reply)) | Err(ConnectError::Failed(reply))) =
             timeout(EXTERNAL_REPLY_TIMEOUT, query).await.ok()?
         else {

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use hive_election::{HexId, RedisAddr, ReplId};
+use hive_redis::RedisInfo;
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
 };
-use hive_redis::info::RedisInfo;
 use hive_redis::timing::MIN_RESYNC_BACKOFF;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;

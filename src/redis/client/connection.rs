@@ -716,6 +716,11 @@ impl StreamingConnection {
     }
 }
 
+/// `REPLICAOF host port`
+pub fn replicaof_command(addr: RedisAddr) -> Vec<String> {
+    vec!["REPLICAOF".to_owned(), addr.ip.to_string(), addr.port.to_string()]
+}
+
 fn unreachable_error() -> StreamingError {
     StreamingError::Failed("it cannot be reached".to_owned())
 }

@@ -13,7 +13,7 @@ pub(crate) use access::ServerKind;
 pub use access::{CredentialMetrics, RedisAccess};
 pub use connection::{
     ConnectError, Connector, Endpoint, RedisConnection, RedisStream, StreamingConnection,
-    StreamingError, protocol_error,
+    StreamingError, protocol_error, replicaof_command,
 };
 pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
 pub(crate) use credentials::{Credentials, RedisLogin};

@@ -3,15 +3,17 @@
 //! `redis` and `http` transfer the data, `node` decides when, and `cli` writes to a file of the user.
 
 mod file;
-pub mod format;
+mod format;
 pub(super) mod rescue;
 pub(super) mod transfer;
 
 use std::path::PathBuf;
 
 pub use file::{RdbWriter, TEMP_SUFFIX, TempFile};
+pub(crate) use format::may_be_too_old;
 pub use format::{
-    MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, validate_rdb,
+    MAX_METADATA_BYTES, RdbError, RdbMetadata, RdbValidator, RdbVersion, can_load_from,
+    can_read_file, server_label, validate_rdb,
 };
 use tokio::sync::mpsc;
 
