@@ -271,6 +271,61 @@ pub struct Flags {
     pub process: ProcessFlags,
 }
 
+/// The flags as text, which [`AppProxyConfig::from_flags`] validates.
+#[derive(Args, Clone, Debug)]
+pub struct BesideFlags {
+    /// Name of the headless Service that lists all nodes, in DNS or /etc/hosts; may be repeated
+    #[arg(long, env = "HIVE_SERVICE", value_name = "NAME", value_delimiter = ',')]
+    pub service: Vec<String>,
+
+    /// Address of a node, in addition to or instead of --service; can be repeated. The default port is
+    /// --http-port
+    #[arg(long, env = "HIVE_PEER", value_name = "IP[:PORT]", value_delimiter = ',')]
+    pub peer: Vec<String>,
+
+    /// Address on which the application connects
+    #[arg(long, env = "HIVE_LISTEN", value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
+    pub listen: String,
+
+    /// Port for /metrics, /clients and /livez of this proxy, on 127.0.0.1 if no address is given
+    #[arg(long, env = "HIVE_HTTP_LISTEN", value_name = "[IP:]PORT")]
+    pub http_listen: Option<String>,
+
+    /// HTTP port of the nodes (their --http-port)
+    #[arg(long, env = "HIVE_HTTP_PORT", value_name = "PORT", default_value = "6391")]
+    pub http_port: String,
+
+    /// File with the client secret, if the nodes have one; or set HIVE_CLIENT_SECRET. Changes are
+    /// noticed at run time
+    #[arg(long, env = "HIVE_CLIENT_SECRET_FILE", value_name = "FILE")]
+    pub client_secret_file: Option<String>,
+
+    /// If a node is silent for this long, another one is used. If the nodes have a longer
+    /// --peer-timeout, theirs is used
+    #[arg(long, env = "HIVE_PEER_TIMEOUT", value_name = "TIME", default_value = "1s")]
+    pub peer_timeout: String,
+
+    /// How long a client waits for a master before it receives an error
+    #[arg(long, env = "HIVE_HOLD_TIMEOUT", value_name = "TIME", default_value = "10s")]
+    pub hold_timeout: String,
+
+    /// How long a stopping proxy serves its clients at most
+    #[arg(long, env = "HIVE_DRAIN_TIMEOUT", value_name = "TIME", default_value = "15s")]
+    pub drain_timeout: String,
+
+    /// How clients are forwarded.
+    #[command(flatten)]
+    pub forwarding: ForwardingFlags,
+
+    /// Maximum number of clients; further ones receive an error
+    #[arg(long, env = "HIVE_MAX_CLIENTS", value_name = "N", default_value = "10000")]
+    pub max_clients: String,
+
+    /// The log and DNS.
+    #[command(flatten)]
+    pub process: ProcessFlags,
+}
+
 /// How clients are forwarded, by a node or by a proxy beside an application.
 #[derive(Args, Clone, Debug)]
 pub struct ForwardingFlags {

@@ -7,27 +7,43 @@ mod advertise;
 mod app_proxy;
 mod flags;
 mod reader;
+mod shared;
 mod variables;
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 pub use advertise::{choose_advertised_ip, default_route_address, has_several_addresses};
-pub use app_proxy::{AppProxyConfig, BesideFlags};
-pub use flags::{Flags, ForwardingFlags, GivenSecret, Outside, ProcessFlags};
+pub use app_proxy::AppProxyConfig;
+pub use flags::{BesideFlags, Flags, ForwardingFlags, GivenSecret, Outside, ProcessFlags};
 use hive_election::{Member, NodeId, Place};
 use hive_redis::client::TlsFiles;
 pub use hive_redis::rdb::Rescue;
-use hive_secrets::{SecretSource, Secrets};
+use hive_secrets::SecretSource;
 use reader::FlagReader;
-pub use reader::{ConfigError, env_var_name, format_duration, parse_duration, parse_size};
-use secrecy::{ExposeSecret, SecretString};
+pub use reader::{
+    ConfigError, ConfigErrors, env_var_name, format_duration, parse_duration, parse_size,
+};
+use secrecy::SecretString;
+use shared::HOUR;
+pub use shared::{Forwarding, LogFormat, ProcessConfig};
 pub use variables::{is_quoted, quoted_variable_warnings, unknown_variable_warnings};
 
 /// The name of a hive if neither `--name` nor `--service` is given.
 pub const DEFAULT_NAME: &str = "redis-hive";
+/// Every backup makes a Redis fork.
+const MIN_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
+/// A smaller limit could not hold any useful copy.
+const MIN_RESCUE_BYTES: u64 = 1 << 20;
+/// Nodes send each other the whole list.
+const MAX_MEMBERS: usize = 64;
+/// The longest name of a pod or of a machine in Kubernetes.
+const MAX_KUBERNETES_NAME_LEN: usize = 253;
+const NAME_RULES: &str = "give 1 to 64 letters, digits, dots, dashes or underscores";
+/// Redis answers `-BUSY` only after this time (`busy-reply-threshold`). A busy Redis must not count
+/// as dead.
+const DEFAULT_BUSY_REPLY_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The settings of a sidecar. Every value is in range, and no two contradict each other.
 #[derive(Clone, Debug)]
@@ -112,28 +128,127 @@ pub struct Config {
     pub process: ProcessConfig,
 }
 
-/// How clients are forwarded, by a node or by a proxy beside an application.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Forwarding {
-    /// Threads of the proxy, at least one.
-    pub threads: usize,
-    /// Large values may be forwarded with `splice(2)`.
-    pub splice: bool,
-    /// Ordinary requests of many clients share connections to the master.
-    pub share: bool,
-    /// Clients stay connected when the master changes, if nothing they have seen is lost.
-    pub move_sessions: bool,
+impl Config {
+    /// Checks the flags together with everything else.
+    ///
+    /// # Errors
+    ///
+    /// All errors. Each names its flag and how to correct it.
+    pub fn from_flags(flags: &Flags, outside: &Outside) -> Result<Checked, ConfigErrors> {
+        let mut reader = FlagReader::new::<Flags>(outside);
+        let timing = parse_timing(&mut reader, flags);
+        let peer_port = reader.port("--peer-port", &flags.peer_port);
+        let redis = parse_redis_address(&mut reader, flags);
+        let username = reader.optional("--redis-username", flags.redis_username.as_ref());
+        let config = Config {
+            services: shared::parse_services(&mut reader, &flags.service),
+            peers: shared::parse_peers(&mut reader, &flags.peer, peer_port),
+            advertise: parse_advertise(&mut reader, flags, outside),
+            bind: parse_bind(&mut reader, flags),
+            peer_port,
+            proxy_port: reader.port("--proxy-port", &flags.proxy_port),
+            read_port: reader.port_or_off("--read-port", &flags.read_port),
+            http_port: reader.port("--http-port", &flags.http_port),
+            redis,
+            redis_memory_limit: reader.size(
+                "--redis-memory-limit",
+                &flags.redis_memory_limit,
+                0..=u64::MAX,
+            ),
+            redis_username: username.map(str::to_owned),
+            redis_password: parse_redis_password(&mut reader, outside),
+            redis_password_file: reader
+                .file("--redis-password-file", flags.redis_password_file.as_ref()),
+            redis_tls: parse_redis_tls(&mut reader, flags, outside),
+            secrets: shared::parse_secrets(
+                &mut reader,
+                ["--secret-file", "HIVE_SECRET"],
+                &flags.secret_file,
+                &outside.secret,
+            ),
+            client_secrets: shared::parse_secrets(
+                &mut reader,
+                ["--client-secret-file", "HIVE_CLIENT_SECRET"],
+                &flags.client_secret_file,
+                &outside.client_secret,
+            ),
+            view_secrets: shared::parse_secrets(
+                &mut reader,
+                ["--view-secret-file", "HIVE_VIEW_SECRET"],
+                &flags.view_secret_file,
+                &outside.view_secret,
+            ),
+            name: parse_hive_name(&mut reader, flags),
+            timing,
+            priority: reader.number("--priority", &flags.priority, 0..=1_000_000),
+            quorum: reader.number("--quorum", &flags.quorum, 1..=1001),
+            member_name: parse_member_name(&mut reader, flags, outside),
+            place: parse_place(&mut reader, flags),
+            members: parse_members(&mut reader, flags),
+            min_replicas: reader.number(
+                "--min-replicas-to-write",
+                &flags.min_replicas_to_write,
+                0..=1000,
+            ),
+            sync_replicas: reader.number("--sync-replicas", &flags.sync_replicas, 0..=1000),
+            sync_preferred: !reader.is_first_choice(
+                "--sync-mode",
+                &flags.sync_mode,
+                ["required", "preferred"],
+            ),
+            sync_reads: !reader.is_first_choice("--sync-reads", &flags.sync_reads, ["off", "on"]),
+            rescue: parse_rescue(&mut reader, flags, outside),
+            restore_from: parse_restore_from(&mut reader, flags),
+            standby: parse_standby(&mut reader, flags),
+            backup: parse_backup(&mut reader, flags),
+            witness: reader.boolean("--witness", flags.witness.as_ref()),
+            forwarding: shared::parse_forwarding(&mut reader, &flags.forwarding, outside),
+            max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
+            max_clients_per_user: reader.number(
+                "--max-clients-per-user",
+                &flags.max_clients_per_user,
+                0..=1_000_000,
+            ) as usize,
+            sentinel: parse_sentinel(&mut reader, flags),
+            process: shared::parse_process_config(&mut reader, &flags.process, outside),
+        };
+        validate_flag_relations(&mut reader, &config);
+        validate_sync_replicas(&mut reader, &config);
+        validate_members(&mut reader, &config);
+        validate_standby(&mut reader, &config);
+        Ok(Checked { config, warnings: reader.finish()? })
+    }
+
+    /// The ports of all listeners, each with its flag.
+    pub fn ports(&self) -> Vec<(&'static str, u16)> {
+        let required = [
+            ("--peer-port", self.peer_port),
+            ("--proxy-port", self.proxy_port),
+            ("--http-port", self.http_port),
+        ];
+        let read_port = self.read_port.map(|port| ("--read-port", port));
+        let sentinel = self.sentinel.as_ref().map(|sentinel| ("--sentinel-port", sentinel.port));
+        required.into_iter().chain(read_port).chain(sentinel).collect()
+    }
+
+    /// Whether clients of Redis Sentinel connect to the master's Redis itself.
+    pub fn announces_master(&self) -> bool {
+        self.sentinel.as_ref().is_some_and(|sentinel| sentinel.announce == Announce::Master)
+    }
+
+    /// Whether other machines can reach the peer port without a secret.
+    pub fn is_open(&self) -> bool {
+        self.secrets.secrets.is_empty() && !self.bind.is_loopback()
+    }
 }
 
-/// What every process needs that runs for long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProcessConfig {
-    /// The format of the log.
-    pub log_format: LogFormat,
-    /// The lowest level that is logged.
-    pub log_level: tracing::Level,
-    /// A DNS server instead of the system's.
-    pub dns_server: Option<SocketAddr>,
+/// Valid settings with their warnings.
+#[derive(Clone, Debug)]
+pub struct Checked {
+    /// The settings.
+    pub config: Config,
+    /// One sentence each.
+    pub warnings: Vec<String>,
 }
 
 /// The durations, which depend on each other.
@@ -169,6 +284,17 @@ pub struct BackupSettings {
     pub keep: usize,
 }
 
+/// The first site, whose data this hive copies until it is promoted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Standby {
+    /// Its address, as `redis-hive import start` reads it. Contains no password.
+    pub of: String,
+    /// The file with its password, which is read for every import.
+    pub password_file: Option<PathBuf>,
+    /// The certificates that sign its own.
+    pub ca_file: Option<PathBuf>,
+}
+
 /// The settings for clients of Redis Sentinel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sentinel {
@@ -189,204 +315,29 @@ pub enum Announce {
     Proxy,
 }
 
-/// The format of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    /// A JSON object on each line.
-    Json,
-    /// Text for people.
-    Text,
-}
-
-/// Valid settings with their warnings.
-#[derive(Clone, Debug)]
-pub struct Checked {
-    /// The settings.
-    pub config: Config,
-    /// One sentence each.
-    pub warnings: Vec<String>,
-}
-
-/// All errors in the settings; never empty.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigErrors(pub Vec<ConfigError>);
-
-impl fmt::Display for ConfigErrors {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().enumerate().try_for_each(|(index, error)| {
-            if index > 0 {
-                f.write_str("\n")?;
-            }
-            error.fmt(f)
-        })
+fn parse_timing(reader: &mut FlagReader<'_>, flags: &Flags) -> Timing {
+    let mut duration = |flag, text: &str, min_ms, max| {
+        reader.duration(flag, text, Duration::from_millis(min_ms)..=max)
+    };
+    Timing {
+        heartbeat: duration("--heartbeat", &flags.heartbeat, 10, HOUR),
+        peer_timeout: duration("--peer-timeout", &flags.peer_timeout, 20, HOUR),
+        redis_timeout: duration("--redis-timeout", &flags.redis_timeout, 100, HOUR),
+        election_timeout: duration("--election-timeout", &flags.election_timeout, 10, HOUR),
+        bootstrap_timeout: duration("--bootstrap-timeout", &flags.bootstrap_timeout, 20, HOUR),
+        hold_timeout: duration("--hold-timeout", &flags.hold_timeout, 0, HOUR),
+        drain_timeout: duration("--drain-timeout", &flags.drain_timeout, 0, HOUR),
+        last_copy_timeout: duration("--last-copy-timeout", &flags.last_copy_timeout, 0, HOUR * 24),
     }
 }
 
-impl std::error::Error for ConfigErrors {}
-
-impl Config {
-    /// The ports of all listeners, each with its flag.
-    pub fn ports(&self) -> Vec<(&'static str, u16)> {
-        let required = [
-            ("--peer-port", self.peer_port),
-            ("--proxy-port", self.proxy_port),
-            ("--http-port", self.http_port),
-        ];
-        let read_port = self.read_port.map(|port| ("--read-port", port));
-        let sentinel = self.sentinel.as_ref().map(|sentinel| ("--sentinel-port", sentinel.port));
-        required.into_iter().chain(read_port).chain(sentinel).collect()
-    }
-
-    /// Whether clients of Redis Sentinel connect to the master's Redis itself.
-    pub fn announces_master(&self) -> bool {
-        self.sentinel.as_ref().is_some_and(|sentinel| sentinel.announce == Announce::Master)
-    }
-
-    /// Whether other machines can reach the peer port without a secret.
-    pub fn is_open(&self) -> bool {
-        self.secrets.secrets.is_empty() && !self.bind.is_loopback()
-    }
-
-    /// Checks the flags together with everything else.
-    ///
-    /// # Errors
-    ///
-    /// All errors. Each names its flag and how to correct it.
-    pub fn from_flags(flags: &Flags, outside: &Outside) -> Result<Checked, ConfigErrors> {
-        let mut reader = FlagReader::new::<Flags>(outside);
-        let timing = parse_timing(&mut reader, flags);
-        let peer_port = reader.port("--peer-port", &flags.peer_port);
-        let redis = parse_redis_address(&mut reader, flags);
-        let username = reader.optional("--redis-username", flags.redis_username.as_ref());
-        let config = Config {
-            services: parse_services(&mut reader, &flags.service),
-            peers: parse_peers(&mut reader, &flags.peer, peer_port),
-            advertise: parse_advertise(&mut reader, flags, outside),
-            bind: parse_bind(&mut reader, flags),
-            peer_port,
-            proxy_port: reader.port("--proxy-port", &flags.proxy_port),
-            read_port: reader.port_or_off("--read-port", &flags.read_port),
-            http_port: reader.port("--http-port", &flags.http_port),
-            redis,
-            redis_memory_limit: reader.size(
-                "--redis-memory-limit",
-                &flags.redis_memory_limit,
-                0..=u64::MAX,
-            ),
-            redis_username: username.map(str::to_owned),
-            redis_password: parse_redis_password(&mut reader, outside),
-            redis_password_file: reader
-                .file("--redis-password-file", flags.redis_password_file.as_ref()),
-            redis_tls: parse_redis_tls(&mut reader, flags, outside),
-            secrets: parse_secrets(
-                &mut reader,
-                ["--secret-file", "HIVE_SECRET"],
-                &flags.secret_file,
-                &outside.secret,
-            ),
-            client_secrets: parse_secrets(
-                &mut reader,
-                ["--client-secret-file", "HIVE_CLIENT_SECRET"],
-                &flags.client_secret_file,
-                &outside.client_secret,
-            ),
-            view_secrets: parse_secrets(
-                &mut reader,
-                ["--view-secret-file", "HIVE_VIEW_SECRET"],
-                &flags.view_secret_file,
-                &outside.view_secret,
-            ),
-            name: parse_hive_name(&mut reader, flags),
-            timing,
-            priority: reader.number("--priority", &flags.priority, 0..=1_000_000),
-            quorum: reader.number("--quorum", &flags.quorum, 1..=1001),
-            member_name: parse_member_name(&mut reader, flags, outside),
-            place: parse_place(&mut reader, flags),
-            members: parse_members(&mut reader, flags),
-            min_replicas: reader.number(
-                "--min-replicas-to-write",
-                &flags.min_replicas_to_write,
-                0..=1000,
-            ),
-            sync_replicas: reader.number("--sync-replicas", &flags.sync_replicas, 0..=1000),
-            sync_preferred: !reader.is_first_choice(
-                "--sync-mode",
-                &flags.sync_mode,
-                ["required", "preferred"],
-            ),
-            sync_reads: !reader.is_first_choice("--sync-reads", &flags.sync_reads, ["off", "on"]),
-            rescue: parse_rescue(&mut reader, flags, outside),
-            restore_from: parse_restore_from(&mut reader, flags),
-            standby: parse_standby(&mut reader, flags),
-            backup: parse_backup(&mut reader, flags),
-            witness: reader.boolean("--witness", flags.witness.as_ref()),
-            forwarding: parse_forwarding(&mut reader, &flags.forwarding, outside),
-            max_clients: reader.number("--max-clients", &flags.max_clients, 1..=1_000_000) as usize,
-            max_clients_per_user: reader.number(
-                "--max-clients-per-user",
-                &flags.max_clients_per_user,
-                0..=1_000_000,
-            ) as usize,
-            sentinel: parse_sentinel(&mut reader, flags),
-            process: parse_process_config(&mut reader, &flags.process, outside),
-        };
-        validate_flag_relations(&mut reader, &config);
-        validate_members(&mut reader, &config);
-        validate_standby(&mut reader, &config);
-        let FlagReader { errors, warnings, .. } = reader;
-        if errors.is_empty() { Ok(Checked { config, warnings }) } else { Err(ConfigErrors(errors)) }
-    }
+fn parse_redis_address(reader: &mut FlagReader<'_>, flags: &Flags) -> SocketAddr {
+    let fallback = SocketAddr::from(([127, 0, 0, 1], 6379));
+    let text = reader.text("--redis", &flags.redis);
+    reader.socket_addr("--redis", &text, Some(6379)).unwrap_or(fallback)
 }
 
-pub(crate) const HOUR: Duration = Duration::from_secs(3600);
-/// Every backup makes a Redis fork.
-const MIN_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
-/// A smaller limit could not hold any useful copy.
-const MIN_RESCUE_BYTES: u64 = 1 << 20;
-
-/// The rules for secrets, as the end of an error.
-const SECRET_RULES: &str = "give one a line, at least 16 characters without blanks, such as `openssl rand -base64 32` makes";
-
-pub(crate) fn parse_services(reader: &mut FlagReader<'_>, input: &[String]) -> Vec<String> {
-    let mut services = Vec::new();
-    for input in input.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
-        let labels = input.strip_suffix('.').unwrap_or(input);
-        let is_valid = |label: &str| {
-            (1..=63).contains(&label.len())
-                && label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_')
-        };
-        if labels.len() > 253 || !labels.split('.').all(is_valid) {
-            reader.add_error(
-                "--service",
-                format!("'{input}' is not a DNS name such as redis-peers.shop.svc.cluster.local"),
-            );
-        } else if !services.iter().any(|known: &String| known.eq_ignore_ascii_case(input)) {
-            services.push(input.to_ascii_lowercase());
-        }
-    }
-    services
-}
-
-pub(crate) fn parse_peers(
-    reader: &mut FlagReader<'_>,
-    input: &[String],
-    default_port: u16,
-) -> Vec<NodeId> {
-    let mut peers = Vec::new();
-    for input in input.iter().map(|peer| peer.trim()).filter(|peer| !peer.is_empty()) {
-        if let Some(addr) = reader.socket_addr("--peer", input, Some(default_port)) {
-            let peer = NodeId::new(addr.ip(), addr.port());
-            if addr.ip().is_unspecified() || addr.ip().is_multicast() {
-                reader.add_error("--peer", format!("'{input}' is not the address of a node"));
-            } else if !peers.contains(&peer) {
-                peers.push(peer);
-            }
-        }
-    }
-    peers
-}
-
-pub(crate) fn parse_advertise(
+fn parse_advertise(
     reader: &mut FlagReader<'_>,
     flags: &Flags,
     outside: &Outside,
@@ -413,21 +364,12 @@ pub(crate) fn parse_advertise(
     }
 }
 
-pub(crate) fn parse_bind(reader: &mut FlagReader<'_>, flags: &Flags) -> IpAddr {
+fn parse_bind(reader: &mut FlagReader<'_>, flags: &Flags) -> IpAddr {
     let text = reader.text("--bind", &flags.bind);
     reader.ip("--bind", &text).unwrap_or(IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED))
 }
 
-pub(crate) fn parse_redis_address(reader: &mut FlagReader<'_>, flags: &Flags) -> SocketAddr {
-    let fallback = SocketAddr::from(([127, 0, 0, 1], 6379));
-    let text = reader.text("--redis", &flags.redis);
-    reader.socket_addr("--redis", &text, Some(6379)).unwrap_or(fallback)
-}
-
-pub(crate) fn parse_redis_password(
-    reader: &mut FlagReader<'_>,
-    outside: &Outside,
-) -> Option<SecretString> {
+fn parse_redis_password(reader: &mut FlagReader<'_>, outside: &Outside) -> Option<SecretString> {
     match (&outside.password_file, &outside.password) {
         (Some(Err(reason)), _) => {
             reader.add_error(
@@ -455,221 +397,7 @@ pub(crate) fn parse_redis_password(
     }
 }
 
-pub(crate) fn parse_hive_name(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<String> {
-    let name = reader.optional("--name", flags.name.as_ref())?;
-    let is_valid = (1..=253).contains(&name.len())
-        && name.chars().all(|c| c.is_ascii_graphic() && c != '"' && c != '\\');
-    if !is_valid {
-        reader.add_error(
-            "--name",
-            "give 1 to 253 printable ASCII characters without blanks or quotes",
-        );
-    }
-    Some(name.to_owned())
-}
-
-/// `--rescue-dir` and `--rescue-max-bytes`. A volume for backups suits copies that are saved too, so a restore works
-/// without another setting.
-pub(crate) fn parse_rescue(
-    reader: &mut FlagReader<'_>,
-    flags: &Flags,
-    outside: &Outside,
-) -> Option<Rescue> {
-    let range = MIN_RESCUE_BYTES..=u64::MAX;
-    let max_bytes = reader.size("--rescue-max-bytes", &flags.rescue_max_bytes, range);
-    let backup_dir = reader.optional("--backup-dir", flags.backup_dir.as_ref());
-    let dir = reader.optional("--rescue-dir", flags.rescue_dir.as_ref());
-    let Some(dir) = dir.or(backup_dir.filter(|dir| !dir.is_empty())) else {
-        let default = reader.default_value("--rescue-max-bytes");
-        if !["", default].contains(&flags.rescue_max_bytes.trim()) {
-            reader
-                .warnings
-                .push("--rescue-max-bytes: nothing is saved without --rescue-dir".to_owned());
-        }
-        return None;
-    };
-    match &outside.rescue_dir {
-        Some(Err(reason)) => {
-            reader.add_error(
-                "--rescue-dir",
-                format!("{reason}; mount a volume there that this user may write to"),
-            );
-        }
-        _ if dir.is_empty() => reader.add_error("--rescue-dir", "give the path of a directory"),
-        _ => {}
-    }
-    Some(Rescue { dir: PathBuf::from(dir), max_bytes })
-}
-
-/// The flags that begin with `--backup-`. Whether the directory is writable is checked while the node
-/// runs: a full disk must not keep it from starting.
-pub(crate) fn parse_backup(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<BackupSettings> {
-    let range = MIN_BACKUP_INTERVAL..=HOUR * 24 * 31;
-    let interval = reader.duration("--backup-every", &flags.backup_every, range);
-    let keep = reader.number("--backup-keep", &flags.backup_keep, 1..=100_000);
-    let dir = reader.optional("--backup-dir", flags.backup_dir.as_ref());
-    if dir.is_some_and(str::is_empty) {
-        reader.add_error("--backup-dir", "give the path of a directory");
-    }
-    let backup_flags =
-        [("--backup-every", &flags.backup_every), ("--backup-keep", &flags.backup_keep)];
-    for (flag, text) in backup_flags {
-        if dir.is_none() && !["", reader.default_value(flag)].contains(&text.trim()) {
-            reader.warnings.push(format!("{flag}: no backups are written without --backup-dir"));
-        }
-    }
-    dir.map(|dir| BackupSettings { dir: PathBuf::from(dir), every: interval, keep: keep as usize })
-}
-
-/// `--restore-from`
-pub(crate) fn parse_restore_from(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<PathBuf> {
-    let dir = reader.optional("--restore-from", flags.restore_from.as_ref())?;
-    if dir.is_empty() {
-        reader.add_error("--restore-from", "give the path of a directory with backups");
-    }
-    Some(PathBuf::from(dir))
-}
-
-/// The secrets from a variable or a file.
-pub(crate) fn parse_secrets(
-    reader: &mut FlagReader<'_>,
-    [flag, variable]: [&'static str; 2],
-    file: &Option<String>,
-    sources: &GivenSecret,
-) -> SecretSource {
-    let file = reader.file(flag, file.as_ref());
-    let secrets = match (&sources.file, &sources.variable) {
-        (None, None) => Ok(Secrets::default()),
-        (Some(_), Some(_)) => Err(format!("{variable} is set too: give secrets in one place only")),
-        (Some(Ok(secrets)), None) => Ok(secrets.clone()),
-        (Some(Err(reason)), None) | (None, Some(Err(reason))) => {
-            Err(format!("{reason}; {SECRET_RULES}"))
-        }
-        (None, Some(Ok(text))) => Secrets::parse(text.expose_secret())
-            .map_err(|reason| format!("{variable}: {reason}; {SECRET_RULES}")),
-    };
-    let secrets = secrets.unwrap_or_else(|problem: String| {
-        reader.add_error(flag, problem);
-        Secrets::default()
-    });
-    SecretSource { secrets: secrets.into(), file }
-}
-
-/// How clients are forwarded.
-pub(crate) fn parse_forwarding(
-    reader: &mut FlagReader<'_>,
-    flags: &ForwardingFlags,
-    outside: &Outside,
-) -> Forwarding {
-    Forwarding {
-        threads: parse_proxy_threads(reader, &flags.proxy_threads, outside),
-        splice: reader.is_first_choice("--splice", &flags.splice, ["auto", "off"]),
-        share: !reader.is_first_choice("--pool-mode", &flags.pool_mode, ["session", "shared"]),
-        move_sessions: reader.is_first_choice(
-            "--move-sessions",
-            &flags.move_sessions,
-            ["on", "off"],
-        ),
-    }
-}
-
-fn parse_proxy_threads(reader: &mut FlagReader<'_>, value: &str, outside: &Outside) -> usize {
-    let threads = reader.number("--proxy-threads", value, 1..=1024) as usize;
-    if outside.cpus == 0 || threads <= outside.cpus {
-        return threads;
-    }
-    if value != reader.default_value("--proxy-threads") {
-        reader.warnings.push(format!(
-            "--proxy-threads: {threads} is more than the {} CPUs available, which are used",
-            outside.cpus
-        ));
-    }
-    outside.cpus
-}
-
-/// The log and DNS.
-pub(crate) fn parse_process_config(
-    reader: &mut FlagReader<'_>,
-    flags: &ProcessFlags,
-    outside: &Outside,
-) -> ProcessConfig {
-    let dns_server = reader.optional("--dns-server", flags.dns_server.as_ref());
-    ProcessConfig {
-        log_format: parse_log_format(reader, &flags.log_format, outside),
-        log_level: parse_log_level(reader, &flags.log_level),
-        dns_server: dns_server.and_then(|text| reader.socket_addr("--dns-server", text, Some(53))),
-    }
-}
-
-/// The flags that begin with `--sentinel-`.
-pub(crate) fn parse_sentinel(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Sentinel> {
-    let port = reader.port_or_off("--sentinel-port", &flags.sentinel_port);
-    let name = reader.text("--sentinel-name", &flags.sentinel_name);
-    let is_valid = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
-    if !(1..=64).contains(&name.len()) || !name.chars().all(is_valid) {
-        reader.add_error(
-            "--sentinel-name",
-            "give 1 to 64 letters, digits, dots, dashes or underscores",
-        );
-    }
-    let choices = ["proxy", "master"];
-    let announces_proxy =
-        reader.is_first_choice("--sentinel-announce", &flags.sentinel_announce, choices);
-    let announce = if announces_proxy { Announce::Proxy } else { Announce::Master };
-    port.map(|port| Sentinel { port, name, announce })
-}
-
-fn parse_log_format(
-    reader: &mut FlagReader<'_>,
-    value: &Option<String>,
-    outside: &Outside,
-) -> LogFormat {
-    match reader.optional("--log-format", value.as_ref()) {
-        Some("json") => LogFormat::Json,
-        Some("text") => LogFormat::Text,
-        None if outside.in_container => LogFormat::Json,
-        None => LogFormat::Text,
-        Some(other) => {
-            reader.add_error("--log-format", format!("'{other}' is unknown: give json or text"));
-            LogFormat::Text
-        }
-    }
-}
-
-fn parse_log_level(reader: &mut FlagReader<'_>, value: &str) -> tracing::Level {
-    match reader.text("--log-level", value).as_str() {
-        "error" => tracing::Level::ERROR,
-        "warn" => tracing::Level::WARN,
-        "info" => tracing::Level::INFO,
-        "debug" => tracing::Level::DEBUG,
-        "trace" => tracing::Level::TRACE,
-        other => {
-            reader.add_error(
-                "--log-level",
-                format!("'{other}' is unknown: give error, warn, info, debug or trace"),
-            );
-            tracing::Level::INFO
-        }
-    }
-}
-
-pub(crate) fn parse_timing(reader: &mut FlagReader<'_>, flags: &Flags) -> Timing {
-    let mut duration = |flag, text: &str, min_ms, max| {
-        reader.duration(flag, text, Duration::from_millis(min_ms)..=max)
-    };
-    Timing {
-        heartbeat: duration("--heartbeat", &flags.heartbeat, 10, HOUR),
-        peer_timeout: duration("--peer-timeout", &flags.peer_timeout, 20, HOUR),
-        redis_timeout: duration("--redis-timeout", &flags.redis_timeout, 100, HOUR),
-        election_timeout: duration("--election-timeout", &flags.election_timeout, 10, HOUR),
-        bootstrap_timeout: duration("--bootstrap-timeout", &flags.bootstrap_timeout, 20, HOUR),
-        hold_timeout: duration("--hold-timeout", &flags.hold_timeout, 0, HOUR),
-        drain_timeout: duration("--drain-timeout", &flags.drain_timeout, 0, HOUR),
-        last_copy_timeout: duration("--last-copy-timeout", &flags.last_copy_timeout, 0, HOUR * 24),
-    }
-}
-
-pub(crate) fn parse_redis_tls(
+fn parse_redis_tls(
     reader: &mut FlagReader<'_>,
     flags: &Flags,
     outside: &Outside,
@@ -712,19 +440,129 @@ pub(crate) fn parse_redis_tls(
     Some(TlsFiles { ca: PathBuf::from(ca.1?), pair, server_name: server_name.1 })
 }
 
-/// The first site, whose data this hive copies until it is promoted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standby {
-    /// Its address, as `redis-hive import start` reads it. Contains no password.
-    pub of: String,
-    /// The file with its password, which is read for every import.
-    pub password_file: Option<PathBuf>,
-    /// The certificates that sign its own.
-    pub ca_file: Option<PathBuf>,
+fn parse_hive_name(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<String> {
+    let name = reader.optional("--name", flags.name.as_ref())?;
+    let is_valid = (1..=253).contains(&name.len())
+        && name.chars().all(|c| c.is_ascii_graphic() && c != '"' && c != '\\');
+    if !is_valid {
+        reader.add_error(
+            "--name",
+            "give 1 to 253 printable ASCII characters without blanks or quotes",
+        );
+    }
+    Some(name.to_owned())
+}
+
+/// `--member-name`, else `--pod-name`, else the host name; empty if none can be used.
+fn parse_member_name(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outside) -> String {
+    let explicit = reader.optional("--member-name", flags.member_name.as_ref());
+    if let Some(name) = explicit.filter(|name| !is_valid_name(name)) {
+        reader.add_error("--member-name", format!("'{name}' is no name of a node: {NAME_RULES}"));
+    }
+    let pod =
+        reader.optional("--pod-name", flags.pod_name.as_ref()).filter(|name| is_valid_name(name));
+    let host = outside.host_name.as_deref().map(str::trim);
+    let name = explicit.or(pod).or(host).filter(|name| is_valid_name(name)).unwrap_or_default();
+    name.to_ascii_lowercase()
+}
+
+/// `--pod-name` and `--machine-name`
+fn parse_place(reader: &mut FlagReader<'_>, flags: &Flags) -> Place {
+    let mut name = |flag, value: &Option<String>| {
+        let name = reader.optional(flag, value.as_ref()).unwrap_or_default().to_owned();
+        if name.len() > MAX_KUBERNETES_NAME_LEN || !name.chars().all(is_name_char) {
+            let rules = "letters, digits, dots, dashes or underscores";
+            reader.add_error(
+                flag,
+                format!("'{name}': give at most {MAX_KUBERNETES_NAME_LEN} {rules}"),
+            );
+        }
+        name
+    };
+    Place {
+        pod: name("--pod-name", &flags.pod_name),
+        machine: name("--machine-name", &flags.machine_name),
+    }
+}
+
+/// `--members`, sorted by name.
+fn parse_members(reader: &mut FlagReader<'_>, flags: &Flags) -> Vec<Member> {
+    let mut members: Vec<Member> = Vec::new();
+    for entry in flags.members.iter().map(|entry| entry.trim()).filter(|entry| !entry.is_empty()) {
+        let (name, witness) = match entry.strip_suffix(":witness") {
+            Some(name) => (name.to_ascii_lowercase(), true),
+            None => (entry.to_ascii_lowercase(), false),
+        };
+        let problem = if name.contains(':') {
+            format!("'{entry}': the only mark is :witness, for a node without a Redis")
+        } else if !is_valid_name(&name) {
+            format!("'{entry}' is no name of a node: {NAME_RULES}")
+        } else if members.iter().any(|member| member.name == name) {
+            format!("{name} is listed twice: each node needs its own name")
+        } else {
+            members.push(Member { name, witness });
+            continue;
+        };
+        reader.add_error("--members", problem);
+    }
+    if members.len() > MAX_MEMBERS {
+        reader.add_error(
+            "--members",
+            format!("{} are too many: at most {MAX_MEMBERS}", members.len()),
+        );
+    }
+    members.sort_unstable();
+    members
+}
+
+fn is_valid_name(text: &str) -> bool {
+    (1..=64).contains(&text.len()) && text.chars().all(is_name_char)
+}
+
+fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || ".-_".contains(c)
+}
+
+/// `--rescue-dir` and `--rescue-max-bytes`. A volume for backups suits copies that are saved too, so a restore works
+/// without another setting.
+fn parse_rescue(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outside) -> Option<Rescue> {
+    let range = MIN_RESCUE_BYTES..=u64::MAX;
+    let max_bytes = reader.size("--rescue-max-bytes", &flags.rescue_max_bytes, range);
+    let backup_dir = reader.optional("--backup-dir", flags.backup_dir.as_ref());
+    let dir = reader.optional("--rescue-dir", flags.rescue_dir.as_ref());
+    let Some(dir) = dir.or(backup_dir.filter(|dir| !dir.is_empty())) else {
+        let default = reader.default_value("--rescue-max-bytes");
+        if !["", default].contains(&flags.rescue_max_bytes.trim()) {
+            reader
+                .warnings
+                .push("--rescue-max-bytes: nothing is saved without --rescue-dir".to_owned());
+        }
+        return None;
+    };
+    match &outside.rescue_dir {
+        Some(Err(reason)) => {
+            reader.add_error(
+                "--rescue-dir",
+                format!("{reason}; mount a volume there that this user may write to"),
+            );
+        }
+        _ if dir.is_empty() => reader.add_error("--rescue-dir", "give the path of a directory"),
+        _ => {}
+    }
+    Some(Rescue { dir: PathBuf::from(dir), max_bytes })
+}
+
+/// `--restore-from`
+fn parse_restore_from(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<PathBuf> {
+    let dir = reader.optional("--restore-from", flags.restore_from.as_ref())?;
+    if dir.is_empty() {
+        reader.add_error("--restore-from", "give the path of a directory with backups");
+    }
+    Some(PathBuf::from(dir))
 }
 
 /// `--standby-of` and what belongs to it.
-pub(crate) fn parse_standby(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Standby> {
+fn parse_standby(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Standby> {
     let source = reader.optional("--standby-of", flags.standby_of.as_ref()).map(str::to_owned);
     let password_file =
         reader.file("--standby-password-file", flags.standby_password_file.as_ref());
@@ -748,178 +586,42 @@ pub(crate) fn parse_standby(reader: &mut FlagReader<'_>, flags: &Flags) -> Optio
     Some(Standby { of: source, password_file, ca_file })
 }
 
-/// Records an error for every flag with which the first site cannot be copied.
-pub(crate) fn validate_standby(reader: &mut FlagReader<'_>, config: &Config) {
-    if config.standby.is_none() {
-        return;
+/// The flags that begin with `--backup-`. Whether the directory is writable is checked while the node
+/// runs: a full disk must not keep it from starting.
+fn parse_backup(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<BackupSettings> {
+    let range = MIN_BACKUP_INTERVAL..=HOUR * 24 * 31;
+    let interval = reader.duration("--backup-every", &flags.backup_every, range);
+    let keep = reader.number("--backup-keep", &flags.backup_keep, 1..=100_000);
+    let dir = reader.optional("--backup-dir", flags.backup_dir.as_ref());
+    if dir.is_some_and(str::is_empty) {
+        reader.add_error("--backup-dir", "give the path of a directory");
     }
-    if config.restore_from.is_some() {
-        reader.add_error(
-            "--standby-of",
-            "cannot be used with --restore-from: an old backup would make this hive serve clients. Leave --restore-from out until \
-             this site is promoted",
-        );
-    }
-}
-
-/// Nodes send each other the whole list.
-const MAX_MEMBERS: usize = 64;
-/// The longest name of a pod or of a machine in Kubernetes.
-const MAX_KUBERNETES_NAME_LEN: usize = 253;
-const MEMBER_NAME_RULES: &str = "give 1 to 64 letters, digits, dots, dashes or underscores";
-
-/// `--members`, sorted by name.
-pub(crate) fn parse_members(reader: &mut FlagReader<'_>, flags: &Flags) -> Vec<Member> {
-    let mut members: Vec<Member> = Vec::new();
-    for entry in flags.members.iter().map(|entry| entry.trim()).filter(|entry| !entry.is_empty()) {
-        let (name, witness) = match entry.strip_suffix(":witness") {
-            Some(name) => (name.to_ascii_lowercase(), true),
-            None => (entry.to_ascii_lowercase(), false),
-        };
-        let problem = if name.contains(':') {
-            format!("'{entry}': the only mark is :witness, for a node without a Redis")
-        } else if !is_member_name(&name) {
-            format!("'{entry}' is no name of a node: {MEMBER_NAME_RULES}")
-        } else if members.iter().any(|member| member.name == name) {
-            format!("{name} is listed twice: each node needs its own name")
-        } else {
-            members.push(Member { name, witness });
-            continue;
-        };
-        reader.add_error("--members", problem);
-    }
-    if members.len() > MAX_MEMBERS {
-        reader.add_error(
-            "--members",
-            format!("{} are too many: at most {MAX_MEMBERS}", members.len()),
-        );
-    }
-    members.sort_unstable();
-    members
-}
-
-/// `--member-name`, else `--pod-name`, else the host name; empty if none can be used.
-pub(crate) fn parse_member_name(
-    reader: &mut FlagReader<'_>,
-    flags: &Flags,
-    outside: &Outside,
-) -> String {
-    let explicit = reader.optional("--member-name", flags.member_name.as_ref());
-    if let Some(name) = explicit.filter(|name| !is_member_name(name)) {
-        reader.add_error(
-            "--member-name",
-            format!("'{name}' is no name of a node: {MEMBER_NAME_RULES}"),
-        );
-    }
-    let pod =
-        reader.optional("--pod-name", flags.pod_name.as_ref()).filter(|name| is_member_name(name));
-    let host = outside.host_name.as_deref().map(str::trim);
-    let name = explicit.or(pod).or(host).filter(|name| is_member_name(name)).unwrap_or_default();
-    name.to_ascii_lowercase()
-}
-
-/// `--pod-name` and `--machine-name`
-pub(crate) fn parse_place(reader: &mut FlagReader<'_>, flags: &Flags) -> Place {
-    let mut name = |flag, value: &Option<String>| {
-        let name = reader.optional(flag, value.as_ref()).unwrap_or_default().to_owned();
-        if name.len() > MAX_KUBERNETES_NAME_LEN || !name.chars().all(is_name_char) {
-            let rules = "letters, digits, dots, dashes or underscores";
-            reader.add_error(
-                flag,
-                format!("'{name}': give at most {MAX_KUBERNETES_NAME_LEN} {rules}"),
-            );
+    let backup_flags =
+        [("--backup-every", &flags.backup_every), ("--backup-keep", &flags.backup_keep)];
+    for (flag, text) in backup_flags {
+        if dir.is_none() && !["", reader.default_value(flag)].contains(&text.trim()) {
+            reader.warnings.push(format!("{flag}: no backups are written without --backup-dir"));
         }
-        name
-    };
-    Place {
-        pod: name("--pod-name", &flags.pod_name),
-        machine: name("--machine-name", &flags.machine_name),
     }
+    dir.map(|dir| BackupSettings { dir: PathBuf::from(dir), every: interval, keep: keep as usize })
 }
 
-fn is_member_name(text: &str) -> bool {
-    (1..=64).contains(&text.len()) && text.chars().all(is_name_char)
+/// The flags that begin with `--sentinel-`.
+fn parse_sentinel(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Sentinel> {
+    let port = reader.port_or_off("--sentinel-port", &flags.sentinel_port);
+    let name = reader.text("--sentinel-name", &flags.sentinel_name);
+    if !is_valid_name(&name) {
+        reader.add_error("--sentinel-name", NAME_RULES);
+    }
+    let choices = ["proxy", "master"];
+    let announces_proxy =
+        reader.is_first_choice("--sentinel-announce", &flags.sentinel_announce, choices);
+    let announce = if announces_proxy { Announce::Proxy } else { Announce::Master };
+    port.map(|port| Sentinel { port, name, announce })
 }
-
-fn is_name_char(c: char) -> bool {
-    c.is_ascii_alphanumeric() || ".-_".contains(c)
-}
-
-/// `--sync-replicas` beside the list: every election has to know which copies there are.
-fn validate_sync_replicas(reader: &mut FlagReader<'_>, config: &Config) {
-    let (replicas, flag) = (config.sync_replicas as usize, "--sync-replicas");
-    if config.sync_reads && (replicas == 0 || config.quorum < 2) {
-        reader
-            .add_error("--sync-reads", "it needs --sync-replicas 1 or more, and --quorum above 1");
-    }
-    if replicas == 0 || reader.errors.iter().any(|error| [flag, "--members"].contains(&error.flag))
-    {
-        return;
-    }
-    let data_members = config.members.iter().filter(|member| !member.witness).count();
-    if data_members == 0 {
-        reader.add_error(
-            flag,
-            "it needs --members: the names of all nodes, and --quorum more than half of them",
-        );
-    } else if replicas >= data_members {
-        let max = data_members - 1;
-        let problem = format!("only {data_members} --members have a Redis: give at most {max}");
-        reader.add_error(flag, problem);
-    }
-    if config.announces_master() {
-        reader.warnings.push(String::from(
-            "--sentinel-announce master: these clients connect to Redis directly, and their writes are \
-             acknowledged without --sync-replicas",
-        ));
-    }
-}
-
-/// Checks the list against the other flags, unless the list itself has an error.
-pub(crate) fn validate_members(reader: &mut FlagReader<'_>, config: &Config) {
-    validate_sync_replicas(reader, config);
-    let related_flags = ["--members", "--member-name", "--quorum", "--witness"];
-    if config.members.is_empty()
-        || reader.errors.iter().any(|error| related_flags.contains(&error.flag))
-    {
-        return;
-    }
-    let (total, quorum, name) = (config.members.len(), config.quorum as usize, &config.member_name);
-    let majority = total / 2 + 1;
-    if quorum < majority {
-        let problem =
-            format!("{quorum} is not more than half of the {total} --members: give {majority}");
-        reader.add_error("--quorum", problem);
-    } else if quorum > total {
-        let problem = format!("{quorum} is more than the {total} --members: give {majority}");
-        reader.add_error("--quorum", problem);
-    }
-    match config.members.iter().find(|member| member.name == *name) {
-        _ if name.is_empty() => {
-            reader.add_error("--member-name", "this machine has no host name: give the node's name");
-        }
-        Some(member) if member.witness && !config.witness => reader.add_error(
-            "--members",
-            format!("{name}, this node, is marked as a witness: give it --witness, or take the mark away"),
-        ),
-        Some(member) if !member.witness && config.witness => reader.add_error(
-            "--members",
-            format!("{name}, this node, is a witness: write {name}:witness, or leave out --witness"),
-        ),
-        Some(_) => {}
-        None => reader.warnings.push(format!(
-            "--members: {name}, this node, is not listed: it follows and copies, and does not count for \
-             --quorum"
-        )),
-    }
-}
-
-/// Redis answers `-BUSY` only after this time (`busy-reply-threshold`). A busy Redis must not count
-/// as dead.
-const DEFAULT_BUSY_REPLY_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Records an error for every pair of flags that contradict each other.
-pub(crate) fn validate_flag_relations(reader: &mut FlagReader<'_>, config: &Config) {
+fn validate_flag_relations(reader: &mut FlagReader<'_>, config: &Config) {
     let timing = &config.timing;
     let format = format_duration;
     if timing.heartbeat * 2 > timing.peer_timeout {
@@ -963,13 +665,13 @@ pub(crate) fn validate_flag_relations(reader: &mut FlagReader<'_>, config: &Conf
             format(timing.redis_timeout)
         ));
     }
-    require_service_or_peer(reader, config.services.is_empty() && config.peers.is_empty());
+    shared::require_service_or_peer(reader, config.services.is_empty() && config.peers.is_empty());
     if config.witness {
         warn_unused_witness_flags(reader, config);
     }
     if config.redis_username.is_some()
         && config.redis_password.is_none()
-        && !reader.errors.iter().any(|error| error.flag == "--redis-password-file")
+        && !reader.has_error(&["--redis-password-file"])
     {
         reader.add_error(
             "--redis-username",
@@ -978,34 +680,6 @@ pub(crate) fn validate_flag_relations(reader: &mut FlagReader<'_>, config: &Conf
     }
     validate_view_secrets(reader, config);
     validate_ports(reader, config);
-}
-
-/// People with a view secret must not be able to change anything.
-fn validate_view_secrets(reader: &mut FlagReader<'_>, config: &Config) {
-    let (view_secrets, secrets) = (&config.view_secrets.secrets, &config.secrets.secrets);
-    if view_secrets.is_empty() || reader.errors.iter().any(|error| error.flag == "--secret-file") {
-        return;
-    }
-    if secrets.is_empty() {
-        reader.add_error(
-            "--view-secret-file",
-            "it needs --secret-file: without a secret of the hive nothing is refused in the pod",
-        );
-    } else if view_secrets.all().iter().any(|secret| secrets.all().contains(secret)) {
-        reader.add_error(
-            "--view-secret-file",
-            "one of its secrets is in --secret-file too and allows everything: create another one",
-        );
-    }
-}
-
-/// One of two flags must say how nodes are found.
-pub(crate) fn require_service_or_peer(reader: &mut FlagReader<'_>, has_no_peers: bool) {
-    if has_no_peers
-        && !reader.errors.iter().any(|error| error.flag == "--service" || error.flag == "--peer")
-    {
-        reader.add_error("--service", "give at least one --service NAME or --peer IP[:PORT]");
-    }
 }
 
 /// A witness has no Redis, so flags about the local Redis are errors. Credentials are allowed,
@@ -1029,6 +703,25 @@ fn warn_unused_witness_flags(reader: &mut FlagReader<'_>, config: &Config) {
     }
 }
 
+/// People with a view secret must not be able to change anything.
+fn validate_view_secrets(reader: &mut FlagReader<'_>, config: &Config) {
+    let (view_secrets, secrets) = (&config.view_secrets.secrets, &config.secrets.secrets);
+    if view_secrets.is_empty() || reader.has_error(&["--secret-file"]) {
+        return;
+    }
+    if secrets.is_empty() {
+        reader.add_error(
+            "--view-secret-file",
+            "it needs --secret-file: without a secret of the hive nothing is refused in the pod",
+        );
+    } else if view_secrets.all().iter().any(|secret| secrets.all().contains(secret)) {
+        reader.add_error(
+            "--view-secret-file",
+            "one of its secrets is in --secret-file too and allows everything: create another one",
+        );
+    }
+}
+
 /// Two listeners of this pod must not use the same port.
 fn validate_ports(reader: &mut FlagReader<'_>, config: &Config) {
     let ports = config.ports();
@@ -1042,5 +735,81 @@ fn validate_ports(reader: &mut FlagReader<'_>, config: &Config) {
                 format!("{port} is the port of Redis (--redis {}): give another", config.redis),
             );
         }
+    }
+}
+
+/// `--sync-replicas` beside the list: every election has to know which copies there are.
+fn validate_sync_replicas(reader: &mut FlagReader<'_>, config: &Config) {
+    let (replicas, flag) = (config.sync_replicas as usize, "--sync-replicas");
+    if config.sync_reads && (replicas == 0 || config.quorum < 2) {
+        reader
+            .add_error("--sync-reads", "it needs --sync-replicas 1 or more, and --quorum above 1");
+    }
+    if replicas == 0 || reader.has_error(&[flag, "--members"]) {
+        return;
+    }
+    let data_members = config.members.iter().filter(|member| !member.witness).count();
+    if data_members == 0 {
+        reader.add_error(
+            flag,
+            "it needs --members: the names of all nodes, and --quorum more than half of them",
+        );
+    } else if replicas >= data_members {
+        let max = data_members - 1;
+        let problem = format!("only {data_members} --members have a Redis: give at most {max}");
+        reader.add_error(flag, problem);
+    }
+    if config.announces_master() {
+        reader.warnings.push(String::from(
+            "--sentinel-announce master: these clients connect to Redis directly, and their writes are \
+             acknowledged without --sync-replicas",
+        ));
+    }
+}
+
+/// Checks the list against the other flags, unless the list itself has an error.
+fn validate_members(reader: &mut FlagReader<'_>, config: &Config) {
+    let related_flags = ["--members", "--member-name", "--quorum", "--witness"];
+    if config.members.is_empty() || reader.has_error(&related_flags) {
+        return;
+    }
+    let (total, quorum, name) = (config.members.len(), config.quorum as usize, &config.member_name);
+    let majority = total / 2 + 1;
+    if quorum < majority {
+        let problem =
+            format!("{quorum} is not more than half of the {total} --members: give {majority}");
+        reader.add_error("--quorum", problem);
+    } else if quorum > total {
+        let problem = format!("{quorum} is more than the {total} --members: give {majority}");
+        reader.add_error("--quorum", problem);
+    }
+    match config.members.iter().find(|member| member.name == *name) {
+        _ if name.is_empty() => {
+            reader.add_error("--member-name", "this machine has no host name: give the node's name");
+        }
+        Some(member) if member.witness && !config.witness => reader.add_error(
+            "--members",
+            format!("{name}, this node, is marked as a witness: give it --witness, or take the mark away"),
+        ),
+        Some(member) if !member.witness && config.witness => reader.add_error(
+            "--members",
+            format!("{name}, this node, is a witness: write {name}:witness, or leave out --witness"),
+        ),
+        Some(_) => {}
+        None => reader.warnings.push(format!(
+            "--members: {name}, this node, is not listed: it follows and copies, and does not count for \
+             --quorum"
+        )),
+    }
+}
+
+/// Records an error for every flag with which the first site cannot be copied.
+fn validate_standby(reader: &mut FlagReader<'_>, config: &Config) {
+    if config.standby.is_some() && config.restore_from.is_some() {
+        reader.add_error(
+            "--standby-of",
+            "cannot be used with --restore-from: an old backup would make this hive serve clients. Leave --restore-from out until \
+             this site is promoted",
+        );
     }
 }

@@ -9,7 +9,24 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::Outside;
+use crate::flags::Outside;
+
+/// All errors in the settings; never empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigErrors(pub Vec<ConfigError>);
+
+impl fmt::Display for ConfigErrors {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().enumerate().try_for_each(|(index, error)| {
+            if index > 0 {
+                f.write_str("\n")?;
+            }
+            error.fmt(f)
+        })
+    }
+}
+
+impl std::error::Error for ConfigErrors {}
 
 /// An error in the settings: the flag, the value found, and how to correct it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,81 +43,9 @@ impl fmt::Display for ConfigError {
     }
 }
 
-/// The environment variable of a flag, which may lack its dashes.
-pub fn env_var_name(flag: &str) -> String {
-    format!("HIVE_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase())
-}
-
-/// Reads a duration: a number and one of `ms`, `s`, `m`, `h`, such as `200ms` or `1.5s`.
-///
-/// `None` for anything else: a missing unit, a sign, an exponent, more than a year.
-pub fn parse_duration(text: &str) -> Option<Duration> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit_s = match unit.trim() {
-        "ms" => 0.001,
-        "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return None,
-    };
-    let seconds = number.parse::<f64>().ok()? * unit_s;
-    let rounded_ms = (seconds * 1000.0).round();
-    (rounded_ms <= 365.0 * 86_400_000.0).then(|| Duration::from_millis(rounded_ms as u64))
-}
-
-/// Writes a duration in the form that [`parse_duration`] reads.
-pub fn format_duration(duration: Duration) -> String {
-    let ms = duration.as_millis();
-    match ms {
-        0 => "0s".to_owned(),
-        _ if ms.is_multiple_of(60_000) => format!("{}m", ms / 60_000),
-        _ if ms.is_multiple_of(1000) => format!("{}s", ms / 1000),
-        _ if ms > 1000 => format!("{}s", ms as f64 / 1000.0),
-        _ => format!("{ms}ms"),
-    }
-}
-
-/// Reads a number of bytes. The unit may be missing or `B`, a power of 1000 (`KB`, `MB`, `GB`,
-/// `TB`) or a power of 1024 (`KiB`, `MiB`, `GiB`, `TiB`), in upper or lower case. The Kubernetes
-/// forms without `B` are accepted too: `Ki` to `Ti`, and `k`, `M`, `G`, `T`. Kubernetes also has
-/// `m` for a thousandth, which is refused.
-///
-/// `None` for anything else, for fractions of a byte, and for numbers above 2^63.
-pub fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit.trim() {
-        decimal @ ("k" | "K" | "M" | "G" | "T") => format!("{decimal}b"),
-        other => other.to_owned(),
-    };
-    let unit = unit.to_ascii_lowercase();
-    let power = |base: u64, exponent| Some(base.pow(exponent));
-    let unit_bytes = match unit.as_str() {
-        "" | "b" => Some(1),
-        "kb" => power(1000, 1),
-        "mb" => power(1000, 2),
-        "gb" => power(1000, 3),
-        "tb" => power(1000, 4),
-        "kib" | "ki" => power(1024, 1),
-        "mib" | "mi" => power(1024, 2),
-        "gib" | "gi" => power(1024, 3),
-        "tib" | "ti" => power(1024, 4),
-        _ => None,
-    }?;
-    if !number.contains('.') {
-        let bytes = number.parse::<u64>().ok()?.checked_mul(unit_bytes)?;
-        return (bytes <= 1 << 63).then_some(bytes);
-    }
-    let bytes = number.parse::<f64>().ok()? * unit_bytes as f64;
-    (bytes.fract() == 0.0 && bytes <= (1_u64 << 53) as f64).then_some(bytes as u64)
-}
-
 /// Reads values one by one. A value that cannot be read is recorded as an error and replaced by the
 /// default.
-pub(super) struct FlagReader<'a> {
+pub(crate) struct FlagReader<'a> {
     /// The flags (without dashes) whose value came from the environment.
     from_env: &'a BTreeSet<String>,
     /// Of these, the ones with quotes around their value.
@@ -108,7 +53,7 @@ pub(super) struct FlagReader<'a> {
     /// The default of each flag (without dashes) that has one.
     defaults: BTreeMap<String, String>,
     /// The errors that were found.
-    pub errors: Vec<ConfigError>,
+    errors: Vec<ConfigError>,
     /// The warnings that were found.
     pub warnings: Vec<String>,
 }
@@ -141,8 +86,19 @@ impl<'a> FlagReader<'a> {
         self.errors.push(ConfigError { flag, problem });
     }
 
+    /// Whether one of these flags has an error already. Checks that depend on such a flag are
+    /// skipped, because they would check its default and report a second, misleading error.
+    pub fn has_error(&self, flags: &[&str]) -> bool {
+        self.errors.iter().any(|error| flags.contains(&error.flag))
+    }
+
+    /// Returns the warnings, or all errors if there is any.
+    pub fn finish(self) -> Result<Vec<String>, ConfigErrors> {
+        if self.errors.is_empty() { Ok(self.warnings) } else { Err(ConfigErrors(self.errors)) }
+    }
+
     /// Whether the flag's value came from its environment variable.
-    pub fn is_from_env(&self, flag: &str) -> bool {
+    fn is_from_env(&self, flag: &str) -> bool {
         self.from_env.contains(flag.trim_start_matches('-'))
     }
 
@@ -354,6 +310,78 @@ impl<'a> FlagReader<'a> {
             }
         }
     }
+}
+
+/// The environment variable of a flag, which may lack its dashes.
+pub fn env_var_name(flag: &str) -> String {
+    format!("HIVE_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase())
+}
+
+/// Reads a duration: a number and one of `ms`, `s`, `m`, `h`, such as `200ms` or `1.5s`.
+///
+/// `None` for anything else: a missing unit, a sign, an exponent, more than a year.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit_s = match unit.trim() {
+        "ms" => 0.001,
+        "s" => 1.0,
+        "m" => 60.0,
+        "h" => 3600.0,
+        _ => return None,
+    };
+    let seconds = number.parse::<f64>().ok()? * unit_s;
+    let rounded_ms = (seconds * 1000.0).round();
+    (rounded_ms <= 365.0 * 86_400_000.0).then(|| Duration::from_millis(rounded_ms as u64))
+}
+
+/// Writes a duration in the form that [`parse_duration`] reads.
+pub fn format_duration(duration: Duration) -> String {
+    let ms = duration.as_millis();
+    match ms {
+        0 => "0s".to_owned(),
+        _ if ms.is_multiple_of(60_000) => format!("{}m", ms / 60_000),
+        _ if ms.is_multiple_of(1000) => format!("{}s", ms / 1000),
+        _ if ms > 1000 => format!("{}s", ms as f64 / 1000.0),
+        _ => format!("{ms}ms"),
+    }
+}
+
+/// Reads a number of bytes. The unit may be missing or `B`, a power of 1000 (`KB`, `MB`, `GB`,
+/// `TB`) or a power of 1024 (`KiB`, `MiB`, `GiB`, `TiB`), in upper or lower case. The Kubernetes
+/// forms without `B` are accepted too: `Ki` to `Ti`, and `k`, `M`, `G`, `T`. Kubernetes also has
+/// `m` for a thousandth, which is refused.
+///
+/// `None` for anything else, for fractions of a byte, and for numbers above 2^63.
+pub fn parse_size(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit = match unit.trim() {
+        decimal @ ("k" | "K" | "M" | "G" | "T") => format!("{decimal}b"),
+        other => other.to_owned(),
+    };
+    let unit = unit.to_ascii_lowercase();
+    let power = |base: u64, exponent| Some(base.pow(exponent));
+    let unit_bytes = match unit.as_str() {
+        "" | "b" => Some(1),
+        "kb" => power(1000, 1),
+        "mb" => power(1000, 2),
+        "gb" => power(1000, 3),
+        "tb" => power(1000, 4),
+        "kib" | "ki" => power(1024, 1),
+        "mib" | "mi" => power(1024, 2),
+        "gib" | "gi" => power(1024, 3),
+        "tib" | "ti" => power(1024, 4),
+        _ => None,
+    }?;
+    if !number.contains('.') {
+        let bytes = number.parse::<u64>().ok()?.checked_mul(unit_bytes)?;
+        return (bytes <= 1 << 63).then_some(bytes);
+    }
+    let bytes = number.parse::<f64>().ok()? * unit_bytes as f64;
+    (bytes.fract() == 0.0 && bytes <= (1_u64 << 53) as f64).then_some(bytes as u64)
 }
 
 #[cfg(test)]

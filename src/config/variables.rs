@@ -85,8 +85,8 @@ fn closest_variable<'a>(
     let limit =
         if normalized.starts_with(ENV_PREFIX) { MAX_TYPOS } else { MAX_TYPOS_WITHOUT_PREFIX };
     let candidates = known.iter().filter(|known| known.len().abs_diff(normalized.len()) <= limit);
-    let candidates = candidates.map(|known| (edit_distance(normalized, known), known)).min();
-    candidates.filter(|(distance, _)| *distance <= limit).map(|(_, known)| known)
+    let closest = candidates.map(|known| (edit_distance(normalized, known), known)).min();
+    closest.filter(|(distance, _)| *distance <= limit).map(|(_, known)| known)
 }
 
 /// Kubernetes sets such variables in every pod for each Service, including Services whose names
@@ -94,14 +94,14 @@ fn closest_variable<'a>(
 /// `HIVE_WRITE_PORT_6379_TCP_ADDR`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let is_address = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
-    let after_port = name.rsplit_once("_PORT_").map(|(_, rest)| rest);
+
     // After the port number come its protocol and one of three suffixes.
     let mut parts = name.split("_PORT_").nth(1).unwrap_or_default().split('_');
     let is_port_variable = parts.next().is_some_and(|port| port.parse::<u16>().is_ok())
         && parts.next().is_some_and(|protocol| ["TCP", "UDP", "SCTP"].contains(&protocol));
     name.ends_with("_SERVICE_HOST")
         || name.ends_with("_SERVICE_PORT")
-        || (name.contains("_SERVICE_PORT_") && after_port.is_some())
+        || name.contains("_SERVICE_PORT_")
         || (name.ends_with("_PORT") && is_address)
         || is_port_variable
 }
