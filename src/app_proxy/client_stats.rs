@@ -11,9 +11,74 @@ use hive_status::metrics::{
 };
 use tokio::sync::mpsc;
 
+/// Number of requests that wait.
+const LIST_QUEUE_SIZE: usize = 4;
+
 /// Writes the metrics of the write endpoint, and of the read endpoint if there is one.
 pub fn write_metrics(page: &mut MetricsPage, write: &ProxyCounters, read: Option<&ProxyCounters>) {
-    EndpointCounters { write, read }.write_to(page)
+    let counters = EndpointCounters { write, read };
+    page.gauge(
+        MetricFamily::new("proxy_connections", "Connected clients, by state"),
+        counters.per_endpoint_and_label("state", |it| {
+            let other = it.clients.saturating_sub(it.held + it.attached);
+            vec![("held", it.held), ("attached", it.attached), ("other", other)]
+        }),
+    );
+    page.counter(
+        MetricFamily::new(
+            "proxy_connections_accepted",
+            "Client connections, including refused ones",
+        ),
+        counters.per_endpoint(|it| it.accepted_total),
+    );
+    page.counter(
+        MetricFamily::new("proxy_connections_refused", "Clients that received an error"),
+        counters.per_endpoint_and_label("reason", |it| {
+            let (limit, users) = (it.over_limit_total, it.over_user_limit_total);
+            let no_master = it.refused_total.saturating_sub(limit);
+            vec![("limit", limit), ("user_limit", users), ("no_master", no_master)]
+        }),
+    );
+    page.counter(
+        MetricFamily::bytes("proxy", "Forwarded bytes"),
+        counters.per_endpoint_and_label("direction", |it| {
+            vec![("to_master", it.bytes_up), ("to_client", it.bytes_down)]
+        }),
+    );
+    page.counter(
+        MetricFamily::bytes("proxy_path", "The same bytes by how they were moved"),
+        counters.per_endpoint_and_label("path", |it| {
+            let copied = (it.bytes_up + it.bytes_down).saturating_sub(it.bytes_spliced);
+            vec![("copy", copied), ("splice", it.bytes_spliced)]
+        }),
+    );
+    page.counter(
+        MetricFamily::new("proxy_requests", "Answered requests"),
+        counters.per_endpoint(|it| it.answered_total),
+    );
+    page.counter(
+        MetricFamily::new("proxy_errors", "Errors that Redis answered, by their first word"),
+        counters
+            .per_endpoint_and_label("error", |it| ERROR_CODES.into_iter().zip(it.errors).collect()),
+    );
+    let help = "Time from a request to the beginning of its reply, of 1 in 61 requests";
+    page.histogram(
+        MetricFamily::seconds("proxy_request_duration", help),
+        counters.per_endpoint(request_durations),
+    );
+    page.counter(
+        MetricFamily::new("proxy_sessions_moved", "Client sessions that continued on a new master"),
+        counters.per_endpoint(|it| it.moved_total),
+    );
+    page.counter(
+        MetricFamily::new(
+            "proxy_sessions_cut",
+            "Client sessions that were closed with their master",
+        ),
+        counters.per_endpoint_and_label("reason", |it| {
+            CloseReason::ALL.map(CloseReason::as_str).into_iter().zip(it.cut_by_reason).collect()
+        }),
+    )
 }
 
 struct EndpointCounters<'a> {
@@ -22,79 +87,6 @@ struct EndpointCounters<'a> {
 }
 
 impl EndpointCounters<'_> {
-    fn write_to(&self, page: &mut MetricsPage) {
-        page.gauge(
-            MetricFamily::new("proxy_connections", "Connected clients, by state"),
-            self.per_endpoint_and_label("state", |it| {
-                let other = it.clients.saturating_sub(it.held + it.attached);
-                vec![("held", it.held), ("attached", it.attached), ("other", other)]
-            }),
-        );
-        page.counter(
-            MetricFamily::new(
-                "proxy_connections_accepted",
-                "Client connections, including refused ones",
-            ),
-            self.per_endpoint(|it| it.accepted_total),
-        );
-        page.counter(
-            MetricFamily::new("proxy_connections_refused", "Clients that received an error"),
-            self.per_endpoint_and_label("reason", |it| {
-                let (limit, users) = (it.over_limit_total, it.over_user_limit_total);
-                let no_master = it.refused_total.saturating_sub(limit);
-                vec![("limit", limit), ("user_limit", users), ("no_master", no_master)]
-            }),
-        );
-        page.counter(
-            MetricFamily::bytes("proxy", "Forwarded bytes"),
-            self.per_endpoint_and_label("direction", |it| {
-                vec![("to_master", it.bytes_up), ("to_client", it.bytes_down)]
-            }),
-        );
-        page.counter(
-            MetricFamily::bytes("proxy_path", "The same bytes by how they were moved"),
-            self.per_endpoint_and_label("path", |it| {
-                let copied = (it.bytes_up + it.bytes_down).saturating_sub(it.bytes_spliced);
-                vec![("copy", copied), ("splice", it.bytes_spliced)]
-            }),
-        );
-        page.counter(
-            MetricFamily::new("proxy_requests", "Answered requests"),
-            self.per_endpoint(|it| it.answered_total),
-        );
-        page.counter(
-            MetricFamily::new("proxy_errors", "Errors that Redis answered, by their first word"),
-            self.per_endpoint_and_label("error", |it| {
-                ERROR_CODES.into_iter().zip(it.errors).collect()
-            }),
-        );
-        let help = "Time from a request to the beginning of its reply, of 1 in 61 requests";
-        page.histogram(
-            MetricFamily::seconds("proxy_request_duration", help),
-            self.per_endpoint(request_durations),
-        );
-        page.counter(
-            MetricFamily::new(
-                "proxy_sessions_moved",
-                "Client sessions that continued on a new master",
-            ),
-            self.per_endpoint(|it| it.moved_total),
-        );
-        page.counter(
-            MetricFamily::new(
-                "proxy_sessions_cut",
-                "Client sessions that were closed with their master",
-            ),
-            self.per_endpoint_and_label("reason", |it| {
-                CloseReason::ALL
-                    .map(CloseReason::as_str)
-                    .into_iter()
-                    .zip(it.cut_by_reason)
-                    .collect()
-            }),
-        )
-    }
-
     fn endpoints(&self) -> impl Iterator<Item = (&'static str, &ProxyCounters)> {
         let read = self.read.map(|read| ("read", read));
         std::iter::once(("write", self.write)).chain(read)
@@ -133,9 +125,6 @@ fn request_durations(counters: &ProxyCounters) -> HistogramBuckets {
         sum: counters.latency_sum_micros as f64 / 1e6,
     }
 }
-
-/// Number of requests that wait.
-const LIST_QUEUE_SIZE: usize = 4;
 
 /// Answers requests until the HTTP server ends. The event loop has no part in it.
 pub fn start_client_lister(write: ClientLister, read: Option<ClientLister>) -> ClientsEndpoint {

@@ -10,7 +10,7 @@ use hive_proxy::ProxyCounters;
 
 /// What a node has reported lately about the master.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FreeConnections {
+pub(crate) struct FreeConnections {
     /// How many connections clients may still open.
     pub connections: u64,
     /// They were counted at most this long ago.
@@ -18,7 +18,7 @@ pub(super) struct FreeConnections {
 }
 
 /// The limit on the clients of this proxy.
-pub(super) struct AppConnectionBudget {
+pub(crate) struct AppConnectionBudget {
     /// `--pool-mode shared`: most clients need no connection.
     is_pooled: bool,
     /// How many connections to the master this proxy had lately, and when. A count that is not less than a later one is

@@ -1,6 +1,5 @@
 //! What the HTTP port of this proxy shows.
 
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -21,51 +20,26 @@ use crate::client_stats::{start_client_lister, write_metrics};
 /// # Errors
 ///
 /// The address cannot be listened on.
-pub fn start_http(
+pub(crate) fn start(
     addr: SocketAddr,
     proxy: &Proxy,
     liveness: Arc<Liveness>,
 ) -> anyhow::Result<HttpServer> {
     let clients = start_client_lister(proxy.lister(), None);
-    let pages =
-        AppProxyRouter { liveness, metrics: Arc::new(AppProxyMetrics(proxy.lister())), clients };
-    let started = start_for_app_proxy(addr, pages);
-    started.map_err(|error| anyhow::anyhow!("--http-listen {addr}: cannot listen: {error}"))
-}
-
-/// The metrics of the clients at the time of each request.
-struct AppProxyMetrics(ClientLister);
-
-impl std::fmt::Debug for AppProxyMetrics {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Figures").finish_non_exhaustive()
-    }
-}
-
-impl MetricsSource for AppProxyMetrics {
-    fn write(&self, page: &mut MetricsPage) {
-        write_metrics(page, &self.0.counters(), None)
-    }
+    let metrics = Arc::new(AppProxyMetrics(proxy.lister()));
+    hive_http::listen(addr.ip(), addr.port(), AppProxyRouter { liveness, metrics, clients })
+        .map_err(|error| anyhow::anyhow!("--http-listen {addr}: cannot listen: {error}"))
 }
 
 /// The data for the answers.
 #[derive(Clone, Debug)]
-pub struct AppProxyRouter {
+struct AppProxyRouter {
     /// Updated by the control loop.
-    pub liveness: Arc<Liveness>,
+    liveness: Arc<Liveness>,
     /// What `/metrics` shows, measured for each answer.
-    pub metrics: Arc<dyn MetricsSource>,
+    metrics: Arc<dyn MetricsSource>,
     /// For `/clients`. It is only answered on a loopback address, because it names applications.
-    pub clients: ClientsEndpoint,
-}
-
-/// Starts the server. Requires a tokio runtime.
-///
-/// # Errors
-///
-/// The address cannot be listened on.
-pub fn start_for_app_proxy(addr: SocketAddr, router: AppProxyRouter) -> io::Result<HttpServer> {
-    hive_http::listen(addr.ip(), addr.port(), router)
+    clients: ClientsEndpoint,
 }
 
 impl HttpHandler for AppProxyRouter {
@@ -92,5 +66,20 @@ impl HttpHandler for AppProxyRouter {
                 Err(refusal) => *refusal,
             },
         }
+    }
+}
+
+/// The metrics of the clients at the time of each request.
+struct AppProxyMetrics(ClientLister);
+
+impl std::fmt::Debug for AppProxyMetrics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("AppProxyMetrics").finish_non_exhaustive()
+    }
+}
+
+impl MetricsSource for AppProxyMetrics {
+    fn write(&self, page: &mut MetricsPage) {
+        write_metrics(page, &self.0.counters(), None)
     }
 }

@@ -22,7 +22,7 @@ use hive_http::{HttpServer, Liveness};
 use hive_net::{boot_time_us, yield_to_readers};
 use hive_proxy::{Proxy, ProxyError, ProxySettings};
 use hive_secrets::{Keyring, SecretKind};
-use links::{LinkError, LinkEvent, NodeLinks};
+use links::{LinkError, LinkEvent, NodeLinks, RouteLinkSettings};
 use route_protocol::{PublishedRoute, RouteMaster};
 use route_selector::{ProxyClock, RouteSelector};
 use tokio::signal::unix::{SignalKind, signal};
@@ -131,13 +131,12 @@ impl AppProxy {
             other => other.into(),
         })?;
         let liveness = Arc::new(Liveness::default());
-        let http = config.http_listen.map(|addr| http::start_http(addr, &proxy, liveness.clone()));
+        let http = config.http_listen.map(|addr| http::start(addr, &proxy, liveness.clone()));
         // Forward nothing before a node has reported a lease, or that there is none.
         proxy.set_lease(Some(Time(0)));
-        let (sender, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
+        let (events, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let secrets = Keyring::start(config.secrets, SecretKind::Client);
-        let settings =
-            links::RouteLinkSettings { secrets, peer_timeout: config.peer_timeout, events: sender };
+        let settings = RouteLinkSettings { secrets, peer_timeout: config.peer_timeout, events };
         let mut links = NodeLinks::new(settings, config.peers);
         links.open_links();
         let (dns_tx, dns_results) = mpsc::channel(1);

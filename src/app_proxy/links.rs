@@ -31,9 +31,19 @@ const MAX_LINKS: usize = 3;
 /// Wait before a lost node is tried again. It doubles with every failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
+/// Polling interval for nodes of an older version, which do not send changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Polling interval if the route has a lease: a lease lasts for at most 0.6 s.
+const LEASED_POLL_INTERVAL: Duration = Duration::from_millis(150);
+/// The longest `--peer-timeout`.
+const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Maximum length of a line.
+const MAX_LINE_BYTES: usize = 64 << 10;
+/// Number of answers that are kept to relate the clocks.
+const MAX_CLOCK_SAMPLES: usize = 8;
 
 /// The known nodes and the links to some of them.
-pub(super) struct NodeLinks {
+pub(crate) struct NodeLinks {
     settings: RouteLinkSettings,
     /// `--peer`
     fixed: Vec<SocketAddr>,
@@ -43,22 +53,6 @@ pub(super) struct NodeLinks {
     lost: HashMap<SocketAddr, LostNode>,
     /// Orders the nodes differently in every process, which spreads the proxies over the nodes.
     hasher: RandomState,
-}
-
-struct LinkedNode {
-    report: Option<NodeReport>,
-    /// The number of connections that clients may still open to its master.
-    free_connections: Option<u64>,
-    /// The number of a held route of the node, and the route of this proxy that holds the clients.
-    pending_ack: Option<(u64, u64)>,
-    acked_route: watch::Sender<u64>,
-    _link: AbortOnDropHandle<()>,
-}
-
-struct LostNode {
-    error: LinkError,
-    retry_at: Instant,
-    backoff: Duration,
 }
 
 impl NodeLinks {
@@ -182,20 +176,34 @@ impl NodeLinks {
     }
 }
 
-/// Polling interval for nodes of an older version, which do not send changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Polling interval if the route has a lease: a lease lasts for at most 0.6 s.
-const LEASED_POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// The longest `--peer-timeout`.
-const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Maximum length of a line.
-const MAX_LINE_BYTES: usize = 64 << 10;
-/// Number of answers that are kept to relate the clocks.
-const MAX_CLOCK_SAMPLES: usize = 8;
+struct LinkedNode {
+    report: Option<NodeReport>,
+    /// The number of connections that clients may still open to its master.
+    free_connections: Option<u64>,
+    /// The number of a held route of the node, and the route of this proxy that holds the clients.
+    pending_ack: Option<(u64, u64)>,
+    acked_route: watch::Sender<u64>,
+    _link: AbortOnDropHandle<()>,
+}
+
+struct LostNode {
+    error: LinkError,
+    retry_at: Instant,
+    backoff: Duration,
+}
+
+/// Settings of all links.
+#[derive(Clone)]
+pub(crate) struct RouteLinkSettings {
+    pub secrets: Keyring,
+    /// A link ends when the node is silent for this long.
+    pub peer_timeout: Duration,
+    pub events: mpsc::Sender<(SocketAddr, LinkEvent)>,
+}
 
 /// What a link reports. All times are on the [`boot_time_us`] of this machine.
 #[derive(Debug)]
-pub(super) enum LinkEvent {
+pub(crate) enum LinkEvent {
     /// The route of the node. `live`: the node sends every change.
     Notice { notice: RouteNotice, is_pushed: bool },
     /// The new end of the lease.
@@ -208,25 +216,16 @@ pub(super) enum LinkEvent {
 
 /// Why a link has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LinkError {
+pub(crate) enum LinkError {
     /// The node refuses the client secret, with this reason.
     SecretRefused(String),
     /// The node cannot be reached, closed the connection, was silent, or is not a redis-hive node.
     Unreachable(String),
 }
 
-/// Settings of all links.
-#[derive(Clone)]
-pub(super) struct RouteLinkSettings {
-    pub secrets: Keyring,
-    /// A link ends when the node is silent for this long.
-    pub peer_timeout: Duration,
-    pub events: mpsc::Sender<(SocketAddr, LinkEvent)>,
-}
-
 /// Reports the route of the node at this address until the link ends. `obeyed` is sent to the node: the number of its
 /// newest held route for which this proxy holds its clients.
-pub(super) async fn run_link(
+async fn run_link(
     addr: SocketAddr,
     settings: RouteLinkSettings,
     acked_route: watch::Receiver<u64>,
@@ -322,17 +321,6 @@ async fn with_peer_timeout<T>(
 
 fn not_a_node(addr: SocketAddr) -> LinkError {
     LinkError::Unreachable(format!("{addr} is no node of redis-hive"))
-}
-
-async fn poll_status(
-    addr: SocketAddr,
-    settings: &RouteLinkSettings,
-) -> Result<RouteNotice, LinkError> {
-    let requested_at = boot_time_us();
-    let host = addr.to_string();
-    let response =
-        with_peer_timeout(addr, settings, client::fetch(&host, "GET", "/status", "", None)).await?;
-    notice_from_status(&response.body, requested_at).ok_or_else(|| not_a_node(addr))
 }
 
 /// An open connection.
@@ -463,9 +451,20 @@ impl ClockSync {
     }
 }
 
+async fn poll_status(
+    addr: SocketAddr,
+    settings: &RouteLinkSettings,
+) -> Result<RouteNotice, LinkError> {
+    let requested_at = boot_time_us();
+    let host = addr.to_string();
+    let response =
+        with_peer_timeout(addr, settings, client::fetch(&host, "GET", "/status", "", None)).await?;
+    notice_from_status(&response.body, requested_at).ok_or_else(|| not_a_node(addr))
+}
+
 /// Converts a status that was requested at this time. When the master changes, all sessions are closed, because a status
 /// does not show which of them could continue.
-pub(super) fn notice_from_status(status: &str, requested_at: u64) -> Option<RouteNotice> {
+fn notice_from_status(status: &str, requested_at: u64) -> Option<RouteNotice> {
     let status: Status = serde_json::from_str(status).ok()?;
     let lease = status.lease_ms.map(Duration::from_millis);
     Some(RouteNotice {

@@ -20,7 +20,7 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// What a node sends, in JSON. Readers skip lines and fields that they do not know.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum RouteMessage {
+pub(crate) enum RouteMessage {
     /// The route of the node, or another field of the notice, has changed.
     Route(RouteNotice),
     /// The new end of the lease.
@@ -43,7 +43,7 @@ impl RouteMessage {
 
 /// What the proxy of a node does with clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RouteNotice {
+pub(crate) struct RouteNotice {
     /// The name of the hive.
     pub hive: String,
     /// When the node started.
@@ -67,7 +67,7 @@ pub struct RouteNotice {
 /// An [`election::Route`](Route).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum PublishedRoute {
+pub(crate) enum PublishedRoute {
     /// No master is known.
     Hold,
     /// During a switchover from this master: replies pass, requests wait.
@@ -123,7 +123,7 @@ impl From<&Route> for PublishedRoute {
 
 /// A master and its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RouteMaster {
+pub(crate) struct RouteMaster {
     /// The number of the leadership.
     pub epoch: u64,
     /// Its Redis.
@@ -133,11 +133,11 @@ pub struct RouteMaster {
 
 /// One run of a Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RouteServer {
+pub(crate) struct RouteServer {
     /// Where clients reach it.
     pub addr: SocketAddr,
     /// Its run id.
-    #[serde(with = "digits")]
+    #[serde(with = "hex_id")]
     pub run_id: RunId,
 }
 
@@ -155,9 +155,9 @@ impl RouteServer {
 
 /// Which sessions of the previous master may continue on this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SessionMoves {
+pub(crate) struct SessionMoves {
     /// The run id of the previous master.
-    #[serde(with = "digits")]
+    #[serde(with = "hex_id")]
     pub from: RunId,
     /// The change was a switchover.
     pub planned: bool,
@@ -170,11 +170,7 @@ pub struct SessionMoves {
 
 impl SessionMoves {
     /// Converts `keep`, whose clock was 0 at `zero`, for the sessions of `from`.
-    pub(super) fn new(
-        from: RunId,
-        move_policy: MovePolicy,
-        clock_origin: u64,
-    ) -> Option<SessionMoves> {
+    pub fn new(from: RunId, move_policy: MovePolicy, clock_origin: u64) -> Option<SessionMoves> {
         let (planned, before) = match move_policy {
             MovePolicy::None => return None,
             MovePolicy::Failover { replied_before: before } => (false, before),
@@ -184,15 +180,6 @@ impl SessionMoves {
         let whole = move_policy == MovePolicy::Lossless;
         Some(SessionMoves { from, planned, before: clock_origin.saturating_add(before.0), whole })
     }
-}
-
-/// The answer to a [`RoutePing`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoutePong {
-    /// When the proxy sent it, on the proxy's clock.
-    pub sign: u64,
-    /// When the node read it, on the node's clock.
-    pub at: u64,
 }
 
 /// What a proxy sends: two numbers in a line.
@@ -206,7 +193,7 @@ pub struct RoutePing {
 
 impl RoutePing {
     /// Reads a line.
-    pub fn parse(line: &str) -> Option<RoutePing> {
+    pub(crate) fn parse(line: &str) -> Option<RoutePing> {
         let (sent_at, acked_route) = line.trim_end().split_once(' ')?;
         Some(RoutePing { sent_at: sent_at.parse().ok()?, acked_route: acked_route.parse().ok()? })
     }
@@ -218,8 +205,17 @@ impl fmt::Display for RoutePing {
     }
 }
 
+/// The answer to a [`RoutePing`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RoutePong {
+    /// When the proxy sent it, on the proxy's clock.
+    pub sign: u64,
+    /// When the node read it, on the node's clock.
+    pub at: u64,
+}
+
 /// Forty hexadecimal digits.
-mod digits {
+mod hex_id {
     use serde::{Deserialize, Deserializer, Serializer};
 
     use super::HexId;
@@ -236,7 +232,6 @@ mod digits {
 
 #[cfg(test)]
 mod tests {
-    use hive_election::Time;
 
     use super::*;
 

@@ -33,8 +33,71 @@ use crate::route_protocol::{
     SessionMoves,
 };
 
-/// Called with the number of each route when the proxies beside applications use it, or do not have to be waited for.
-pub type RouteAckCallback = Arc<dyn Fn(u64) + Send + Sync>;
+/// Maximum number of proxies. Further connections are closed, and their proxies use another node.
+const MAX_PROXIES: usize = 4096;
+/// A proxy that is silent for this long is disconnected.
+const PROXY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of reads between two lines of the node: more often means a flood.
+const MAX_READS_PER_UPDATE: u32 = 16;
+/// Maximum length of a [`RoutePing`].
+const MAX_PING_BYTES: usize = 64;
+/// How long a switchover waits for proxies to hold their clients. The leader waits for 150 ms for each node.
+const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(40);
+
+/// The receiver of upgraded connections, and the client secrets.
+#[derive(Clone, Debug)]
+pub struct RouteEndpoint {
+    /// `None`: upgrades are refused.
+    pub connections: mpsc::Sender<UpgradedConnection>,
+    /// If there are none, no secret is needed.
+    pub client_keyring: Keyring,
+}
+
+impl RouteEndpoint {
+    /// Answers the request. `hive` are the secrets of the hive, which are accepted too.
+    pub fn handle(
+        &self,
+        context: &HttpContext,
+        headers: &HeaderMap,
+        hive_secrets: &Secrets,
+    ) -> HttpResponse {
+        let secrets = self.client_keyring.secrets();
+        let is_accepted = |token| secrets.accepts(token) || hive_secrets.accepts(token);
+        if !secrets.is_empty() && !bearer_token(headers).is_some_and(is_accepted) {
+            let reason = match headers.contains_key(AUTHORIZATION) {
+                true => "the client secret is not one that this node accepts\n",
+                false => "this node wants a client secret (Authorization: Bearer)\n",
+            };
+            let mut refusal = text_response(StatusCode::UNAUTHORIZED, reason);
+            refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            return refusal;
+        }
+        let protocol = headers.get(UPGRADE).and_then(|name| name.to_str().ok());
+        let wants_upgrade = protocol.is_some_and(|name| name.eq_ignore_ascii_case(ROUTE_PROTOCOL));
+        let mut response = match wants_upgrade {
+            true => {
+                context.mark_upgraded();
+                build_response(StatusCode::SWITCHING_PROTOCOLS, "text/plain", Bytes::new())
+            }
+            false => {
+                text_response(StatusCode::UPGRADE_REQUIRED, "this is for `redis-hive proxy`\n")
+            }
+        };
+        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(ROUTE_PROTOCOL));
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+        response
+    }
+
+    /// Hands over an upgraded connection. It is closed if the channel is full.
+    pub fn hand_over(&self, stream: TcpStream, buffered: Bytes) {
+        if let Ok(stream) = stream.into_std() {
+            let _ = self.connections.try_send((stream, buffered));
+        }
+    }
+}
+
+/// An upgraded connection, and the bytes that were already read from it.
+pub type UpgradedConnection = (std::net::TcpStream, Bytes);
 
 /// The route of a node, and the channel to the thread that sends it.
 pub struct RoutePublisher {
@@ -103,7 +166,7 @@ impl RoutePublisher {
     /// Sends the new end of the lease, on the [`boot_time_us`]; `None`: there are no leases.
     pub fn set_lease(&mut self, until: Option<Time>) {
         self.notice.lease = until.map(|until| until.0);
-        self.send_command(|notice| PublisherCommand::Lease(notice.lease));
+        self.send_command(PublisherCommand::Lease(self.notice.lease));
     }
 
     /// Sends which Redis servers may be the next master.
@@ -120,7 +183,7 @@ impl RoutePublisher {
     pub fn set_free_connections(&mut self, free_connections: Option<u64>) {
         if free_connections != self.free_connections {
             self.free_connections = free_connections;
-            self.send_command(|_| PublisherCommand::FreeConnections(free_connections));
+            self.send_command(PublisherCommand::FreeConnections(free_connections));
         }
     }
 
@@ -134,97 +197,31 @@ impl RoutePublisher {
             ) {
                 Ok(commands) => {
                     self.commands = Some(commands);
-                    let free_connections = self.free_connections;
-                    self.send_command(|_| PublisherCommand::FreeConnections(free_connections));
+                    self.send_command(PublisherCommand::FreeConnections(self.free_connections));
                 }
                 // The connection closes, and the proxy uses another node.
                 Err(error) => return tracing::debug!(%error, "no thread for routes"),
             }
         }
-        self.send_command(|_| PublisherCommand::AddConnection(stream, buffered));
+        self.send_command(PublisherCommand::AddConnection(stream, buffered));
     }
 
     /// Returns whether there is a thread that sends it.
-    fn send_notice(&mut self) -> bool {
-        self.send_command(|notice| PublisherCommand::Notice(notice.clone()))
+    fn send_notice(&self) -> bool {
+        self.send_command(PublisherCommand::Notice(self.notice.clone()))
     }
 
-    fn send_command(
-        &mut self,
-        make_command: impl FnOnce(&RouteNotice) -> PublisherCommand,
-    ) -> bool {
-        let commands = self.commands.as_ref();
-        commands.is_some_and(|commands| commands.send(make_command(&self.notice)).is_ok())
+    fn send_command(&self, command: PublisherCommand) -> bool {
+        self.commands.as_ref().is_some_and(|commands| commands.send(command).is_ok())
     }
 }
 
-/// An upgraded connection, and the bytes that were already read from it.
-pub type UpgradedConnection = (std::net::TcpStream, Bytes);
-
-/// The receiver of upgraded connections, and the client secrets.
-#[derive(Clone, Debug)]
-pub struct RouteEndpoint {
-    /// `None`: upgrades are refused.
-    pub connections: mpsc::Sender<UpgradedConnection>,
-    /// If there are none, no secret is needed.
-    pub client_keyring: Keyring,
-}
-
-impl RouteEndpoint {
-    /// Answers the request. `hive` are the secrets of the hive, which are accepted too.
-    pub fn handle(
-        &self,
-        context: &HttpContext,
-        headers: &HeaderMap,
-        hive_secrets: &Secrets,
-    ) -> HttpResponse {
-        let secrets = self.client_keyring.secrets();
-        let is_accepted = |token| secrets.accepts(token) || hive_secrets.accepts(token);
-        if !secrets.is_empty() && !bearer_token(headers).is_some_and(is_accepted) {
-            let reason = match headers.contains_key(AUTHORIZATION) {
-                true => "the client secret is not one that this node accepts\n",
-                false => "this node wants a client secret (Authorization: Bearer)\n",
-            };
-            let mut refusal = text_response(StatusCode::UNAUTHORIZED, reason);
-            refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            return refusal;
-        }
-        let protocol = headers.get(UPGRADE).and_then(|name| name.to_str().ok());
-        let wants_upgrade = protocol.is_some_and(|name| name.eq_ignore_ascii_case(ROUTE_PROTOCOL));
-        let mut response = match wants_upgrade {
-            true => {
-                context.mark_upgraded();
-                build_response(StatusCode::SWITCHING_PROTOCOLS, "text/plain", Bytes::new())
-            }
-            false => {
-                text_response(StatusCode::UPGRADE_REQUIRED, "this is for `redis-hive proxy`\n")
-            }
-        };
-        response.headers_mut().insert(UPGRADE, HeaderValue::from_static(ROUTE_PROTOCOL));
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        response
-    }
-
-    /// Hands over an upgraded connection. It is closed if the channel is full.
-    pub fn hand_over(&self, stream: TcpStream, buffered: Bytes) {
-        if let Ok(stream) = stream.into_std() {
-            let _ = self.connections.try_send((stream, buffered));
-        }
-    }
-}
-
-/// Maximum number of proxies. Further connections are closed, and their proxies use another node.
-const MAX_PROXIES: usize = 4096;
-/// A proxy that is silent for this long is disconnected.
-const PROXY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of reads between two lines of the node: more often means a flood.
-const MAX_READS_PER_UPDATE: u32 = 16;
-/// Maximum length of a [`RoutePing`].
-const MAX_PING_BYTES: usize = 64;
+/// Called with the number of each route when the proxies beside applications use it, or do not have to be waited for.
+pub type RouteAckCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// How often a line is sent if the route does not change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct KeepaliveIntervals {
+struct KeepaliveIntervals {
     /// Without a lease.
     without_lease: Duration,
     /// With a lease, which lasts for 0.6 of the peer timeout.
@@ -233,7 +230,7 @@ pub(super) struct KeepaliveIntervals {
 
 impl KeepaliveIntervals {
     /// For proxies that use another node after this silence.
-    pub fn from_peer_timeout(peer_timeout: Duration) -> KeepaliveIntervals {
+    fn from_peer_timeout(peer_timeout: Duration) -> KeepaliveIntervals {
         let min_interval = Duration::from_millis(10);
         KeepaliveIntervals {
             without_lease: (peer_timeout / 2).max(min_interval),
@@ -243,7 +240,7 @@ impl KeepaliveIntervals {
 }
 
 /// A message of the control plane.
-pub(super) enum PublisherCommand {
+enum PublisherCommand {
     /// Send this to all proxies.
     Notice(RouteNotice),
     /// The new end of the lease.
@@ -259,7 +256,7 @@ pub(super) enum PublisherCommand {
 /// # Errors
 ///
 /// The thread cannot be started.
-pub(super) fn spawn_publisher_thread(
+fn spawn_publisher_thread(
     notice: RouteNotice,
     intervals: KeepaliveIntervals,
     on_applied: RouteAckCallback,
@@ -309,7 +306,8 @@ async fn run_publisher(
                 Some(PublisherCommand::Lease(until)) => {
                     let previous_lease = std::mem::replace(&mut notice.lease, until);
                     // A longer lease can wait for the next line, unless the last one has expired.
-                    if until < previous_lease || previous_lease.is_none_or(|previous_lease| previous_lease <= boot_time_us()) {
+                    let has_expired = || previous_lease.is_none_or(|end| end <= boot_time_us());
+                    if until < previous_lease || has_expired() {
                         state.send_keepalive(until, free_connections);
                         last_sent_at = Instant::now();
                     }
@@ -333,23 +331,6 @@ async fn run_publisher(
                 state.barrier.finish();
             }
         }
-    }
-}
-
-/// Lines for the proxies, encoded once for all of them.
-struct EncodedUpdate {
-    /// Number of the notice.
-    sequence: u64,
-    /// The newest notice.
-    notice: Bytes,
-    /// The line that followed it.
-    trailer: Bytes,
-}
-
-impl EncodedUpdate {
-    fn new(sequence: u64, notice: &RouteNotice) -> EncodedUpdate {
-        let notice = RouteMessage::Route(notice.clone()).encode().into();
-        EncodedUpdate { sequence, notice, trailer: Bytes::new() }
     }
 }
 
@@ -431,7 +412,8 @@ impl PublisherState {
                 }
                 ready = stream.readable() => {
                     reads += 1;
-                    if ready.is_err() || reads > MAX_READS_PER_UPDATE || !try_read(stream, &mut buffered) {
+                    let is_flood = reads > MAX_READS_PER_UPDATE;
+                    if ready.is_err() || is_flood || !try_read(stream, &mut buffered) {
                         return;
                     }
                     let Some(ping) = take_last_ping(&mut buffered) else { continue };
@@ -444,6 +426,23 @@ impl PublisherState {
                 }
             }
         }
+    }
+}
+
+/// Lines for the proxies, encoded once for all of them.
+struct EncodedUpdate {
+    /// Number of the notice.
+    sequence: u64,
+    /// The newest notice.
+    notice: Bytes,
+    /// The line that followed it.
+    trailer: Bytes,
+}
+
+impl EncodedUpdate {
+    fn new(sequence: u64, notice: &RouteNotice) -> EncodedUpdate {
+        let notice = RouteMessage::Route(notice.clone()).encode().into();
+        EncodedUpdate { sequence, notice, trailer: Bytes::new() }
     }
 }
 
@@ -475,8 +474,82 @@ fn take_last_ping(buffered: &mut Vec<u8>) -> Option<RoutePing> {
     RoutePing::parse(std::str::from_utf8(&lines).ok()?.lines().last()?)
 }
 
-/// How long a switchover waits for proxies to hold their clients. The leader waits for 150 ms for each node.
-const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(40);
+/// The connected proxies, and the switchover that waits for them.
+struct HoldBarrier {
+    proxies: RefCell<HashMap<u64, ProxyAckState>>,
+    hold: Cell<Option<PendingHold>>,
+    on_applied: RouteAckCallback,
+}
+
+impl HoldBarrier {
+    fn new(on_applied: RouteAckCallback) -> HoldBarrier {
+        HoldBarrier { proxies: RefCell::default(), hold: Cell::new(None), on_applied }
+    }
+
+    /// The number of connected proxies.
+    fn proxy_count(&self) -> usize {
+        self.proxies.borrow().len()
+    }
+
+    fn add_proxy(&self, id: u64) {
+        self.proxies.borrow_mut().insert(id, ProxyAckState::default());
+    }
+
+    /// When [`HoldBarrier::finish`] has to be called; `None`: no switchover waits.
+    fn deadline(&self) -> Option<Instant> {
+        self.hold.get().map(|hold| hold.deadline)
+    }
+
+    /// Confirms this held route as soon as all prompt proxies hold their clients. `None`: the route is not held any more.
+    fn start(&self, held_route: Option<u64>) {
+        self.finish();
+        let Some(route_id) = held_route else { return };
+        let mut missing_acks = 0;
+        for proxy in self.proxies.borrow_mut().values_mut() {
+            proxy.is_awaited = proxy.is_responsive;
+            missing_acks += usize::from(proxy.is_responsive);
+        }
+        self.hold.set(Some(PendingHold {
+            route_id,
+            missing_acks,
+            deadline: Instant::now() + HOLD_ACK_TIMEOUT,
+        }));
+        self.confirm_if_complete();
+    }
+
+    /// Confirms the held route. The next switchover does not wait for proxies that have not answered, unless they send a sign.
+    fn finish(&self) {
+        let Some(hold) = self.hold.take() else { return };
+        for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.is_awaited) {
+            *proxy = ProxyAckState::default();
+        }
+        (self.on_applied)(hold.route_id);
+    }
+
+    /// A proxy holds its clients as the route with this number demands.
+    fn handle_ack(&self, id: u64, route_id: u64) {
+        let is_current = self.hold.get().is_none_or(|hold| route_id >= hold.route_id);
+        if let Some(proxy) = self.proxies.borrow_mut().get_mut(&id).filter(|_| is_current) {
+            let was_awaited = proxy.is_awaited;
+            *proxy = ProxyAckState { is_responsive: true, is_awaited: false };
+            self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
+        }
+        self.confirm_if_complete();
+    }
+
+    fn remove_proxy(&self, id: u64) {
+        let removed = self.proxies.borrow_mut().remove(&id);
+        let was_awaited = removed.is_some_and(|proxy| proxy.is_awaited);
+        self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
+        self.confirm_if_complete();
+    }
+
+    fn confirm_if_complete(&self) {
+        if self.hold.get().is_some_and(|hold| hold.missing_acks == 0) {
+            self.finish();
+        }
+    }
+}
 
 /// Whether switchovers wait for a proxy.
 #[derive(Clone, Copy, Default)]
@@ -498,83 +571,6 @@ struct PendingHold {
 impl PendingHold {
     fn count_ack(self, was_awaited: bool) -> PendingHold {
         PendingHold { missing_acks: self.missing_acks.saturating_sub(was_awaited.into()), ..self }
-    }
-}
-
-/// The connected proxies, and the switchover that waits for them.
-pub(super) struct HoldBarrier {
-    proxies: RefCell<HashMap<u64, ProxyAckState>>,
-    hold: Cell<Option<PendingHold>>,
-    on_applied: RouteAckCallback,
-}
-
-impl HoldBarrier {
-    pub fn new(on_applied: RouteAckCallback) -> HoldBarrier {
-        HoldBarrier { proxies: RefCell::default(), hold: Cell::new(None), on_applied }
-    }
-
-    /// The number of connected proxies.
-    pub fn proxy_count(&self) -> usize {
-        self.proxies.borrow().len()
-    }
-
-    pub fn add_proxy(&self, id: u64) {
-        self.proxies.borrow_mut().insert(id, ProxyAckState::default());
-    }
-
-    /// When [`HoldBarrier::finish`] has to be called; `None`: no switchover waits.
-    pub fn deadline(&self) -> Option<Instant> {
-        self.hold.get().map(|hold| hold.deadline)
-    }
-
-    /// Confirms this held route as soon as all prompt proxies hold their clients. `None`: the route is not held any more.
-    pub fn start(&self, held_route: Option<u64>) {
-        self.finish();
-        let Some(route_id) = held_route else { return };
-        let mut missing_acks = 0;
-        for proxy in self.proxies.borrow_mut().values_mut() {
-            proxy.is_awaited = proxy.is_responsive;
-            missing_acks += usize::from(proxy.is_responsive);
-        }
-        self.hold.set(Some(PendingHold {
-            route_id,
-            missing_acks,
-            deadline: Instant::now() + HOLD_ACK_TIMEOUT,
-        }));
-        self.confirm_if_complete();
-    }
-
-    /// Confirms the held route. The next switchover does not wait for proxies that have not answered, unless they send a sign.
-    pub fn finish(&self) {
-        let Some(hold) = self.hold.take() else { return };
-        for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.is_awaited) {
-            *proxy = ProxyAckState::default();
-        }
-        (self.on_applied)(hold.route_id);
-    }
-
-    /// A proxy holds its clients as the route with this number demands.
-    pub fn handle_ack(&self, id: u64, route_id: u64) {
-        let is_current = self.hold.get().is_none_or(|hold| route_id >= hold.route_id);
-        if let Some(proxy) = self.proxies.borrow_mut().get_mut(&id).filter(|_| is_current) {
-            let was_awaited = proxy.is_awaited;
-            *proxy = ProxyAckState { is_responsive: true, is_awaited: false };
-            self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
-        }
-        self.confirm_if_complete();
-    }
-
-    pub fn remove_proxy(&self, id: u64) {
-        let removed = self.proxies.borrow_mut().remove(&id);
-        let was_awaited = removed.is_some_and(|proxy| proxy.is_awaited);
-        self.hold.set(self.hold.get().map(|hold| hold.count_ack(was_awaited)));
-        self.confirm_if_complete();
-    }
-
-    fn confirm_if_complete(&self) {
-        if self.hold.get().is_some_and(|hold| hold.missing_acks == 0) {
-            self.finish();
-        }
     }
 }
 

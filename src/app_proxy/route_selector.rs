@@ -5,14 +5,14 @@
 
 use hive_election::{MovePolicy, Time};
 
-use crate::route_protocol::{PublishedRoute, RouteMaster, RouteNotice, RouteServer, SessionMoves};
+use crate::route_protocol::{PublishedRoute, RouteNotice, RouteServer, SessionMoves};
 
 /// Microseconds of silence of the old hive after which nodes with another hive name are accepted.
 const HIVE_CHANGE_TIMEOUT_US: u64 = 10_000_000;
 
 /// The latest route of a node. Times are on the clock of this machine.
 #[derive(Clone, Debug)]
-pub(super) struct NodeReport {
+pub(crate) struct NodeReport {
     pub notice: RouteNotice,
     /// The node sends every change. Otherwise it is polled, and the report may be outdated.
     pub is_pushed: bool,
@@ -20,7 +20,7 @@ pub(super) struct NodeReport {
 
 /// The two clocks of this process, in microseconds.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ProxyClock {
+pub(crate) struct ProxyClock {
     /// The current [`crate::route_publisher::boot_time_us`].
     pub now: u64,
     /// The [`crate::route_publisher::boot_time_us`] at which the clock of the data plane was 0.
@@ -29,7 +29,7 @@ pub(super) struct ProxyClock {
 
 /// The current route of the clients, and the state that decides about the next one.
 #[derive(Debug)]
-pub(super) struct RouteSelector {
+pub(crate) struct RouteSelector {
     route: PublishedRoute,
     hive_name: Option<String>,
     /// The highest epoch in a live report.
@@ -126,8 +126,8 @@ impl RouteSelector {
     fn is_new_hive(&self, now: u64, reports: &[&NodeReport]) -> bool {
         let all_started_later = reports.iter().all(|report| report.notice.started > self.heard_at);
         let waited = now.saturating_sub(self.heard_at) >= HIVE_CHANGE_TIMEOUT_US;
-        let is_foreign = |reports: &&NodeReport| {
-            !reports.is_pushed || Some(&reports.notice.hive) != self.hive_name.as_ref()
+        let is_foreign = |report: &&NodeReport| {
+            !report.is_pushed || Some(&report.notice.hive) != self.hive_name.as_ref()
         };
         !reports.is_empty() && (all_started_later || (waited && reports.iter().all(is_foreign)))
     }
@@ -185,7 +185,7 @@ fn best_notice<'a>(
     let epoch = reports
         .iter()
         .filter_map(|report| master_of(&report.notice))
-        .map(|it: RouteMaster| it.epoch)
+        .map(|master| master.epoch)
         .max()?;
     let rank = |notice: &&RouteNotice| {
         let is_from_master =
@@ -202,6 +202,7 @@ mod tests {
     use hive_election::{HexId, RedisAddr};
 
     use super::*;
+    use crate::route_protocol::RouteMaster;
 
     const NOW: ProxyClock = ProxyClock { now: 50_000_000, origin: 1_000 };
 
