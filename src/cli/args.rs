@@ -9,10 +9,36 @@ use hive_config::{BesideFlags, Flags, Outside, parse_duration};
 use hive_dataset::import::api::MAX_HOLD_SECONDS;
 use hive_election::MAX_PAUSE;
 
-use super::dev::DevArgs;
 use super::environment;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Parses a command line and, for `run` and `check`, reads the environment and the files that flags name.
+///
+/// # Errors
+///
+/// An invalid command line, or the text of `--help` or `--version`.
+pub fn parse<I>(args: I) -> Result<(Cli, Outside), clap::Error>
+where
+    I: IntoIterator,
+    I::Item: Into<OsString> + Clone,
+{
+    let matches = Cli::command().try_get_matches_from(args)?;
+    let cli = Cli::from_arg_matches(&matches)?;
+    let outside = match (&cli.command, matches.subcommand()) {
+        (Command::Run(flags), Some((_, sub_matches))) => {
+            environment::for_run(flags, sub_matches, &Cli::command())
+        }
+        (Command::Check(args), Some((_, sub_matches))) => {
+            environment::for_run(&args.flags, sub_matches, &Cli::command())
+        }
+        (Command::Proxy(flags), Some((_, sub_matches))) => {
+            environment::for_proxy(flags, sub_matches, &Cli::command())
+        }
+        _ => Outside::default(),
+    };
+    Ok((cli, outside))
+}
 
 /// High availability for Redis: one small binary beside every server.
 #[derive(Parser, Debug)]
@@ -77,6 +103,24 @@ pub enum Command {
     /// Print the manual page of the program or of a command
     #[command(after_help = MAN_HELP)]
     Man(ManArgs),
+}
+
+impl Command {
+    /// The node that the command asks.
+    pub fn http(&mut self) -> Option<&mut String> {
+        Some(match self {
+            Command::Status(args) => &mut args.http,
+            Command::Clients(args) => &mut args.hive.http,
+            Command::Explain(args) => &mut args.http,
+            Command::Switchover(args) => &mut args.change.hive.http,
+            Command::Pause(args) => &mut args.change.hive.http,
+            Command::Resume(args) => &mut args.change.hive.http,
+            Command::Backup(args) => &mut args.hive.http,
+            Command::Restore(args) => &mut args.change.hive.http,
+            Command::Import(args) => &mut args.change.hive.http,
+            _ => return None,
+        })
+    }
 }
 
 /// Arguments of `check`.
@@ -273,6 +317,28 @@ pub struct ImportArgs {
     pub change: ChangeArgs,
 }
 
+/// What `dev` takes.
+#[derive(clap::Args, Clone, Debug)]
+pub struct DevArgs {
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub nodes: u8,
+    /// Port of the write endpoint on 127.0.0.1; the read endpoint has the next port
+    #[arg(long, default_value_t = 7000, value_name = "PORT")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=65534))]
+    pub base_port: u16,
+    /// Extra argument for every sidecar, such as --hive-arg=--sentinel-port=26379; may be repeated
+    #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
+    pub hive_arg: Vec<String>,
+    /// Executes the command after `--` so that it dies with this process; used to start nodes
+    #[arg(long, hide = true, value_name = "PID")]
+    pub guard: Option<u32>,
+    /// The guarded command
+    #[arg(last = true, hide = true)]
+    pub command: Vec<OsString>,
+}
+
 /// The node that receives a request, and the secret for it.
 #[derive(Args, Clone, Debug)]
 pub struct AskArgs {
@@ -282,24 +348,6 @@ pub struct AskArgs {
     /// File with the secret of the hive, as for `run`; or set HIVE_SECRET
     #[arg(long, env = "HIVE_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<String>,
-}
-
-impl Command {
-    /// The node that the command asks.
-    pub fn http(&mut self) -> Option<&mut String> {
-        Some(match self {
-            Command::Status(args) => &mut args.http,
-            Command::Clients(args) => &mut args.hive.http,
-            Command::Explain(args) => &mut args.http,
-            Command::Switchover(args) => &mut args.change.hive.http,
-            Command::Pause(args) => &mut args.change.hive.http,
-            Command::Resume(args) => &mut args.change.hive.http,
-            Command::Backup(args) => &mut args.hive.http,
-            Command::Restore(args) => &mut args.change.hive.http,
-            Command::Import(args) => &mut args.change.hive.http,
-            _ => return None,
-        })
-    }
 }
 
 /// An address or a name: which node has it, only the nodes know.
@@ -316,35 +364,8 @@ fn parse_pause_duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "give a time from 1s to 168h, such as 30m".to_owned())
 }
 
-/// Parses a command line and, for `run` and `check`, reads the environment and the files that flags name.
-///
-/// # Errors
-///
-/// An invalid command line, or the text of `--help` or `--version`.
-pub fn parse<I>(args: I) -> Result<(Cli, Outside), clap::Error>
-where
-    I: IntoIterator,
-    I::Item: Into<OsString> + Clone,
-{
-    let matches = Cli::command().try_get_matches_from(args)?;
-    let cli = Cli::from_arg_matches(&matches)?;
-    let outside = match (&cli.command, matches.subcommand()) {
-        (Command::Run(flags), Some((_, sub_matches))) => {
-            environment::environment_for_run(flags, sub_matches)
-        }
-        (Command::Check(args), Some((_, sub_matches))) => {
-            environment::environment_for_run(&args.flags, sub_matches)
-        }
-        (Command::Proxy(flags), Some((_, sub_matches))) => {
-            environment::environment_for_proxy(flags, sub_matches)
-        }
-        _ => Outside::default(),
-    };
-    Ok((cli, outside))
-}
-
 /// Of the program.
-pub(super) const MAIN_HELP: &str = "\
+const MAIN_HELP: &str = "\
 Examples:
   redis-hive dev                          try it out on this machine
   redis-hive status                       show problems and all nodes
@@ -355,7 +376,7 @@ Exit codes: 0 success, 1 failure, 64 bad usage, 69 a needed service is not
 available.";
 
 /// Of `run`.
-pub(super) const RUN_HELP: &str = "\
+const RUN_HELP: &str = "\
 Examples:
   redis-hive run --service redis-hive-peers --secret-file /run/hive/secret
   redis-hive run --peer 10.0.0.2 --peer 10.0.0.3 --redis 127.0.0.1:6379
@@ -365,7 +386,7 @@ Every flag can also be set as a variable: --peer-port is HIVE_PEER_PORT.
 Exit codes: 0 stopped by a signal, 1 failure, 64 invalid flags (all listed).";
 
 /// Of `proxy`.
-pub(super) const PROXY_HELP: &str = "\
+const PROXY_HELP: &str = "\
 Examples:
   redis-hive proxy --service redis-hive-peers
   redis-hive proxy --service redis-hive-peers.shop --listen 127.0.0.1:7000
@@ -376,7 +397,7 @@ variable too: --http-port is HIVE_HTTP_PORT.
 Exit codes: 0 stopped by a signal, 1 cannot listen, 64 invalid flags.";
 
 /// Of `check`.
-pub(super) const CHECK_HELP: &str = "\
+const CHECK_HELP: &str = "\
 Examples:
   redis-hive check                        in the container of the sidecar
   redis-hive check --service redis-hive-peers --redis 127.0.0.1:6379
@@ -386,7 +407,7 @@ Exit codes: 0 nothing to fix, 1 something to fix, 64 invalid flags (all are
 listed).";
 
 /// Of `status`.
-pub(super) const STATUS_HELP: &str = "\
+const STATUS_HELP: &str = "\
 Examples:
   redis-hive status
   redis-hive status --watch --http redis-hive-1
@@ -397,7 +418,7 @@ Exit codes: 0 healthy, 1 degraded (see the first line), 64 bad usage, 69 the
 node does not answer. With --watch: 0 when it is interrupted.";
 
 /// Of `clients`.
-pub(super) const CLIENTS_HELP: &str = "\
+const CLIENTS_HELP: &str = "\
 Examples:
   redis-hive clients
   redis-hive clients --http 10.0.0.7 --secret-file /run/hive/secret
@@ -408,7 +429,7 @@ Exit codes: 0 success, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
 /// Of `explain`.
-pub(super) const EXPLAIN_HELP: &str = "\
+const EXPLAIN_HELP: &str = "\
 Examples:
   redis-hive explain                      the last change of the master
   redis-hive explain 7                    the change that began epoch 7
@@ -419,7 +440,7 @@ Exit codes: 0 success, 1 the node knows no such change, 64 bad usage, 69 the
 node does not answer.";
 
 /// Of `switchover`.
-pub(super) const SWITCHOVER_HELP: &str = "\
+const SWITCHOVER_HELP: &str = "\
 Examples:
   redis-hive switchover                   to the healthy node that started last
   redis-hive switchover --to redis-hive-1
@@ -431,7 +452,7 @@ Exit codes: 0 the master has moved, 1 it has not (with the reason), 64 bad
 usage, 69 the node does not answer.";
 
 /// Of `pause`.
-pub(super) const PAUSE_HELP: &str = "\
+const PAUSE_HELP: &str = "\
 Examples:
   redis-hive pause --for 30m --by ada --reason repair
   redis-hive pause --http 10.0.0.1 --secret-file /run/hive/secret
@@ -442,7 +463,7 @@ Exit codes: 0 paused, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
 /// Of `resume`.
-pub(super) const RESUME_HELP: &str = "\
+const RESUME_HELP: &str = "\
 Examples:
   redis-hive resume
   redis-hive resume --http 10.0.0.1 --secret-file /run/hive/secret
@@ -452,7 +473,7 @@ Exit codes: 0 resumed, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
 /// Of `backup`.
-pub(super) const BACKUP_HELP: &str = "\
+const BACKUP_HELP: &str = "\
 Examples:
   redis-hive backup dump.rdb --http 10.0.0.1 --secret-file /run/hive/secret
   redis-hive backup - > dump.rdb.new && mv dump.rdb.new dump.rdb
@@ -462,7 +483,7 @@ Exit codes: 0 the file is complete and checked, 1 there is no new file, 64 bad
 usage, 69 the node does not answer.";
 
 /// Of `restore`.
-pub(super) const RESTORE_HELP: &str = "\
+const RESTORE_HELP: &str = "\
 Examples:
   redis-hive restore dump.rdb --hive shop --http 10.0.0.1 --secret-file secret
   redis-hive restore - --hive shop < dump.rdb
@@ -473,7 +494,7 @@ Exit codes: 0 all clients have the data of the file, 1 the hive keeps its data,
 64 bad usage, 69 the node does not answer.";
 
 /// Of `import`.
-pub(super) const IMPORT_HELP: &str = "\
+const IMPORT_HELP: &str = "\
 Examples:
   redis-hive import start redis://old:6379 --password-file old-password
   redis-hive import status
@@ -486,7 +507,7 @@ Exit codes: 0 done, 1 refused or failed (with the reason), 64 bad usage, 69 the
 node does not answer.";
 
 /// Of `dev`.
-pub(super) const DEV_HELP: &str = "\
+const DEV_HELP: &str = "\
 Examples:
   redis-hive dev
   redis-hive dev --nodes 5 --base-port 7100
@@ -499,14 +520,14 @@ Exit codes: 0 stopped, 1 failure, 64 bad usage, 69 there is no redis-server, or
 a port is in use.";
 
 /// Of `completions`.
-pub(super) const COMPLETIONS_HELP: &str = "\
+const COMPLETIONS_HELP: &str = "\
 Examples:
   redis-hive completions bash > /etc/bash_completion.d/redis-hive
   redis-hive completions zsh > /usr/share/zsh/site-functions/_redis-hive
   redis-hive completions fish > ~/.config/fish/completions/redis-hive.fish";
 
 /// Of `man`.
-pub(super) const MAN_HELP: &str = "\
+const MAN_HELP: &str = "\
 Examples:
   redis-hive man > /usr/share/man/man1/redis-hive.1
   redis-hive man status > /usr/share/man/man1/redis-hive-status.1
@@ -515,9 +536,7 @@ Exit codes: 0 success, 64 there is no such command.";
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
-    use super::{Cli, parse, *};
+    use super::*;
     use crate::cli::terminal::DEFAULT_WIDTH;
 
     fn hides_env_values(command: &clap::Command) -> bool {
@@ -557,5 +576,10 @@ mod tests {
                 assert!(line.chars().count() <= DEFAULT_WIDTH, "{line}");
             }
         }
+    }
+
+    #[test]
+    fn the_command_line_is_sound() {
+        Cli::command().debug_assert();
     }
 }

@@ -14,9 +14,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
 use super::args::BackupArgs;
-use super::node_api::{CommandError, FetchedResponse};
-use super::terminal::{ProgressReporter, format_bytes};
-use super::{EXIT_FAILED, EXIT_USAGE, node_api, print_line, switchover};
+use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
+use super::node_api;
+use super::node_api::FetchedResponse;
+use super::terminal::{ProgressReporter, format_bytes, print_line};
 
 /// How long the node may take until it answers. It waits for Redis for up to 20 s.
 const BACKUP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -31,7 +32,7 @@ const MAX_ERROR_BODY_BYTES: u64 = 16 << 10;
 
 /// Receives the copy.
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
-    let secret = switchover::load_secret(&args.hive)?;
+    let secret = node_api::load_secret(&args.hive)?;
     let to_stdout = args.file == Path::new("-");
     if to_stdout && io::stdout().is_terminal() {
         let reason = "the copy is binary: redirect standard output to a file, or name a file";

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -24,16 +23,46 @@ use secrecy::ExposeSecret;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::node_api::CommandError;
-use super::terminal::use_colours;
-use super::{EXIT_FAILED, node_api};
-use crate::cli::terminal::{DEFAULT_WIDTH, TextStyle, wrap_with_label};
+use super::error::{CommandError, EXIT_FAILED};
+use super::node_api;
+use super::terminal::{DEFAULT_WIDTH, TextStyle, use_colours, wrap_with_label, write_stdout};
 use crate::node;
 
 /// 2024-01-01: a clock before this was never set.
 const MIN_CLOCK_MS: u64 = 1_704_067_200_000;
 /// 2100-01-01.
 const MAX_CLOCK_MS: u64 = 4_102_444_800_000;
+/// 32 characters of base64 or 48 of hexadecimal digits are 192 bits; what is shorter was hardly
+/// made by a machine.
+const RECOMMENDED_SECRET_LEN: usize = 32;
+/// The permission to read for all users.
+const WORLD_READABLE: u32 = 0o004;
+const SECRET_ADVICE: &str = "put the line that `openssl rand -base64 32` prints into a file, the same for all \
+                    hives, and give --secret-file";
+/// For connecting with everything that belongs to it, and for every question.
+const REDIS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Commands the user must be allowed to give, besides the commands of a replica.
+const REQUIRED_COMMANDS: [&[&str]; 8] = [
+    &["INFO"],
+    &["REPLICAOF", "NO", "ONE"],
+    &["CONFIG", "GET", "save"],
+    &["CONFIG", "SET", "repl-backlog-ttl", "0"],
+    &["CLIENT", "SETNAME", "x"],
+    &["CLIENT", "LIST"],
+    &["CLIENT", "PAUSE", "1", "WRITE"],
+    &["CLIENT", "UNPAUSE"],
+];
+
+/// What `--sync-replicas` needs besides.
+const MARKER_COMMANDS: [&[&str]; 2] =
+    [&["SPUBLISH", MARKER_CHANNEL, "x"], &["SSUBSCRIBE", MARKER_CHANNEL]];
+/// What `--sentinel-announce master` needs besides.
+const ANNOUNCE_MASTER_COMMANDS: [&[&str]; 1] = [&["CLIENT", "KILL", "ID", "1"]];
+/// Whether replicas dial their master over TLS.
+const TLS_REPLICATION: &str = "tls-replication";
+/// Where the text of a finding begins.
+const FINDING_INDENT: usize = 15;
 
 /// Checks everything and prints the findings. Fails if one of them has to be fixed.
 pub(super) async fn run(checked: Checked, json: bool) -> Result<(), CommandError> {
@@ -42,8 +71,7 @@ pub(super) async fn run(checked: Checked, json: bool) -> Result<(), CommandError
         true => findings_to_json(&findings),
         false => findings_to_text(&findings, use_colours(&std::io::stdout())),
     };
-    // If the pipe is closed, nothing can be written; the exit code remains.
-    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    write_stdout(text);
     let has_errors = findings.iter().any(|finding| finding.level == FindingLevel::Bad);
     // The text says what is wrong.
     if has_errors { Err((EXIT_FAILED, String::new())) } else { Ok(()) }
@@ -74,6 +102,113 @@ async fn run_checks(checked: Checked) -> Vec<Finding> {
     findings.extend(check_ports(&config).await);
 
     findings
+}
+
+/// The result of one check. Its JSON is for programs: fields and ids stay as they are.
+#[derive(Clone, Debug, Serialize)]
+struct Finding {
+    /// The subject, one word; for a fault followed by a dot and its kind.
+    id: Cow<'static, str>,
+    /// How serious it is.
+    level: FindingLevel,
+    /// What the check found.
+    seen: String,
+    /// Why it matters; empty if nothing is wrong.
+    why: String,
+    /// How to correct it; empty if nothing is wrong.
+    mend: String,
+}
+
+impl Finding {
+    fn ok(id: &'static str, observed: impl Into<String>) -> Finding {
+        let (id, observed) = (id.into(), observed.into());
+        Finding {
+            id,
+            level: FindingLevel::Ok,
+            seen: observed,
+            why: String::new(),
+            mend: String::new(),
+        }
+    }
+
+    fn warn(
+        id: impl Into<Cow<'static, str>>,
+        observed: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        let (observed, reason, fix) = (observed.into(), reason.into(), fix.into());
+        Finding { id: id.into(), level: FindingLevel::Warn, seen: observed, why: reason, mend: fix }
+    }
+
+    fn bad(
+        id: impl Into<Cow<'static, str>>,
+        observed: impl Into<String>,
+        reason: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        Finding { level: FindingLevel::Bad, ..Finding::warn(id, observed, reason, fix) }
+    }
+
+    /// A problem that `status` would report too, with the texts of the list.
+    fn from_problem(
+        id: impl Into<Cow<'static, str>>,
+        level: FindingLevel,
+        problem: &Problem,
+    ) -> Finding {
+        let entry = problem.code.entry();
+        Finding { level, ..Finding::warn(id, &**problem, entry.meaning, entry.advice) }
+    }
+
+    /// The first word of the id.
+    fn subject(&self) -> &str {
+        self.id.split('.').next().unwrap_or_default()
+    }
+}
+
+/// How serious a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum FindingLevel {
+    Ok,
+    /// The node works, but this may cause a problem later.
+    Warn,
+    /// The node does not work until this is fixed.
+    Bad,
+}
+
+/// All findings and their number, for people.
+fn findings_to_text(findings: &[Finding], colours: bool) -> String {
+    let count = |level| findings.iter().filter(|finding| finding.level == level).count();
+    let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Warn));
+    let body: String = findings.iter().map(|finding| format_finding(finding, colours)).collect();
+    let hint = match (bad, warnings) {
+        (0, 0) => "; next: start the hive, and look at `redis-hive status`",
+        _ => "; each says how",
+    };
+    format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")
+}
+
+/// All findings, for programs.
+fn findings_to_json(findings: &[Finding]) -> String {
+    // Texts always serialise.
+    serde_json::to_string_pretty(findings).unwrap_or_default() + "\n"
+}
+
+fn format_finding(finding: &Finding, colours: bool) -> String {
+    let (tag, style) = match finding.level {
+        FindingLevel::Ok => ("ok", TextStyle::Good),
+        FindingLevel::Warn => ("warn", TextStyle::Warning),
+        FindingLevel::Bad => ("BAD", TextStyle::Bad),
+    };
+    let tag = style.paint(&format!("{tag:5}"), colours);
+    let parts = [("", &finding.seen), ("why:  ", &finding.why), ("fix:  ", &finding.mend)];
+    let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
+    let lines = parts.flat_map(|(label, part)| {
+        wrap_with_label(label, label.len(), part, DEFAULT_WIDTH - FINDING_INDENT)
+    });
+    let lines = lines.collect::<Vec<_>>().join(&format!("\n{:FINDING_INDENT$}", ""));
+    format!("{tag} {:8} {lines}\n", finding.subject())
 }
 
 /// Only a clock that was never set is wrong here: hives compare their clocks to break ties only.
@@ -239,52 +374,8 @@ fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
     ))
 }
 
-/// Whether the listeners could be opened.
-async fn check_ports(config: &Config) -> Vec<Finding> {
-    let in_use: Vec<(&str, u16, std::io::Error)> = config
-        .ports()
-        .into_iter()
-        .filter_map(|(flag, port)| {
-            Some((flag, port, hive_net::open_listener(config.bind, port, 1).err()?))
-        })
-        .collect();
-    if in_use.is_empty() {
-        return vec![Finding::ok("ports", "all ports are free")];
-    }
-    if let Some(status) = local_node_status(config).await {
-        let observed =
-            format!("a node runs here already ({}, {})", status.name, status.role.as_str());
-        return vec![Finding::ok("ports", observed)];
-    }
-    let to_finding = |(flag, port, error): (&str, u16, std::io::Error)| {
-        Finding::bad(
-            "ports.taken",
-            format!("{flag} {port} on {}: {error}", config.bind),
-            "the node could not start",
-            format!("stop what listens there, or give another {flag} or --bind"),
-        )
-    };
-    in_use.into_iter().map(to_finding).collect()
-}
-
-/// The status of a node that has this HTTP port already.
-async fn local_node_status(config: &Config) -> Option<Status> {
-    let ip = if config.bind.is_unspecified() { IpAddr::from([127, 0, 0, 1]) } else { config.bind };
-    let addr = SocketAddr::new(ip, config.http_port).to_string();
-    node_api::fetch_status(&addr).await
-}
-
-/// 32 characters of base64 or 48 of hexadecimal digits are 192 bits; what is shorter was hardly
-/// made by a machine.
-const RECOMMENDED_SECRET_LEN: usize = 32;
-/// The permission to read for all users.
-const WORLD_READABLE: u32 = 0o004;
-
-const SECRET_ADVICE: &str = "put the line that `openssl rand -base64 32` prints into a file, the same for all \
-                    hives, and give --secret-file";
-
 /// Checks the shared secret.
-pub(super) fn check_secret(config: &Config) -> Vec<Finding> {
+fn check_secret(config: &Config) -> Vec<Finding> {
     let source = &config.secrets;
     let Some(first) = source.secrets.first() else {
         return vec![check_missing_secret(config)];
@@ -322,38 +413,51 @@ fn check_missing_secret(config: &Config) -> Finding {
         return Finding::ok("secret", "none, and only this machine reaches the peer port");
     }
     let problem = Problem::new(Code::NoSecret, &[&"this node"]);
-    Finding::from_problem("secret.none", FindingLevel::Odd, &problem)
+    Finding::from_problem("secret.none", FindingLevel::Warn, &problem)
 }
 
 fn is_short_secret(secret: &Secret) -> bool {
     secret.text().expose_secret().len() < RECOMMENDED_SECRET_LEN
 }
 
-/// For connecting with everything that belongs to it, and for every question.
-const REDIS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Whether the listeners could be opened.
+async fn check_ports(config: &Config) -> Vec<Finding> {
+    let in_use: Vec<(&str, u16, std::io::Error)> = config
+        .ports()
+        .into_iter()
+        .filter_map(|(flag, port)| {
+            Some((flag, port, hive_net::open_listener(config.bind, port, 1).err()?))
+        })
+        .collect();
+    if in_use.is_empty() {
+        return vec![Finding::ok("ports", "all ports are free")];
+    }
+    if let Some(status) = local_node_status(config).await {
+        let observed =
+            format!("a node runs here already ({}, {})", status.name, status.role.as_str());
+        return vec![Finding::ok("ports", observed)];
+    }
+    let to_finding = |(flag, port, error): (&str, u16, std::io::Error)| {
+        Finding::bad(
+            "ports.taken",
+            format!("{flag} {port} on {}: {error}", config.bind),
+            "the node could not start",
+            format!("stop what listens there, or give another {flag} or --bind"),
+        )
+    };
+    in_use.into_iter().map(to_finding).collect()
+}
 
-/// Commands the user must be allowed to give, besides the commands of a replica.
-const REQUIRED_COMMANDS: [&[&str]; 8] = [
-    &["INFO"],
-    &["REPLICAOF", "NO", "ONE"],
-    &["CONFIG", "GET", "save"],
-    &["CONFIG", "SET", "repl-backlog-ttl", "0"],
-    &["CLIENT", "SETNAME", "x"],
-    &["CLIENT", "LIST"],
-    &["CLIENT", "PAUSE", "1", "WRITE"],
-    &["CLIENT", "UNPAUSE"],
-];
-
-/// What `--sync-replicas` needs besides.
-const MARKER_COMMANDS: [&[&str]; 2] =
-    [&["SPUBLISH", MARKER_CHANNEL, "x"], &["SSUBSCRIBE", MARKER_CHANNEL]];
-
-/// What `--sentinel-announce master` needs besides.
-const ANNOUNCE_MASTER_COMMANDS: [&[&str]; 1] = [&["CLIENT", "KILL", "ID", "1"]];
+/// The status of a node that has this HTTP port already.
+async fn local_node_status(config: &Config) -> Option<Status> {
+    let ip = if config.bind.is_unspecified() { IpAddr::from([127, 0, 0, 1]) } else { config.bind };
+    let addr = SocketAddr::new(ip, config.http_port).to_string();
+    node_api::fetch_status(&addr).await
+}
 
 /// Checks the local Redis. `own`: the address at which other nodes reach it.
-pub(super) async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
-    let access = match crate::node::redis_access(config) {
+async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
+    let access = match node::redis_access(config) {
         Ok(access) => access,
         Err(error) => return vec![unreadable_tls_finding(&error)],
     };
@@ -369,7 +473,7 @@ pub(super) async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<
     let mut findings = vec![describe_server(config, &info)];
     if connection.login().used_fallback_password() {
         let problem = Problem::new(Code::OldLoginUsed, &[&config.redis]);
-        findings.push(Finding::from_problem("config.warning", FindingLevel::Odd, &problem));
+        findings.push(Finding::from_problem("config.warning", FindingLevel::Warn, &problem));
     }
     findings.extend(check_certificates(&access, config));
     findings.extend(check_reachability(config, &access, own_ip).await);
@@ -423,6 +527,32 @@ fn describe_server(config: &Config, info: &RedisInfo) -> Finding {
     Finding::ok("redis", format!("{product} {version} on {}, role {role}", config.redis))
 }
 
+/// A file could be read when the flags were parsed, and cannot now.
+fn unreadable_tls_finding(error: &anyhow::Error) -> Finding {
+    Finding::bad(
+        "tls.unreadable",
+        error.to_string(),
+        "redis-hive could not log in to Redis",
+        "mount the files there and let this user read them",
+    )
+}
+
+/// Checks how long the certificates of both sides are valid.
+fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
+    let now = SystemTime::now();
+    let Some(validity) = access.local_certificate_status(now) else { return Vec::new() };
+    let mut findings: Vec<Finding> = access
+        .problems(now)
+        .into_iter()
+        .map(|problem| Finding::from_problem("tls.certificate", FindingLevel::Warn, &problem))
+        .collect();
+    if findings.is_empty() {
+        let observed = format!("the certificate of {} is trusted and {validity}", config.redis);
+        findings.push(Finding::ok("tls", observed));
+    }
+    findings
+}
+
 /// Whether other nodes can use it. An address that this machine does not have is not tried.
 async fn check_reachability(
     config: &Config,
@@ -433,7 +563,7 @@ async fn check_reachability(
     let local = RedisAddr::new(config.redis.ip(), config.redis.port());
     Some(match check_own_address(access, local.into(), addr).await {
         Ok(None) => Finding::ok("outside", format!("other nodes can connect to it at {addr}")),
-        Ok(Some(warning)) => Finding::from_problem("outside.open", FindingLevel::Odd, &warning),
+        Ok(Some(warning)) => Finding::from_problem("outside.open", FindingLevel::Warn, &warning),
         Err(problem) => Finding::from_problem("outside.shut", FindingLevel::Bad, &problem),
     })
 }
@@ -458,6 +588,70 @@ fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Fin
     }
     let problem = Problem::new(Code::NoBootFence, &[&config.redis]);
     Finding::from_problem("fence.missing", FindingLevel::Bad, &problem)
+}
+
+/// Reads all settings that matter.
+async fn fetch_settings(
+    connection: &RedisConnection,
+    info: &RedisInfo,
+) -> Result<RedisConfigValues, String> {
+    let names = REQUIRED_SETTINGS.iter().map(|(name, _)| *name).chain(INSPECTED_SETTINGS);
+    let names: Vec<&str> = names.chain(["maxclients", TLS_REPLICATION]).collect();
+    let result =
+        timeout(REDIS_CHECK_TIMEOUT, read_settings(connection, info.replication.version, &names))
+            .await;
+    result.ok().flatten().unwrap_or_else(|| Err("there was no answer".to_owned()))
+}
+
+fn check_settings(config: &Config, settings: &RedisConfigValues) -> Vec<Finding> {
+    let differs =
+        |name: &str, expected: &str| settings.get(name).filter(|value| *value != expected);
+    let to_warning = |name: &str, problem: &Problem| {
+        Finding::from_problem(format!("setting.{name}"), FindingLevel::Warn, problem)
+    };
+    let missing =
+        REQUIRED_SETTINGS.iter().filter(|(name, expected)| differs(name, expected).is_some());
+    let mut findings: Vec<Finding> = missing
+        .map(|(name, expected)| {
+            to_warning(name, &Problem::new(Code::MissingFlag, &[&format!("--{name} {expected}")]))
+        })
+        .collect();
+    let to_warning = |(name, problem): (_, Problem)| to_warning(name, &problem);
+    findings.extend(
+        setting_warnings(settings, config.timing.redis_timeout).into_iter().map(to_warning),
+    );
+    if findings.is_empty() {
+        findings.push(Finding::ok("setting", "replication is set up as it should be"));
+    }
+    let number = |name: &str| settings.get(name).and_then(|value| value.parse::<u64>().ok());
+    let clients = u64::try_from(config.max_clients).unwrap_or(u64::MAX);
+    if let Some(max) = number("maxclients").filter(|max| *max < clients) {
+        findings.push(Finding::warn(
+            "setting.maxclients",
+            format!("maxclients is {max}, and --max-clients {clients}"),
+            "the master cannot take as many clients as the nodes would accept",
+            "raise maxclients of Redis, or lower --max-clients",
+        ));
+    }
+    findings
+}
+
+/// Checks that replication uses TLS if the nodes do, and only then.
+fn check_tls_replication(config: &Config, settings: &RedisConfigValues) -> Option<Finding> {
+    let enabled = settings.get(TLS_REPLICATION).is_some_and(|value| value == "yes");
+    match (config.redis_tls.is_some(), enabled) {
+        (true, false) => {
+            let problem = Problem::new(Code::MissingFlag, &[&format!("--{TLS_REPLICATION} yes")]);
+            Some(Finding::from_problem("tls.replication", FindingLevel::Warn, &problem))
+        }
+        (false, true) => Some(Finding::bad(
+            "tls.replication",
+            format!("{TLS_REPLICATION} is on, and --redis-tls is not given"),
+            "replicas connect to their master over TLS, on a port that redis-hive uses without TLS",
+            "give --redis-tls and --redis-ca, and with --redis the tls-port",
+        )),
+        _ => None,
+    }
 }
 
 /// The rights that the user lacks, and the rights that could not be checked. This is the last use of `link`.
@@ -531,215 +725,6 @@ async fn denied_commands(
     Some(refused)
 }
 
-/// Reads all settings that matter.
-async fn fetch_settings(
-    connection: &RedisConnection,
-    info: &RedisInfo,
-) -> Result<RedisConfigValues, String> {
-    let names = REQUIRED_SETTINGS.iter().map(|(name, _)| *name).chain(INSPECTED_SETTINGS);
-    let names: Vec<&str> = names.chain(["maxclients", TLS_REPLICATION]).collect();
-    let result =
-        timeout(REDIS_CHECK_TIMEOUT, read_settings(connection, info.replication.version, &names))
-            .await;
-    result.ok().flatten().unwrap_or_else(|| Err("there was no answer".to_owned()))
-}
-
-fn check_settings(config: &Config, settings: &RedisConfigValues) -> Vec<Finding> {
-    let differs =
-        |name: &str, expected: &str| settings.get(name).filter(|value| *value != expected);
-    let to_warning = |name: &str, problem: &Problem| {
-        Finding::from_problem(format!("setting.{name}"), FindingLevel::Odd, problem)
-    };
-    let missing =
-        REQUIRED_SETTINGS.iter().filter(|(name, expected)| differs(name, expected).is_some());
-    let mut findings: Vec<Finding> = missing
-        .map(|(name, expected)| {
-            to_warning(name, &Problem::new(Code::MissingFlag, &[&format!("--{name} {expected}")]))
-        })
-        .collect();
-    let to_warning = |(name, problem): (_, Problem)| to_warning(name, &problem);
-    findings.extend(
-        setting_warnings(settings, config.timing.redis_timeout).into_iter().map(to_warning),
-    );
-    if findings.is_empty() {
-        findings.push(Finding::ok("setting", "replication is set up as it should be"));
-    }
-    let number = |name: &str| settings.get(name).and_then(|value| value.parse::<u64>().ok());
-    let clients = u64::try_from(config.max_clients).unwrap_or(u64::MAX);
-    if let Some(max) = number("maxclients").filter(|max| *max < clients) {
-        findings.push(Finding::warn(
-            "setting.maxclients",
-            format!("maxclients is {max}, and --max-clients {clients}"),
-            "the master cannot take as many clients as the nodes would accept",
-            "raise maxclients of Redis, or lower --max-clients",
-        ));
-    }
-    findings
-}
-
-/// Whether replicas dial their master over TLS.
-pub(super) const TLS_REPLICATION: &str = "tls-replication";
-
-/// A file could be read when the flags were parsed, and cannot now.
-pub(super) fn unreadable_tls_finding(error: &anyhow::Error) -> Finding {
-    Finding::bad(
-        "tls.unreadable",
-        error.to_string(),
-        "redis-hive could not log in to Redis",
-        "mount the files there and let this user read them",
-    )
-}
-
-/// Checks how long the certificates of both sides are valid.
-pub(super) fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
-    let now = SystemTime::now();
-    let Some(validity) = access.local_certificate_status(now) else { return Vec::new() };
-    let mut findings: Vec<Finding> = access
-        .problems(now)
-        .into_iter()
-        .map(|problem| Finding::from_problem("tls.certificate", FindingLevel::Odd, &problem))
-        .collect();
-    if findings.is_empty() {
-        let observed = format!("the certificate of {} is trusted and {validity}", config.redis);
-        findings.push(Finding::ok("tls", observed));
-    }
-    findings
-}
-
-/// Checks that replication uses TLS if the nodes do, and only then.
-pub(super) fn check_tls_replication(
-    config: &Config,
-    settings: &RedisConfigValues,
-) -> Option<Finding> {
-    let enabled = settings.get(TLS_REPLICATION).is_some_and(|value| value == "yes");
-    match (config.redis_tls.is_some(), enabled) {
-        (true, false) => {
-            let problem = Problem::new(Code::MissingFlag, &[&format!("--{TLS_REPLICATION} yes")]);
-            Some(Finding::from_problem("tls.replication", FindingLevel::Odd, &problem))
-        }
-        (false, true) => Some(Finding::bad(
-            "tls.replication",
-            format!("{TLS_REPLICATION} is on, and --redis-tls is not given"),
-            "replicas connect to their master over TLS, on a port that redis-hive uses without TLS",
-            "give --redis-tls and --redis-ca, and with --redis the tls-port",
-        )),
-        _ => None,
-    }
-}
-
-/// Where the text of a finding begins.
-const FINDING_INDENT: usize = 15;
-
-/// How serious a finding is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(crate) enum FindingLevel {
-    /// As it should be.
-    #[serde(rename = "ok")]
-    Good,
-    /// Works, and may hurt later.
-    #[serde(rename = "warn")]
-    Odd,
-    /// Does not work.
-    #[serde(rename = "bad")]
-    Bad,
-}
-
-/// The result of one check. Its JSON is for programs: fields and ids stay as they are.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Finding {
-    /// The subject, one word; for a fault followed by a dot and its kind.
-    pub id: Cow<'static, str>,
-    /// How serious it is.
-    pub level: FindingLevel,
-    /// What the check found.
-    pub seen: String,
-    /// Why it matters; empty if nothing is wrong.
-    pub why: String,
-    /// How to correct it; empty if nothing is wrong.
-    pub mend: String,
-}
-
-impl Finding {
-    pub(super) fn ok(id: &'static str, observed: impl Into<String>) -> Finding {
-        let (id, observed) = (id.into(), observed.into());
-        Finding {
-            id,
-            level: FindingLevel::Good,
-            seen: observed,
-            why: String::new(),
-            mend: String::new(),
-        }
-    }
-
-    pub(super) fn warn(
-        id: impl Into<Cow<'static, str>>,
-        observed: impl Into<String>,
-        reason: impl Into<String>,
-        fix: impl Into<String>,
-    ) -> Finding {
-        let (observed, reason, fix) = (observed.into(), reason.into(), fix.into());
-        Finding { id: id.into(), level: FindingLevel::Odd, seen: observed, why: reason, mend: fix }
-    }
-
-    pub(super) fn bad(
-        id: impl Into<Cow<'static, str>>,
-        observed: impl Into<String>,
-        reason: impl Into<String>,
-        fix: impl Into<String>,
-    ) -> Finding {
-        Finding { level: FindingLevel::Bad, ..Finding::warn(id, observed, reason, fix) }
-    }
-
-    /// A problem that `status` would report too, with the texts of the list.
-    pub(super) fn from_problem(
-        id: impl Into<Cow<'static, str>>,
-        level: FindingLevel,
-        problem: &Problem,
-    ) -> Finding {
-        let entry = problem.code.entry();
-        Finding { level, ..Finding::warn(id, &**problem, entry.meaning, entry.advice) }
-    }
-
-    /// The first word of the id.
-    fn subject(&self) -> &str {
-        self.id.split('.').next().unwrap_or_default()
-    }
-}
-
-/// All findings and their number, for people.
-pub(super) fn findings_to_text(findings: &[Finding], colours: bool) -> String {
-    let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-    let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Odd));
-    let body: String = findings.iter().map(|finding| format_finding(finding, colours)).collect();
-    let hint = match (bad, warnings) {
-        (0, 0) => "; next: start the hive, and look at `redis-hive status`",
-        _ => "; each says how",
-    };
-    format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")
-}
-
-/// All findings, for programs.
-pub(super) fn findings_to_json(findings: &[Finding]) -> String {
-    // Texts always serialise.
-    serde_json::to_string_pretty(findings).unwrap_or_default() + "\n"
-}
-
-fn format_finding(finding: &Finding, colours: bool) -> String {
-    let (tag, style) = match finding.level {
-        FindingLevel::Good => ("ok", TextStyle::Good),
-        FindingLevel::Odd => ("warn", TextStyle::Warning),
-        FindingLevel::Bad => ("BAD", TextStyle::Bad),
-    };
-    let tag = style.paint(&format!("{tag:5}"), colours);
-    let parts = [("", &finding.seen), ("why:  ", &finding.why), ("fix:  ", &finding.mend)];
-    let parts = parts.into_iter().filter(|(_, part)| !part.is_empty());
-    let lines = parts.flat_map(|(label, part)| {
-        wrap_with_label(label, label.len(), part, DEFAULT_WIDTH - FINDING_INDENT)
-    });
-    let lines = lines.collect::<Vec<_>>().join(&format!("\n{:FINDING_INDENT$}", ""));
-    format!("{tag} {:8} {lines}\n", finding.subject())
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
@@ -768,22 +753,22 @@ mod tests {
         };
         let two = ["10.0.0.2", "10.0.0.3"];
         assert_eq!(level_for(1, &two), None);
-        assert_eq!(level_for(2, &two), Some(FindingLevel::Good));
-        assert_eq!(level_for(3, &two), Some(FindingLevel::Good));
-        assert_eq!(level_for(4, &two), Some(FindingLevel::Odd));
+        assert_eq!(level_for(2, &two), Some(FindingLevel::Ok));
+        assert_eq!(level_for(3, &two), Some(FindingLevel::Ok));
+        assert_eq!(level_for(4, &two), Some(FindingLevel::Warn));
         let four = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"];
         assert_eq!(level_for(2, &four), Some(FindingLevel::Bad));
         let members = ["a", "b", "c"].map(|name| Member { name: name.to_owned(), witness: false });
         let config = Config { members: members.into(), ..config_for(2) };
         let finding = check_quorum(&config, &four.map(|ip| ip.parse().expect("an IP")));
-        assert_eq!(finding.map(|finding| finding.level), Some(FindingLevel::Good), "names count");
+        assert_eq!(finding.map(|finding| finding.level), Some(FindingLevel::Ok), "names count");
     }
 
     #[test]
     fn a_clock_that_was_never_set_is_reported() {
-        assert_eq!(check_clock(UNIX_EPOCH).level, FindingLevel::Odd);
+        assert_eq!(check_clock(UNIX_EPOCH).level, FindingLevel::Warn);
         let valid_time = UNIX_EPOCH + Duration::from_millis(MIN_CLOCK_MS);
-        assert_eq!(check_clock(valid_time).level, FindingLevel::Good);
+        assert_eq!(check_clock(valid_time).level, FindingLevel::Ok);
     }
 
     fn findings_for(
@@ -803,8 +788,8 @@ mod tests {
 
     #[test]
     fn an_open_peer_port_is_a_warning_unless_on_loopback() {
-        assert_eq!(findings_for("::", Secrets::default(), None)[0].0, FindingLevel::Odd);
-        assert_eq!(findings_for("127.0.0.1", Secrets::default(), None)[0].0, FindingLevel::Good);
+        assert_eq!(findings_for("::", Secrets::default(), None)[0].0, FindingLevel::Warn);
+        assert_eq!(findings_for("127.0.0.1", Secrets::default(), None)[0].0, FindingLevel::Ok);
     }
 
     #[test]
@@ -818,13 +803,13 @@ mod tests {
         };
         mode(0o440);
         let findings = findings_for("::", secrets(&long_secret), Some(file.clone()));
-        assert_eq!((findings.len(), findings[0].0), (1, FindingLevel::Good));
+        assert_eq!((findings.len(), findings[0].0), (1, FindingLevel::Ok));
         mode(0o444);
         let short = format!("{long_secret}\n{}", "s".repeat(RECOMMENDED_SECRET_LEN - 1));
         let findings = findings_for("::", secrets(&short), Some(file.clone()));
         std::fs::remove_file(&file).expect("the file");
         assert_eq!(findings.len(), 2);
-        assert!(findings.iter().all(|(level, _)| *level == FindingLevel::Odd), "{findings:?}");
+        assert!(findings.iter().all(|(level, _)| *level == FindingLevel::Warn), "{findings:?}");
         assert!(
             findings[0].1.contains("shorter") && findings[1].1.contains("every user"),
             "{findings:?}"

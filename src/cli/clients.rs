@@ -1,16 +1,16 @@
 //! `redis-hive clients`: the clients of a node as a table, or as JSON.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 
 use hive_http::clients::{CLIENTS_PATH, ClientList, ClientListEntry};
 
 use super::args::ClientsArgs;
-use super::node_api::CommandError;
+use super::error::CommandError;
+use super::node_api;
 use super::terminal::{
     Column, TableLayout, TextStyle, format_bytes, format_millis, number_column, sanitize,
-    terminal_size, text_column, truncate_line, use_colours,
+    terminal_size, text_column, truncate_line, use_colours, write_stdout,
 };
-use super::{node_api, switchover};
 
 /// The most important columns come first, because a narrow terminal cuts the others.
 const CLIENT_COLUMNS: [Column; 13] = [
@@ -34,7 +34,7 @@ const MAX_SUMMARY_USERS: usize = 5;
 /// Asks for the clients and prints them.
 pub(super) async fn run(args: ClientsArgs) -> Result<(), CommandError> {
     let addr = args.hive.http.as_str();
-    let secret = switchover::load_secret(&args.hive)?;
+    let secret = node_api::load_secret(&args.hive)?;
     let path = format!("{CLIENTS_PATH}?limit={}", args.limit);
     let response =
         node_api::get(addr, &path, secret.as_ref()).await.map_err(node_api::node_unavailable)?;
@@ -42,8 +42,7 @@ pub(super) async fn run(args: ClientsArgs) -> Result<(), CommandError> {
     // Only a terminal cuts lines.
     let width = if io::stdout().is_terminal() { terminal_size().0 } else { usize::MAX };
     let text = if args.json { response.body } else { render_clients(&clients, width) };
-    // A closed pipe is not an error.
-    let _ = io::stdout().lock().write_all(text.as_bytes());
+    write_stdout(text);
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, CommandFactory};
+use clap::{ArgMatches, Command};
 use hive_config::{
     BesideFlags, Flags, GivenSecret, Outside, env_var_name, is_quoted, quoted_variable_warnings,
     unknown_variable_warnings,
@@ -12,8 +12,6 @@ use hive_config::{
 use hive_redis::client::{AccessSettings, PasswordList, RedisAccess, TlsFiles};
 use hive_secrets::Secrets;
 use secrecy::SecretString;
-
-use super::args::Cli;
 
 /// Variables without a flag, because secrets are never arguments.
 const SECRET_VARIABLES: [&str; 5] = [
@@ -25,7 +23,7 @@ const SECRET_VARIABLES: [&str; 5] = [
 ];
 
 /// For the flags of `run`.
-pub(super) fn environment_for_run(flags: &Flags, matches: &ArgMatches) -> Outside {
+pub(super) fn for_run(flags: &Flags, matches: &ArgMatches, cli: &Command) -> Outside {
     let password = hive_secrets::secret_from_env("HIVE_REDIS_PASSWORD");
     let password_file = flag_path(&flags.redis_password_file).map(|path| PasswordList::read(&path));
     let warnings = match (&password_file, &password) {
@@ -33,7 +31,7 @@ pub(super) fn environment_for_run(flags: &Flags, matches: &ArgMatches) -> Outsid
         (None, Some(Ok(value))) => PasswordList::from_variable(value).warnings,
         _ => Vec::new(),
     };
-    let common = common_environment(matches, &flags.client_secret_file);
+    let common = common_environment(matches, cli, &flags.client_secret_file);
     Outside {
         pod_ip: std::env::var("POD_IP").ok(),
         host_name: std::fs::read_to_string("/proc/sys/kernel/hostname").ok(),
@@ -49,12 +47,16 @@ pub(super) fn environment_for_run(flags: &Flags, matches: &ArgMatches) -> Outsid
 }
 
 /// For the flags of `proxy`.
-pub(super) fn environment_for_proxy(flags: &BesideFlags, matches: &ArgMatches) -> Outside {
-    common_environment(matches, &flags.client_secret_file)
+pub(super) fn for_proxy(flags: &BesideFlags, matches: &ArgMatches, cli: &Command) -> Outside {
+    common_environment(matches, cli, &flags.client_secret_file)
 }
 
 /// What both need.
-fn common_environment(matches: &ArgMatches, client_secret_file: &Option<String>) -> Outside {
+fn common_environment(
+    matches: &ArgMatches,
+    cli: &Command,
+    client_secret_file: &Option<String>,
+) -> Outside {
     let from_env: BTreeSet<String> = matches
         .ids()
         .filter(|id| matches.value_source(id.as_str()) == Some(ValueSource::EnvVariable))
@@ -63,7 +65,7 @@ fn common_environment(matches: &ArgMatches, client_secret_file: &Option<String>)
     let has_quotes =
         |flag: &&String| std::env::var(env_var_name(flag)).is_ok_and(|value| is_quoted(&value));
     Outside {
-        odd: variable_warnings(),
+        odd: variable_warnings(cli),
         quoted: from_env.iter().filter(has_quotes).cloned().collect(),
         client_secret: read_given_secret("HIVE_CLIENT_SECRET", client_secret_file),
         from_env,
@@ -91,9 +93,8 @@ fn first_password(passwords: PasswordList) -> Result<SecretString, String> {
 }
 
 /// A warning for each variable that looks like one of redis-hive and that no command uses, or with quotes.
-fn variable_warnings() -> Vec<String> {
-    let command = Cli::command();
-    let flags = command.get_subcommands().flat_map(clap::Command::get_arguments);
+fn variable_warnings(cli: &Command) -> Vec<String> {
+    let flags = cli.get_subcommands().flat_map(Command::get_arguments);
     let known = flags.filter_map(|flag| flag.get_env()?.to_str().map(str::to_owned));
     let known = known.chain(SECRET_VARIABLES.map(str::to_owned)).collect();
     let variables = std::env::vars_os().map(|(name, value)| {
@@ -142,14 +143,4 @@ fn is_in_container() -> bool {
         || ["/.dockerenv", "/run/.containerenv"]
             .iter()
             .any(|marker_file| Path::new(marker_file).exists())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_command_line_is_sound() {
-        Cli::command().debug_assert();
-    }
 }

@@ -9,10 +9,10 @@ use hive_status::{Status, SyncReplicasStatus, SyncWait};
 use serde::de::DeserializeOwned;
 
 use super::args::ExplainArgs;
-use super::node_api::CommandError;
-use super::{EXIT_FAILED, node_api, print_line};
-use crate::cli::status::primary_cause;
-use crate::cli::terminal::{DEFAULT_WIDTH, sanitize, wrap};
+use super::error::{CommandError, EXIT_FAILED};
+use super::node_api;
+use super::status::{leader_changes, master_since, primary_cause};
+use super::terminal::{DEFAULT_WIDTH, print_line, sanitize, wrap};
 
 /// More than a node keeps; a limit against endless answers.
 const MAX_TRANSITIONS: usize = 1024;
@@ -88,28 +88,8 @@ async fn get_json<T: DeserializeOwned>(addr: &str, path: &str) -> Result<T, Stri
     node_api::parse_json(addr, &node_api::get(addr, path, None).await?)
 }
 
-/// The kinds of entries that begin an epoch.
-const LEADER_CHANGE_KINDS: [&str; 4] = ["failover", "switchover", "leads", "follows"];
-
-/// The epochs in a journal.
-pub fn format_epoch_range(transitions: &[Transition]) -> String {
-    let mut epochs = leader_changes(transitions).map(|it| it.epoch);
-    match (epochs.next(), epochs.next_back()) {
-        (None, _) => "none".to_owned(),
-        (Some(only), None) => format!("epoch {only}"),
-        (Some(first), Some(last)) => format!("epochs {first} to {last}"),
-    }
-}
-
-fn leader_changes(transitions: &[Transition]) -> impl DoubleEndedIterator<Item = &Transition> {
-    transitions.iter().filter(|it| LEADER_CHANGE_KINDS.contains(&it.kind.as_str()))
-}
-
 /// The change that began this epoch. Without an epoch: the last one with a new master, or else the last one.
-pub(super) fn select_transition(
-    transitions: &[Transition],
-    epoch: Option<u64>,
-) -> Option<&Transition> {
+fn select_transition(transitions: &[Transition], epoch: Option<u64>) -> Option<&Transition> {
     if let Some(epoch) = epoch {
         return leader_changes(transitions).rfind(|it| it.epoch == epoch);
     }
@@ -121,23 +101,18 @@ pub(super) fn select_transition(
         .or_else(|| leader_changes(transitions).next_back())
 }
 
-/// The change that made this Redis the master, or else the oldest known change with this master.
-pub fn master_since(master: Option<SocketAddr>, transitions: &[Transition]) -> Option<&Transition> {
-    let mut earliest = None;
-    for it in leader_changes(transitions).rev() {
-        if it.to.is_none() || it.to != master {
-            break;
-        }
-        earliest = Some(it);
-        if it.from != it.to {
-            break;
-        }
+/// The epochs in a journal.
+fn format_epoch_range(transitions: &[Transition]) -> String {
+    let mut epochs = leader_changes(transitions).map(|it| it.epoch);
+    match (epochs.next(), epochs.next_back()) {
+        (None, _) => "none".to_owned(),
+        (Some(only), None) => format!("epoch {only}"),
+        (Some(first), Some(last)) => format!("epochs {first} to {last}"),
     }
-    earliest
 }
 
 /// `None` if the journal has no such change.
-pub fn explain_change(
+fn explain_change(
     status: &Status,
     transitions: &[Transition],
     epoch: Option<u64>,
@@ -162,7 +137,7 @@ pub fn explain_change(
 }
 
 /// Says that these nodes did not answer; without any, nothing.
-pub fn describe_silent_nodes(status: &Status, silent: &[IpAddr]) -> String {
+fn describe_silent_nodes(status: &Status, silent: &[IpAddr]) -> String {
     let names: Vec<String> = silent.iter().map(IpAddr::to_string).collect();
     if names.is_empty() {
         return String::new();
@@ -321,7 +296,7 @@ fn describe_votes(votes: &[VoteRecord]) -> Option<String> {
 }
 
 /// The duration of a change and of its phases.
-pub fn describe_timings(transition: &Transition) -> String {
+pub(super) fn describe_timings(transition: &Transition) -> String {
     let parts: Vec<String> = transition
         .phases
         .iter()
@@ -412,7 +387,7 @@ mod tests {
     use hive_status::journal::TransitionPhase;
     use hive_status::problem::{Code, Problem, sort_by_cause};
 
-    use super::{format_epoch_range, *};
+    use super::*;
 
     fn example_status() -> Status {
         let json = include_str!("../../tests/support/status.json");

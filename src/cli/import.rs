@@ -15,9 +15,10 @@ use tokio::time::sleep;
 use zeroize::Zeroizing;
 
 use super::args::{ImportArgs, ImportStep};
-use super::node_api::{CommandError, FetchedResponse, normalize_addr};
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, format_bytes, sanitize, wrap};
-use super::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE, node_api, print_line, switchover};
+use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
+use super::node_api;
+use super::node_api::{FetchedResponse, normalize_addr};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, format_bytes, print_line, sanitize, wrap};
 
 /// Interval between two questions for the progress.
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,7 +40,7 @@ type NodeImportStatus = (String, ImportStatus);
 
 /// Runs one step.
 pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
-    let secret = switchover::load_secret(&args.change.hive)?;
+    let secret = node_api::load_secret(&args.change.hive)?;
     validate_import_args(&args).map_err(|reason| (EXIT_USAGE, reason))?;
     let result = match args.step {
         ImportStep::Start => start_import(&args, secret.as_ref()).await,
@@ -55,8 +56,8 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     let lines = result.map_err(|(code, reason)| (code, sanitize(&reason)))?;
     lines
         .iter()
-        .flat_map(|password_line| wrap(&sanitize(password_line), DEFAULT_WIDTH))
-        .for_each(|password_line| print_line(&password_line));
+        .flat_map(|line| wrap(&sanitize(line), DEFAULT_WIDTH))
+        .for_each(|line| print_line(&line));
     Ok(())
 }
 
@@ -110,7 +111,7 @@ async fn start_import(
     let (addr, import) = find_importing_node(&args.change.hive.http, secret).await?;
     let (addr, text) = match import.state.is_running() {
         false => {
-            let path = switchover::request_path(IMPORT_PATH, &[], &args.change);
+            let path = node_api::request_path(IMPORT_PATH, &[], &args.change);
             post_following_redirects(&args.change.hive.http, &path, &body, secret).await?
         }
         // Somebody has interrupted this command.
@@ -216,7 +217,7 @@ async fn end_import(
             if is_none { description } else { format!("no import runs: {description}") },
         ));
     }
-    let full_path = switchover::request_path(path, params, &args.change);
+    let full_path = node_api::request_path(path, params, &args.change);
     match post_following_redirects(&addr, &full_path, "", secret).await {
         Err((EXIT_UNAVAILABLE, reason)) if path == CUTOVER_PATH => {
             let source = import.from;
@@ -346,11 +347,9 @@ fn read_import_password(file: Option<&Path>, input: &str) -> Result<Option<Secre
         }
         (None, from_env) => Ok(from_env),
         (Some(_), None) if is_stdin(file) => {
-            let password_line =
-                input.lines().next().filter(|password_line| !password_line.is_empty());
-            let password_line =
-                password_line.ok_or("--password-file -: there is no password on standard input")?;
-            Ok(Some(SecretString::from(password_line)))
+            let line = input.lines().next().filter(|line| !line.is_empty());
+            let line = line.ok_or("--password-file -: there is no password on standard input")?;
+            Ok(Some(SecretString::from(line)))
         }
         (Some(file), None) => {
             let passwords =

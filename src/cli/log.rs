@@ -19,6 +19,18 @@ use tracing_subscriber::prelude::*;
 
 use super::terminal::use_colours;
 
+/// How long lines count as repetitions of the first one.
+const DEDUP_WINDOW: Duration = Duration::from_secs(60);
+/// Number of equal lines that are written within that time: as many as five elections in a minute
+/// need.
+const MAX_REPEATS: u64 = 5;
+/// Number of different lines that are remembered. Further ones are all written.
+const MAX_TRACKED_LINES: usize = 256;
+/// Maximum length of the quoted line in a summary, in bytes.
+const MAX_SUMMARY_BYTES: usize = 160;
+/// Interval between checks for due summaries.
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Starts the log. Lines of the DNS library are left out, because [`hive_discovery`] logs every
 /// result.
 pub(super) fn init_subscriber(format: LogFormat, level: Level) -> LogDeduplicator {
@@ -39,21 +51,9 @@ pub(super) fn init_subscriber(format: LogFormat, level: Level) -> LogDeduplicato
     deduplicator
 }
 
-/// How long lines count as repetitions of the first one.
-const DEDUP_WINDOW: Duration = Duration::from_secs(60);
-/// Number of equal lines that are written within that time: as many as five elections in a minute
-/// need.
-const MAX_REPEATS: u64 = 5;
-/// Number of different lines that are remembered. Further ones are all written.
-const MAX_TRACKED_LINES: usize = 256;
-/// Maximum length of the quoted line in a summary, in bytes.
-const MAX_SUMMARY_BYTES: usize = 160;
-/// Interval between checks for due summaries.
-const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
-
 /// The recent lines. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct LogDeduplicator(Arc<Mutex<RecentLines>>);
+pub(super) struct LogDeduplicator(Arc<Mutex<RecentLines>>);
 
 impl LogDeduplicator {
     /// Writes summaries, forever.
@@ -245,7 +245,6 @@ mod tests {
 
     #[test]
     fn lines_differ_by_text_and_not_by_numbers() {
-        use tracing_subscriber::prelude::*;
         let deduplicator = LogDeduplicator::default();
         let subscriber = tracing_subscriber::registry().with(deduplicator.clone());
         tracing::subscriber::with_default(subscriber, || {

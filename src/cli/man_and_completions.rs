@@ -5,9 +5,9 @@ use std::io::Write;
 use clap::CommandFactory;
 use clap_mangen::Man;
 
-use super::EXIT_USAGE;
 use super::args::{Cli, CompletionsArgs, ManArgs};
-use super::node_api::CommandError;
+use super::error::{CommandError, EXIT_USAGE};
+use super::terminal::write_stdout;
 
 const PROGRAM_NAME: &str = "redis-hive";
 
@@ -18,12 +18,12 @@ pub(super) fn print_completions(args: &CompletionsArgs) {
     // The generator writes the dash in the program name in two ways, and then completes nothing
     // after a command (clap issue 6421).
     let script = String::from_utf8_lossy(&script).replace("redis__subcmd__hive", "redis__hive");
-    write_stdout(script.as_bytes());
+    write_stdout(script);
 }
 
 /// Prints a manual page.
 pub(super) fn print_man_page(args: &ManArgs) -> Result<(), CommandError> {
-    write_stdout(&render_man_page(args.command.as_deref()).map_err(|reason| (EXIT_USAGE, reason))?);
+    write_stdout(render_man_page(args.command.as_deref()).map_err(|reason| (EXIT_USAGE, reason))?);
     Ok(())
 }
 
@@ -68,11 +68,6 @@ fn examples_section(text: &str) -> String {
     }
     roff.push_str(".fi\n");
     roff
-}
-
-fn write_stdout(text: &[u8]) {
-    // A closed pipe is not an error.
-    let _ = std::io::stdout().lock().write_all(text);
 }
 
 #[cfg(test)]

@@ -6,11 +6,13 @@ mod check;
 mod clients;
 pub mod dev;
 mod environment;
+mod error;
 mod explain;
 mod import;
 mod log;
 mod man_and_completions;
 mod node_api;
+mod pause;
 mod restore;
 mod status;
 mod switchover;
@@ -18,25 +20,19 @@ mod terminal;
 
 use std::ffi::OsString;
 use std::future::Future;
-use std::io::Write;
 use std::process::ExitCode;
 
 use args::{Cli, Command};
+use error::CommandError;
+pub use error::{EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
 use hive_config::{AppProxyConfig, Config, ConfigErrors, Outside, ProcessConfig};
 use log::LogDeduplicator;
-use node_api::CommandError;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
 use rustix::thread::set_no_new_privs;
+use terminal::print_error;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::node;
-
-/// The command failed.
-pub const EXIT_FAILED: u8 = 1;
-/// An unknown flag, or invalid settings.
-pub const EXIT_USAGE: u8 = 64;
-/// A needed service is not available.
-pub const EXIT_UNAVAILABLE: u8 = 69;
 
 /// Runs a command line, which begins with the program name, and returns the exit code.
 pub fn main<I>(args: I) -> ExitCode
@@ -53,6 +49,30 @@ where
             if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS }
         }
     }
+}
+
+/// Protects this process permanently: it writes no core file, other processes of its user cannot
+/// read its memory, environment or files, and child processes cannot gain rights.
+///
+/// Call this while there is only one thread, and before anything secret is read. Child processes
+/// inherit all protections except the first, which an `exec` resets. Returns a warning for each
+/// protection that the system refuses; the process works without it.
+fn harden_process() -> Vec<String> {
+    // The limit is needed on systems whose kernel also dumps protected processes
+    // (fs.suid_dumpable).
+    let no_core = Rlimit { current: Some(0), maximum: Some(0) };
+    let results = [
+        (
+            set_dumpable_behavior(DumpableBehavior::NotDumpable),
+            "other processes of this user can read its memory (PR_SET_DUMPABLE)",
+        ),
+        (setrlimit(Resource::Core, no_core), "a crash may write a core file (RLIMIT_CORE)"),
+        (set_no_new_privs(true), "what it starts may gain rights (PR_SET_NO_NEW_PRIVS)"),
+    ];
+    let to_warning = |(result, consequence): (rustix::io::Result<()>, &str)| {
+        result.err().map(|error| format!("the process cannot be closed: {error}; {consequence}"))
+    };
+    results.into_iter().filter_map(to_warning).collect()
 }
 
 /// `open` has warnings about protections of this process that the system refused.
@@ -105,9 +125,9 @@ async fn execute(
         Command::Status(args) => status::run(args).await,
         Command::Clients(args) => clients::run(args).await,
         Command::Explain(args) => explain::run(args).await,
-        Command::Switchover(args) => switchover::switchover(args).await,
-        Command::Pause(args) => switchover::pause(args).await,
-        Command::Resume(args) => switchover::resume(args).await,
+        Command::Switchover(args) => switchover::run(args).await,
+        Command::Pause(args) => pause::pause(args).await,
+        Command::Resume(args) => pause::resume(args).await,
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => restore::run(args).await,
         Command::Import(args) => import::run(args).await,
@@ -146,18 +166,6 @@ async fn run_service(
     result.map_err(|error| (EXIT_FAILED, format!("{error:#}")))
 }
 
-/// Prints a line to standard error.
-fn print_error(line: &str) {
-    // A closed standard error is ignored.
-    let _ = writeln!(std::io::stderr(), "redis-hive: {line}");
-}
-
-/// Prints a line to standard output.
-fn print_line(line: &str) {
-    // A closed standard output is ignored: the exit code still has the result.
-    let _ = writeln!(std::io::stdout(), "{line}");
-}
-
 /// Runs a task on the current thread. `None`: the system refuses what a runtime needs, which is printed.
 fn block_on<T>(task: impl Future<Output = T>) -> Option<T> {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -171,28 +179,4 @@ fn block_on<T>(task: impl Future<Output = T>) -> Option<T> {
     // Do not wait for a DNS lookup that is still running.
     runtime.shutdown_background();
     Some(output)
-}
-
-/// Protects this process permanently: it writes no core file, other processes of its user cannot
-/// read its memory, environment or files, and child processes cannot gain rights.
-///
-/// Call this while there is only one thread, and before anything secret is read. Child processes
-/// inherit all protections except the first, which an `exec` resets. Returns a warning for each
-/// protection that the system refuses; the process works without it.
-pub(super) fn harden_process() -> Vec<String> {
-    // The limit is needed on systems whose kernel also dumps protected processes
-    // (fs.suid_dumpable).
-    let no_core = Rlimit { current: Some(0), maximum: Some(0) };
-    let results = [
-        (
-            set_dumpable_behavior(DumpableBehavior::NotDumpable),
-            "other processes of this user can read its memory (PR_SET_DUMPABLE)",
-        ),
-        (setrlimit(Resource::Core, no_core), "a crash may write a core file (RLIMIT_CORE)"),
-        (set_no_new_privs(true), "what it starts may gain rights (PR_SET_NO_NEW_PRIVS)"),
-    ];
-    let to_warning = |(result, consequence): (rustix::io::Result<()>, &str)| {
-        result.err().map(|error| format!("the process cannot be closed: {error}; {consequence}"))
-    };
-    results.into_iter().filter_map(to_warning).collect()
 }

@@ -2,25 +2,30 @@
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 pub(super) use hive_http::client::FetchedResponse;
 use hive_http::{AdminResponseBody, client};
+use hive_secrets::Secrets;
 use hive_status::Status;
-use secrecy::SecretString;
+use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 
-use super::dev::nodes::HTTP_PORT;
-use super::terminal::sanitize;
-use super::{EXIT_FAILED, EXIT_UNAVAILABLE};
+use super::args::{AskArgs, ChangeArgs};
+use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE, EXIT_USAGE};
+use super::terminal::{ProgressReporter, sanitize};
 
+/// The default of `--http-port`.
+pub(super) const DEFAULT_HTTP_PORT: u16 = 6391;
 /// Timeout of a GET request.
 const GET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of a POST request: longer than the node's own limit, so that its answer arrives.
 const POST_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Why a command failed: the exit code, and the reason in one or more lines.
-pub(super) type CommandError = (u8, String);
+/// Interval between two status requests while waiting.
+pub(super) const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Progress is only shown for requests that take longer than this.
+pub(super) const PROGRESS_DELAY: Duration = Duration::from_millis(150);
 
 /// There is no answer for this reason.
 pub(super) fn node_unavailable(reason: String) -> CommandError {
@@ -131,7 +136,7 @@ pub(super) async fn fetch_status(addr: &str) -> Option<Status> {
 /// # Errors
 ///
 /// As [`with_timeout`].
-pub(super) async fn post(
+async fn post(
     addr: &str,
     path: &str,
     secret: Option<&SecretString>,
@@ -143,7 +148,7 @@ pub(super) async fn post(
 /// The HTTP addresses of the nodes that the node at this address reaches. All use the same port.
 pub(super) fn peer_http_addrs(addr: &str, status: &Status) -> Vec<SocketAddr> {
     let port = normalize_addr(addr).rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-    let port = port.unwrap_or(HTTP_PORT);
+    let port = port.unwrap_or(DEFAULT_HTTP_PORT);
     let peers = status.peers.iter().filter(|peer| peer.reachable);
     peers.map(|peer| SocketAddr::new(peer.addr.ip(), port)).collect()
 }
@@ -173,12 +178,99 @@ pub(super) fn as_node_name(addr: &str) -> Option<&str> {
 pub(super) fn normalize_addr(addr: &str) -> String {
     let addr = addr.trim().strip_prefix("http://").unwrap_or(addr.trim()).trim_end_matches('/');
     match addr.parse::<std::net::IpAddr>() {
-        Ok(ip) => SocketAddr::new(ip, HTTP_PORT).to_string(),
+        Ok(ip) => SocketAddr::new(ip, DEFAULT_HTTP_PORT).to_string(),
         Err(_) if addr.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) => {
             addr.to_owned()
         }
-        Err(_) => format!("{addr}:{HTTP_PORT}"),
+        Err(_) => format!("{addr}:{DEFAULT_HTTP_PORT}"),
     }
+}
+
+/// The secret from `--secret-file` or `HIVE_SECRET`, or `None` if neither is set.
+pub(super) fn load_secret(args: &AskArgs) -> Result<Option<SecretString>, CommandError> {
+    read_secret(args.secret_file.as_deref())
+        .map_err(|problem| (EXIT_USAGE, format!("--secret-file: {problem}")))
+}
+
+fn read_secret(file: Option<&str>) -> Result<Option<SecretString>, String> {
+    let file = file.map(str::trim).filter(|path| !path.is_empty());
+    let secrets = match (file, hive_secrets::secret_from_env("HIVE_SECRET")) {
+        (None, None) => return Ok(None),
+        (Some(_), Some(_)) => {
+            return Err("HIVE_SECRET is set too: give the secret in one place only".to_owned());
+        }
+        (Some(file), None) => Secrets::read(Path::new(file)),
+        (None, Some(text)) => text.and_then(|text| Secrets::parse(text.expose_secret())),
+    };
+    let secrets = secrets.map_err(|error| error.to_string())?;
+    Ok(secrets.first().map(|secret| secret.text().clone()))
+}
+
+/// The path and the query of a request, with these parameters and who sends it.
+pub(super) fn request_path(
+    path: &str,
+    params: &[(&str, Option<&str>)],
+    requester: &ChangeArgs,
+) -> String {
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    let requester = [("by", requester.by.as_deref()), ("reason", requester.reason.as_deref())];
+    for (key, value) in params.iter().chain(&requester) {
+        query.extend_pairs(value.iter().map(|value| (key, value)));
+    }
+    let query = query.finish();
+    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
+}
+
+/// Sends a POST request and returns the node's answer. `words` describes what is shown meanwhile, by the status of the node.
+pub(super) async fn post_with_progress(
+    args: &AskArgs,
+    path: &str,
+    progress: &mut ProgressReporter,
+    describe_progress: impl Fn(Option<Status>) -> String,
+) -> Result<String, CommandError> {
+    let secret = load_secret(args)?;
+    let addr = args.http.as_str();
+    let result = {
+        let request = post(addr, path, secret.as_ref());
+        tokio::pin!(request);
+        loop {
+            tokio::select! {
+                result = &mut request => break result,
+                status = poll_status(addr) => if progress.elapsed() >= PROGRESS_DELAY {
+                    progress.show_step(&describe_progress(status));
+                },
+            }
+        }
+    };
+    progress.clear();
+    parse_admin_response(addr, &result.map_err(node_unavailable)?)
+}
+
+fn parse_admin_response(addr: &str, response: &FetchedResponse) -> Result<String, CommandError> {
+    let outcome: AdminResponseBody = parse_json(addr, response).map_err(node_unavailable)?;
+    let text = sanitize(&outcome.text);
+    if response.code == 200 && outcome.verdict == "done" {
+        return Ok(text);
+    }
+    let next_step =
+        next_step_hint(&outcome.verdict).map(|next_step| format!("\nnext: {next_step}"));
+    Err((EXIT_FAILED, text + &next_step.unwrap_or_default()))
+}
+
+/// The next step after a refusal or a failure. A request without the right secret gets its advice from the node.
+fn next_step_hint(result: &str) -> Option<&'static str> {
+    match result {
+        "conflict" => Some("nothing was changed; `redis-hive status` shows the state of the hive"),
+        "unfit" => Some("nothing was changed; `redis-hive status` shows which copies are in sync"),
+        "failed" => Some("look at `redis-hive status`, `redis-hive explain` and the leader's log"),
+        _ => None,
+    }
+}
+
+/// The status of a node after a short wait.
+async fn poll_status(addr: &str) -> Option<Status> {
+    tokio::time::sleep(STATUS_POLL_INTERVAL).await;
+    fetch_status(addr).await
 }
 
 #[cfg(test)]
@@ -216,6 +308,13 @@ mod tests {
             ["", "localhost:6391", "10.0.0.1", "redis-0.peers", "fd00::1", "::1", "http://a"]
         {
             assert_eq!(as_node_name(addr), None, "{addr}");
+        }
+    }
+
+    #[test]
+    fn every_unsuccessful_result_has_a_next_step() {
+        for result in ["conflict", "unfit", "failed"] {
+            assert!(next_step_hint(result).is_some_and(|it| it.contains("redis-hive")), "{result}");
         }
     }
 }

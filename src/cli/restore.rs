@@ -16,9 +16,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::interval;
 
 use super::args::RestoreArgs;
-use super::node_api::{CommandError, FetchedResponse};
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, wrap};
-use super::{EXIT_FAILED, EXIT_USAGE, node_api, print_line, switchover};
+use super::error::{CommandError, EXIT_FAILED, EXIT_USAGE};
+use super::node_api;
+use super::node_api::FetchedResponse;
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, wrap};
 
 /// How long a node may take to accept the connection and the request.
 const RESTORE_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +38,7 @@ const UPLOAD_HEADERS: &str =
 
 /// Restores the file.
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
-    let secret = switchover::load_secret(&args.change.hive)?;
+    let secret = node_api::load_secret(&args.change.hive)?;
     let from_stdin = args.file == Path::new("-");
     if from_stdin && io::stdin().is_terminal() {
         let reason = "name a file, or redirect standard input from one";
@@ -69,7 +70,7 @@ async fn send_restore(
         ("file", Some(&*name)),
         ("discard", args.discard.then_some("yes")),
     ];
-    let path = switchover::request_path(RESTORE_PATH, &params, &args.change);
+    let path = node_api::request_path(RESTORE_PATH, &params, &args.change);
     let mut addr = node_api::normalize_addr(&args.change.hive.http);
     for _ in 0..MAX_RESTORE_REDIRECTS {
         let (mut reader, writer) = open_upload(&addr, &path, secret).await?;

@@ -2,28 +2,23 @@
 //! the result and the next step.
 
 use std::net::IpAddr;
-use std::path::Path;
 use std::time::Duration;
 
-use hive_http::AdminResponseBody;
-use hive_secrets::Secrets;
 use hive_status::{Reachability, ReportedRole, Status};
-use secrecy::{ExposeSecret, SecretString};
 
-use super::args::{AskArgs, ChangeArgs, PauseArgs, ResumeArgs, SwitchoverArgs};
-use super::node_api::{CommandError, FetchedResponse};
-use super::terminal::{DEFAULT_WIDTH, ProgressReporter, sanitize, wrap};
-use super::{EXIT_FAILED, EXIT_USAGE, explain, node_api, print_line};
+use super::args::SwitchoverArgs;
+use super::error::CommandError;
+use super::explain;
+use super::node_api::{
+    self, PROGRESS_DELAY, STATUS_POLL_INTERVAL, post_with_progress, request_path,
+};
+use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, sanitize, wrap};
 
-/// Interval between two status requests while waiting.
-const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Progress is only shown for requests that take longer than this.
-const PROGRESS_DELAY: Duration = Duration::from_millis(150);
 /// How long the command waits until all copies are in sync.
 const REPLICA_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks for a switchover, and waits until all replicas are in sync with the new master.
-pub(super) async fn switchover(args: SwitchoverArgs) -> Result<(), CommandError> {
+pub(super) async fn run(args: SwitchoverArgs) -> Result<(), CommandError> {
     let SwitchoverArgs { to, change } = args;
     let path = request_path("/switchover", &[("to", to.as_deref())], &change);
     let target = change.hive;
@@ -41,108 +36,6 @@ pub(super) async fn switchover(args: SwitchoverArgs) -> Result<(), CommandError>
         "next: `redis-hive status` shows the new state, `redis-hive explain` the details of the change",
     );
     Ok(())
-}
-
-/// Pauses failovers.
-pub(super) async fn pause(args: PauseArgs) -> Result<(), CommandError> {
-    let next_step = match args.lasting {
-        None => "next: do the work, then run `redis-hive resume`: there is no failover until then",
-        Some(_) => "next: do the work. The pause ends by itself, or earlier by `redis-hive resume`",
-    };
-    let seconds = args.lasting.map(|duration| duration.as_secs().to_string());
-    send_pause_request(args.change, "/pause", &[("seconds", seconds.as_deref())], next_step).await
-}
-
-/// Allows failovers again.
-pub(super) async fn resume(args: ResumeArgs) -> Result<(), CommandError> {
-    let next_step = "next: `redis-hive status` shows whether the hive is healthy";
-    let params = [("take_back", args.take_back.then_some("1"))];
-    send_pause_request(args.change, "/resume", &params, next_step).await
-}
-
-/// The path and the query of a request, with these parameters and who sends it.
-pub(super) fn request_path(
-    path: &str,
-    params: &[(&str, Option<&str>)],
-    requester: &ChangeArgs,
-) -> String {
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    let requester = [("by", requester.by.as_deref()), ("reason", requester.reason.as_deref())];
-    for (key, value) in params.iter().chain(&requester) {
-        query.extend_pairs(value.iter().map(|value| (key, value)));
-    }
-    let query = query.finish();
-    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
-}
-
-/// Sends a request that only changes the pause, and prints the answer and the next step.
-async fn send_pause_request(
-    args: ChangeArgs,
-    endpoint: &str,
-    params: &[(&str, Option<&str>)],
-    next_step: &str,
-) -> Result<(), CommandError> {
-    let path = request_path(endpoint, params, &args);
-    let describe_progress = |_| "waiting for an answer".to_owned();
-    let outcome =
-        post_with_progress(&args.hive, &path, &mut ProgressReporter::new(), describe_progress)
-            .await;
-    print_line(&outcome?);
-    print_line(next_step);
-    Ok(())
-}
-
-/// Sends a POST request and returns the node's answer. `words` describes what is shown meanwhile, by the status of the node.
-async fn post_with_progress(
-    args: &AskArgs,
-    path: &str,
-    progress: &mut ProgressReporter,
-    describe_progress: impl Fn(Option<Status>) -> String,
-) -> Result<String, CommandError> {
-    let secret = load_secret(args)?;
-    let addr = args.http.as_str();
-    let result = {
-        let request = node_api::post(addr, path, secret.as_ref());
-        tokio::pin!(request);
-        loop {
-            tokio::select! {
-                result = &mut request => break result,
-                status = poll_status(addr) => if progress.elapsed() >= PROGRESS_DELAY {
-                    progress.show_step(&describe_progress(status));
-                },
-            }
-        }
-    };
-    progress.clear();
-    parse_admin_response(addr, &result.map_err(node_api::node_unavailable)?)
-}
-
-fn parse_admin_response(addr: &str, response: &FetchedResponse) -> Result<String, CommandError> {
-    let outcome: AdminResponseBody =
-        node_api::parse_json(addr, response).map_err(node_api::node_unavailable)?;
-    let text = sanitize(&outcome.text);
-    if response.code == 200 && outcome.verdict == "done" {
-        return Ok(text);
-    }
-    let next_step =
-        next_step_hint(&outcome.verdict).map(|next_step| format!("\nnext: {next_step}"));
-    Err((EXIT_FAILED, text + &next_step.unwrap_or_default()))
-}
-
-/// The next step after a refusal or a failure. A request without the right secret gets its advice from the node.
-fn next_step_hint(result: &str) -> Option<&'static str> {
-    match result {
-        "conflict" => Some("nothing was changed; `redis-hive status` shows the state of the hive"),
-        "unfit" => Some("nothing was changed; `redis-hive status` shows which copies are in sync"),
-        "failed" => Some("look at `redis-hive status`, `redis-hive explain` and the leader's log"),
-        _ => None,
-    }
-}
-
-/// The status of a node after a short wait.
-async fn poll_status(addr: &str) -> Option<Status> {
-    tokio::time::sleep(STATUS_POLL_INTERVAL).await;
-    node_api::fetch_status(addr).await
 }
 
 /// The progress of a switchover, from the status of the node that was asked.
@@ -196,6 +89,13 @@ async fn wait_for_replicas(addr: &str, before: &Status, progress: &mut ProgressR
     print_line(&before.directory().insert_names(&summary));
 }
 
+/// The durations of the switchover after this epoch, if the node knows them.
+async fn fetch_switchover_timings(addr: &str, epoch: u64) -> Option<String> {
+    let transitions = explain::fetch_journal(addr).await.ok()?;
+    let change = transitions.iter().rfind(|it| it.epoch > epoch && it.kind == "switchover")?;
+    Some(wrap(&sanitize(&explain::describe_timings(change)), DEFAULT_WIDTH).join("\n"))
+}
+
 /// The copies of the data.
 #[derive(Debug, PartialEq, Eq)]
 struct CopyCounts {
@@ -233,33 +133,6 @@ impl CopyCounts {
         let silent = self.silent.iter().map(|ip| format!("; {ip} does not answer"));
         format!("{in_sync} of {total} copies are in sync{suffix}{}", silent.collect::<String>())
     }
-}
-
-/// The durations of the switchover after this epoch, if the node knows them.
-async fn fetch_switchover_timings(addr: &str, epoch: u64) -> Option<String> {
-    let transitions = explain::fetch_journal(addr).await.ok()?;
-    let change = transitions.iter().rfind(|it| it.epoch > epoch && it.kind == "switchover")?;
-    Some(wrap(&sanitize(&explain::describe_timings(change)), DEFAULT_WIDTH).join("\n"))
-}
-
-/// The secret from `--secret-file` or `HIVE_SECRET`, or `None` if neither is set.
-pub(super) fn load_secret(args: &AskArgs) -> Result<Option<SecretString>, CommandError> {
-    read_secret(args.secret_file.as_deref())
-        .map_err(|problem| (EXIT_USAGE, format!("--secret-file: {problem}")))
-}
-
-fn read_secret(file: Option<&str>) -> Result<Option<SecretString>, String> {
-    let file = file.map(str::trim).filter(|path| !path.is_empty());
-    let secrets = match (file, hive_secrets::secret_from_env("HIVE_SECRET")) {
-        (None, None) => return Ok(None),
-        (Some(_), Some(_)) => {
-            return Err("HIVE_SECRET is set too: give the secret in one place only".to_owned());
-        }
-        (Some(file), None) => Secrets::read(Path::new(file)),
-        (None, Some(text)) => text.and_then(|text| Secrets::parse(text.expose_secret())),
-    };
-    let secrets = secrets.map_err(|error| error.to_string())?;
-    Ok(secrets.first().map(|secret| secret.text().clone()))
 }
 
 #[cfg(test)]
@@ -320,12 +193,5 @@ mod tests {
         // It was stopped on purpose before its copy was in sync.
         status.peers[1].role = Some(ReportedRole::Draining);
         assert_eq!(CopyCounts::from_status(&status).describe(""), "all 2 copies are in sync");
-    }
-
-    #[test]
-    fn every_unsuccessful_result_has_a_next_step() {
-        for result in ["conflict", "unfit", "failed"] {
-            assert!(next_step_hint(result).is_some_and(|it| it.contains("redis-hive")), "{result}");
-        }
     }
 }

@@ -9,6 +9,26 @@ use rustix::termios::tcgetwinsize;
 pub(super) const DEFAULT_WIDTH: usize = 80;
 /// Its height.
 const DEFAULT_HEIGHT: usize = 24;
+/// Spaces between two columns.
+const COLUMN_GAP: usize = 2;
+
+/// Prints a line to standard output.
+pub(super) fn print_line(line: &str) {
+    // A closed standard output is ignored: the exit code still has the result.
+    let _ = writeln!(io::stdout(), "{line}");
+}
+
+/// Prints a line to standard error.
+pub(super) fn print_error(line: &str) {
+    // A closed standard error is ignored.
+    let _ = writeln!(io::stderr(), "redis-hive: {line}");
+}
+
+/// Writes output that has its own line ends to standard output. Errors are ignored as in
+/// [`print_line`].
+pub(super) fn write_stdout(bytes: impl AsRef<[u8]>) {
+    let _ = io::stdout().lock().write_all(bytes.as_ref());
+}
 
 /// Width and height of the terminal on standard output, as far as they are known.
 pub(super) fn terminal_size() -> (usize, usize) {
@@ -127,9 +147,6 @@ pub(super) fn format_millis(ms: u64) -> String {
         _ => format!("{} h", ms / 3_600_000),
     }
 }
-
-/// Spaces between two columns.
-const COLUMN_GAP: usize = 2;
 
 /// A column of a table.
 pub(super) struct Column {

@@ -1,7 +1,6 @@
 //! `docs/json.md` lists what programs get, and nothing else.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use hive_http::clients::{ClientList, ClientListEntry, UserClientCount};
 use hive_status::problem::{Code, Problem, sort_by_cause};
@@ -84,14 +83,8 @@ fn finding_ids(source: &str) -> impl Iterator<Item = String> {
 
 #[test]
 fn every_id_of_a_finding_is_listed_and_no_other() {
-    let folder: &Path = &project_root().join("src/cli/check");
-    let sources = std::fs::read_dir(folder).expect("the folder");
-    let sources = sources.map(|entry| entry.expect("an entry").path());
-    let found: BTreeSet<String> = sources
-        .flat_map(|path| {
-            finding_ids(&std::fs::read_to_string(path).expect("a source")).collect::<Vec<_>>()
-        })
-        .collect();
+    let source = std::fs::read_to_string(project_root().join("src/cli/check.rs"));
+    let found: BTreeSet<String> = finding_ids(&source.expect("a source")).collect();
     assert!(found.len() > 20, "{found:?}");
     let listed = listed_names(&json_document(), "## `redis-hive check --json`");
     let problems: BTreeSet<String> = listed.into_iter().filter(|id| id.contains('.')).collect();

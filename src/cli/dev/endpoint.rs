@@ -16,24 +16,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// More connections wait until others have ended.
 const MAX_CONNECTIONS: usize = 1024;
 
-/// The addresses behind an endpoint, tried in turn. They change while it runs.
-#[derive(Clone, Debug, Default)]
-pub struct EndpointTargets(Arc<Mutex<Vec<SocketAddr>>>);
-
-impl EndpointTargets {
-    /// Replaces them; connections that are open stay.
-    pub fn set(&self, targets: Vec<SocketAddr>) {
-        *lock(&self.0) = targets;
-    }
-
-    fn get(&self) -> Vec<SocketAddr> {
-        lock(&self.0).clone()
-    }
-}
-
 /// An endpoint that is bound and not yet served.
 #[derive(Debug)]
-pub struct DevEndpoint {
+pub(super) struct DevEndpoint {
     listener: TcpListener,
     targets: EndpointTargets,
 }
@@ -51,7 +36,6 @@ impl DevEndpoint {
     }
 
     /// A handle to change where it leads to.
-    #[must_use]
     pub fn targets(&self) -> EndpointTargets {
         self.targets.clone()
     }
@@ -83,6 +67,21 @@ impl DevEndpoint {
                 drop(slot);
             });
         }
+    }
+}
+
+/// The addresses behind an endpoint, tried in turn. They change while it runs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct EndpointTargets(Arc<Mutex<Vec<SocketAddr>>>);
+
+impl EndpointTargets {
+    /// Replaces them; connections that are open stay.
+    pub fn set(&self, targets: Vec<SocketAddr>) {
+        *lock(&self.0) = targets;
+    }
+
+    fn get(&self) -> Vec<SocketAddr> {
+        lock(&self.0).clone()
     }
 }
 

@@ -1,31 +1,89 @@
 //! The commands of `dev`: single keys on a terminal, lines otherwise.
 
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
+
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use super::nodes::NodePart;
 
-/// What to do with a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeAction {
-    /// SIGKILL.
-    Kill,
-    /// Start again, empty.
-    Restart,
-    /// Kill what lives, or revive what does not.
-    ToggleRunning,
-    /// SIGSTOP what runs, or SIGCONT what was stopped.
-    ToggleFreeze,
-    /// SIGSTOP.
-    Freeze,
-    /// SIGCONT.
-    Thaw,
-    /// SIGTERM.
+/// The commands on a terminal.
+pub(super) const KEYS_HELP: [&str; 2] = [
+    "keys: k1 kill or revive node 1; r1 only its Redis, h1 only its sidecar;",
+    "      f1 freeze or thaw it; s1 SIGTERM to its sidecar; qq quit",
+];
+
+/// The commands on standard input if it is not a terminal.
+pub(super) const COMMANDS_HELP: &str =
+    "commands: kill|revive|freeze|thaw|stop [redis|hive] N; quit";
+/// A digit alone does nothing, so that no single key ends a node.
+const MISSING_LETTER_HINT: &str = "press a letter first: k1 kills or revives node 1";
+/// Quitting ends all nodes.
+const CONFIRM_QUIT_HINT: &str = "press q again to end all nodes: their data is lost";
+/// The bytes of one key arrive within this time.
+const KEY_SEQUENCE_TIMEOUT: Duration = Duration::from_millis(100);
+/// More characters at once were not typed but pasted, and are ignored.
+const MAX_TYPED_AT_ONCE: usize = 4;
+
+pub(super) enum DevEvent {
+    Key(char),
+    Line(String),
     Stop,
+}
+
+/// Reads standard input on a thread: keys of a terminal, or lines. The end of the input does not stop `dev`.
+pub(super) fn spawn_input_reader(events: Sender<DevEvent>, is_terminal: bool) -> io::Result<()> {
+    std::thread::Builder::new().name("dev-input".into()).spawn(move || {
+        let stdin = io::stdin();
+        if is_terminal {
+            let (mut bytes, mut decoder) = ([0_u8; 4096], KeyDecoder::default());
+            while let Ok(count @ 1..) = stdin.lock().read(&mut bytes) {
+                let input = bytes.get(..count).unwrap_or_default();
+                for key in decoder.decode(input, Instant::now()) {
+                    if events.send(DevEvent::Key(key)).is_err() {
+                        return;
+                    }
+                }
+            }
+        } else {
+            for line in stdin.lock().lines().map_while(Result::ok) {
+                if events.send(DevEvent::Line(line)).is_err() {
+                    return;
+                }
+            }
+        }
+    })?;
+    Ok(())
+}
+
+/// Switches the terminal to single keys without echo, until the value is dropped.
+pub(super) struct RawModeGuard(Termios);
+
+impl RawModeGuard {
+    /// `None` unless both standard input and output are a terminal.
+    pub fn enable() -> Option<Self> {
+        if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+            return None;
+        }
+        let original = tcgetattr(io::stdin()).ok()?;
+        let mut raw = original.clone();
+        // Ctrl-C still sends a signal.
+        raw.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+        tcsetattr(io::stdin(), OptionalActions::Now, &raw).ok()?;
+        Some(Self(original))
+    }
+}
+
+impl Drop for RawModeGuard {
+    fn drop(&mut self) {
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
+    }
 }
 
 /// A command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DevCommand {
+pub(super) enum DevCommand {
     /// Act on one node.
     Node {
         /// What to do.
@@ -43,23 +101,28 @@ pub enum DevCommand {
     Quit,
 }
 
-/// The commands on a terminal.
-pub const KEYS_HELP: [&str; 2] = [
-    "keys: k1 kill or revive node 1; r1 only its Redis, h1 only its sidecar;",
-    "      f1 freeze or thaw it; s1 SIGTERM to its sidecar; qq quit",
-];
-
-/// The commands on standard input if it is not a terminal.
-pub const COMMANDS_HELP: &str = "commands: kill|revive|freeze|thaw|stop [redis|hive] N; quit";
-
-/// A digit alone does nothing, so that no single key ends a node.
-const MISSING_LETTER_HINT: &str = "press a letter first: k1 kills or revives node 1";
-/// Quitting ends all nodes.
-const CONFIRM_QUIT_HINT: &str = "press q again to end all nodes: their data is lost";
+/// What to do with a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeAction {
+    /// SIGKILL.
+    Kill,
+    /// Start again, empty.
+    Restart,
+    /// Kill what lives, or revive what does not.
+    ToggleRunning,
+    /// SIGSTOP what runs, or SIGCONT what was stopped.
+    ToggleFreeze,
+    /// SIGSTOP.
+    Freeze,
+    /// SIGCONT.
+    Thaw,
+    /// SIGTERM.
+    Stop,
+}
 
 /// Reads keys one by one: a letter, then the number of the node.
 #[derive(Debug, Default)]
-pub struct KeyCommandParser {
+pub(super) struct KeyCommandParser {
     pending_letter: Option<char>,
 }
 
@@ -98,8 +161,7 @@ impl KeyCommandParser {
 }
 
 /// Reads a line such as `kill 2` or `freeze hive 1`; `None` if it is not a command.
-#[must_use]
-pub fn parse_command_line(line: &str) -> Option<DevCommand> {
+pub(super) fn parse_command_line(line: &str) -> Option<DevCommand> {
     let args: Vec<&str> = line.split_whitespace().collect();
     let (action, rest) = match args.split_first()? {
         (&("quit" | "exit" | "q"), []) => return Some(DevCommand::Quit),
@@ -120,30 +182,9 @@ pub fn parse_command_line(line: &str) -> Option<DevCommand> {
     Some(DevCommand::Node { action, part, host: host.parse().ok()? })
 }
 
-/// The bytes of one key arrive within this time.
-const KEY_SEQUENCE_TIMEOUT: Duration = Duration::from_millis(100);
-/// More characters at once were not typed but pasted, and are ignored.
-const MAX_TYPED_AT_ONCE: usize = 4;
-
-/// The position within an escape sequence.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum EscapeState {
-    /// Outside.
-    #[default]
-    Plain,
-    /// After ESC; the next byte gives the kind of the sequence.
-    Escape,
-    /// After `ESC [`: parameters and one last byte follow.
-    Csi { at_start: bool },
-    /// After `ESC O`: one letter follows, possibly after digits.
-    Ss3,
-    /// In a text for programs, which ends with BEL or `ESC \`.
-    ControlString { after_escape: bool },
-}
-
 /// Returns the keys that are characters, and ignores all others.
 #[derive(Debug, Default)]
-pub struct KeyDecoder {
+struct KeyDecoder {
     state: EscapeState,
     last_input_at: Option<Instant>,
     pasting: bool,
@@ -151,7 +192,7 @@ pub struct KeyDecoder {
 
 impl KeyDecoder {
     /// Returns the typed characters in `bytes`, which were read together at the time `now`.
-    pub fn decode(&mut self, bytes: &[u8], now: Instant) -> Vec<char> {
+    fn decode(&mut self, bytes: &[u8], now: Instant) -> Vec<char> {
         let is_new_input =
             self.last_input_at.replace(now).is_none_or(|last| now - last > KEY_SEQUENCE_TIMEOUT);
         if is_new_input {
@@ -193,6 +234,22 @@ impl KeyDecoder {
         };
         previous == EscapeState::Plain && self.state == EscapeState::Plain
     }
+}
+
+/// The position within an escape sequence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum EscapeState {
+    /// Outside.
+    #[default]
+    Plain,
+    /// After ESC; the next byte gives the kind of the sequence.
+    Escape,
+    /// After `ESC [`: parameters and one last byte follow.
+    Csi { at_start: bool },
+    /// After `ESC O`: one letter follows, possibly after digits.
+    Ss3,
+    /// In a text for programs, which ends with BEL or `ESC \`.
+    ControlString { after_escape: bool },
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! `redis-hive dev`: a whole hive on this machine, for demonstrations and tests.
 
-pub mod endpoint;
-pub mod input;
+mod endpoint;
+mod input;
 pub mod nodes;
 pub mod process;
-pub mod screen;
+mod screen;
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
+use std::io;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -17,47 +17,25 @@ use std::time::{Duration, Instant};
 use endpoint::{DevEndpoint, EndpointTargets};
 use hive_net::lock;
 use hive_status::Status;
-use input::{DevCommand, KeyCommandParser, KeyDecoder, NodeAction};
-use nodes::{
-    HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, READ_PORT, REDIS_PORT,
-};
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use screen::DevNodeState;
+use input::{DevCommand, DevEvent, KeyCommandParser, NodeAction, RawModeGuard, spawn_input_reader};
+use nodes::{HTTP_PORT, LocalHive, LocalHiveOptions, LocalNode, NodePart, PROXY_PORT, REDIS_PORT};
+use screen::{DevNodeState, DevScreen, banner_lines};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-use super::{EXIT_FAILED, EXIT_UNAVAILABLE};
-use crate::cli::node_api;
-use crate::cli::terminal::terminal_size;
+pub use super::args::DevArgs;
+use super::error::{CommandError, EXIT_FAILED, EXIT_UNAVAILABLE};
+use super::node_api;
 
 /// Number of networks (127.0.0, 127.0.1, ...) to try if addresses are already in use.
 const MAX_NETWORK_ATTEMPTS: u8 = 20;
-
-/// What `dev` takes.
-#[derive(clap::Args, Clone, Debug)]
-pub struct DevArgs {
-    /// Number of nodes
-    #[arg(long, default_value_t = 3, value_name = "N")]
-    #[arg(value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub nodes: u8,
-    /// Port of the write endpoint on 127.0.0.1; the read endpoint has the next port
-    #[arg(long, default_value_t = 7000, value_name = "PORT")]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=65534))]
-    pub base_port: u16,
-    /// Extra argument for every sidecar, such as --hive-arg=--sentinel-port=26379; may be repeated
-    #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
-    pub hive_arg: Vec<String>,
-    /// Executes the command after `--` so that it dies with this process; used to start nodes
-    #[arg(long, hide = true, value_name = "PID")]
-    pub guard: Option<u32>,
-    /// The guarded command
-    #[arg(last = true, hide = true)]
-    pub command: Vec<OsString>,
-}
+/// Interval between two status requests to a node, and between two tables.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Runs `dev` until the user quits. Returns the exit codes described in `redis-hive --help`.
-#[must_use]
-pub fn run(args: &DevArgs) -> ExitCode {
+pub(super) fn run(args: &DevArgs) -> ExitCode {
     if let Some(parent) = args.guard {
         let error = process::exec_guarded(parent, &args.command);
         eprintln!("redis-hive: {}: {error}", program_name(&args.command));
@@ -73,7 +51,7 @@ pub fn run(args: &DevArgs) -> ExitCode {
 }
 
 /// Starts the hive and runs until the user quits. All started processes have ended when this returns.
-fn run_local_hive(args: &DevArgs) -> Result<(), (u8, String)> {
+fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
     let unavailable = |reason: String| (EXIT_UNAVAILABLE, reason);
     let exe = std::env::current_exe()
         .map_err(|error| (EXIT_FAILED, format!("cannot find the path of this program: {error}")))?;
@@ -126,17 +104,6 @@ fn program_name(command: &[OsString]) -> String {
     command.first().map(|program| program.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// Interval between two status requests to a node, and between two tables.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout of a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
-
-enum DevEvent {
-    Key(char),
-    Line(String),
-    Stop,
-}
-
 type SharedStatuses = Arc<Mutex<Vec<Option<Status>>>>;
 
 /// Shows the nodes, serves the two endpoints and executes commands, until `quit` or a signal.
@@ -144,7 +111,7 @@ type SharedStatuses = Arc<Mutex<Vec<Option<Status>>>>;
 /// # Errors
 ///
 /// A thread or the runtime cannot be started, or standard output is closed.
-pub fn run_console(
+fn run_console(
     hive: &mut LocalHive,
     write: DevEndpoint,
     read: DevEndpoint,
@@ -155,8 +122,7 @@ pub fn run_console(
     let statuses = spawn_endpoints(write, read, events.clone(), hive.nodes())?;
     let terminal = RawModeGuard::enable();
     spawn_input_reader(events, terminal.is_some())?;
-    let mut screen =
-        DevScreen { is_terminal: terminal.is_some(), drawn_lines: 0, last_summaries: Vec::new() };
+    let mut screen = DevScreen::new(terminal.is_some());
     screen.print_lines(&banner_lines(hive, port))?;
     let result = run_event_loop(hive, &receiver, &statuses, &targets, &mut screen);
     drop(terminal);
@@ -271,29 +237,6 @@ fn read_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
     if in_sync.is_empty() { pick(true) } else { in_sync }
 }
 
-fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
-    let nodes = hive.nodes();
-    let list = |port: u16| {
-        let addrs = nodes.iter().map(|n| format!("{}:{port}", n.ip()));
-        addrs.collect::<Vec<_>>().join(" ")
-    };
-    let mut lines = vec![
-        format!("{} nodes; their files are in {}", nodes.len(), hive.dir().display()),
-        format!("  write endpoint  127.0.0.1:{port}   try: redis-cli -p {port} SET key value"),
-        format!("  read endpoint   127.0.0.1:{}   try: redis-cli -p {0} GET key", port + 1),
-        format!("  write ports of the nodes: {}", list(PROXY_PORT)),
-        format!("  read ports of the nodes: {}", list(READ_PORT)),
-        format!("  status ports of the nodes: {}", list(HTTP_PORT)),
-    ];
-    if let Some(first) = nodes.first() {
-        let (exe, ip) = (hive.options().exe.display(), first.ip());
-        lines.push(format!("  web page: http://{ip}:{HTTP_PORT}/"));
-        lines.push(format!("  move the master: {exe} switchover --http {ip}:{HTTP_PORT}"));
-    }
-    lines.push(String::new());
-    lines
-}
-
 /// Serves the two endpoints, receives signals and polls the status of all nodes, on one thread.
 fn spawn_endpoints(
     write: DevEndpoint,
@@ -339,117 +282,5 @@ async fn poll_node_status(addr: SocketAddr, index: usize, statuses: SharedStatus
             *slot = status;
         }
         sleep(REFRESH_INTERVAL).await;
-    }
-}
-
-/// Reads standard input on a thread: keys of a terminal, or lines. The end of the input does not stop `dev`.
-fn spawn_input_reader(events: Sender<DevEvent>, is_terminal: bool) -> io::Result<()> {
-    std::thread::Builder::new().name("dev-input".into()).spawn(move || {
-        let stdin = io::stdin();
-        if is_terminal {
-            let (mut bytes, mut decoder) = ([0_u8; 4096], KeyDecoder::default());
-            while let Ok(count @ 1..) = stdin.lock().read(&mut bytes) {
-                let input = bytes.get(..count).unwrap_or_default();
-                for key in decoder.decode(input, Instant::now()) {
-                    if events.send(DevEvent::Key(key)).is_err() {
-                        return;
-                    }
-                }
-            }
-        } else {
-            for line in stdin.lock().lines().map_while(Result::ok) {
-                if events.send(DevEvent::Line(line)).is_err() {
-                    return;
-                }
-            }
-        }
-    })?;
-    Ok(())
-}
-
-/// The output: a table that is redrawn on a terminal, otherwise a line for each change.
-struct DevScreen {
-    is_terminal: bool,
-    /// Number of lines of the last table, which the next one overwrites.
-    drawn_lines: usize,
-    /// The last line about each node, if the output is not a terminal.
-    last_summaries: Vec<String>,
-}
-
-impl DevScreen {
-    fn help(&self) -> Vec<String> {
-        if self.is_terminal {
-            input::KEYS_HELP.map(String::from).into()
-        } else {
-            vec![input::COMMANDS_HELP.to_owned()]
-        }
-    }
-
-    /// Prints lines above the table.
-    fn print_lines(&mut self, lines: &[String]) -> io::Result<()> {
-        let mut out = io::stdout().lock();
-        self.erase(&mut out)?;
-        for line in lines {
-            writeln!(out, "{line}")?;
-        }
-        out.flush()
-    }
-
-    fn draw(&mut self, rows: &[DevNodeState]) -> io::Result<()> {
-        let mut out = io::stdout().lock();
-        if self.is_terminal {
-            self.erase(&mut out)?;
-            let mut lines = screen::render_dev_table(rows, terminal_size().0);
-            lines.extend(self.help());
-            for line in &lines {
-                // No line wrapping, because the next table overwrites a fixed number of lines.
-                writeln!(out, "\x1b[?7l{line}\x1b[?7h")?;
-            }
-            self.drawn_lines = lines.len();
-        } else {
-            if self.last_summaries.is_empty() {
-                writeln!(out, "{}", self.help().join("\n"))?;
-            }
-            self.last_summaries.resize(rows.len(), String::new());
-            for (row, last_summary) in rows.iter().zip(&mut self.last_summaries) {
-                let summary = screen::summary_line(row);
-                if *last_summary != summary {
-                    writeln!(out, "{summary}")?;
-                    *last_summary = summary;
-                }
-            }
-        }
-        out.flush()
-    }
-
-    fn erase(&mut self, out: &mut impl io::Write) -> io::Result<()> {
-        match std::mem::take(&mut self.drawn_lines) {
-            0 => Ok(()),
-            lines => write!(out, "\x1b[{lines}A\r\x1b[J"),
-        }
-    }
-}
-
-/// Switches the terminal to single keys without echo, until the value is dropped.
-struct RawModeGuard(Termios);
-
-impl RawModeGuard {
-    /// `None` unless both standard input and output are a terminal.
-    fn enable() -> Option<Self> {
-        if !io::stdin().is_terminal() || !io::stdout().is_terminal() {
-            return None;
-        }
-        let original = tcgetattr(io::stdin()).ok()?;
-        let mut raw = original.clone();
-        // Ctrl-C still sends a signal.
-        raw.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-        tcsetattr(io::stdin(), OptionalActions::Now, &raw).ok()?;
-        Some(Self(original))
-    }
-}
-
-impl Drop for RawModeGuard {
-    fn drop(&mut self) {
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }
 }

@@ -13,103 +13,59 @@ use std::{fs, io};
 
 use super::process::ChildProcess;
 
-/// Selects processes of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodePart {
-    /// The Redis server.
-    Redis,
-    /// The sidecar.
-    Sidecar,
-    /// Both.
-    Both,
+/// The local Redis of every node.
+pub const REDIS_PORT: u16 = 6379;
+/// The write endpoint of every sidecar.
+pub const PROXY_PORT: u16 = 6380;
+/// The read endpoint of every sidecar.
+pub const READ_PORT: u16 = 6381;
+/// The peer protocol of every sidecar.
+pub const PEER_PORT: u16 = 6390;
+/// HTTP of every sidecar.
+pub const HTTP_PORT: u16 = 6391;
+
+/// The flags with which every Redis starts, so that it does not start as a master.
+pub const BOOT_FENCE: [&str; 17] = [
+    "--replicaof",
+    "127.0.0.1",
+    "1",
+    "--replica-serve-stale-data",
+    "no",
+    "--save",
+    "",
+    "--appendonly",
+    "no",
+    "--repl-diskless-sync",
+    "yes",
+    "--repl-diskless-sync-delay",
+    "0",
+    "--repl-backlog-ttl",
+    "0",
+    "--rdb-del-sync-files",
+    "yes",
+];
+
+/// The settings of a test setup. Start from [`LocalHiveOptions::new`].
+#[derive(Clone)]
+pub struct LocalHiveOptions {
+    /// The `redis-hive` program, for sidecars and for `dev --guard`.
+    pub exe: PathBuf,
+    /// The `redis-server` or `valkey-server` binary.
+    pub redis_server: PathBuf,
+    /// The first three bytes of all addresses, or `None` for a free network in 127.0.0.0/8, in
+    /// which the addresses 1 to 3 are known to be free.
+    pub network: Option<[u8; 3]>,
+    /// More arguments for every sidecar.
+    pub sidecar_args: Vec<String>,
+    /// More arguments for every Redis.
+    pub redis_args: Vec<String>,
 }
 
-impl NodePart {
-    fn includes_redis(self) -> bool {
-        self != Self::Sidecar
-    }
-
-    fn includes_sidecar(self) -> bool {
-        self != Self::Redis
-    }
-}
-
-/// A node: the last byte of its address and its two processes.
-#[derive(Debug)]
-pub struct LocalNode {
-    host: u8,
-    pub(super) ip: Ipv4Addr,
-    pub(super) dir: PathBuf,
-    redis: Option<ChildProcess>,
-    sidecar: Option<ChildProcess>,
-    pub(super) sidecar_args: Vec<String>,
-    pub(super) redis_args: Vec<String>,
-}
-
-impl LocalNode {
-    /// The last byte of its address.
+impl LocalHiveOptions {
+    /// A free network, and no more arguments.
     #[must_use]
-    pub fn host(&self) -> u8 {
-        self.host
-    }
-
-    /// Its address.
-    #[must_use]
-    pub fn ip(&self) -> Ipv4Addr {
-        self.ip
-    }
-
-    /// A port of it.
-    #[must_use]
-    pub fn addr(&self, port: u16) -> SocketAddr {
-        SocketAddr::from((self.ip, port))
-    }
-
-    /// Whether the process was started and has not ended. [`NodePart::Both`]: whether both are running.
-    pub fn is_running(&mut self, part: NodePart) -> bool {
-        let is_up = |process: &mut Option<ChildProcess>| {
-            process.as_mut().is_some_and(|process| process.exit_status().is_none())
-        };
-        (!part.includes_redis() || is_up(&mut self.redis))
-            && (!part.includes_sidecar() || is_up(&mut self.sidecar))
-    }
-
-    /// Whether one of the processes that `part` names was stopped with SIGSTOP.
-    #[must_use]
-    pub fn is_frozen(&self, part: NodePart) -> bool {
-        let is_stopped =
-            |process: &Option<ChildProcess>| process.as_ref().is_some_and(ChildProcess::is_frozen);
-        (part.includes_redis() && is_stopped(&self.redis))
-            || (part.includes_sidecar() && is_stopped(&self.sidecar))
-    }
-
-    /// The ids of the running processes, Redis first.
-    pub fn pids(&mut self) -> Vec<u32> {
-        let running_pid =
-            |process: &mut ChildProcess| process.exit_status().is_none().then(|| process.id());
-        [&mut self.redis, &mut self.sidecar]
-            .into_iter()
-            .filter_map(|process| process.as_mut().and_then(running_pid))
-            .collect()
-    }
-
-    /// The log file of the sidecar, for all its starts.
-    #[must_use]
-    pub fn sidecar_log(&self) -> PathBuf {
-        self.dir.join("hive.log")
-    }
-
-    /// The log file of Redis, for all its starts.
-    #[must_use]
-    pub fn redis_log(&self) -> PathBuf {
-        self.dir.join("redis.log")
-    }
-
-    /// The selected processes that were started.
-    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
-        let redis = self.redis.as_mut().filter(|_| part.includes_redis());
-        let sidecar = self.sidecar.as_mut().filter(|_| part.includes_sidecar());
-        redis.into_iter().chain(sidecar)
+    pub fn new(exe: PathBuf, redis_server: PathBuf) -> Self {
+        Self { exe, redis_server, network: None, sidecar_args: Vec::new(), redis_args: Vec::new() }
     }
 }
 
@@ -324,61 +280,105 @@ impl Drop for LocalHive {
     }
 }
 
-/// The local Redis of every node.
-pub const REDIS_PORT: u16 = 6379;
-/// The write endpoint of every sidecar.
-pub const PROXY_PORT: u16 = 6380;
-/// The read endpoint of every sidecar.
-pub const READ_PORT: u16 = 6381;
-/// The peer protocol of every sidecar.
-pub const PEER_PORT: u16 = 6390;
-/// HTTP of every sidecar.
-pub const HTTP_PORT: u16 = 6391;
-
-/// The settings of a test setup. Start from [`LocalHiveOptions::new`].
-#[derive(Clone)]
-pub struct LocalHiveOptions {
-    /// The `redis-hive` program, for sidecars and for `dev --guard`.
-    pub exe: PathBuf,
-    /// The `redis-server` or `valkey-server` binary.
-    pub redis_server: PathBuf,
-    /// The first three bytes of all addresses, or `None` for a free network in 127.0.0.0/8, in
-    /// which the addresses 1 to 3 are known to be free.
-    pub network: Option<[u8; 3]>,
-    /// More arguments for every sidecar.
-    pub sidecar_args: Vec<String>,
-    /// More arguments for every Redis.
-    pub redis_args: Vec<String>,
+/// A node: the last byte of its address and its two processes.
+#[derive(Debug)]
+pub struct LocalNode {
+    host: u8,
+    ip: Ipv4Addr,
+    dir: PathBuf,
+    redis: Option<ChildProcess>,
+    sidecar: Option<ChildProcess>,
+    sidecar_args: Vec<String>,
+    redis_args: Vec<String>,
 }
 
-impl LocalHiveOptions {
-    /// A free network, and no more arguments.
+impl LocalNode {
+    /// The last byte of its address.
     #[must_use]
-    pub fn new(exe: PathBuf, redis_server: PathBuf) -> Self {
-        Self { exe, redis_server, network: None, sidecar_args: Vec::new(), redis_args: Vec::new() }
+    pub fn host(&self) -> u8 {
+        self.host
+    }
+
+    /// Its address.
+    #[must_use]
+    pub fn ip(&self) -> Ipv4Addr {
+        self.ip
+    }
+
+    /// A port of it.
+    #[must_use]
+    pub fn addr(&self, port: u16) -> SocketAddr {
+        SocketAddr::from((self.ip, port))
+    }
+
+    /// Whether the process was started and has not ended. [`NodePart::Both`]: whether both are running.
+    pub fn is_running(&mut self, part: NodePart) -> bool {
+        let is_up = |process: &mut Option<ChildProcess>| {
+            process.as_mut().is_some_and(|process| process.exit_status().is_none())
+        };
+        (!part.includes_redis() || is_up(&mut self.redis))
+            && (!part.includes_sidecar() || is_up(&mut self.sidecar))
+    }
+
+    /// Whether one of the processes that `part` names was stopped with SIGSTOP.
+    #[must_use]
+    pub fn is_frozen(&self, part: NodePart) -> bool {
+        let is_stopped =
+            |process: &Option<ChildProcess>| process.as_ref().is_some_and(ChildProcess::is_frozen);
+        (part.includes_redis() && is_stopped(&self.redis))
+            || (part.includes_sidecar() && is_stopped(&self.sidecar))
+    }
+
+    /// The ids of the running processes, Redis first.
+    pub fn pids(&mut self) -> Vec<u32> {
+        let running_pid =
+            |process: &mut ChildProcess| process.exit_status().is_none().then(|| process.id());
+        [&mut self.redis, &mut self.sidecar]
+            .into_iter()
+            .filter_map(|process| process.as_mut().and_then(running_pid))
+            .collect()
+    }
+
+    /// The log file of the sidecar, for all its starts.
+    #[must_use]
+    pub fn sidecar_log(&self) -> PathBuf {
+        self.dir.join("hive.log")
+    }
+
+    /// The log file of Redis, for all its starts.
+    #[must_use]
+    pub fn redis_log(&self) -> PathBuf {
+        self.dir.join("redis.log")
+    }
+
+    /// The selected processes that were started.
+    fn processes(&mut self, part: NodePart) -> impl Iterator<Item = &mut ChildProcess> {
+        let redis = self.redis.as_mut().filter(|_| part.includes_redis());
+        let sidecar = self.sidecar.as_mut().filter(|_| part.includes_sidecar());
+        redis.into_iter().chain(sidecar)
     }
 }
 
-/// The flags with which every Redis starts, so that it does not start as a master.
-pub const BOOT_FENCE: [&str; 17] = [
-    "--replicaof",
-    "127.0.0.1",
-    "1",
-    "--replica-serve-stale-data",
-    "no",
-    "--save",
-    "",
-    "--appendonly",
-    "no",
-    "--repl-diskless-sync",
-    "yes",
-    "--repl-diskless-sync-delay",
-    "0",
-    "--repl-backlog-ttl",
-    "0",
-    "--rdb-del-sync-files",
-    "yes",
-];
+/// Selects processes of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodePart {
+    /// The Redis server.
+    Redis,
+    /// The sidecar.
+    Sidecar,
+    /// Both.
+    Both,
+}
+
+impl NodePart {
+    fn includes_redis(self) -> bool {
+        self != Self::Sidecar
+    }
+
+    fn includes_sidecar(self) -> bool {
+        self != Self::Redis
+    }
+}
 
 /// Finds `redis-server`, or else `valkey-server`, in PATH.
 ///
@@ -398,65 +398,8 @@ pub fn find_redis_server() -> Result<PathBuf, String> {
         })
 }
 
-/// Whether all ports of a node are free at this address.
-///
-/// # Errors
-///
-/// An error that names the first port in use.
-pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
-    for port in [REDIS_PORT, PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
-        TcpListener::bind((ip, port)).map_err(|error| {
-            io::Error::new(error.kind(), format!("port {port} of {ip} cannot be used: {error}"))
-        })?;
-    }
-    Ok(())
-}
-
-/// A network that is reserved while this value exists: the ports of its first addresses are free,
-/// and no other test setup can reserve it.
-#[derive(Debug)]
-pub(super) struct LoopbackNetwork {
-    prefix: [u8; 3],
-    /// Two processes that start at the same time both see free ports, but only one can open this
-    /// socket.
-    _reservation: UdpSocket,
-}
-
-impl LoopbackNetwork {
-    /// Reserves the network if its first `hosts` addresses are free.
-    pub(super) fn reserve(prefix: [u8; 3], hosts: u8) -> io::Result<Self> {
-        let [a, b, c] = prefix;
-        (1..=hosts).try_for_each(|host| ensure_ports_free(Ipv4Addr::new(a, b, c, host)))?;
-        let reservation = UdpSocket::bind((Ipv4Addr::new(a, b, c, 1), PEER_PORT))?;
-        Ok(Self { prefix, _reservation: reservation })
-    }
-
-    /// Reserves a random network.
-    pub(super) fn reserve_random() -> io::Result<Self> {
-        let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
-        for _ in 0..50 {
-            let [b, c, ..] = random_u64().to_be_bytes();
-            // Other servers of the user listen in 127.0.*.
-            match Self::reserve([127, b.max(1), c], 3) {
-                Ok(network) => return Ok(network),
-                Err(error) => last_error = error,
-            }
-        }
-        Err(last_error)
-    }
-
-    /// The address with this last byte.
-    pub(super) fn ip(&self, host: u8) -> Ipv4Addr {
-        let [a, b, c] = self.prefix;
-        Ipv4Addr::new(a, b, c, host)
-    }
-}
-
 /// Starts the Redis of a node, empty and detached.
-pub(super) fn launch_redis(
-    options: &LocalHiveOptions,
-    node: &LocalNode,
-) -> io::Result<ChildProcess> {
+fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<ChildProcess> {
     let data_dir = node.dir.join("redis");
     let _ = fs::remove_dir_all(&data_dir);
     create_private_dir(&data_dir)?;
@@ -474,10 +417,7 @@ pub(super) fn launch_redis(
 }
 
 /// Starts a node's sidecar.
-pub(super) fn launch_sidecar(
-    options: &LocalHiveOptions,
-    node: &LocalNode,
-) -> io::Result<ChildProcess> {
+fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<ChildProcess> {
     let mut args = base_sidecar_args(node.ip);
     let extra_args = || options.sidecar_args.iter().chain(&node.sidecar_args);
     if extra_args().any(|arg| arg == "--redis")
@@ -500,22 +440,67 @@ pub fn base_sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
     args
 }
 
-pub(super) fn create_private_dir(path: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().mode(0o700).recursive(true).create(path)
+/// Whether all ports of a node are free at this address.
+///
+/// # Errors
+///
+/// An error that names the first port in use.
+pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
+    for port in [REDIS_PORT, PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
+        TcpListener::bind((ip, port)).map_err(|error| {
+            io::Error::new(error.kind(), format!("port {port} of {ip} cannot be used: {error}"))
+        })?;
+    }
+    Ok(())
 }
 
-/// Unpredictable enough for a directory name; the keys of a hash map come from the kernel.
-fn random_u64() -> u64 {
-    std::hash::RandomState::new().build_hasher().finish()
+/// A network that is reserved while this value exists: the ports of its first addresses are free,
+/// and no other test setup can reserve it.
+#[derive(Debug)]
+struct LoopbackNetwork {
+    prefix: [u8; 3],
+    /// Two processes that start at the same time both see free ports, but only one can open this
+    /// socket.
+    _reservation: UdpSocket,
+}
+
+impl LoopbackNetwork {
+    /// Reserves the network if its first `hosts` addresses are free.
+    fn reserve(prefix: [u8; 3], hosts: u8) -> io::Result<Self> {
+        let [a, b, c] = prefix;
+        (1..=hosts).try_for_each(|host| ensure_ports_free(Ipv4Addr::new(a, b, c, host)))?;
+        let reservation = UdpSocket::bind((Ipv4Addr::new(a, b, c, 1), PEER_PORT))?;
+        Ok(Self { prefix, _reservation: reservation })
+    }
+
+    /// Reserves a random network.
+    fn reserve_random() -> io::Result<Self> {
+        let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
+        for _ in 0..50 {
+            let [b, c, ..] = random_u64().to_be_bytes();
+            // Other servers of the user listen in 127.0.*.
+            match Self::reserve([127, b.max(1), c], 3) {
+                Ok(network) => return Ok(network),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// The address with this last byte.
+    fn ip(&self, host: u8) -> Ipv4Addr {
+        let [a, b, c] = self.prefix;
+        Ipv4Addr::new(a, b, c, host)
+    }
 }
 
 /// A directory that is deleted when the value is dropped, unless `HIVE_DEV_KEEP` is set.
-pub(super) struct TempDir {
-    pub(super) path: PathBuf,
+struct TempDir {
+    path: PathBuf,
 }
 
 impl TempDir {
-    pub(super) fn new() -> io::Result<Self> {
+    fn new() -> io::Result<Self> {
         let path = std::env::temp_dir().join(format!("redis-hive-{:016x}", random_u64()));
         create_private_dir(&path)?;
         Ok(Self { path })
@@ -528,4 +513,13 @@ impl Drop for TempDir {
             let _ = fs::remove_dir_all(&self.path);
         }
     }
+}
+
+fn create_private_dir(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().mode(0o700).recursive(true).create(path)
+}
+
+/// Unpredictable enough for a directory name; the keys of a hash map come from the kernel.
+fn random_u64() -> u64 {
+    std::hash::RandomState::new().build_hasher().finish()
 }

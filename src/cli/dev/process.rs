@@ -14,28 +14,6 @@ use rustix::process::{Pid, Signal};
 /// takes longer is stuck in a system call, and waiting for it would block the caller.
 const REAP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Replaces this process with `command` (the program and its arguments). The kernel kills it when
-/// the thread that started this process ends, even after SIGKILL. `dev --guard PID -- COMMAND`
-/// calls this.
-///
-/// Returns only on an error: `parent` has already ended, or the command does not start.
-#[must_use]
-pub fn exec_guarded(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
-    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
-        return error.into();
-    }
-    // The parent may have ended before the previous line; then there will be no signal.
-    let current_parent =
-        rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
-    if current_parent != Some(parent) {
-        return io::Error::other("the process that started this one is gone");
-    }
-    match command.split_first() {
-        Some((program, args)) => Command::new(program).args(args).exec(),
-        None => io::Error::new(io::ErrorKind::InvalidInput, "no command after --"),
-    }
-}
-
 /// A child process in its own process group, which may have ended. Dropping this value kills the
 /// process and waits for its end.
 #[derive(Debug)]
@@ -148,5 +126,26 @@ impl ChildProcess {
 impl Drop for ChildProcess {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+/// Replaces this process with `command` (the program and its arguments). The kernel kills it when
+/// the thread that started this process ends, even after SIGKILL. `dev --guard PID -- COMMAND`
+/// calls this.
+///
+/// Returns only on an error: `parent` has already ended, or the command does not start.
+pub(super) fn exec_guarded(parent: u32, command: &[std::ffi::OsString]) -> io::Error {
+    if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
+        return error.into();
+    }
+    // The parent may have ended before the previous line; then there will be no signal.
+    let current_parent =
+        rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
+    if current_parent != Some(parent) {
+        return io::Error::other("the process that started this one is gone");
+    }
+    match command.split_first() {
+        Some((program, args)) => Command::new(program).args(args).exec(),
+        None => io::Error::new(io::ErrorKind::InvalidInput, "no command after --"),
     }
 }

@@ -1,14 +1,29 @@
 //! Formats the state of the nodes: a table for a terminal, otherwise a line for each change.
 
+use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
 
 use hive_status::{ReportedCopyState, ReportedRedisRole, Status};
 
-use crate::cli::terminal::{Column, TableLayout, text_column};
+use super::input;
+use super::nodes::{HTTP_PORT, LocalHive, PROXY_PORT, READ_PORT};
+use crate::cli::terminal::{Column, TableLayout, terminal_size, text_column};
+
+const DEV_COLUMNS: [Column; 9] = [
+    text_column("node", 0, 0),
+    text_column("address", 0, 1),
+    text_column("hive", 0, 0),
+    text_column("epoch", 0, 0),
+    text_column("redis", 0, 0),
+    text_column("offset", 0, 4),
+    text_column("lag", 0, 2),
+    text_column("master", 0, 0),
+    text_column("end it with", 0, 3),
+];
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
-pub struct DevNodeState {
+pub(super) struct DevNodeState {
     /// The last byte of its address, which is also its name.
     pub host: u8,
     /// Its address.
@@ -25,21 +40,98 @@ pub struct DevNodeState {
     pub status: Option<Status>,
 }
 
-const DEV_COLUMNS: [Column; 9] = [
-    text_column("node", 0, 0),
-    text_column("address", 0, 1),
-    text_column("hive", 0, 0),
-    text_column("epoch", 0, 0),
-    text_column("redis", 0, 0),
-    text_column("offset", 0, 4),
-    text_column("lag", 0, 2),
-    text_column("master", 0, 0),
-    text_column("end it with", 0, 3),
-];
+/// The output: a table that is redrawn on a terminal, otherwise a line for each change.
+pub(super) struct DevScreen {
+    is_terminal: bool,
+    /// Number of lines of the last table, which the next one overwrites.
+    drawn_lines: usize,
+    /// The last line about each node, if the output is not a terminal.
+    last_summaries: Vec<String>,
+}
+
+impl DevScreen {
+    pub fn new(is_terminal: bool) -> DevScreen {
+        DevScreen { is_terminal, drawn_lines: 0, last_summaries: Vec::new() }
+    }
+
+    pub fn help(&self) -> Vec<String> {
+        if self.is_terminal {
+            input::KEYS_HELP.map(String::from).into()
+        } else {
+            vec![input::COMMANDS_HELP.to_owned()]
+        }
+    }
+
+    /// Prints lines above the table.
+    pub fn print_lines(&mut self, lines: &[String]) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        self.erase(&mut out)?;
+        for line in lines {
+            writeln!(out, "{line}")?;
+        }
+        out.flush()
+    }
+
+    pub fn draw(&mut self, rows: &[DevNodeState]) -> io::Result<()> {
+        let mut out = io::stdout().lock();
+        if self.is_terminal {
+            self.erase(&mut out)?;
+            let mut lines = render_dev_table(rows, terminal_size().0);
+            lines.extend(self.help());
+            for line in &lines {
+                // No line wrapping, because the next table overwrites a fixed number of lines.
+                writeln!(out, "\x1b[?7l{line}\x1b[?7h")?;
+            }
+            self.drawn_lines = lines.len();
+        } else {
+            if self.last_summaries.is_empty() {
+                writeln!(out, "{}", self.help().join("\n"))?;
+            }
+            self.last_summaries.resize(rows.len(), String::new());
+            for (row, last_summary) in rows.iter().zip(&mut self.last_summaries) {
+                let summary = summary_line(row);
+                if *last_summary != summary {
+                    writeln!(out, "{summary}")?;
+                    *last_summary = summary;
+                }
+            }
+        }
+        out.flush()
+    }
+
+    fn erase(&mut self, out: &mut impl io::Write) -> io::Result<()> {
+        match std::mem::take(&mut self.drawn_lines) {
+            0 => Ok(()),
+            lines => write!(out, "\x1b[{lines}A\r\x1b[J"),
+        }
+    }
+}
+
+pub(super) fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
+    let nodes = hive.nodes();
+    let list = |port: u16| {
+        let addrs = nodes.iter().map(|n| format!("{}:{port}", n.ip()));
+        addrs.collect::<Vec<_>>().join(" ")
+    };
+    let mut lines = vec![
+        format!("{} nodes; their files are in {}", nodes.len(), hive.dir().display()),
+        format!("  write endpoint  127.0.0.1:{port}   try: redis-cli -p {port} SET key value"),
+        format!("  read endpoint   127.0.0.1:{}   try: redis-cli -p {0} GET key", port + 1),
+        format!("  write ports of the nodes: {}", list(PROXY_PORT)),
+        format!("  read ports of the nodes: {}", list(READ_PORT)),
+        format!("  status ports of the nodes: {}", list(HTTP_PORT)),
+    ];
+    if let Some(first) = nodes.first() {
+        let (exe, ip) = (hive.options().exe.display(), first.ip());
+        lines.push(format!("  web page: http://{ip}:{HTTP_PORT}/"));
+        lines.push(format!("  move the master: {exe} switchover --http {ip}:{HTTP_PORT}"));
+    }
+    lines.push(String::new());
+    lines
+}
 
 /// The lines of the table, without line ends, at most `room` characters wide.
-#[must_use]
-pub fn render_dev_table(rows: &[DevNodeState], max_width: usize) -> Vec<String> {
+fn render_dev_table(rows: &[DevNodeState], max_width: usize) -> Vec<String> {
     let cells: Vec<[String; 9]> = rows.iter().map(row_cells).collect();
     let layout = TableLayout::new(&DEV_COLUMNS, &cells, max_width);
     let lines = cells.iter().map(|row| layout.format_row(row));
@@ -51,8 +143,7 @@ pub fn render_dev_table(rows: &[DevNodeState], max_width: usize) -> Vec<String> 
 }
 
 /// The values whose change is worth a line: roles and which nodes are running, but not offsets.
-#[must_use]
-pub fn summary_line(row: &DevNodeState) -> String {
+fn summary_line(row: &DevNodeState) -> String {
     let cells = row_cells(row);
     let [node, address, sidecar, epoch, redis, _, _, master, _] = &cells;
     format!("node {node} {address}: hive {sidecar}, epoch {epoch}, redis {redis}, master {master}")
@@ -177,7 +268,7 @@ mod tests {
         }
         let at_eighty = render_dev_table(&[long], 80).concat();
         assert!(at_eighty.contains("candidate") && at_eighty.contains("127.0.19.1:6379"));
-        for help in crate::cli::dev::input::KEYS_HELP {
+        for help in input::KEYS_HELP {
             assert!(help.len() <= 80, "{help}");
         }
     }

@@ -5,28 +5,20 @@ use std::io::{self, IsTerminal, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_status::{Diagnosis, Status, timestamp_now};
+use hive_status::{Status, timestamp_now};
+use page::{DetailLevel, StyledLine, render_status, status_lines};
+pub(super) use page::{leader_changes, master_since, primary_cause};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 use super::args::StatusArgs;
-use super::node_api::CommandError;
-use super::terminal::{DEFAULT_WIDTH, TextStyle, sanitize, terminal_size, use_colours, wrap};
-use super::{EXIT_FAILED, node_api, print_error};
+use super::error::{CommandError, EXIT_FAILED};
+use super::node_api;
+use super::terminal::{
+    DEFAULT_WIDTH, TextStyle, print_error, sanitize, terminal_size, use_colours, wrap, write_stdout,
+};
 
-/// A line and how it is shown.
-type StyledLine = (TextStyle, String);
-
-/// How much is shown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DetailLevel {
-    /// Four lines, or the problems with all nodes.
-    Brief,
-    /// Problems and all nodes.
-    Nodes,
-    /// The details of one node too.
-    All,
-}
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks and prints, once or until interrupted.
 pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
@@ -34,28 +26,22 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
         return watch_status(&args).await;
     }
     let response = request_status(&args.http).await.map_err(node_api::node_unavailable)?;
-    let groups = page::group_problems(&response.status);
+
     let detail = if args.all { DetailLevel::All } else { DetailLevel::Brief };
     let text = if args.json {
         response.body
     } else {
-        render_status(&response.status, detail, output_width(), use_colours(&std::io::stdout()))
+        render_status(&response.status, detail, output_width(), use_colours(&io::stdout()))
     };
-    // If the pipe is closed, the exit code still has the result.
-    let _ = std::io::stdout().lock().write_all(text.as_bytes());
-    match groups.first() {
+    write_stdout(text);
+    match primary_cause(&response.status) {
         None => Ok(()),
-        Some(first) if args.json => {
-            Err((EXIT_FAILED, format!("degraded: {}", sanitize(&first.cause.text))))
+        Some(cause) if args.json => {
+            Err((EXIT_FAILED, format!("degraded: {}", sanitize(&cause.text))))
         }
         // The text has all problems.
         Some(_) => Err((EXIT_FAILED, String::new())),
     }
-}
-
-/// The cause of the most severe problem: without a master, the reason for that.
-pub(super) fn primary_cause(status: &Status) -> Option<Diagnosis> {
-    page::group_problems(status).into_iter().next().map(|group| group.cause)
 }
 
 /// An answer.
@@ -73,19 +59,12 @@ async fn request_status(addr: &str) -> Result<StatusResponse, String> {
 
 /// The width of the terminal; pipes get the width that every terminal has.
 fn output_width() -> usize {
-    if std::io::stdout().is_terminal() { terminal_size().0 } else { DEFAULT_WIDTH }
+    if io::stdout().is_terminal() { terminal_size().0 } else { DEFAULT_WIDTH }
 }
-
-fn render_status(status: &Status, detail: DetailLevel, width: usize, colours: bool) -> String {
-    let lines = page::status_lines(status, detail, width).into_iter();
-    lines.map(|(style, line)| style.paint(&line, colours) + "\n").collect()
-}
-
-const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Asks once a second until it is interrupted or the output is closed. While no node answers, the last table stays
 /// visible.
-pub(super) async fn watch_status(args: &StatusArgs) -> Result<(), CommandError> {
+async fn watch_status(args: &StatusArgs) -> Result<(), CommandError> {
     let listen_for = |kind| signal(kind).map_err(|error| (EXIT_FAILED, error.to_string()));
     let mut interrupt = listen_for(SignalKind::interrupt())?;
     let mut terminate = listen_for(SignalKind::terminate())?;
@@ -162,7 +141,7 @@ impl WatchScreen {
                 return Ok(());
             }
             Ok(response) => {
-                self.last_page = page::status_lines(&response.status, self.detail, output_width());
+                self.last_page = status_lines(&response.status, self.detail, output_width());
                 None
             }
             Err(reason) => Some(reason),
@@ -207,7 +186,7 @@ fn format_redraw(page: &[StyledLine], rows: usize) -> String {
     let is_truncated = page.len() > max_lines;
     let visible = if is_truncated { max_lines - 1 } else { page.len() };
     for (style, line) in page.iter().take(visible) {
-        text.push_str(&style.paint(line, use_colours(&std::io::stdout())));
+        text.push_str(&style.paint(line, use_colours(&io::stdout())));
         text.push_str("\x1b[K\n");
     }
     if is_truncated {

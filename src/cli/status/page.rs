@@ -1,16 +1,15 @@
 //! A status as a page: problems first, then all nodes by address, then the details of the node that answered.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use hive_status::journal::Transition;
 use hive_status::names::{NodeDirectory, NodeNames};
-use hive_status::problem::{Code, DiagnosedProblem, Problem, sort_by_cause};
+use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, Reachability, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole,
     RouteKind, Status,
 };
 
-use super::{DetailLevel, StyledLine};
-use crate::cli::explain::master_since;
 use crate::cli::terminal::{
     Column, TableLayout, TextStyle, format_bytes, format_millis, number_column, sanitize,
     text_column, truncate_line, wrap, wrap_with_label,
@@ -20,6 +19,54 @@ use crate::cli::terminal::{
 const MAX_SHOWN_TRANSITIONS: usize = 5;
 /// Column of the values in the details.
 const DETAILS_INDENT: usize = 8;
+/// Column of the values.
+const BRIEF_INDENT: usize = 10;
+/// Maximum number of causes shown; `--json` has all.
+const MAX_CAUSES: usize = 8;
+/// Maximum number of consequences shown for each cause.
+const MAX_CONSEQUENCES: usize = 4;
+/// Advice for a node of an older version, which sends none.
+const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
+/// Columns before the first cell, for the mark of the leader.
+const LEADER_MARK_WIDTH: usize = 2;
+
+const NODE_COLUMNS: [Column; 8] = [
+    text_column("NODE", 4, 0),
+    text_column("ADDRESS", 7, 1),
+    text_column("MACHINE", 7, 2),
+    text_column("ROLE", 9, 0),
+    number_column("EPOCH", 5, 0),
+    text_column("REDIS", 7, 0),
+    text_column("COPY", 8, 0),
+    number_column("LAG", 9, 0),
+];
+
+/// The kinds of entries that begin an epoch.
+const LEADER_CHANGE_KINDS: [&str; 4] = ["failover", "switchover", "leads", "follows"];
+
+/// A line and how it is shown.
+pub(super) type StyledLine = (TextStyle, String);
+
+/// How much is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DetailLevel {
+    /// Four lines, or the problems with all nodes.
+    Brief,
+    /// Problems and all nodes.
+    Nodes,
+    /// The details of one node too.
+    All,
+}
+
+pub(super) fn render_status(
+    status: &Status,
+    detail: DetailLevel,
+    width: usize,
+    colours: bool,
+) -> String {
+    let lines = status_lines(status, detail, width).into_iter();
+    lines.map(|(style, line)| style.paint(&line, colours) + "\n").collect()
+}
 
 /// The whole page, for a terminal of this width.
 pub(super) fn status_lines(status: &Status, detail: DetailLevel, width: usize) -> Vec<StyledLine> {
@@ -54,7 +101,7 @@ fn header_lines(status: &Status, problems: usize, width: usize) -> [StyledLine; 
 }
 
 /// The name of the hive, and how it is.
-pub(super) fn health_line(status: &Status, problems: usize, width: usize) -> String {
+fn health_line(status: &Status, problems: usize, width: usize) -> String {
     let health = match problems {
         0 => "healthy".to_owned(),
         1 => "1 problem".to_owned(),
@@ -79,110 +126,12 @@ fn truncate_middle(text: &str, max_width: usize) -> String {
     chars.iter().take(head_len).chain(&['…']).chain(chars.iter().skip(tail_start)).collect()
 }
 
-/// Details that only the node that answered knows.
-fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
-    let node = status.directory().insert_names(&status.node.to_string());
-    let title = format!("details of {node}; for another node use --http");
-    let mut lines = vec![(TextStyle::Faint, title)];
-    let mut add_detail = |name: &str, text: &str| {
-        lines
-            .extend(wrap_with_label(name, DETAILS_INDENT, text, width).into_iter().map(plain_line));
-    };
-    if let Some(since) = master_since(status.master, &status.transitions) {
-        add_detail("since", &format!("{}: {}", since.at, since.kind));
-    }
-    add_detail("redis", &redis_details(status));
-    add_detail("proxy", &proxy_details(status));
-    if status.quorum > 1 {
-        let lease = status.lease_ms.map_or("none".to_owned(), |ms| format!("{ms} ms left"));
-        add_detail("quorum", &format!("{}, lease {lease}", status.quorum));
-    }
-    if let Some(members) = &status.members {
-        let counted = match members.in_force {
-            true => format!("{} of {} count", members.counted, members.listed.len()),
-            false => "not yet in force".to_owned(),
-        };
-        add_detail("members", &format!("{counted}: {}", members.listed.join(", ")));
-    }
-    if let Some(sync) = &status.sync {
-        let copies = format!("{} copies confirm writes, {} needed", sync.confirming, sync.needed);
-        add_detail("sync", if sync.in_force { &copies } else { "not yet in force" });
-    }
-    let is_reported = status.problems.iter().any(|problem| problem.contains(&status.change));
-    if !status.change.is_empty() && !is_reported {
-        add_detail("change", &status.change);
-    }
-    if let Some(dns) = &status.dns {
-        let (count, age) = (dns.addresses.len(), format_millis(dns.age_ms));
-        add_detail("dns", &format!("{}, {count} addresses, {age} ago", dns.outcome));
-    }
-    lines.extend(transition_lines(status, width));
-    lines
-}
-
-fn transition_lines(status: &Status, width: usize) -> Vec<StyledLine> {
-    let mut lines = Vec::new();
-    let first = status.transitions.len().saturating_sub(MAX_SHOWN_TRANSITIONS);
-    for transition in status.transitions.iter().skip(first) {
-        if lines.is_empty() {
-            lines.push(plain_line(""));
-        }
-        let took = transition.took_ms.map_or(String::new(), |ms| format!(", {ms} ms"));
-        let text = format!(
-            "{} epoch {} {}{took}: {}",
-            transition.at, transition.epoch, transition.kind, transition.reason
-        );
-        for (index, part) in wrap(&sanitize(&text), width.saturating_sub(4)).iter().enumerate() {
-            let indent = if index == 0 { "" } else { "    " };
-            lines.push((TextStyle::Faint, format!("{indent}{part}")));
-        }
-    }
-    lines
-}
-
-fn redis_details(status: &Status) -> String {
-    let redis = &status.redis;
-    if status.role == ReportedRole::Witness {
-        return "none: a witness".to_owned();
-    }
-    if !redis.up {
-        return "does not answer".to_owned();
-    }
-    let version = redis.version.as_deref().unwrap_or("of an unknown version");
-    let memory = redis.memory.map_or(String::new(), |memory| match memory.max {
-        0 => format!(", {} in use, no maxmemory", format_bytes(memory.used)),
-        max => format!(", {} of {} in use", format_bytes(memory.used), format_bytes(max)),
-    });
-    format!("{version}, offset {}{memory}", redis.offset)
-}
-
-fn proxy_details(status: &Status) -> String {
-    let route = match status.route {
-        RouteKind::Hold => "holds",
-        RouteKind::Forward => "forwards",
-        RouteKind::Refuse => "refuses",
-    };
-    let proxy = &status.proxy;
-    let read = proxy.read.map(|read| {
-        let source = if read.local { "the local copy" } else { "the master" };
-        format!(", {} read from {source}", read.clients)
-    });
-    let read = read.unwrap_or_default();
-    format!(
-        "{route}, {} clients, {} held, {} moved{read}",
-        proxy.clients, proxy.held, proxy.migrated
-    )
-}
-
 fn plain_line(text: impl Into<String>) -> StyledLine {
     (TextStyle::Plain, text.into())
 }
 
-/// Column of the values.
-const BRIEF_INDENT: usize = 10;
-
 /// Health, master, replicas, clients, and the first site of a standby site.
-pub(super) fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     let labelled_line = |name: &str, parts: &[String]| {
         let mut text = format!("{name:BRIEF_INDENT$}");
         for (index, part) in parts.iter().enumerate() {
@@ -218,9 +167,9 @@ fn master_summary(status: &Status) -> Vec<String> {
     let machine = machine_name(status, master.ip());
     parts.extend((!machine.is_empty()).then(|| format!(" on {machine}")));
     if let Some(since) = master_since(status.master, &status.transitions) {
-        // To the minute.
-        let index = since.at.get(..16).unwrap_or_default().replace('T', " ");
-        parts.push(format!(", since {index} UTC"));
+        // The first 16 characters end with the minute.
+        let minute = since.at.get(..16).unwrap_or_default().replace('T', " ");
+        parts.push(format!(", since {minute} UTC"));
     }
     parts
 }
@@ -256,27 +205,19 @@ fn clients_summary(status: &Status) -> Vec<String> {
     vec![format!("{total} at {node_name}"), "; all nodes: redis-hive status --all".to_owned()]
 }
 
-/// Maximum number of causes shown; `--json` has all.
-const MAX_CAUSES: usize = 8;
-/// Maximum number of consequences shown for each cause.
-const MAX_CONSEQUENCES: usize = 4;
-/// Advice for a node of an older version, which sends none.
-const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
-
-/// A problem without a known cause, and its consequences.
-pub(super) struct ProblemGroup {
-    pub cause: Diagnosis,
-    consequences: Vec<Diagnosis>,
+/// The cause of the most severe problem: without a master, the reason for that.
+pub(in crate::cli) fn primary_cause(status: &Status) -> Option<Diagnosis> {
+    group_problems(status).into_iter().next().map(|group| group.cause)
 }
 
 /// The problems, the most severe first.
-pub(super) fn group_problems(status: &Status) -> Vec<ProblemGroup> {
+fn group_problems(status: &Status) -> Vec<ProblemGroup> {
     let mut groups: Vec<ProblemGroup> = Vec::new();
     // A standby site refuses clients and is healthy. Older versions have none.
     let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
-    for problem in
-        if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() }
-    {
+    let problems =
+        if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() };
+    for problem in problems {
         match groups.last_mut().filter(|_| problem.cause.is_some()) {
             Some(group) => group.consequences.push(problem),
             None => groups.push(ProblemGroup { cause: problem, consequences: Vec::new() }),
@@ -306,21 +247,23 @@ fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
         cause: None,
         nodes: Vec::new(),
     });
-    inferred
-        .iter()
-        .map(|problem: &DiagnosedProblem| Diagnosis::from(problem))
-        .chain(reported)
-        .collect()
+    inferred.iter().map(Diagnosis::from).chain(reported).collect()
 }
 
 /// The groups as lines.
-pub(super) fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
+fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
     let mut lines: Vec<StyledLine> =
         groups.iter().take(MAX_CAUSES).flat_map(|group| group.lines(width)).collect();
     if let Some(omitted) = groups.len().checked_sub(MAX_CAUSES + 1) {
         lines.push((TextStyle::Bad, format!("! and {} more: --json has all", omitted + 1)));
     }
     lines
+}
+
+/// A problem without a known cause, and its consequences.
+struct ProblemGroup {
+    cause: Diagnosis,
+    consequences: Vec<Diagnosis>,
 }
 
 impl ProblemGroup {
@@ -346,30 +289,8 @@ impl ProblemGroup {
     }
 }
 
-/// Columns before the first cell, for the mark of the leader.
-const LEADER_MARK_WIDTH: usize = 2;
-
-/// A node in the table.
-struct NodeRow {
-    ip: IpAddr,
-    cells: Vec<String>,
-    versions: String,
-    is_leader: bool,
-}
-
-const NODE_COLUMNS: [Column; 8] = [
-    text_column("NODE", 4, 0),
-    text_column("ADDRESS", 7, 1),
-    text_column("MACHINE", 7, 2),
-    text_column("ROLE", 9, 0),
-    number_column("EPOCH", 5, 0),
-    text_column("REDIS", 7, 0),
-    text_column("COPY", 8, 0),
-    number_column("LAG", 9, 0),
-];
-
 /// The table, for a terminal of this width.
-pub(super) fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     let rows = node_rows(status);
     let cells: Vec<&Vec<String>> = rows.iter().map(|row| &row.cells).collect();
     let max_width = width.saturating_sub(LEADER_MARK_WIDTH);
@@ -393,6 +314,14 @@ pub(super) fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine>
         }
     }
     lines
+}
+
+/// A node in the table.
+struct NodeRow {
+    ip: IpAddr,
+    cells: Vec<String>,
+    versions: String,
+    is_leader: bool,
 }
 
 /// All nodes, sorted by address, so that the table does not depend on the node that answered.
@@ -518,6 +447,125 @@ fn has_mixed_versions(status: &Status) -> bool {
     sidecars_differ || versions.any(|version| Some(version) != first)
 }
 
+/// Details that only the node that answered knows.
+fn node_detail_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+    let node = status.directory().insert_names(&status.node.to_string());
+    let title = format!("details of {node}; for another node use --http");
+    let mut lines = vec![(TextStyle::Faint, title)];
+    let mut add_detail = |name: &str, text: &str| {
+        lines
+            .extend(wrap_with_label(name, DETAILS_INDENT, text, width).into_iter().map(plain_line));
+    };
+    if let Some(since) = master_since(status.master, &status.transitions) {
+        add_detail("since", &format!("{}: {}", since.at, since.kind));
+    }
+    add_detail("redis", &redis_details(status));
+    add_detail("proxy", &proxy_details(status));
+    if status.quorum > 1 {
+        let lease = status.lease_ms.map_or("none".to_owned(), |ms| format!("{ms} ms left"));
+        add_detail("quorum", &format!("{}, lease {lease}", status.quorum));
+    }
+    if let Some(members) = &status.members {
+        let counted = match members.in_force {
+            true => format!("{} of {} count", members.counted, members.listed.len()),
+            false => "not yet in force".to_owned(),
+        };
+        add_detail("members", &format!("{counted}: {}", members.listed.join(", ")));
+    }
+    if let Some(sync) = &status.sync {
+        let copies = format!("{} copies confirm writes, {} needed", sync.confirming, sync.needed);
+        add_detail("sync", if sync.in_force { &copies } else { "not yet in force" });
+    }
+    let is_reported = status.problems.iter().any(|problem| problem.contains(&status.change));
+    if !status.change.is_empty() && !is_reported {
+        add_detail("change", &status.change);
+    }
+    if let Some(dns) = &status.dns {
+        let (count, age) = (dns.addresses.len(), format_millis(dns.age_ms));
+        add_detail("dns", &format!("{}, {count} addresses, {age} ago", dns.outcome));
+    }
+    lines.extend(transition_lines(status, width));
+    lines
+}
+
+fn redis_details(status: &Status) -> String {
+    let redis = &status.redis;
+    if status.role == ReportedRole::Witness {
+        return "none: a witness".to_owned();
+    }
+    if !redis.up {
+        return "does not answer".to_owned();
+    }
+    let version = redis.version.as_deref().unwrap_or("of an unknown version");
+    let memory = redis.memory.map_or(String::new(), |memory| match memory.max {
+        0 => format!(", {} in use, no maxmemory", format_bytes(memory.used)),
+        max => format!(", {} of {} in use", format_bytes(memory.used), format_bytes(max)),
+    });
+    format!("{version}, offset {}{memory}", redis.offset)
+}
+
+fn proxy_details(status: &Status) -> String {
+    let route = match status.route {
+        RouteKind::Hold => "holds",
+        RouteKind::Forward => "forwards",
+        RouteKind::Refuse => "refuses",
+    };
+    let proxy = &status.proxy;
+    let read = proxy.read.map(|read| {
+        let source = if read.local { "the local copy" } else { "the master" };
+        format!(", {} read from {source}", read.clients)
+    });
+    let read = read.unwrap_or_default();
+    format!(
+        "{route}, {} clients, {} held, {} moved{read}",
+        proxy.clients, proxy.held, proxy.migrated
+    )
+}
+
+fn transition_lines(status: &Status, width: usize) -> Vec<StyledLine> {
+    let mut lines = Vec::new();
+    let first = status.transitions.len().saturating_sub(MAX_SHOWN_TRANSITIONS);
+    for transition in status.transitions.iter().skip(first) {
+        if lines.is_empty() {
+            lines.push(plain_line(""));
+        }
+        let took = transition.took_ms.map_or(String::new(), |ms| format!(", {ms} ms"));
+        let text = format!(
+            "{} epoch {} {}{took}: {}",
+            transition.at, transition.epoch, transition.kind, transition.reason
+        );
+        for (index, part) in wrap(&sanitize(&text), width.saturating_sub(4)).iter().enumerate() {
+            let indent = if index == 0 { "" } else { "    " };
+            lines.push((TextStyle::Faint, format!("{indent}{part}")));
+        }
+    }
+    lines
+}
+
+pub(in crate::cli) fn leader_changes(
+    transitions: &[Transition],
+) -> impl DoubleEndedIterator<Item = &Transition> {
+    transitions.iter().filter(|it| LEADER_CHANGE_KINDS.contains(&it.kind.as_str()))
+}
+
+/// The change that made this Redis the master, or else the oldest known change with this master.
+pub(in crate::cli) fn master_since(
+    master: Option<SocketAddr>,
+    transitions: &[Transition],
+) -> Option<&Transition> {
+    let mut earliest = None;
+    for it in leader_changes(transitions).rev() {
+        if it.to.is_none() || it.to != master {
+            break;
+        }
+        earliest = Some(it);
+        if it.from != it.to {
+            break;
+        }
+    }
+    earliest
+}
+
 #[cfg(test)]
 mod tests {
     use hive_status::names::NodeNames;
@@ -528,7 +576,6 @@ mod tests {
     };
 
     use super::*;
-    use crate::cli::status::render_status;
     use crate::cli::terminal::DEFAULT_WIDTH;
 
     /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
