@@ -3,8 +3,7 @@
 use std::cell::RefCell;
 use std::hint::black_box;
 
-use hive_proxy::ledger;
-use ledger::{CloseReason, MasterChangeKind, SessionState};
+use hive_proxy::protocol::{CloseReason, MasterChangeKind, SessionState};
 
 use crate::resp::{Replies, Reply, Request, Requests};
 

@@ -12,10 +12,10 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 use crate::ProxyCounters;
-use crate::back::DedicatedReason;
-use crate::desk::{ProxyShared, WorkerJob};
-use crate::front::Session;
-pub use crate::ledger::about::ClientState;
+use crate::protocol::ClientState;
+use crate::session::Session;
+use crate::upstream::DedicatedReason;
+use crate::worker::{ProxyShared, WorkerJob};
 
 /// Maximum length of a text that the client has chosen, in bytes.
 const MAX_CLIENT_TEXT_BYTES: usize = 64;
@@ -65,10 +65,10 @@ pub struct ClientListing {
 }
 
 /// What a worker is asked for.
-pub(super) struct ListRequest {
+pub(crate) struct ListRequest {
     /// Maximum number of clients.
-    pub(super) limit: usize,
-    pub(super) reply_to: oneshot::Sender<ClientListing>,
+    pub(crate) limit: usize,
+    pub(crate) reply_to: oneshot::Sender<ClientListing>,
 }
 
 /// Lists the clients of a proxy.
@@ -84,7 +84,7 @@ impl ClientLister {
     /// The first `limit` clients by address, and the numbers of all. Sessions that are being opened or closed
     /// may be missing in the list. This takes as long as the workers need to give every session a turn.
     pub async fn list(&self, limit: usize) -> ClientListing {
-        let request_list = |handle: &crate::desk::WorkerHandle| {
+        let request_list = |handle: &crate::worker::WorkerHandle| {
             let (reply_to, receiver) = oneshot::channel();
             handle
                 .inbox
@@ -106,7 +106,7 @@ impl ClientLister {
 
 impl ClientListing {
     /// Adds a client, and keeps not many more than `limit`.
-    pub(super) fn push(&mut self, client: ClientInfo, limit: usize) {
+    pub(crate) fn push(&mut self, client: ClientInfo, limit: usize) {
         *self.users.entry(client.user.clone()).or_default() += 1;
         if limit > 0 {
             self.clients.push(client);
@@ -134,7 +134,7 @@ impl ClientListing {
 
 impl ClientInfo {
     /// Describes a client. `state` overrides what its session does. `None`: the client has disconnected.
-    pub(super) fn from_session(
+    pub(crate) fn from_session(
         session: &Session,
         client_state: Option<ClientState>,
     ) -> Option<ClientInfo> {

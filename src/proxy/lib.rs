@@ -17,19 +17,19 @@
 //! request. Second, the control plane must have responded recently, and its lease must not have
 //! ended.
 
-mod back;
 mod clients;
 pub mod commands;
-mod copies;
-mod descriptors;
-mod desk;
-mod front;
-mod gate;
-pub mod ledger;
-mod requests;
+mod limits;
+mod metrics;
+pub mod protocol;
 mod route;
+mod scripts;
+mod server;
+mod session;
 mod socket;
-mod users;
+mod splice;
+mod sync;
+mod upstream;
 mod worker;
 
 use std::io;
@@ -39,20 +39,18 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-pub use back::DedicatedReason;
-pub use clients::{ClientInfo, ClientLister, ClientListing, ClientState};
-pub use copies::MarkerTracker;
-pub use descriptors::fit_max_clients;
-use desk::{ProxyShared, SharedCounters, SingleWriterCounter, WorkerHandle, WorkerJob};
-use front::accept::AcceptorHandle;
-use front::{accept, visit};
-use gate::Gate;
+pub use clients::{ClientInfo, ClientLister, ClientListing};
 use hive_net::lock;
-pub use ledger::CloseReason;
-pub use requests::{ERROR_CODES, LATENCY_BUCKETS};
-use route::RouteTable;
+use limits::UserLimiter;
+pub use limits::fit_max_clients;
+pub use metrics::{ERROR_CODES, LATENCY_BUCKETS};
+pub use protocol::{ClientState, CloseReason};
+use route::{Gate, RouteTable};
+use server::AcceptorHandle;
+pub use sync::MarkerTracker;
 use tokio_util::sync::CancellationToken;
-use users::UserLimiter;
+pub use upstream::DedicatedReason;
+use worker::{ProxyShared, SharedCounters, SingleWriterCounter, WorkerHandle, WorkerJob};
 
 /// Settings of the data plane.
 #[derive(Clone, Debug)]
@@ -184,7 +182,7 @@ fn start_with_fallback(
     on_applied: RouteCallback,
     fallback: Option<Arc<ProxyShared>>,
 ) -> Result<Proxy, ProxyError> {
-    let listeners = accept::bind_listeners(&settings.listen)?;
+    let listeners = server::bind_listeners(&settings.listen)?;
     let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect();
     let (workers, inboxes) = WorkerHandle::create_all(settings.threads.max(1));
     let new_users = || Arc::new(UserLimiter::new(settings.max_clients_per_user));
@@ -209,7 +207,7 @@ fn start_with_fallback(
     });
     // From here on an error drops `proxy`, which stops everything that was started.
     let proxy = Proxy { shared, addresses, threads: Mutex::default(), acceptor: Mutex::default() };
-    let (listener_set, acceptor) = accept::new_listener_set(listeners);
+    let (listener_set, acceptor) = server::new_listener_set(listeners);
     // The first worker accepts clients, and starts last, when all others are ready.
     let mut listener_set = Some(listener_set);
     for (index, inbox) in inboxes.into_iter().enumerate().rev() {
@@ -325,7 +323,7 @@ impl Proxy {
     /// Closes each redirected reader with a chance of 1 in `one_in`, after its last reply. The
     /// client reconnects to the read endpoint.
     pub fn evict_redirected_readers(&self, one_in: u32) {
-        visit::request_reader_eviction(&self.shared.workers, one_in);
+        worker::request_reader_eviction(&self.shared.workers, one_in);
     }
 
     /// The current counters.
@@ -361,7 +359,7 @@ impl Proxy {
             && let Some(first_worker) = self.shared.workers.first()
         {
             let (listener_set, new_acceptor) =
-                accept::new_listener_set(accept::bind_listeners(&self.addresses)?);
+                server::new_listener_set(server::bind_listeners(&self.addresses)?);
             // This only fails while the worker stops, which closes the listeners.
             let _ = first_worker.inbox.send(WorkerJob::Accept(listener_set));
             *acceptor = Some(new_acceptor);

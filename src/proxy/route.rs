@@ -1,37 +1,33 @@
 //! The route of all threads.
 
-mod changes;
-mod confirms;
-
+use std::collections::VecDeque;
 use std::mem::discriminant;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use changes::RouteHistory;
-use confirms::WorkerRouteAcks;
 use hive_election::{Epoch, MovePolicy, Route, Time};
-use hive_net::lock;
+use hive_net::{boot_time_us, lock};
 
 use crate::RouteCallback;
-use crate::ledger::{CloseReason, MasterChangeKind};
+use crate::protocol::{CloseReason, MasterChangeKind};
 
 /// A route as the worker threads use it.
 #[derive(Debug)]
-pub(super) struct ActiveRoute {
+pub(crate) struct ActiveRoute {
     /// Every session belongs to one generation. A new generation begins when the route changes to
     /// another master, or to another run of the same master, whether clients are forwarded to it or
     /// held for it.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     /// What to do with clients.
-    pub(super) route: Route,
+    pub(crate) route: Route,
     /// When this kind of route began.
-    pub(super) since: Instant,
+    pub(crate) since: Instant,
 }
 
 /// The current generation, whether clients are held, and whether replies wait for copies, in one number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RouteStamp(u64);
+pub(crate) struct RouteStamp(u64);
 
 impl RouteStamp {
     fn new(generation: u64, route: &Route, sync_replicas: bool) -> RouteStamp {
@@ -40,37 +36,37 @@ impl RouteStamp {
     }
 
     /// The only generation that may forward bytes.
-    pub(super) fn generation(self) -> u64 {
+    pub(crate) fn generation(self) -> u64 {
         self.0 >> 2
     }
 
     /// Whether clients are held: replies are forwarded, but no requests.
-    pub(super) fn is_held(self) -> bool {
+    pub(crate) fn is_held(self) -> bool {
         self.0 & 1 == 1
     }
 
     /// Replies to writes wait until enough copies have these (`--sync-replicas`).
-    pub(super) fn syncs_replicas(self) -> bool {
+    pub(crate) fn syncs_replicas(self) -> bool {
         self.0 & 2 == 2
     }
 }
 
 /// How a session continues after a change of the master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MoveDecision {
+pub(crate) struct MoveDecision {
     /// The newest generation at the time of the decision.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     /// What happened since the generation of the session. A crash outweighs a switchover.
-    pub(super) change: MasterChangeKind,
+    pub(crate) change: MasterChangeKind,
 }
 
 /// The route. The control plane sets it, and the workers confirm it.
-pub(super) struct RouteTable {
+pub(crate) struct RouteTable {
     /// The [`RouteStamp`] of the newest route. It is read before every write, so that a change applies
     /// to all threads at once, before they are woken.
     stamp: AtomicU64,
     state: Mutex<RouteTableState>,
-    pub(super) acks: WorkerRouteAcks,
+    pub(crate) acks: WorkerRouteAcks,
 }
 
 struct RouteTableState {
@@ -86,7 +82,7 @@ struct RouteTableState {
 
 impl RouteTable {
     /// Starts with all clients held, for this many workers. `awaits`: replies wait for copies.
-    pub(super) fn new(
+    pub(crate) fn new(
         workers: usize,
         sync_replicas: bool,
         on_applied: RouteCallback,
@@ -109,7 +105,7 @@ impl RouteTable {
     /// workers.
     ///
     /// If the route begins a new generation, `keep` says which sessions may enter it.
-    pub(super) fn set(&self, id: u64, route: Route, policy: MovePolicy) {
+    pub(crate) fn set(&self, id: u64, route: Route, policy: MovePolicy) {
         let mut state = lock(&self.state);
         state.sequence += 1;
         let epoch = match &route {
@@ -136,7 +132,7 @@ impl RouteTable {
     }
 
     /// From now on replies wait for copies, or do not.
-    pub(super) fn set_sync_replicas(&self, sync_replicas: bool) {
+    pub(crate) fn set_sync_replicas(&self, sync_replicas: bool) {
         let mut state = lock(&self.state);
         state.sync_replicas = sync_replicas;
         let stamp = RouteStamp::new(state.current.generation, &state.current.route, sync_replicas);
@@ -144,12 +140,12 @@ impl RouteTable {
     }
 
     /// The current stamp. Read before every write.
-    pub(super) fn stamp(&self) -> RouteStamp {
+    pub(crate) fn stamp(&self) -> RouteStamp {
         RouteStamp(self.stamp.load(Ordering::SeqCst))
     }
 
     /// The newest route, and the count with which a worker confirms it.
-    pub(super) fn latest(&self) -> (u64, Arc<ActiveRoute>) {
+    pub(crate) fn latest(&self) -> (u64, Arc<ActiveRoute>) {
         let state = lock(&self.state);
         (state.sequence, state.current.clone())
     }
@@ -160,7 +156,7 @@ impl RouteTable {
     /// # Errors
     ///
     /// The reason why the session is closed.
-    pub(super) fn check_move(
+    pub(crate) fn check_move(
         &self,
         from: u64,
         last_reply: Time,
@@ -173,7 +169,7 @@ impl RouteTable {
 
     /// Whether the newest master has all that the master of generation `from` had sent before this time. `None`:
     /// there is no master yet.
-    pub(super) fn has_data_before(&self, from: u64, time: Time) -> Option<bool> {
+    pub(crate) fn has_data_before(&self, from: u64, time: Time) -> Option<bool> {
         let state = lock(&self.state);
         let has_data = state.history.has_data_before(state.generations_since(from), time);
         let has_master = matches!(state.current.route, Route::Forward { .. } | Route::Held { .. });
@@ -182,7 +178,7 @@ impl RouteTable {
 
     /// Whether the master of generation `from` was demoted before each change since then, and the next one has all that
     /// it had. So its last replies may still go out.
-    pub(super) fn is_lossless_since(&self, from: u64) -> bool {
+    pub(crate) fn is_lossless_since(&self, from: u64) -> bool {
         let state = lock(&self.state);
         state.history.is_lossless(state.generations_since(from))
     }
@@ -209,11 +205,201 @@ fn is_same_generation(old: &Route, new: &Route) -> bool {
     }
 }
 
+/// Number of changes that are remembered. A session that missed more of them is closed.
+const MAX_ROUTE_HISTORY: usize = 64;
+
+/// Which sessions may enter each of the last generations. The current generation comes last.
+#[derive(Default)]
+pub(crate) struct RouteHistory(VecDeque<MovePolicy>);
+
+impl RouteHistory {
+    /// A generation begins.
+    pub(crate) fn push(&mut self, policy: MovePolicy) {
+        if self.0.len() == MAX_ROUTE_HISTORY {
+            self.0.pop_front();
+        }
+        self.0.push_back(policy);
+    }
+
+    /// The last changes, this many; `None`: not all are remembered.
+    fn last_n(&self, count: usize) -> Option<impl Iterator<Item = &MovePolicy>> {
+        let skipped = self.0.len().checked_sub(count)?;
+        Some(self.0.iter().skip(skipped))
+    }
+
+    /// What the last changes are together for a session with this last reply. A crash outweighs a switchover.
+    ///
+    /// # Errors
+    ///
+    /// One of them does not allow the session to continue.
+    pub(crate) fn check_move(
+        &self,
+        count: usize,
+        last_reply: Time,
+    ) -> Result<MasterChangeKind, CloseReason> {
+        let mut change = MasterChangeKind::Switchover;
+        for policy in self.last_n(count).ok_or(CloseReason::Stale)? {
+            let before = match policy {
+                MovePolicy::None => return Err(CloseReason::Stale),
+                MovePolicy::Lossless => continue,
+                MovePolicy::Failover { replied_before: before } => {
+                    change = MasterChangeKind::Failover;
+                    before
+                }
+                MovePolicy::Switchover { replied_before: before } => before,
+            };
+            if last_reply >= *before {
+                return Err(CloseReason::Stale);
+            }
+        }
+        Ok(change)
+    }
+
+    /// Whether the newest master has all that the master before these changes had sent before this time.
+    pub(crate) fn has_data_before(&self, count: usize, time: Time) -> bool {
+        self.last_n(count).is_some_and(|mut policies| {
+            policies.all(|policy| match policy {
+                // A run that returns may have taken other data meanwhile, whatever its sessions may do.
+                MovePolicy::None | MovePolicy::Switchover { replied_before: Time(u64::MAX) } => {
+                    false
+                }
+                MovePolicy::Lossless => true,
+                MovePolicy::Failover { replied_before: before }
+                | MovePolicy::Switchover { replied_before: before } => time < *before,
+            })
+        })
+    }
+
+    /// Whether the newest master has all that the master before these changes had.
+    pub(crate) fn is_lossless(&self, count: usize) -> bool {
+        self.last_n(count)
+            .is_some_and(|mut policies| policies.all(|policy| *policy == MovePolicy::Lossless))
+    }
+}
+
+/// Reports each route when all workers have confirmed it.
+pub(crate) struct WorkerRouteAcks {
+    state: Mutex<RouteAckState>,
+    on_applied: RouteCallback,
+}
+
+struct RouteAckState {
+    /// Routes that some workers have not confirmed yet, oldest first: their count and the id for
+    /// the control plane.
+    pending: VecDeque<(u64, u64)>,
+    /// The count that each worker has confirmed.
+    applied: Vec<u64>,
+    /// A thread is calling `routed`. This keeps the calls in order without holding the lock.
+    in_callback: bool,
+}
+
+impl WorkerRouteAcks {
+    pub(crate) fn new(workers: usize, on_applied: RouteCallback) -> WorkerRouteAcks {
+        let (pending, applied, in_callback) = (VecDeque::new(), vec![0; workers], false);
+        WorkerRouteAcks {
+            state: Mutex::new(RouteAckState { pending, applied, in_callback }),
+            on_applied,
+        }
+    }
+
+    /// All workers have to confirm the route with this count, which has this id for the control plane.
+    pub(crate) fn register(&self, sequence: u64, id: u64) {
+        lock(&self.state).pending.push_back((sequence, id));
+    }
+
+    /// Worker `index` uses the route with this count, or a newer one.
+    pub(crate) fn ack(&self, index: usize, sequence: u64) {
+        let mut state = lock(&self.state);
+        if let Some(applied) = state.applied.get_mut(index) {
+            *applied = sequence.max(*applied);
+        }
+        self.run_callbacks(state);
+    }
+
+    /// Confirms all routes, because all workers have ended.
+    pub(crate) fn ack_all(&self) {
+        let mut state = lock(&self.state);
+        state.applied.fill(u64::MAX);
+        self.run_callbacks(state);
+    }
+
+    fn run_callbacks<'a>(&'a self, mut state: MutexGuard<'a, RouteAckState>) {
+        if state.in_callback {
+            return;
+        }
+        state.in_callback = true;
+        while let Some(id) = state.pop_applied() {
+            drop(state);
+            (self.on_applied)(id);
+            state = lock(&self.state);
+        }
+        state.in_callback = false;
+    }
+}
+
+impl RouteAckState {
+    fn pop_applied(&mut self) -> Option<u64> {
+        let applied_by_all = self.applied.iter().copied().min().unwrap_or(u64::MAX);
+        let (sequence, id) = self.pending.front().copied()?;
+        (sequence <= applied_by_all).then(|| self.pending.pop_front())?;
+        Some(id)
+    }
+}
+
+/// Value of a lease that never ends.
+const NO_LEASE: u64 = u64::MAX;
+
+/// Shared by all threads. Its limits are microseconds of the boot-time clock.
+pub(crate) struct Gate {
+    always_fresh: bool,
+    origin: Instant,
+    fresh_until: AtomicU64,
+    /// A time, or [`NO_LEASE`].
+    lease_deadline: AtomicU64,
+}
+
+impl Gate {
+    /// A gate that is closed until it is touched. Without `freshness` only a lease closes it. `origin`:
+    /// the zero of [`Gate::now_if_open`].
+    pub(crate) fn new(needs_refresh: bool, origin: Instant) -> Gate {
+        Gate {
+            always_fresh: !needs_refresh,
+            origin,
+            fresh_until: AtomicU64::new(0),
+            lease_deadline: AtomicU64::new(NO_LEASE),
+        }
+    }
+
+    /// Keeps the gate open before `until`.
+    pub(crate) fn refresh(&self, until: Time) {
+        // SeqCst: ordered relative to the flag of waiting relays, see `Desk::touched`.
+        self.fresh_until.store(until.0, Ordering::SeqCst);
+    }
+
+    /// Closes the gate at this time. The last call wins.
+    pub(crate) fn set_lease(&self, until: Option<Time>) {
+        self.lease_deadline.store(until.map_or(NO_LEASE, |until| until.0), Ordering::SeqCst);
+    }
+
+    /// The time since the origin if data may be forwarded now. Reads two clocks without a system call.
+    pub(crate) fn now_if_open(&self) -> Option<Time> {
+        let now = Time(self.origin.elapsed().as_micros() as u64);
+        self.is_open().then_some(now)
+    }
+
+    /// Whether data may be forwarded now.
+    pub(crate) fn is_open(&self) -> bool {
+        let now = boot_time_us();
+        let is_fresh = self.always_fresh || now < self.fresh_until.load(Ordering::SeqCst);
+        is_fresh && now < self.lease_deadline.load(Ordering::SeqCst)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
 
-    use hive_election::{HexId, RedisAddr};
+    use hive_election::{HexId, RedisAddr, Route};
 
     use super::*;
 
@@ -299,5 +485,96 @@ mod tests {
         routes.acks.ack(0, 3);
         routes.acks.ack(0, 3);
         assert_eq!(*lock(&applied), [10, 11, 12]);
+    }
+
+    const CRASH: fn(u64) -> MovePolicy =
+        |before| MovePolicy::Failover { replied_before: Time(before) };
+    const PLANNED: fn(u64) -> MovePolicy =
+        |before| MovePolicy::Switchover { replied_before: Time(before) };
+
+    /// Every change on the way has its say, and one crash makes it a crash.
+    #[test]
+    fn a_session_moves_only_if_every_change_allows_it() {
+        let (routes, _) = routes(1);
+        routes.set(0, forward(1, 1, 1), MovePolicy::None);
+        let moved = |from, last_reply| {
+            routes.check_move(from, Time(last_reply)).map(|decision| decision.change)
+        };
+        assert_eq!(moved(1, 99), Ok(MasterChangeKind::Switchover), "nothing has happened");
+        assert_eq!(moved(0, 0), Err(CloseReason::Stale));
+        routes.set(0, forward(2, 2, 2), PLANNED(50));
+        assert_eq!(moved(1, 49), Ok(MasterChangeKind::Switchover));
+        assert_eq!(moved(1, 50), Err(CloseReason::Stale));
+        routes.set(0, Route::Hold, CRASH(40));
+        routes.set(0, forward(3, 3, 3), CRASH(60));
+        assert_eq!(moved(1, 39), Ok(MasterChangeKind::Failover));
+        assert_eq!(moved(1, 40), Err(CloseReason::Stale));
+        assert_eq!(moved(3, 59), Ok(MasterChangeKind::Failover));
+        assert_eq!(routes.check_move(4, Time(99)).map(|decision| decision.generation), Ok(4));
+        routes.set(0, forward(4, 3, 3), MovePolicy::None);
+        assert_eq!(moved(1, 39), Ok(MasterChangeKind::Failover), "the same master is no change");
+        routes.set(0, Route::Hold, MovePolicy::None);
+        assert_eq!(moved(4, 0), Err(CloseReason::Stale));
+    }
+
+    /// Replies of the old master may go out when the next one has what they tell of.
+    #[test]
+    fn a_master_inherits_what_came_before_it() {
+        let (routes, _) = routes(1);
+        routes.set(0, forward(1, 1, 1), MovePolicy::None);
+        routes.set(0, Route::Hold, PLANNED(60));
+        assert_eq!(routes.has_data_before(1, Time(59)), None, "no master yet");
+        assert_eq!(routes.has_data_before(1, Time(60)), Some(false));
+        routes.set(0, forward(2, 2, 2), PLANNED(50));
+        assert_eq!(routes.has_data_before(1, Time(49)), Some(true));
+        assert_eq!(routes.has_data_before(1, Time(50)), Some(false));
+        routes.set(0, forward(3, 1, 1), PLANNED(u64::MAX));
+        assert_eq!(
+            routes.has_data_before(1, Time(49)),
+            Some(false),
+            "the old master returns with other data"
+        );
+    }
+
+    #[test]
+    fn only_so_many_changes_are_remembered() {
+        let (routes, _) = routes(1);
+        routes.set(0, forward(1, 1, 1), MovePolicy::None);
+        for step in 0..MAX_ROUTE_HISTORY {
+            assert!(routes.check_move(1, Time(0)).is_ok(), "after {step}");
+            routes.set(0, forward(1, 1, step as u8 + 2), PLANNED(1));
+        }
+        assert!(routes.check_move(1, Time(0)).is_ok());
+        routes.set(0, Route::Hold, PLANNED(1));
+        assert_eq!(routes.check_move(1, Time(0)), Err(CloseReason::Stale));
+        assert!(routes.check_move(2, Time(0)).is_ok());
+    }
+
+    #[test]
+    fn is_closed_until_refreshed_and_after_its_deadline() {
+        let gate = Gate::new(true, Instant::now());
+        assert!(!gate.is_open());
+        gate.refresh(Time(boot_time_us() + 60_000_000));
+        assert!(gate.is_open());
+        gate.refresh(Time(boot_time_us()));
+        assert!(!gate.is_open(), "the last touch counts, also when it says less");
+        assert!(Gate::new(false, Instant::now()).is_open());
+    }
+
+    #[test]
+    fn a_lease_closes_it_and_the_newest_counts() {
+        let gate = Gate::new(false, Instant::now());
+        for (lease, open) in [
+            (Some(Time(boot_time_us())), false),
+            (Some(Time(boot_time_us() + 60_000_000)), true),
+            (Some(Time(boot_time_us() - 1)), false),
+            (None, true),
+        ] {
+            gate.set_lease(lease);
+            assert_eq!(gate.is_open(), open, "{lease:?}");
+        }
+        let gate = Gate::new(true, Instant::now());
+        gate.set_lease(Some(Time(boot_time_us() + 60_000_000)));
+        assert!(!gate.is_open(), "a lease is no sign of life");
     }
 }

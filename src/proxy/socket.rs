@@ -28,7 +28,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(90);
 const BACKLOG: i32 = 4096;
 
 /// A nonblocking listener. Accepted sockets inherit all its options, which saves system calls.
-pub(super) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
+pub(crate) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
     let socket = hive_net::bind_socket(addr, only_v6)?;
     set_options(&socket)?;
     socket.listen(BACKLOG)?;
@@ -40,7 +40,7 @@ pub(super) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener>
 /// # Errors
 ///
 /// `TimedOut` after a second, otherwise an error of the system.
-pub(super) async fn connect(addr: RedisAddr) -> io::Result<TcpStream> {
+pub(crate) async fn connect(addr: RedisAddr) -> io::Result<TcpStream> {
     let addr = SocketAddr::new(addr.ip, addr.port);
     let kind = Type::STREAM.nonblocking();
     let socket = Socket::new(Domain::for_address(addr), kind, Some(Protocol::TCP))?;
@@ -70,36 +70,36 @@ fn set_options(socket: &Socket) -> io::Result<()> {
 }
 
 /// Makes the close of this socket a reset, which discards unsent data.
-pub(super) fn reset_on_close(stream: &TcpStream) {
+pub(crate) fn reset_on_close(stream: &TcpStream) {
     // This only fails on a socket that is already reset.
     let _ = SockRef::from(stream).set_linger(Some(Duration::ZERO));
 }
 
 /// Forwards an end of file. An error means that the other side is gone, which the next read
 /// reports.
-pub(super) fn shutdown_write(stream: &TcpStream) {
+pub(crate) fn shutdown_write(stream: &TcpStream) {
     let _ = SockRef::from(stream).shutdown(std::net::Shutdown::Write);
 }
 
 /// Receives once, even if tokio considers the socket not ready.
-pub(super) fn recv_now(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+pub(crate) fn recv_now(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     Ok(rustix::net::recv(stream, buffer, RecvFlags::empty())?.0)
 }
 
 /// Whether there is a byte (1) or the end of file (0), even if tokio considers the socket not
 /// ready. Reads nothing.
-pub(super) fn peek_now(stream: &TcpStream) -> io::Result<usize> {
+pub(crate) fn peek_now(stream: &TcpStream) -> io::Result<usize> {
     SockRef::from(stream).peek(&mut [MaybeUninit::uninit()])
 }
 
 /// Whether the other side has neither closed the connection nor sent anything.
-pub(super) fn is_open_and_idle(stream: &TcpStream) -> bool {
+pub(crate) fn is_open_and_idle(stream: &TcpStream) -> bool {
     peek_now(stream).is_err_and(|error| is_retryable(&error))
 }
 
 /// Receives once if the socket is ready. If less arrives than fits, the socket is empty: its
 /// readiness is cleared at once, which saves another receive. 0 is the end of file.
-pub(super) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+pub(crate) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let capacity = buffer.len();
     let mut received = 0;
     let result = stream.try_io(Interest::READABLE, || {
@@ -114,7 +114,7 @@ pub(super) fn recv(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
 
 /// The same. `unread`: there may be data for which the runtime will not report readiness again. This ends when less arrives
 /// than fits.
-pub(super) fn recv_or_force(
+pub(crate) fn recv_or_force(
     stream: &TcpStream,
     buffer: &mut [u8],
     force_read: &mut bool,
@@ -129,7 +129,7 @@ pub(super) fn recv_or_force(
 
 /// Sends once if the socket is ready; 0 if it is not. If less is sent than requested, its buffer is
 /// full, as with [`recv`].
-pub(super) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+pub(crate) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     let mut sent = 0;
     let result = stream.try_io(Interest::WRITABLE, || {
         sent = rustix::net::send(stream, bytes, SendFlags::NOSIGNAL)?;
@@ -145,7 +145,7 @@ pub(super) fn send(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
 }
 
 /// Whether to repeat the call, at once or when the socket is ready.
-pub(super) fn is_retryable(error: &io::Error) -> bool {
+pub(crate) fn is_retryable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 

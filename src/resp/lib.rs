@@ -5,18 +5,10 @@
 //! nothing for announced lengths. [`RequestParser`] reads requests to this process. [`encode_request`] and
 //! [`ReplyWriter`] write.
 
-mod args;
-mod lead;
-mod pieces;
-mod quotes;
-mod replies;
-mod requests;
-mod small;
-mod write;
+mod parser;
+mod scanner;
+mod writer;
 
-pub use args::args;
-pub use pieces::HeaderCache;
-pub use replies::{Replies, Reply, ReplyFrame};
-pub use requests::{Request, Requests};
-pub use small::{MalformedRequest, RequestParser};
-pub use write::{ReplyWriter, RespVersion, append_request, encode_request, max_request_len};
+pub use parser::{MalformedRequest, RequestParser};
+pub use scanner::{HeaderCache, Replies, Reply, ReplyFrame, Request, Requests, args};
+pub use writer::{ReplyWriter, RespVersion, append_request, encode_request, max_request_len};

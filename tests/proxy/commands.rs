@@ -82,7 +82,7 @@ fn settings_are_in_order() {
 }
 
 /// A command that a new server has may set something in the connection: read what it does, and give
-/// it a line in `src/proxy/commands/mod.rs` or in `tests/commands/reviewed.txt`.
+/// it a line in `src/proxy/commands.rs` or in `tests/commands/reviewed.txt`.
 #[test]
 fn every_command_of_every_server_was_reviewed() {
     let (mut unknown, mut server_command_names) = (BTreeSet::new(), BTreeSet::new());

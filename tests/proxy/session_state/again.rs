@@ -1,8 +1,9 @@
 //! Blocking commands: a hold does not wait for them, and commands that a switchover interrupts are
 //! sent again.
 
+use hive_proxy::protocol::CloseReason;
+
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 const UNBLOCKED: &str = "-UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)\r\n";
 const READONLY: &str = "-READONLY You can't write against a read only replica.\r\n";

@@ -1,6 +1,6 @@
 //! A client and a master with nothing but an account between them.
 
-use super::ledger::{
+use hive_proxy::protocol::{
     CloseReason, MasterChangeKind, ReplyDecision, RequestDecision, RetryAction, RetrySpan,
     SessionState,
 };

@@ -1,8 +1,8 @@
 //! Requests that the proxy adds, or sends in place of those of the client.
 
+use hive_proxy::protocol::{CloseReason, Rewrite, WAIT_BARRIER_REQUEST};
+
 use super::conversation::*;
-use super::ledger::edits::WAIT_BARRIER_REQUEST;
-use super::ledger::{CloseReason, Rewrite};
 
 const OK: &str = "+OK\r\n";
 const NOPERM: &str = "-NOPERM this user has no permissions to run the 'swapdb' command\r\n";

@@ -1,7 +1,8 @@
 //! What a moved session must not ask its new master for.
 
+use hive_proxy::protocol::CloseReason;
+
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 fn moved_session() -> SessionHarness {
     let mut it = SessionHarness::default();

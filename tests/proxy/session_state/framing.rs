@@ -1,7 +1,8 @@
 //! What is sent on, what is waited for, and what cannot be followed.
 
+use hive_proxy::protocol::CloseReason;
+
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 #[test]
 fn a_small_request_is_sent_whole_or_not_at_all() {

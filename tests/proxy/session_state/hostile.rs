@@ -1,11 +1,11 @@
 //! Any bytes in any pieces: no panic, nothing lost, and the same account however they were split.
 
+use hive_proxy::protocol::CloseReason;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 /// Requests with replies that a server could give to them.
 const EXCHANGES: &[(&str, &str)] = &[

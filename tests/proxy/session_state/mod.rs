@@ -1,7 +1,5 @@
 //! Stands for the room that the account belongs to.
 
-use hive_proxy::ledger;
-
 mod again;
 mod conversation;
 mod edits;

@@ -1,7 +1,8 @@
 //! CLIENT REPLY: requests without replies.
 
+use hive_proxy::protocol::CloseReason;
+
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 const OK: &str = "+OK\r\n";
 

@@ -1,7 +1,8 @@
 //! Requests that an old master refuses in a switchover because it is no longer the master.
 
+use hive_proxy::protocol::CloseReason;
+
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 const READONLY: &str = "-READONLY You can't write against a read only replica.\r\n";
 

@@ -1,7 +1,8 @@
 //! Scripts: which were used, and the texts that went by.
 
+use hive_proxy::protocol::{CloseReason, script_texts};
+
 use super::conversation::*;
-use super::ledger::{CloseReason, script_texts};
 
 const SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 

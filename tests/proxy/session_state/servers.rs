@@ -11,10 +11,10 @@ use blocking::{
     a_demoted_master_undoes_and_another_goes_on, a_replica_refuses_and_a_master_goes_on,
     the_null_reply_is_that_of_a_timeout,
 };
+use hive_proxy::protocol::CloseReason;
 use hive_test_support::servers::{RedisServer, TIMEOUT, on_every_server};
 
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 on_every_server!(
     every_command_gets_as_many_replies_as_are_counted,

@@ -1,7 +1,8 @@
 //! What requests and their replies make of the state of a session.
 
+use hive_proxy::protocol::{CloseReason, SessionState};
+
 use super::conversation::*;
-use super::ledger::{CloseReason, SessionState};
 
 const OK: &str = "+OK\r\n";
 const HELLO_3: &str = "%1\r\n$5\r\nproto\r\n:3\r\n";

@@ -1,7 +1,8 @@
 //! Subscriptions are counted by their confirmations, which must be distinguished from messages.
 
+use hive_proxy::protocol::CloseReason;
+
 use super::conversation::*;
-use super::ledger::CloseReason;
 
 fn confirmation(kind: char, command: &str, channel: &str, count: u32) -> String {
     let channel = match channel {

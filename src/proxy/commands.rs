@@ -1,0 +1,599 @@
+//! What commands do: to the session that sends them here, to data in [`data`].
+//!
+//! It was written from `COMMAND DOCS` and the sources of Redis 6.2 to 8.8 and Valkey 9.1.
+//! `tests/commands.rs` reports every command of a server that is not covered yet.
+
+use std::borrow::Cow;
+use std::sync::LazyLock;
+
+use CommandEffect::*;
+
+/// The effect of a request on its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommandEffect {
+    /// No effect after its reply.
+    NoEffect,
+    /// Changes a setting. Its value follows the words of [`SessionSetting::prefix`].
+    Set(SessionSetting),
+    /// CLIENT CAPA: names what the client understands, such as redirections to another server. Behind a proxy there are none.
+    ClientCapa,
+    /// CLIENT MAINT_NOTIFICATIONS: asks for notifications while requests take longer. The proxy sends them, as Redis and
+    /// Valkey have none.
+    MaintNotifications,
+    /// CLIENT SETINFO: changes [`SessionSetting::LibName`] or [`SessionSetting::LibVer`].
+    SetInfo,
+    /// HELLO: changes [`SessionSetting::Protocol`], and other settings by its options.
+    Hello,
+    /// MULTI: begins a transaction.
+    Multi,
+    /// EXEC: ends a transaction.
+    Exec,
+    /// DISCARD: ends a transaction.
+    Discard,
+    /// WATCH: begins optimistic locking.
+    Watch,
+    /// UNWATCH: ends it, unless a transaction has begun.
+    Unwatch,
+    /// RESET: undoes nearly all settings.
+    Reset,
+    /// One reply for each channel, and messages from then on.
+    Subscribe(ChannelKind),
+    /// One reply for each named channel, or for each subscription if none is named.
+    Unsubscribe(ChannelKind),
+    /// MONITOR: sends lines from then on.
+    Monitor,
+    /// CLIENT TRACKING. Its option REDIRECT names another client.
+    Tracking,
+    /// CLIENT REPLY: can switch replies off.
+    ClientReply,
+    /// Unless it is refused, it changes the connection in a way that cannot be repeated.
+    Pin,
+    /// Turns the connection into a replication link, without requests and replies.
+    Replicate,
+    /// Waits until replicas have the writes of this connection.
+    Wait,
+    /// The master closes the connection after the reply.
+    Quit,
+    /// Blocks until there is data, or until its timeout.
+    Block(TimeoutArg),
+    /// Its second argument is the text of a script.
+    Eval,
+    /// Its second argument is the SHA-1 of a script.
+    EvalSha,
+    /// Its third argument is the text of a script, and the reply is the SHA-1.
+    ScriptLoad,
+    /// Refers to something that only exists on this server, such as a client id.
+    ServerLocal(ServerLocalRef),
+    /// Number of arguments before its cursor. A cursor other than 0 is only valid on this server.
+    Scan(usize),
+}
+
+/// Settings that can be repeated on a new connection, in the order in which that has to happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SessionSetting {
+    /// The user and its password.
+    Auth,
+    /// RESP3.
+    Protocol,
+    /// The database.
+    Db,
+    /// The connection's name.
+    Name,
+    /// The client library's name.
+    LibName,
+    /// The client library's version.
+    LibVer,
+    /// Exempt from the eviction of clients.
+    NoEvict,
+    /// Reads do not count as use.
+    NoTouch,
+}
+
+/// Kinds of channels, which are counted separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChannelKind {
+    /// By name.
+    Plain,
+    /// By a pattern.
+    Pattern,
+    /// Of a shard.
+    Shard,
+}
+
+/// Where a blocking command has its timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeoutArg {
+    /// The argument at this position, where 0 is the name of the command; in seconds.
+    At(usize),
+    /// The last argument, in seconds.
+    Last,
+    /// After the option BLOCK, in milliseconds. Without this option the command does not block.
+    BlockOption,
+}
+
+/// When a request refers to something of this server only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServerLocalRef {
+    /// Always.
+    Always,
+    /// If it contains one of these words.
+    WithOption(&'static [&'static str]),
+    /// The same, or if its only argument is an address.
+    WithOptionOrAddress(&'static [&'static str]),
+}
+
+/// By name. The entry of a command with subcommands applies to all subcommands without an entry.
+#[rustfmt::skip]
+pub const COMMAND_EFFECTS: &[(&str, CommandEffect)] = &[
+    ("AUTH", Set(SessionSetting::Auth)),
+    ("BLMOVE", Block(TimeoutArg::Last)),
+    ("BLMOVEM", Block(TimeoutArg::At(5))), // Since 8.10.
+    ("BLMPOP", Block(TimeoutArg::At(1))),
+    ("BLPOP", Block(TimeoutArg::Last)),
+    ("BRPOP", Block(TimeoutArg::Last)),
+    ("BRPOPLPUSH", Block(TimeoutArg::Last)),
+    ("BZMOVE", Block(TimeoutArg::At(4))), // Since 8.12.
+    ("BZMPOP", Block(TimeoutArg::At(1))),
+    ("BZPOPMAX", Block(TimeoutArg::Last)),
+    ("BZPOPMIN", Block(TimeoutArg::Last)),
+    ("CLIENT", Pin),
+    ("CLIENT CACHING", NoEffect), // Refused unless tracking is on.
+    ("CLIENT CAPA", ClientCapa),
+    ("CLIENT GETNAME", NoEffect),
+    ("CLIENT GETREDIR", NoEffect),
+    ("CLIENT HELP", NoEffect),
+    ("CLIENT ID", NoEffect),
+    ("CLIENT IMPORT-SOURCE", Pin),
+    ("CLIENT INFO", NoEffect),
+    ("CLIENT KILL", ServerLocal(ServerLocalRef::WithOptionOrAddress(&["ID", "ADDR", "LADDR", "NOT-ID", "NOT-ADDR", "NOT-LADDR"]))),
+    ("CLIENT LIST", ServerLocal(ServerLocalRef::WithOption(&["ID", "NOT-ID"]))),
+    ("CLIENT MAINT_NOTIFICATIONS", MaintNotifications),
+    ("CLIENT NO-EVICT", Set(SessionSetting::NoEvict)),
+    ("CLIENT NO-TOUCH", Set(SessionSetting::NoTouch)),
+    ("CLIENT PAUSE", NoEffect),
+    ("CLIENT REPLY", ClientReply),
+    ("CLIENT SETINFO", SetInfo),
+    ("CLIENT SETNAME", Set(SessionSetting::Name)),
+    ("CLIENT TRACKING", Tracking),
+    ("CLIENT TRACKINGINFO", NoEffect),
+    ("CLIENT UNBLOCK", ServerLocal(ServerLocalRef::Always)),
+    ("CLIENT UNPAUSE", NoEffect),
+    ("CLUSTER", NoEffect),
+    ("CLUSTER SYNCSLOTS", Replicate),
+    ("CLUSTERSCAN", Scan(1)),
+    ("DEBUG", Pin),
+    ("DISCARD", Discard),
+    ("EVAL", Eval),
+    ("EVALSHA", EvalSha),
+    ("EVALSHA_RO", EvalSha),
+    ("EVAL_RO", Eval),
+    ("EXEC", Exec),
+    ("FT.CURSOR", ServerLocal(ServerLocalRef::Always)), // Of the search module.
+    ("HELLO", Hello),
+    ("HIMPORT", NoEffect),
+    ("HIMPORT PREPARE", Pin), // Since 8.10: field names that later ones of this connection use.
+    ("HSCAN", Scan(2)),
+    ("MONITOR", Monitor),
+    ("MULTI", Multi),
+    ("PSUBSCRIBE", Subscribe(ChannelKind::Pattern)),
+    ("PSYNC", Replicate),
+    ("PUNSUBSCRIBE", Unsubscribe(ChannelKind::Pattern)),
+    ("QUIT", Quit),
+    ("REPLCONF", Replicate),
+    ("RESET", Reset),
+    ("SCAN", Scan(1)),
+    ("SCRIPT", NoEffect),
+    ("SCRIPT DEBUG", Pin),
+    ("SCRIPT LOAD", ScriptLoad),
+    ("SELECT", Set(SessionSetting::Db)),
+    ("SSCAN", Scan(2)),
+    ("SSUBSCRIBE", Subscribe(ChannelKind::Shard)),
+    ("SUBSCRIBE", Subscribe(ChannelKind::Plain)),
+    ("SUNSUBSCRIBE", Unsubscribe(ChannelKind::Shard)),
+    ("SYNC", Replicate),
+    ("UNSUBSCRIBE", Unsubscribe(ChannelKind::Plain)),
+    ("UNWATCH", Unwatch),
+    ("WAIT", Wait),
+    ("WAITAOF", Wait),
+    ("WATCH", Watch),
+    ("XREAD", Block(TimeoutArg::BlockOption)),
+    ("XREADGROUP", Block(TimeoutArg::BlockOption)),
+    ("ZSCAN", Scan(2)),
+];
+
+impl SessionSetting {
+    /// All, in their order.
+    pub const ALL: [SessionSetting; 8] = [
+        SessionSetting::Auth,
+        SessionSetting::Protocol,
+        SessionSetting::Db,
+        SessionSetting::Name,
+        SessionSetting::LibName,
+        SessionSetting::LibVer,
+        SessionSetting::NoEvict,
+        SessionSetting::NoTouch,
+    ];
+
+    /// The words of the request that changes it, without the value.
+    pub fn prefix(self) -> &'static [&'static [u8]] {
+        match self {
+            SessionSetting::Auth => &[b"AUTH"],
+            SessionSetting::Protocol => &[b"HELLO"],
+            SessionSetting::Db => &[b"SELECT"],
+            SessionSetting::Name => &[b"CLIENT", b"SETNAME"],
+            SessionSetting::LibName => &[b"CLIENT", b"SETINFO", b"LIB-NAME"],
+            SessionSetting::LibVer => &[b"CLIENT", b"SETINFO", b"LIB-VER"],
+            SessionSetting::NoEvict => &[b"CLIENT", b"NO-EVICT"],
+            SessionSetting::NoTouch => &[b"CLIENT", b"NO-TOUCH"],
+        }
+    }
+
+    /// Whether a new connection has this value anyway.
+    pub(crate) fn is_default(self, value: &[u8]) -> bool {
+        match self {
+            SessionSetting::Auth => false,
+            SessionSetting::Protocol => value == b"2",
+            SessionSetting::Db => value == b"0",
+            SessionSetting::Name | SessionSetting::LibName | SessionSetting::LibVer => {
+                value.is_empty()
+            }
+            SessionSetting::NoEvict | SessionSetting::NoTouch => value.eq_ignore_ascii_case(b"OFF"),
+        }
+    }
+}
+
+/// Fast check for first words whose requests have no effect on their session. If it returns false,
+/// [`command_effect`] decides.
+#[inline]
+pub(crate) fn is_plain_command(command: &[u8]) -> bool {
+    let key = hash_key(command);
+    let index = COMMAND_HASH.indices[hash_slot(key, COMMAND_HASH.multiplier)];
+    COMMAND_HASH.keys.get(usize::from(index)).is_none_or(|other| *other != key)
+}
+
+/// The effect of a request with these first two words. `second` is only called if it matters.
+pub fn command_effect<'a>(
+    command: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> CommandEffect {
+    let index = COMMAND_HASH.indices[hash_slot(hash_key(command), COMMAND_HASH.multiplier)];
+    let Some((name, effect)) = COMMAND_EFFECTS.get(usize::from(index)) else { return NoEffect };
+    if !command.eq_ignore_ascii_case(name.as_bytes()) {
+        return NoEffect;
+    }
+    let subcommands =
+        COMMAND_EFFECTS[usize::from(index) + 1..].iter().map_while(|(full_name, effect)| {
+            let rest = full_name.strip_prefix(name)?.strip_prefix(' ')?;
+            Some((rest, effect))
+        });
+    let mut subcommands = subcommands.peekable();
+    if subcommands.peek().is_none() {
+        return *effect;
+    }
+    let subcommand = subcommand().unwrap_or_default();
+    let entry = subcommands
+        .find(|(subcommand_name, _)| subcommand.eq_ignore_ascii_case(subcommand_name.as_bytes()));
+    *entry.map_or(effect, |(_, effect)| effect)
+}
+
+/// Size of the hash table, a power of two. It is much larger than the number of commands, so that
+/// other commands nearly always find an empty slot.
+const HASH_TABLE_SIZE: usize = 1024;
+/// An empty slot.
+const EMPTY_SLOT: u8 = u8::MAX;
+
+/// The position of each command in the table. No two commands share a slot.
+struct PerfectHash {
+    multiplier: u64,
+    indices: [u8; HASH_TABLE_SIZE],
+    /// One key for each entry.
+    keys: [u64; COMMAND_EFFECTS.len()],
+}
+
+static COMMAND_HASH: PerfectHash = build_perfect_hash();
+
+const _: () = assert!(COMMAND_EFFECTS.len() < EMPTY_SLOT as usize);
+
+/// Tries multipliers until every command has its own slot.
+const fn build_perfect_hash() -> PerfectHash {
+    let mut multiplier: u64 = 0x9e37_79b9_7f4a_7c15;
+    loop {
+        let (mut indices, mut keys) = ([EMPTY_SLOT; HASH_TABLE_SIZE], [0; COMMAND_EFFECTS.len()]);
+        let mut index = 0;
+        while index < COMMAND_EFFECTS.len() {
+            let name = COMMAND_EFFECTS[index].0.as_bytes();
+            if !has_space(name) {
+                keys[index] = hash_key(name);
+                let slot = hash_slot(keys[index], multiplier);
+                if indices[slot] != EMPTY_SLOT {
+                    break;
+                }
+                indices[slot] = index as u8;
+            }
+            index += 1;
+        }
+        if index == COMMAND_EFFECTS.len() {
+            return PerfectHash { multiplier, indices, keys };
+        }
+        multiplier = multiplier.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(2);
+    }
+}
+
+const fn has_space(name: &[u8]) -> bool {
+    let mut at = 0;
+    while at < name.len() {
+        if name[at] == b' ' {
+            return true;
+        }
+        at += 1;
+    }
+    false
+}
+
+/// A key from a name, ignoring case. Different names may have the same key.
+const fn hash_key(name: &[u8]) -> u64 {
+    let key = match name {
+        [a, b, c, d, .., w, x, y, z] => u64::from_le_bytes([*a, *b, *c, *d, *w, *x, *y, *z]),
+        [a, b, .., y, z] => u32::from_le_bytes([*a, *b, *y, *z]) as u64,
+        [a, ..] => *a as u64,
+        [] => 0,
+    };
+    (key | 0x2020_2020_2020_2020).wrapping_add(name.len() as u64)
+}
+
+const fn hash_slot(key: u64, multiplier: u64) -> usize {
+    (key.wrapping_mul(multiplier) >> (u64::BITS - HASH_TABLE_SIZE.ilog2())) as usize
+}
+
+/// Requests that do not need a connection of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PoolableKind {
+    /// Changes nothing, so it can be asked again on another connection.
+    Read,
+    /// Changes data. Its reply is small.
+    Write,
+    /// Changes settings of the session, such as the user, and leaves the connection as another one with these
+    /// settings.
+    Setup,
+}
+
+/// Commands that change no data, sorted. Some of them change the session.
+#[rustfmt::skip]
+pub(crate) const READ_COMMANDS: &[&str] = &[
+    "ARCOUNT", "ARGET", "ARGETRANGE", "ARGREP", "ARINFO", "ARLASTITEMS", "ARLEN", "ARMGET", "ARNEXT", "AROP",
+    "ARSCAN", "AUTH", "BITCOUNT", "BITFIELD_RO", "BITPOS", "CLIENT", "COMMAND", "DBSIZE", "DIGEST", "DISCARD",
+    "DUMP", "ECHO", "EVALSHA_RO", "EVAL_RO", "EXISTS", "EXPIRETIME", "FCALL_RO", "GEODIST", "GEOHASH", "GEOPOS",
+    "GEORADIUSBYMEMBER_RO", "GEORADIUS_RO", "GEOSEARCH", "GET", "GETBIT", "GETRANGE", "HELLO", "HEXISTS",
+    "HEXPIRETIME", "HGET", "HGETALL", "HKEYS", "HLEN", "HMGET", "HPEXPIRETIME", "HPTTL", "HRANDFIELD", "HSCAN",
+    "HSTRLEN", "HTTL", "HVALS", "INFO", "KEYS", "LASTSAVE", "LCS", "LINDEX", "LLEN", "LPOS", "LRANGE", "MEMORY",
+    "MGET", "MULTI", "OBJECT", "PEXPIRETIME", "PING", "PSUBSCRIBE", "PTTL", "PUNSUBSCRIBE", "QUIT", "RANDOMKEY",
+    "RESET", "ROLE", "SCAN", "SCARD", "SDIFF", "SELECT", "SINTER", "SINTERCARD", "SISMEMBER", "SLOWLOG", "SMEMBERS",
+    "SMISMEMBER", "SORT_RO", "SRANDMEMBER", "SSCAN", "SSUBSCRIBE", "STRLEN", "SUBSCRIBE", "SUBSTR", "SUNION",
+    "SUNSUBSCRIBE", "TIME", "TTL", "TYPE", "UNSUBSCRIBE", "UNWATCH", "VCARD", "VDIM", "VEMB", "VGETATTR", "VINFO",
+    "VISMEMBER", "VLINKS", "VRANDMEMBER", "VRANGE", "VSIM", "WATCH", "XINFO", "XLEN", "XPENDING", "XRANGE", "XREAD",
+    "XREVRANGE", "ZCARD", "ZCOUNT", "ZDIFF", "ZINTER", "ZINTERCARD", "ZLEXCOUNT", "ZMSCORE", "ZRANDMEMBER",
+    "ZRANGE", "ZRANGEBYLEX", "ZRANGEBYSCORE", "ZRANK", "ZREVRANGE", "ZREVRANGEBYLEX", "ZREVRANGEBYSCORE",
+    "ZREVRANK", "ZSCAN", "ZSCORE", "ZUNION",
+];
+
+/// Of these, the commands whose replies show no data, sorted. Clients send them to set up and check a connection.
+const DATALESS_COMMANDS: &[&str] = &[
+    "AUTH", "CLIENT", "COMMAND", "DISCARD", "ECHO", "HELLO", "MULTI", "PING", "QUIT", "RESET",
+    "SELECT", "UNWATCH", "WATCH",
+];
+
+/// Of the commands that change no data, those that need the session's own connection, sorted. Their replies depend on
+/// the connection, they run code, or they may take long or be large, and would have to be repeated then.
+const DEDICATED_READ_COMMANDS: &[&str] = &[
+    "ARGREP", "AROP", "CLIENT", "COMMAND", "FCALL_RO", "KEYS", "LCS", "MEMORY", "SLOWLOG",
+    "SORT_RO", "VSIM",
+];
+
+/// Commands that change data and have small replies, sorted. Those that return a value are missing: a large one
+/// would have to wait in memory for its client.
+#[rustfmt::skip]
+const POOLABLE_WRITE_COMMANDS: &[&str] = &[
+    "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GEOADD",
+    "GEOSEARCHSTORE", "HDEL", "HEXPIRE", "HEXPIREAT", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HPERSIST", "HPEXPIRE",
+    "HPEXPIREAT", "HSET", "HSETEX", "HSETNX", "INCR", "INCRBY", "INCRBYFLOAT", "LINSERT", "LPUSH", "LPUSHX", "LREM",
+    "LSET", "LTRIM", "MSET", "MSETEX", "MSETNX", "PERSIST", "PEXPIRE", "PEXPIREAT", "PFADD", "PFCOUNT", "PFMERGE",
+    "PSETEX", "PUBLISH", "RENAME", "RENAMENX", "RPUSH", "RPUSHX", "SADD", "SDIFFSTORE", "SET", "SETBIT", "SETEX",
+    "SETNX", "SETRANGE", "SINTERSTORE", "SMOVE", "SPUBLISH", "SREM", "SUNIONSTORE", "TOUCH", "UNLINK", "XACK",
+    "XADD", "XDEL", "XTRIM", "ZADD", "ZDIFFSTORE", "ZINCRBY", "ZINTERSTORE", "ZRANGESTORE", "ZREM",
+    "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZUNIONSTORE",
+];
+
+/// Further commands that applications use, sorted. They need the session's own connection, and leave nothing behind in it.
+#[rustfmt::skip]
+const OTHER_KNOWN_COMMANDS: &[&str] = &[
+    "ACL", "BITFIELD", "CONFIG", "FCALL", "FLUSHALL", "FLUSHDB", "FUNCTION", "GEORADIUS", "GEORADIUSBYMEMBER",
+    "GETDEL", "GETEX", "GETSET", "HGETDEL", "HGETEX", "LMOVE", "LMPOP", "LPOP", "MOVE", "PUBSUB", "RESTORE", "RPOP",
+    "RPOPLPUSH", "SCRIPT", "SORT", "SPOP", "VADD", "VREM", "VSETATTR", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX",
+    "XGROUP", "XSETID", "ZMPOP", "ZPOPMAX", "ZPOPMIN",
+];
+
+/// The lists that have a command.
+#[derive(Clone, Copy, Default)]
+struct CommandFlags {
+    read_only: bool,
+    dataless: bool,
+    needs_dedicated: bool,
+    poolable_write: bool,
+    other: bool,
+}
+
+/// A hash table of all lists, because each shared request is looked up. A name whose slot is taken is in the next free one.
+static COMMAND_FLAGS: LazyLock<Vec<Option<(&str, CommandFlags)>>> = LazyLock::new(|| {
+    let mut index = vec![None; HASH_TABLE_SIZE];
+    for name in READ_COMMANDS.iter().chain(POOLABLE_WRITE_COMMANDS).chain(OTHER_KNOWN_COMMANDS) {
+        let is_in = |list: &[&str]| list.contains(name);
+        let flags = CommandFlags {
+            read_only: is_in(READ_COMMANDS),
+            dataless: is_in(DATALESS_COMMANDS),
+            needs_dedicated: is_in(DEDICATED_READ_COMMANDS),
+            poolable_write: is_in(POOLABLE_WRITE_COMMANDS),
+            other: is_in(OTHER_KNOWN_COMMANDS),
+        };
+        if let Some(free) = probe_sequence(name.as_bytes()).find(|slot| index[*slot].is_none()) {
+            index[free] = Some((*name, flags));
+        }
+    }
+    index
+});
+
+/// The places of [`COMMAND_FLAGS`] at which a name may be, in order.
+fn probe_sequence(name: &[u8]) -> impl Iterator<Item = usize> {
+    let first = hash_slot(hash_key(name), COMMAND_HASH.multiplier);
+    (first..first + HASH_TABLE_SIZE).map(|slot| slot % HASH_TABLE_SIZE)
+}
+
+fn command_flags(name: &[u8]) -> CommandFlags {
+    let mut entries = probe_sequence(name).map_while(|slot| COMMAND_FLAGS[slot]);
+    let entry = entries.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+    entry.map(|(_, flags)| flags).unwrap_or_default()
+}
+
+/// Whether this command changes no data. One that is not known may.
+pub fn is_read_only(name: &[u8]) -> bool {
+    command_flags(name).read_only
+}
+
+/// Whether the reply to this command may show data.
+pub fn may_return_data(name: &[u8]) -> bool {
+    !command_flags(name).dataless
+}
+
+/// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
+/// called if it matters.
+pub fn poolable_kind<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> Option<PoolableKind> {
+    match (command_effect(name, subcommand), command_flags(name)) {
+        (
+            CommandEffect::Set(_)
+            | CommandEffect::SetInfo
+            | CommandEffect::MaintNotifications
+            | CommandEffect::Hello,
+            _,
+        ) => Some(PoolableKind::Setup),
+        (CommandEffect::NoEffect, CommandFlags { poolable_write: true, .. }) => {
+            Some(PoolableKind::Write)
+        }
+        (CommandEffect::NoEffect, CommandFlags { read_only: true, needs_dedicated: false, .. }) => {
+            Some(PoolableKind::Read)
+        }
+        _ => None,
+    }
+}
+
+/// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
+/// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
+pub fn pins_connection<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> bool {
+    match command_effect(name, subcommand) {
+        CommandEffect::NoEffect => {
+            let CommandFlags { read_only, poolable_write, other, .. } = command_flags(name);
+            !(read_only || poolable_write || other) || name.eq_ignore_ascii_case(b"CLIENT")
+        }
+        CommandEffect::Hello
+        | CommandEffect::Tracking
+        | CommandEffect::ClientReply
+        | CommandEffect::ServerLocal(_)
+        | CommandEffect::Pin => true,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kind_of(args: &str) -> Option<PoolableKind> {
+        let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
+        let first = args.next().expect("a word");
+        poolable_kind(&first, || args.next())
+    }
+
+    #[test]
+    fn the_lists_are_sorted_and_agree_with_the_table_of_effects() {
+        for names in [
+            READ_COMMANDS,
+            DATALESS_COMMANDS,
+            DEDICATED_READ_COMMANDS,
+            POOLABLE_WRITE_COMMANDS,
+            OTHER_KNOWN_COMMANDS,
+        ] {
+            assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
+        }
+        assert!(
+            [DATALESS_COMMANDS, DEDICATED_READ_COMMANDS]
+                .concat()
+                .iter()
+                .all(|name| READ_COMMANDS.contains(name))
+        );
+        assert!(READ_COMMANDS.iter().all(|name| is_read_only(name.to_lowercase().as_bytes())));
+        for name in POOLABLE_WRITE_COMMANDS {
+            assert_eq!(kind_of(name), Some(PoolableKind::Write), "{name}");
+            assert!(!READ_COMMANDS.contains(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn unknown_commands_and_those_that_report_the_connection_pin_it() {
+        let pins = |args: &str| {
+            let mut args = args.split(' ').map(|arg| Cow::from(arg.as_bytes()));
+            pins_connection(&args.next().expect("a word"), || args.next())
+        };
+        for args in ["CLIENT ID", "client info", "HELLO", "CLIENT REPLY", "JSON.GET", "READONLY"] {
+            assert!(pins(args), "{args}");
+        }
+        let tracked =
+            ["MULTI", "EVAL", "BLPOP", "SCAN", "WAIT", "SELECT", "CLIENT SETNAME", "KEYS"];
+        for args in tracked.iter().chain(OTHER_KNOWN_COMMANDS) {
+            assert!(!pins(args), "{args}");
+        }
+        assert!(OTHER_KNOWN_COMMANDS.iter().all(|name| kind_of(name).is_none()));
+    }
+
+    #[test]
+    fn only_known_commands_without_effect_on_the_connection_have_a_kind() {
+        for (args, expected) in [
+            ("get", Some(PoolableKind::Read)),
+            ("ARGET", Some(PoolableKind::Read)),
+            ("SET", Some(PoolableKind::Write)),
+            ("auth", Some(PoolableKind::Setup)),
+            ("HELLO", Some(PoolableKind::Setup)),
+            ("SELECT", Some(PoolableKind::Setup)),
+            ("CLIENT setname", Some(PoolableKind::Setup)),
+            ("CLIENT SETINFO", Some(PoolableKind::Setup)),
+            ("CLIENT ID", None),
+            ("CLIENT GETNAME", None),
+            ("CLIENT LIST", None),
+            ("CLIENT REPLY", None),
+            ("CLIENT TRACKING", None),
+            ("CLIENT", None),
+            ("RESET", None),
+            ("MULTI", None),
+            ("WATCH", None),
+            ("QUIT", None),
+            ("SUBSCRIBE", None),
+            ("BLPOP", None),
+            ("XREAD", None),
+            ("WAIT", None),
+            ("EVAL", None),
+            ("FCALL_RO", None),
+            ("SCAN", None),
+            ("GETDEL", None),
+            ("KEYS", None),
+            ("VSIM", None),
+            ("JSON.GET", None),
+            ("GETX", None),
+            ("A_COMMAND_WITH_A_LONG_NAME", None),
+        ] {
+            assert_eq!(kind_of(args), expected, "{args}");
+        }
+    }
+}

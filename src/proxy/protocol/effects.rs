@@ -1,0 +1,741 @@
+//! The effects of requests on the session state.
+
+use std::borrow::Cow;
+
+use hive_resp::{HeaderCache, Replies, ReplyFrame, args};
+
+use super::retry::RetryRequest;
+use super::rewrite::WaitBarrier;
+use super::settings::SessionSettings;
+use super::{CloseReason, PendingEffect, ProtocolState, ReplyMode, retry};
+use crate::commands;
+use crate::commands::{ChannelKind, CommandEffect, ServerLocalRef, SessionSetting};
+
+/// An incomplete request is held back up to this size,
+const MAX_PARTIAL_REQUEST_BYTES: usize = 32 * 1024;
+/// and only while less than this is missing.
+const MIN_STREAMED_BODY_BYTES: u64 = 16 * 1024;
+/// A request that has to be understood is held back up to this size.
+const MAX_INSPECTED_REQUEST_BYTES: u64 = 1024 * 1024;
+/// The limit while memory is short, which is enough for any command name.
+const LOW_MEMORY_PARTIAL_BYTES: usize = 512;
+
+impl ProtocolState {
+    /// Processes a complete request that is sent now. Returns whether it has the text of a script.
+    ///
+    /// # Errors
+    ///
+    /// The request must not be sent.
+    pub(super) fn handle_request(
+        &mut self,
+        effect: CommandEffect,
+        request: &[u8],
+        now: u64,
+    ) -> Result<bool, CloseReason> {
+        if matches!(effect, CommandEffect::NoEffect) {
+            self.count_request();
+            return Ok(false);
+        }
+        if self.moved && self.extended_mut().cursors.is_foreign_request(effect, request) {
+            return Err(CloseReason::Foreign);
+        }
+        if effect == CommandEffect::Wait
+            && matches!(
+                self.wait_barrier,
+                WaitBarrier::NeededAfterSharedWrite | WaitBarrier::Refused
+            )
+        {
+            return Err(CloseReason::Waited);
+        }
+        self.track_request(effect, request, now);
+        Ok(matches!(effect, CommandEffect::Eval | CommandEffect::ScriptLoad))
+    }
+
+    /// Processes the beginning of a request, of which `body` more bytes are expected. `None`: hold
+    /// it back. Otherwise it counts as sent, and the result says whether it has the text of a
+    /// script.
+    ///
+    /// # Errors
+    ///
+    /// The request must not be sent.
+    pub(super) fn handle_partial_request(
+        &mut self,
+        partial: &[u8],
+        body_remaining: u64,
+        low_memory: bool,
+    ) -> Result<Option<bool>, CloseReason> {
+        let (max_partial, min_streamed) = if low_memory {
+            (LOW_MEMORY_PARTIAL_BYTES, LOW_MEMORY_PARTIAL_BYTES as u64)
+        } else {
+            (MAX_PARTIAL_REQUEST_BYTES, MIN_STREAMED_BODY_BYTES)
+        };
+        if partial.len() <= max_partial && body_remaining < min_streamed {
+            return Ok(None);
+        }
+        if partial.first() != Some(&b'*') {
+            // A line, whose maximum length is known.
+            if low_memory {
+                self.enter_tunnel(CloseReason::Bound);
+            }
+            return Ok(low_memory.then_some(false));
+        }
+        let effect = request_effect(partial).unwrap_or(CommandEffect::NoEffect);
+        let first_arg = args(partial).nth(1);
+        let has_script = effect == CommandEffect::Eval && first_arg.is_some();
+        let needs_complete_request =
+            effect != CommandEffect::NoEffect && !has_script && effect != CommandEffect::EvalSha;
+        if needs_complete_request
+            && !low_memory
+            && partial.len() as u64 + body_remaining <= MAX_INSPECTED_REQUEST_BYTES
+        {
+            return Ok(None);
+        }
+        if self.moved && self.extended_mut().cursors.is_foreign_request(effect, partial) {
+            return Err(CloseReason::Foreign);
+        }
+        match (effect, self.reply_mode) {
+            (CommandEffect::NoEffect, _) | (CommandEffect::Eval, ReplyMode::On) => {
+                self.count_request()
+            }
+            (CommandEffect::Block(timeout), ReplyMode::On) if self.may_block(partial, timeout) => {
+                self.push_tracked(PendingEffect::Block(None));
+            }
+            (CommandEffect::Block(_), ReplyMode::On) => self.count_request(),
+            (CommandEffect::EvalSha, ReplyMode::On) => {
+                self.record_script(&first_arg.unwrap_or_default());
+                self.count_request();
+            }
+            _ => self.enter_tunnel(CloseReason::Bound),
+        }
+        Ok(Some(has_script))
+    }
+
+    fn track_request(&mut self, effect: CommandEffect, request: &[u8], now: u64) {
+        // A setting without a visible reply may have failed.
+        let is_reply_visible = match self.reply_mode {
+            ReplyMode::On => true,
+            ReplyMode::Skip => effect == CommandEffect::ClientReply,
+            ReplyMode::Off => matches!(effect, CommandEffect::ClientReply | CommandEffect::Reset),
+            ReplyMode::Quit => false,
+        };
+        if !is_reply_visible {
+            return self.enter_tunnel(CloseReason::Bound);
+        }
+        let mut argv = args(request).skip(1);
+        let mut count_args = || u32::try_from(argv.by_ref().count()).unwrap_or(u32::MAX);
+        match effect {
+            CommandEffect::NoEffect
+            | CommandEffect::ServerLocal(_)
+            | CommandEffect::Eval
+            | CommandEffect::ClientCapa
+            | CommandEffect::MaintNotifications => self.count_request(),
+            CommandEffect::Set(setting) => self.track_setting(setting, request),
+            CommandEffect::SetInfo => self.track_set_info(request),
+            CommandEffect::Hello => self.track_hello(request),
+            CommandEffect::Multi => self.track_transaction_start(PendingEffect::Multi),
+            CommandEffect::Exec => self.track_transaction_end(PendingEffect::Exec),
+            CommandEffect::Discard => self.track_transaction_end(PendingEffect::Discard),
+            CommandEffect::Watch => self.track_transaction_start(PendingEffect::Watch),
+            CommandEffect::Unwatch => {
+                self.sent_transaction.watch = false;
+                self.push_tracked(PendingEffect::Unwatch);
+            }
+            CommandEffect::Reset => self.track_reset(count_args() == 0),
+            CommandEffect::Subscribe(kind) => match count_args() {
+                0 => self.count_request(),
+                count => self.push_tracked(PendingEffect::Subscribe(kind, count)),
+            },
+            CommandEffect::Unsubscribe(kind) => {
+                self.push_tracked(PendingEffect::Unsubscribe(kind, count_args()))
+            }
+            CommandEffect::Monitor => self.push_tracked(PendingEffect::Monitor),
+            CommandEffect::Tracking => {
+                let off = argv.nth(1).is_some_and(|arg| arg.eq_ignore_ascii_case(b"OFF"));
+                self.push_tracked(PendingEffect::Tracking { on: !off });
+            }
+            CommandEffect::ClientReply => self.track_client_reply(request),
+            CommandEffect::Pin => self.push_tracked(PendingEffect::Pin),
+            CommandEffect::Replicate => self.enter_tunnel(CloseReason::Bound),
+            CommandEffect::Wait => {
+                self.used_wait = true;
+                self.push_tracked(PendingEffect::Wait);
+            }
+            CommandEffect::Block(timeout) => self.track_blocking(request, timeout, now),
+            CommandEffect::Quit => {
+                self.count_request();
+                self.reply_mode = ReplyMode::Quit;
+            }
+            CommandEffect::EvalSha => {
+                self.record_script(&argv.next().unwrap_or_default());
+                self.count_request();
+            }
+            CommandEffect::ScriptLoad => self.push_tracked(PendingEffect::ScriptLoad),
+            CommandEffect::Scan(_) if self.moved => self.push_tracked(PendingEffect::Scan),
+            CommandEffect::Scan(_) => self.count_request(),
+        }
+    }
+
+    fn track_setting(&mut self, setting: SessionSetting, request: &[u8]) {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).skip(setting.prefix().len()).collect();
+        let is_default = matches!(&argv[..], [value] if setting.is_default(value));
+        let argv = if is_default { &[] } else { &argv[..] };
+        match SessionSettings::new(&[(setting, argv)]) {
+            Some(values) => self.push_tracked(PendingEffect::Set(values)),
+            None => self.push_tracked(PendingEffect::Pin),
+        }
+    }
+
+    fn track_set_info(&mut self, request: &[u8]) {
+        let attribute = args(request).nth(2).unwrap_or_default();
+        match () {
+            () if attribute.eq_ignore_ascii_case(b"LIB-NAME") => {
+                self.track_setting(SessionSetting::LibName, request)
+            }
+            () if attribute.eq_ignore_ascii_case(b"LIB-VER") => {
+                self.track_setting(SessionSetting::LibVer, request)
+            }
+            () => self.push_tracked(PendingEffect::Pin),
+        }
+    }
+
+    fn track_hello(&mut self, request: &[u8]) {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).skip(1).collect();
+        let Some((version, mut options)) = argv.split_first() else { return self.count_request() };
+        let mut settings = vec![(SessionSetting::Protocol, std::slice::from_ref(version))];
+        if SessionSetting::Protocol.is_default(version) {
+            settings[0].1 = &[];
+        }
+        let mut valid = 0;
+        while let [option, rest @ ..] = options {
+            let (setting, count) = match () {
+                () if option.eq_ignore_ascii_case(b"AUTH") => (SessionSetting::Auth, 2),
+                () if option.eq_ignore_ascii_case(b"SETNAME") => (SessionSetting::Name, 1),
+                () => break,
+            };
+            let Some((argv, rest)) = rest.split_at_checked(count) else { break };
+            valid += 1;
+            settings.retain(|(it, _)| *it != setting);
+            let is_default = matches!(argv, [value] if setting.is_default(value));
+            settings.push((setting, if is_default { &[] } else { argv }));
+            options = rest;
+        }
+        // Any option but the first may be refused after others took effect.
+        let has_unknown_option = !options.is_empty();
+        let may_apply_partly = valid + usize::from(has_unknown_option) > 1;
+        match SessionSettings::new(&settings) {
+            Some(values) => self.push_tracked(PendingEffect::Hello {
+                values,
+                may_apply_partly,
+                has_unknown_option,
+            }),
+            None => self.enter_tunnel(CloseReason::Bound),
+        }
+    }
+
+    fn track_transaction_start(&mut self, effect: PendingEffect) {
+        match effect {
+            PendingEffect::Multi => self.sent_transaction.multi = true,
+            _ => self.sent_transaction.watch = true,
+        }
+        self.push_tracked(effect);
+    }
+
+    fn track_transaction_end(&mut self, effect: PendingEffect) {
+        self.sent_transaction = Default::default();
+        self.push_tracked(effect);
+    }
+
+    /// `plain`: without arguments. With arguments it would be refused.
+    fn track_reset(&mut self, has_no_args: bool) {
+        if has_no_args {
+            self.sent_transaction = Default::default();
+            self.reply_mode = ReplyMode::On;
+            self.push_tracked(PendingEffect::Reset);
+        } else {
+            self.count_request();
+        }
+    }
+
+    fn track_client_reply(&mut self, request: &[u8]) {
+        let argv: Vec<Cow<'_, [u8]>> = args(request).skip(2).collect();
+        let equals =
+            |name: &str| matches!(&argv[..], [arg] if arg.eq_ignore_ascii_case(name.as_bytes()));
+        let mode = match () {
+            () if equals("ON") => ReplyMode::On,
+            () if equals("OFF") => ReplyMode::Off,
+            () if equals("SKIP") => ReplyMode::Skip,
+            () => return self.count_request(),
+        };
+        // In a transaction it is queued or refused, and gets a reply in any case.
+        if self.sent_transaction.multi {
+            return self.enter_tunnel(CloseReason::Bound);
+        }
+        if mode == ReplyMode::On {
+            self.reply_mode = ReplyMode::On;
+            return self.push_tracked(PendingEffect::ReplyOn);
+        }
+        self.replies_suppressed = true;
+        // The kept request is no longer the only outstanding one, even if this request has no
+        // reply.
+        self.clear_retry();
+        if self.reply_mode != ReplyMode::Off {
+            self.reply_mode = mode;
+        }
+    }
+
+    fn track_blocking(&mut self, request: &[u8], timeout: commands::TimeoutArg, now: u64) {
+        if !self.may_block(request, timeout) {
+            return self.count_request();
+        }
+        // Only one at a time: if several were outstanding, only the last one could be sent again.
+        let is_first = !self.has_blocking_request();
+        let retry = is_first.then(|| RetryRequest::blocking(request, timeout, now)).flatten();
+        self.push_tracked(PendingEffect::Block(retry.map(Box::new)));
+    }
+
+    /// Whether this request may block. Its beginning is enough.
+    fn may_block(&self, request: &[u8], timeout: commands::TimeoutArg) -> bool {
+        // Nothing blocks in a transaction.
+        !self.sent_transaction.multi && retry::is_blocking_request(request, timeout)
+    }
+}
+
+/// The text of the script in a request. Its beginning is enough.
+pub(super) fn script_text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
+    match request_effect(request)? {
+        CommandEffect::Eval => args(request).nth(1),
+        CommandEffect::ScriptLoad => args(request).nth(2),
+        _ => None,
+    }
+}
+
+/// Whether a complete request, which has this effect, may change the user.
+pub(super) fn is_login_request(effect: CommandEffect, request: &[u8]) -> bool {
+    match effect {
+        CommandEffect::Set(SessionSetting::Auth) => true,
+        CommandEffect::Hello => args(request).any(|arg| arg.eq_ignore_ascii_case(b"AUTH")),
+        _ => false,
+    }
+}
+
+/// The effect of a request, whose beginning is enough. `None`: it is empty.
+pub(super) fn request_effect(request: &[u8]) -> Option<CommandEffect> {
+    let subcommand = || args(request).nth(1);
+    match command_name_fast(request) {
+        Some(name) => Some(commands::command_effect(name, subcommand)),
+        None => args(request).next().map(|name| commands::command_effect(&name, subcommand)),
+    }
+}
+
+/// The name of the command, if the request has at most nine arguments and the name at most nine
+/// bytes.
+fn command_name_fast(request: &[u8]) -> Option<&[u8]> {
+    match request {
+        [b'*', _, b'\r', b'\n', b'$', length @ b'1'..=b'9', b'\r', b'\n', rest @ ..] => {
+            rest.get(..usize::from(length - b'0'))
+        }
+        _ => None,
+    }
+}
+
+/// A master that becomes a replica sends this to all blocked clients, and closes.
+const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED force unblock";
+/// A replica sends these to a blocking command that would write, and to WAIT and WAITAOF.
+const NOT_MASTER_ERRORS: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT"];
+
+/// The beginnings of subscription messages after the type byte, their lengths with the line end,
+/// and the number of following elements.
+const PUBSUB_MESSAGE_HEADERS: [(&[u8; 15], usize, usize); 3] = [
+    (b"3\r\n$7\r\nmessage\r", 16, 2),
+    (b"4\r\n$8\r\npmessage", 17, 3),
+    (b"3\r\n$8\r\nsmessage", 17, 2),
+];
+
+/// Whether a reply states that its request was not executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ReplyRefusal {
+    NotRefused,
+    /// More data is needed.
+    Incomplete,
+    /// It was not executed, and can be sent to another master.
+    Retryable,
+    /// It was not executed, and cannot be sent again. The client does not receive this error, which
+    /// a master never sends on its own.
+    NotRetryable,
+}
+
+/// A reply to one argument of SUBSCRIBE or UNSUBSCRIBE, or something that looks like one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SubscriptionAck {
+    kind: ChannelKind,
+    is_subscribe: bool,
+}
+
+/// Whether a reply starts with one of these errors; `None` if more data is needed to decide.
+fn starts_with_error(errors: &[&[u8]], reply: &[u8]) -> Option<bool> {
+    if errors.iter().any(|error| reply.starts_with(error)) {
+        return Some(true);
+    }
+    (!errors.iter().any(|error| error.starts_with(reply))).then_some(false)
+}
+
+impl ProtocolState {
+    /// Frames with lower numbers are replies without an effect, except for push messages.
+    pub(super) fn plain_until(&self) -> u64 {
+        if self.subscribed && !self.resp3 { 0 } else { self.next_tracked.0.min(self.sent) }
+    }
+
+    /// Skips replies without an effect up to this number, and subscription messages, if they are
+    /// complete and of common kinds. Returns their length.
+    #[inline(always)]
+    pub(super) fn skip_plain_replies(
+        &mut self,
+        scanner: &Replies,
+        input: &[u8],
+        until: u64,
+    ) -> usize {
+        let (count, end) = scanner.skip_simple(input, until.saturating_sub(self.answered));
+        self.answered += count;
+        match input.get(end..) {
+            Some(rest) if self.subscribed && scanner.is_at_boundary() => {
+                end + self.pubsub_messages_len(rest)
+            }
+            _ => end,
+        }
+    }
+
+    /// Length of the subscription messages at the start of the input, up to the first frame of
+    /// another kind or the first incomplete one. They have no effect on the session.
+    #[inline(always)]
+    fn pubsub_messages_len(&self, input: &[u8]) -> usize {
+        let message_kind = if self.resp3 { b'>' } else { b'*' };
+        let (mut at, mut headers) = (0, HeaderCache::default());
+        while let Some([first, rest @ ..]) = input.get(at..)
+            && *first == message_kind
+            && let Some(length) = pubsub_message_len(rest, &mut headers)
+        {
+            at += 1 + length;
+        }
+        at
+    }
+
+    /// Processes a complete frame, which starts with `lead`.
+    pub(super) fn handle_frame(&mut self, frame: ReplyFrame, prefix: &[u8]) {
+        let ack = parse_subscription_ack(frame, prefix);
+        let is_push = frame.kind == b'>';
+        if let Some(PendingEffect::Subscribe(..) | PendingEffect::Unsubscribe(..)) =
+            self.front_tracked()
+            && let Some(ack) = ack
+        {
+            return self.handle_subscription_ack(ack, frame.last_integer);
+        }
+        match ack {
+            Some(ack) if is_push => self.update_subscriptions(ack, frame.last_integer),
+            _ if is_push || self.is_resp2_message(frame, prefix) => {}
+            _ => self.handle_reply(frame, prefix),
+        }
+    }
+
+    /// What the next replies state about all outstanding requests. `held`: a switchover is in
+    /// progress.
+    pub(super) fn classify_refusal(&mut self, replies: &[u8], held: bool) -> ReplyRefusal {
+        let is_blocking =
+            matches!(self.front_tracked(), Some(PendingEffect::Block(_) | PendingEffect::Wait));
+        if replies.is_empty() || self.sent == self.answered || !(held || is_blocking) {
+            return ReplyRefusal::NotRefused;
+        }
+        let errors = [UNBLOCKED_ERROR, NOT_MASTER_ERRORS[0], NOT_MASTER_ERRORS[1]];
+        let errors = if held && is_blocking { &errors[..] } else { &errors[..1] };
+        match starts_with_error(errors, replies) {
+            Some(true) if held && self.is_blocked_retryable() => return ReplyRefusal::Retryable,
+            Some(true) => return ReplyRefusal::NotRetryable,
+            None => return ReplyRefusal::Incomplete,
+            Some(false) if held && self.may_be_refused() => {}
+            Some(false) => return ReplyRefusal::NotRefused,
+        }
+        match retry::are_all_refused(replies, self.sent - self.answered) {
+            Some(true) => ReplyRefusal::Retryable,
+            Some(false) => {
+                if replies.starts_with(retry::READONLY_ERROR) {
+                    // The client receives a reply, so the remaining requests count as executed.
+                    self.retry_span = None;
+                }
+                ReplyRefusal::NotRefused
+            }
+            None => ReplyRefusal::Incomplete,
+        }
+    }
+
+    /// The only outstanding request, a blocking command that is kept, was not executed.
+    pub(super) fn prepare_blocking_retry(&mut self) {
+        if let Some(PendingEffect::Block(retry)) = self.pop_tracked() {
+            self.extended_mut().retry = retry;
+        }
+    }
+
+    /// The timeout of the only outstanding request, a blocking command, has passed.
+    pub(super) fn record_block_timeout(&mut self) {
+        self.prepare_blocking_retry();
+        self.extended_mut().retry = Some(Box::new(RetryRequest::timed_out()));
+    }
+
+    /// The outstanding requests, which are the last ones of `sent`, were not executed.
+    pub(super) fn prepare_plain_retry(&mut self, sent: &[u8]) -> bool {
+        let count = self.sent - self.answered;
+        let Some(requests) = retry::last_retryable_requests(sent, count) else { return false };
+        self.extended_mut().retry = Some(Box::new(RetryRequest::plain(requests, count)));
+        self.sent = self.answered;
+        true
+    }
+
+    fn handle_reply(&mut self, frame: ReplyFrame, prefix: &[u8]) {
+        if self.answered == self.sent {
+            return self.enter_tunnel(CloseReason::Tunnel);
+        }
+        if self.front_tracked().is_none() {
+            self.answered += 1;
+            return;
+        }
+        let Some(effect) = self.pop_tracked() else {
+            return self.enter_tunnel(CloseReason::Tunnel);
+        };
+        if matches!(frame.kind, b'-' | b'!') {
+            self.handle_error_reply(&effect, prefix);
+        } else if self.open_transaction.multi && prefix.starts_with(b"+QUEUED\r\n") {
+            self.handle_queued_reply(&effect);
+        } else {
+            self.apply_effect(effect, frame, prefix);
+        }
+        // This reply shows the exact position in the stream.
+        if self.sent == self.answered && !self.mid_request {
+            self.sent_transaction = self.open_transaction;
+        }
+    }
+
+    fn handle_error_reply(&mut self, effect: &PendingEffect, prefix: &[u8]) {
+        match effect {
+            // Up to Redis 7.0 the options before an invalid one still took effect.
+            PendingEffect::Hello { may_apply_partly: true, .. }
+                if !prefix.starts_with(b"-NOPROTO") =>
+            {
+                self.pinned = true;
+            }
+            // Any refusal of EXEC ends the transaction.
+            PendingEffect::Exec if self.open_transaction.multi => {
+                self.open_transaction = Default::default()
+            }
+            _ => {}
+        }
+    }
+
+    /// EXEC will execute it, and its reply is part of the reply to EXEC.
+    fn handle_queued_reply(&mut self, effect: &PendingEffect) {
+        match effect {
+            PendingEffect::Set(_) | PendingEffect::Tracking { .. } | PendingEffect::Pin => {
+                self.pinned = true
+            }
+            PendingEffect::ScriptLoad => self.has_untracked_script = true,
+            PendingEffect::Block(_)
+            | PendingEffect::Wait
+            | PendingEffect::Scan
+            | PendingEffect::Unwatch => {}
+            _ => self.enter_tunnel(CloseReason::Bound),
+        }
+    }
+
+    fn apply_effect(&mut self, effect: PendingEffect, frame: ReplyFrame, prefix: &[u8]) {
+        match effect {
+            PendingEffect::Set(values) => self.extended_mut().settings.apply(&values),
+            PendingEffect::Hello { values, has_unknown_option, .. } => {
+                self.pinned |= has_unknown_option;
+                self.resp3 = frame.kind == b'%';
+                self.extended_mut().settings.apply(&values);
+            }
+            PendingEffect::Multi => self.open_transaction.multi = true,
+            PendingEffect::Exec | PendingEffect::Discard => {
+                self.open_transaction = Default::default()
+            }
+            PendingEffect::Watch => self.open_transaction.watch = true,
+            PendingEffect::Unwatch => self.open_transaction.watch = false,
+            PendingEffect::Reset => self.apply_reset(),
+            PendingEffect::Monitor => self.enter_tunnel(CloseReason::Subscribed),
+            PendingEffect::Tracking { on } => self.tracking = on,
+            PendingEffect::ReplyOn => self.replies_suppressed = false,
+            PendingEffect::Pin => self.pinned = true,
+            PendingEffect::ScriptLoad => self.apply_script_load(prefix),
+            PendingEffect::Block(_) | PendingEffect::Wait => {}
+            PendingEffect::Scan => self.extended_mut().cursors.record(prefix),
+            PendingEffect::Subscribe(..) | PendingEffect::Unsubscribe(..) => {
+                self.enter_tunnel(CloseReason::Tunnel)
+            }
+        }
+    }
+
+    fn apply_reset(&mut self) {
+        self.open_transaction = Default::default();
+        (self.replies_suppressed, self.tracking, self.subscribed, self.resp3) = Default::default();
+        let extended = self.extended_mut();
+        extended.wants_notifications = false;
+        extended.subscriptions = Default::default();
+        extended.settings.retain(&[SessionSetting::LibName, SessionSetting::LibVer]);
+    }
+
+    fn apply_script_load(&mut self, prefix: &[u8]) {
+        match prefix.strip_prefix(b"$40\r\n").and_then(|sha| sha.get(..40)) {
+            Some(sha) => self.record_script(sha),
+            None => self.has_untracked_script = true,
+        }
+    }
+
+    /// Whether this is a subscription message in RESP2, which only its first element shows.
+    fn is_resp2_message(&self, frame: ReplyFrame, prefix: &[u8]) -> bool {
+        let names = [&b"message"[..], b"pmessage", b"smessage"];
+        self.subscribed
+            && !self.resp3
+            && frame.kind == b'*'
+            && first_element(prefix).is_some_and(|first| names.contains(&first))
+    }
+
+    /// Processes one of the replies to the next request.
+    fn handle_subscription_ack(&mut self, ack: SubscriptionAck, count: Option<i64>) {
+        let before = self.subscription_count(ack.kind);
+        self.update_subscriptions(ack, count);
+        let remaining = match self.front_tracked() {
+            Some(PendingEffect::Subscribe(kind, remaining))
+                if ack == (SubscriptionAck { kind: *kind, is_subscribe: true }) =>
+            {
+                remaining
+            }
+            Some(PendingEffect::Unsubscribe(kind, remaining))
+                if ack == (SubscriptionAck { kind: *kind, is_subscribe: false }) =>
+            {
+                if *remaining == 0 {
+                    *remaining = before.max(1);
+                }
+                remaining
+            }
+            _ => return self.enter_tunnel(CloseReason::Tunnel),
+        };
+        *remaining -= 1;
+        if *remaining == 0 {
+            self.pop_tracked();
+        }
+    }
+
+    /// `count`: the number of current subscriptions, either to shard channels or to channels and
+    /// patterns together.
+    fn update_subscriptions(&mut self, ack: SubscriptionAck, count: Option<i64>) {
+        let Some(count) = count.and_then(|count| u32::try_from(count).ok()) else {
+            return self.enter_tunnel(CloseReason::Tunnel);
+        };
+        let SubscriptionAck { kind, is_subscribe } = ack;
+        let counts = &mut self.extended_mut().subscriptions;
+        let others = match kind {
+            ChannelKind::Plain => counts[ChannelKind::Pattern as usize],
+            ChannelKind::Pattern => counts[ChannelKind::Plain as usize],
+            ChannelKind::Shard => 0,
+        };
+        let before = counts[kind as usize];
+        // One subscription more or fewer, or the same number if there was no change.
+        let expected = if is_subscribe {
+            [before, before.saturating_add(1)]
+        } else {
+            [before, before.saturating_sub(1)]
+        };
+        let after = count.checked_sub(others);
+        match after.filter(|after| expected.contains(after)) {
+            Some(after) => counts[kind as usize] = after,
+            None => return self.enter_tunnel(CloseReason::Tunnel),
+        }
+        self.subscribed = counts.iter().any(|count| *count > 0);
+    }
+
+    fn subscription_count(&self, kind: ChannelKind) -> u32 {
+        self.extended().map_or(0, |extended| extended.subscriptions[kind as usize])
+    }
+}
+
+/// Length of the message that starts, after its type byte, with these bytes.
+#[inline(always)]
+fn pubsub_message_len(bytes: &[u8], headers: &mut HeaderCache) -> Option<usize> {
+    let head = bytes.first_chunk()?;
+    let (_, header_len, elements) =
+        PUBSUB_MESSAGE_HEADERS.iter().find(|(message, ..)| *message == head)?;
+    let rest = bytes.get(header_len - 2..)?.strip_prefix(b"\r\n")?;
+    Some(header_len + headers.bulks_len(*elements, rest)?)
+}
+
+fn parse_subscription_ack(frame: ReplyFrame, prefix: &[u8]) -> Option<SubscriptionAck> {
+    if !matches!(frame.kind, b'>' | b'*') {
+        return None;
+    }
+    let (kind, is_subscribe) = match first_element(prefix)? {
+        b"subscribe" => (ChannelKind::Plain, true),
+        b"unsubscribe" => (ChannelKind::Plain, false),
+        b"psubscribe" => (ChannelKind::Pattern, true),
+        b"punsubscribe" => (ChannelKind::Pattern, false),
+        b"ssubscribe" => (ChannelKind::Shard, true),
+        b"sunsubscribe" => (ChannelKind::Shard, false),
+        _ => return None,
+    };
+    Some(SubscriptionAck { kind, is_subscribe })
+}
+
+/// Maximum number of remembered cursors. The oldest are forgotten first.
+const MAX_SCAN_CURSORS: usize = 64;
+
+/// The SCAN cursors that the current master has given to this session.
+#[derive(Debug, Default)]
+pub(crate) struct ScanCursors(Vec<u64>);
+
+impl ScanCursors {
+    /// Remembers the cursor in the reply to a command of the SCAN family. `lead` is the beginning
+    /// of that reply.
+    pub(super) fn record(&mut self, prefix: &[u8]) {
+        let text = first_element(prefix).and_then(|line| std::str::from_utf8(line).ok());
+        let Some(cursor) = text.and_then(|text| text.parse().ok()) else { return };
+        if !self.0.contains(&cursor) {
+            if self.0.len() == MAX_SCAN_CURSORS {
+                self.0.remove(0);
+            }
+            self.0.push(cursor);
+        }
+    }
+
+    /// Whether this request refers to something that only exists on another server.
+    pub(super) fn is_foreign_request(&self, effect: CommandEffect, request: &[u8]) -> bool {
+        let has_option = |names: &[&str]| {
+            let mut options = args(request).skip(2);
+            options.any(|arg| names.iter().any(|name| arg.eq_ignore_ascii_case(name.as_bytes())))
+        };
+        match effect {
+            CommandEffect::ServerLocal(ServerLocalRef::Always) => true,
+            CommandEffect::ServerLocal(ServerLocalRef::WithOption(options)) => has_option(options),
+            CommandEffect::ServerLocal(ServerLocalRef::WithOptionOrAddress(options)) => {
+                has_option(options) || args(request).count() == 3
+            }
+            CommandEffect::Tracking => has_option(&["REDIRECT"]),
+            CommandEffect::Scan(at) => {
+                args(request).nth(at).is_some_and(|arg| !self.is_valid(&arg))
+            }
+            _ => false,
+        }
+    }
+
+    fn is_valid(&self, cursor: &[u8]) -> bool {
+        let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse().ok());
+        cursor.is_some_and(|cursor: u64| cursor == 0 || self.0.contains(&cursor))
+    }
+
+    /// Forgets the cursors, because their master is no longer used.
+    pub(super) fn clear(&mut self) {
+        self.0 = Vec::new();
+    }
+}
+
+/// The first element of an array that begins with a bulk string.
+pub(super) fn first_element(prefix: &[u8]) -> Option<&[u8]> {
+    let mut lines = prefix.split(|&byte| byte == b'\n').map(|line| line.trim_ascii_end());
+    lines.nth(1).filter(|line| line.starts_with(b"$"))?;
+    lines.next()
+}

@@ -1,0 +1,1263 @@
+//! The state of a client session: outstanding replies, and what the client has set. It decides whether the session can
+//! continue on another master (docs/endpoints.md, sessions).
+//!
+//! This module does no I/O: it only inspects the bytes that pass.
+
+mod effects;
+mod retry;
+mod rewrite;
+mod settings;
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+
+use effects::{ReplyRefusal, ScanCursors, is_login_request, request_effect};
+use hive_election::string_enum;
+use hive_resp::{Replies, Reply, Request, Requests, args};
+use retry::RetryRequest;
+pub use retry::RetrySpan;
+use rewrite::WaitBarrier;
+pub use rewrite::{Rewrite, WAIT_BARRIER_REQUEST};
+pub use settings::ClientState;
+use settings::SessionSettings;
+use zeroize::Zeroizing;
+
+use crate::commands;
+use crate::commands::{ChannelKind, CommandEffect, SessionSetting, is_read_only, may_return_data};
+
+/// The first byte of TLS: the type of a handshake record.
+const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+
+/// Requests that set up a connection, and the number of their replies. Contains passwords.
+pub(crate) type SetupRequests = (Zeroizing<Vec<u8>>, u32);
+
+/// What to do with bytes from the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestDecision {
+    /// Number of bytes of the input that may be sent now: complete requests, and the beginning of a
+    /// large one. The caller passes the rest again, in front of the next data. The rest is at most
+    /// 1 MiB if it is the beginning of a request that has to be understood, otherwise less than 64
+    /// KiB.
+    pub released: usize,
+    /// Number of bytes after them that belong to one bulk string and need no parsing. When the
+    /// input is sent, they may be spliced. Report them with [`SessionState::skip_request_body`].
+    pub body_remaining: u64,
+    /// After the bytes to be sent comes a request that must not be sent to this master: the session
+    /// ends here.
+    pub cut: Option<CloseReason>,
+    /// Position of the first request with the text of a script: call [`texts`] with the bytes from
+    /// there to `send`.
+    pub first_script_at: Option<usize>,
+    /// The bytes to be sent are complete requests whose replies have no effect. If the master
+    /// refuses them, they can be sent again ([`SessionState::set_retry_span`]).
+    pub retryable: bool,
+    /// A request of the proxy follows the bytes to be sent. Pass the input behind it again.
+    pub rewrite: Option<Rewrite>,
+}
+
+/// What to do with bytes from the master.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplyDecision {
+    /// Number of bytes of the input that may be sent to the client now. The caller passes the rest
+    /// again, in front of the next data. The rest is the beginning of an error that the client may
+    /// not have to see, or one error for each remembered request.
+    pub released: usize,
+    /// As in [`RequestDecision`].
+    pub body_remaining: u64,
+    /// After these bytes the master stated, in a switchover, that it did not execute the request.
+    /// The client is not informed. [`SessionState::take_retry`] returns the request, if necessary after
+    /// [`SessionState::prepare_retry`]. Nothing more is read from this master.
+    pub not_executed: bool,
+    /// After these bytes the master stated that it dropped the request because it is no longer the
+    /// master, and the request cannot be sent again: the session ends here.
+    pub cut: Option<CloseReason>,
+    /// The only content is that the timeout of a blocking command has passed. In a switchover this
+    /// is safe to send, because it contains no data.
+    pub block_timed_out: bool,
+    /// After these bytes comes the reply to a request of the proxy. Pass the input behind it again.
+    pub rewrite: Option<Rewrite>,
+}
+
+/// How to handle a request that the old master did not execute.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RetryAction {
+    /// Send it to the new master, before any other data of the client. The session state already
+    /// includes it, so do not pass it to [`SessionState::inspect_requests`].
+    Resend(Vec<u8>),
+    /// Its timeout has passed: send this to the client.
+    TimeoutReply(&'static [u8]),
+}
+
+/// What replies contained, as far as it matters later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LastReplies {
+    #[default]
+    Other,
+    /// Nothing but that the timeout of a blocking command has passed, while clients were held.
+    BlockTimeout,
+    Error,
+}
+
+/// The state of one session. It is small, because every idle session has one.
+#[derive(Debug, Default)]
+pub struct SessionState {
+    request_scanner: Requests,
+    reply_scanner: Replies,
+    /// The input of the next call starts with this many bytes that `up` has already parsed.
+    buffered: u32,
+    /// Memory is short: hold back little.
+    low_memory: bool,
+    /// What the last replies contained.
+    last_replies: LastReplies,
+    /// Number of scripts already reported to the worker.
+    reported_scripts: u8,
+    /// The next request waits until all earlier ones are answered.
+    request_deferred: bool,
+    protocol: ProtocolState,
+}
+
+impl SessionState {
+    /// While `thrifty`, only requests of up to a few hundred bytes are held back. A larger one that
+    /// has to be understood is forwarded without parsing, and the session is not followed from then
+    /// on.
+    pub fn set_low_memory(&mut self, low_memory: bool) {
+        self.low_memory = low_memory;
+    }
+
+    /// Inspects data from the client before it is sent. Bytes that may be sent count as sent.
+    /// `now`: milliseconds of any steady clock.
+    pub fn inspect_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
+        self.release_requests(input, now, |_| false)
+    }
+
+    /// The same while clients are held: only allows the rest of a started request or transaction,
+    /// if there is one ([`SessionState::is_mid_request_or_transaction`]).
+    pub fn inspect_held_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
+        self.release_requests(input, now, |state| !state.is_mid_request_or_transaction())
+    }
+
+    /// Records bytes of a request that were forwarded without parsing.
+    pub fn skip_request_body(&mut self, bytes: u64) {
+        if self.protocol.tunnel.is_none() && self.request_scanner.skip_body(bytes) {
+            self.protocol.mid_request = false;
+        }
+    }
+
+    /// Inspects data from the master before it is forwarded. `held`: a switchover is in progress,
+    /// so that the new master can execute what the old one refuses.
+    pub fn inspect_replies(&mut self, input: &[u8], held: bool) -> ReplyDecision {
+        let block_timed_out = held && self.is_block_timeout(input);
+        self.last_replies =
+            if block_timed_out { LastReplies::BlockTimeout } else { LastReplies::Other };
+        let protocol = &mut self.protocol;
+        let (mut at, mut plain_until) = (0, protocol.plain_until());
+        while protocol.tunnel.is_none() {
+            // Each reply has to be inspected if one of them may be a refusal.
+            if !held {
+                at += protocol.skip_plain_replies(&self.reply_scanner, &input[at..], plain_until);
+            }
+            let rest = &input[at..];
+            if self.reply_scanner.is_at_boundary() {
+                if protocol.expects_barrier_reply(rest) {
+                    return ReplyDecision {
+                        released: at,
+                        rewrite: protocol.consume_barrier_reply(rest),
+                        ..ReplyDecision::default()
+                    };
+                }
+                match protocol.classify_refusal(rest, held) {
+                    ReplyRefusal::NotRefused => {}
+                    ReplyRefusal::Incomplete => {
+                        return ReplyDecision { released: at, ..ReplyDecision::default() };
+                    }
+                    ReplyRefusal::Retryable => {
+                        if !protocol.may_be_refused() {
+                            protocol.prepare_blocking_retry();
+                        }
+                        return ReplyDecision {
+                            released: at,
+                            not_executed: true,
+                            ..ReplyDecision::default()
+                        };
+                    }
+                    ReplyRefusal::NotRetryable => {
+                        return ReplyDecision {
+                            released: at,
+                            cut: Some(CloseReason::Blocked),
+                            ..ReplyDecision::default()
+                        };
+                    }
+                }
+            }
+            match self.reply_scanner.next(rest) {
+                Reply::Complete { end, frame } => {
+                    if frame.kind == b'-' {
+                        self.last_replies = LastReplies::Error;
+                    }
+                    at += end;
+                    if frame.kind != b'>' && protocol.answered < plain_until {
+                        protocol.answered += 1;
+                    } else {
+                        protocol.handle_frame(frame, self.reply_scanner.prefix(&rest[..end]));
+                        plain_until = protocol.plain_until();
+                    }
+                }
+                Reply::Partial { body_remaining } => {
+                    return ReplyDecision {
+                        released: input.len(),
+                        body_remaining,
+                        block_timed_out,
+                        ..ReplyDecision::default()
+                    };
+                }
+                Reply::Invalid => protocol.enter_tunnel(CloseReason::Tunnel),
+            }
+        }
+        ReplyDecision { released: input.len(), block_timed_out, ..ReplyDecision::default() }
+    }
+
+    /// Whether this is exactly the reply for the timeout of a blocking command.
+    fn is_block_timeout(&self, input: &[u8]) -> bool {
+        matches!(input, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+            && self.protocol.is_blocked()
+            && self.reply_scanner.is_at_boundary()
+    }
+
+    /// Accepts unforwarded data of a master if it is the reply for the timeout of a blocking
+    /// command. [`SessionState::take_retry`] then returns that reply.
+    pub(crate) fn accept_block_timeout(&mut self, input: &[u8]) -> bool {
+        let block_timed_out = self.is_block_timeout(input);
+        if block_timed_out {
+            self.protocol.record_block_timeout();
+        }
+        block_timed_out
+    }
+
+    /// Sets where the last bytes are stored that [`SessionState::inspect_requests`] released, if they were plain.
+    #[inline]
+    pub fn set_retry_span(&mut self, span: Option<RetrySpan>) {
+        self.protocol.retry_span = span;
+    }
+
+    /// Where the requests are stored that the old master did not execute. [`SessionState::prepare_retry`] needs
+    /// them.
+    pub fn refused_span(&self) -> Option<RetrySpan> {
+        self.protocol.retry_span.filter(|_| self.protocol.may_be_refused())
+    }
+
+    /// Takes back the outstanding requests, which were the last of these bytes and were refused.
+    /// Returns `false` if they cannot be sent again; then the next call of [`SessionState::inspect_replies`]
+    /// forwards the refusal.
+    pub fn prepare_retry(&mut self, sent: Option<&[u8]>) -> bool {
+        self.protocol.retry_span = None;
+        sent.is_some_and(|sent| self.protocol.prepare_plain_retry(sent))
+    }
+
+    /// Whether an old master may still report that it did not execute the outstanding requests.
+    pub(crate) fn may_be_retried(&self) -> bool {
+        self.protocol.may_be_retried()
+    }
+
+    /// Records bytes of a reply that were forwarded without parsing.
+    pub fn skip_reply_body(&mut self, bytes: u64) {
+        if self.protocol.tunnel.is_some() {
+            return;
+        }
+        if let Some(frame) = self.reply_scanner.skip_body(bytes) {
+            self.protocol.handle_frame(frame, self.reply_scanner.prefix(&[]));
+        }
+    }
+
+    /// Whether nothing is outstanding: no reply except of blocking commands, no half request, and
+    /// no open transaction or WATCH. A hold waits for this, for at most 50 ms.
+    pub fn is_idle(&self) -> bool {
+        let protocol = &self.protocol;
+        let is_answered = protocol.sent == protocol.answered || protocol.is_blocked();
+        // If the protocol cannot be parsed, this is unknown.
+        protocol.tunnel.is_some()
+            || (is_answered
+                && !self.is_mid_request_or_transaction()
+                && self.reply_scanner.is_at_boundary())
+    }
+
+    /// Whether the master has read and answered every complete request, so that closing the
+    /// connection loses nothing.
+    pub(crate) fn is_answered(&self) -> bool {
+        let protocol = &self.protocol;
+        protocol.expects_all_replies()
+            && protocol.sent <= protocol.answered + u64::from(protocol.mid_request)
+            && !self.has_buffered_request()
+    }
+
+    /// Whether the master must be informed at once that the client is gone: it waits for the rest
+    /// of a request, or would send a reply later.
+    pub(crate) fn needs_eof_forwarded(&self) -> bool {
+        self.protocol.mid_request
+            || self.has_buffered_request()
+            || self.protocol.has_blocking_request()
+    }
+
+    /// Whether the master closes because the client sent QUIT.
+    pub(crate) fn has_quit(&self) -> bool {
+        self.protocol.reply_mode == ReplyMode::Quit && self.protocol.sent == self.protocol.answered
+    }
+
+    /// Whether requests may continue although clients are held: half of a request was sent, or a
+    /// transaction is open.
+    pub fn is_mid_request_or_transaction(&self) -> bool {
+        self.protocol.mid_request || self.protocol.sent_transaction.is_active()
+    }
+
+    /// Whether the next request is held back until all earlier ones are answered, those of the proxy included.
+    pub fn is_request_deferred(&self) -> bool {
+        matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
+            || (self.request_deferred && self.outstanding() > 0)
+    }
+
+    /// Whether the beginning of a request is held back.
+    pub(crate) fn has_buffered_request(&self) -> bool {
+        self.buffered > 0
+    }
+
+    /// Number of bytes that are held back.
+    pub fn buffered_bytes(&self) -> u32 {
+        self.buffered
+    }
+
+    /// Whether the protocol is not parsed, so that there are no known boundaries between requests.
+    pub(crate) fn is_tunnel(&self) -> bool {
+        self.protocol.tunnel.is_some()
+    }
+
+    /// Whether this session can continue on another master.
+    ///
+    /// # Errors
+    ///
+    /// The reason why not.
+    pub fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
+        self.protocol.check_move(change)?;
+        if self.last_replies == LastReplies::BlockTimeout && change == MasterChangeKind::Failover {
+            return Err(CloseReason::Stale);
+        }
+        // Half a push message was forwarded.
+        if self.reply_scanner.is_at_boundary() { Ok(()) } else { Err(CloseReason::Outstanding) }
+    }
+
+    /// Returns, once, the request that was not executed; a blocking one with the rest of its
+    /// timeout. Call this before the next [`SessionState::inspect_requests`].
+    pub fn take_retry(&mut self, now: u64) -> Option<RetryAction> {
+        self.protocol.take_retry(now)
+    }
+
+    /// The session has moved: resets the state of the old connection, but keeps the settings and
+    /// the request for [`SessionState::take_retry`].
+    pub fn mark_moved(&mut self) {
+        self.protocol.mark_moved();
+        self.reported_scripts = 0;
+    }
+
+    /// The session writes on a shared connection.
+    pub fn record_shared_write(&mut self) {
+        self.protocol.wait_barrier = WaitBarrier::NeededAfterSharedWrite;
+    }
+
+    /// Whether it did so since its last change of the master.
+    pub(crate) fn has_written_shared(&self) -> bool {
+        self.protocol.wait_barrier == WaitBarrier::NeededAfterSharedWrite
+    }
+
+    /// The requests that repeat the settings on a new connection, and the number of their replies,
+    /// none of which may be an error. Contains passwords.
+    pub fn setup_requests(&self) -> SetupRequests {
+        self.requests_for(&SessionSetting::ALL)
+    }
+
+    /// The same, only for the login.
+    pub(crate) fn login_requests(&self) -> SetupRequests {
+        self.requests_for(&[SessionSetting::Auth])
+    }
+
+    /// The same, for some of the settings.
+    fn requests_for(&self, settings: &[SessionSetting]) -> SetupRequests {
+        self.protocol.settings().map(|values| values.requests(settings)).unwrap_or_default()
+    }
+
+    /// Whether there are scripts that were not reported to the worker yet. True once; after a move
+    /// all scripts count as new.
+    #[inline]
+    pub(crate) fn take_has_new_scripts(&mut self) -> bool {
+        // The number is far below 256.
+        let scripts = self.scripts().len() as u8;
+        std::mem::replace(&mut self.reported_scripts, scripts) != scripts
+    }
+
+    /// The scripts that this session has run or loaded by their SHA-1 (40 lower-case hex digits
+    /// each).
+    pub fn scripts(&self) -> &[[u8; 40]] {
+        self.protocol.extended().map_or(&[], |extended| &extended.scripts)
+    }
+
+    /// The client has sent the text of the script with this SHA-1.
+    pub fn record_eval_script(&mut self, sha: [u8; 40]) {
+        self.protocol.record_eval_script(sha);
+    }
+
+    /// The last scripts whose text the client has sent, without those in [`SessionState::scripts`]. It may run them by their
+    /// SHA-1 next: ioredis does so after one `EVAL`, even in a transaction, where it cannot repeat the command.
+    pub fn eval_scripts(&self) -> &[[u8; 40]] {
+        self.protocol.extended().map_or(&[], |extended| &extended.eval_scripts)
+    }
+}
+
+/// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
+/// not be valid scripts.
+pub fn script_texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    // The beginning of a large request is released when its text is complete.
+    let requests = split_requests(sent).filter(|(scanned, _)| *scanned != Request::Invalid);
+    requests.filter_map(|(_, request)| effects::script_text(request))
+}
+
+/// The requests in these bytes. If the last one is incomplete or malformed, it has all remaining bytes.
+pub(crate) fn split_requests(mut rest: &[u8]) -> impl Iterator<Item = (Request, &[u8])> {
+    let mut scanner = Requests::default();
+    std::iter::from_fn(move || {
+        let scanned = (!rest.is_empty()).then(|| scanner.next(rest))?;
+        let end = if let Request::Complete { end } = scanned { end } else { rest.len() };
+        Some((scanned, rest.split_off(..end)?))
+    })
+}
+
+string_enum! {
+    /// Why a session is closed instead of moved; for counters and metrics.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum CloseReason {
+        /// The next master may lack data that this session has seen.
+        Stale = "stale",
+        /// A reply was outstanding when the master was lost, or did not arrive in time.
+        Outstanding = "outstanding",
+        /// Half a request had been forwarded.
+        HalfRequest = "half_request",
+        /// A blocking command was waiting and cannot be sent again.
+        Blocked = "blocked",
+        /// MULTI or WATCH.
+        Transaction = "transaction",
+        /// A subscription or MONITOR.
+        Subscribed = "subscribed",
+        /// Client-side caching.
+        Tracking = "tracking",
+        /// WAIT or WAITAOF was used, and the change was not a switchover, or Redis does not know for which writes to wait.
+        Waited = "waited",
+        /// The session uses a script that no node knows.
+        Script = "script",
+        /// The session referred to something of the old server: a client, or a SCAN cursor.
+        Foreign = "foreign",
+        /// A command changed the connection in a way that cannot be repeated.
+        Bound = "bound",
+        /// The protocol is not RESP (such as TLS), or could not be parsed.
+        Tunnel = "tunnel",
+        /// The new master refused the settings of the session, or was too slow.
+        Refused = "refused",
+        /// `--move-sessions off`.
+        Off = "off",
+    }
+}
+
+/// How the master changed: the columns of the table in docs/endpoints.md, sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MasterChangeKind {
+    /// A switchover: the new master has everything that the old one acknowledged.
+    Switchover,
+    /// The master failed.
+    Failover,
+}
+
+/// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from `EVAL`.
+const MAX_SESSION_SCRIPTS: usize = 64;
+/// Maximum number of outstanding requests whose replies have an effect.
+const MAX_TRACKED_REQUESTS: usize = 2048;
+/// Capacity that is kept for them.
+const IDLE_TRACKED_CAPACITY: usize = 8;
+/// Length of the shortest request with a reply: a letter and a line feed.
+const MIN_REQUEST_BYTES: u64 = 2;
+/// The number of the first request whose reply has an effect, counted from 0. No request has the highest number.
+#[derive(Debug, PartialEq)]
+pub(crate) struct NextTracked(pub(super) u64);
+
+impl NextTracked {
+    const NONE: NextTracked = NextTracked(u64::MAX);
+}
+
+impl Default for NextTracked {
+    fn default() -> NextTracked {
+        NextTracked::NONE
+    }
+}
+
+/// The state of a session, except for parsing.
+#[derive(Debug, Default)]
+pub(crate) struct ProtocolState {
+    /// Number of sent requests with a reply.
+    pub(crate) sent: u64,
+    /// Number of answered requests.
+    pub(crate) answered: u64,
+    pub(crate) next_tracked: NextTracked,
+    /// `None` while it would be empty.
+    extended: Option<Box<ExtendedState>>,
+    /// Why the protocol is no longer parsed.
+    pub(crate) tunnel: Option<CloseReason>,
+    /// Half a request was sent.
+    pub(crate) mid_request: bool,
+    /// Transactions begun by sent requests.
+    pub(crate) sent_transaction: TransactionState,
+    /// Transactions begun by answered requests.
+    pub(crate) open_transaction: TransactionState,
+    /// Which replies are suppressed.
+    pub(crate) reply_mode: ReplyMode,
+    /// Replies may have been suppressed since the last one that shows the position in the stream.
+    pub(crate) replies_suppressed: bool,
+    /// The session uses RESP3.
+    pub(crate) resp3: bool,
+    pub(crate) subscribed: bool,
+    pub(crate) tracking: bool,
+    pub(crate) pinned: bool,
+    pub(crate) used_wait: bool,
+    /// A script was used that could not be remembered.
+    pub(crate) has_untracked_script: bool,
+    pub(crate) moved: bool,
+    pub(crate) wait_barrier: WaitBarrier,
+    /// The last released bytes, if they are complete requests whose replies have no effect.
+    pub(crate) retry_span: Option<RetrySpan>,
+}
+
+/// An open transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TransactionState {
+    pub(crate) multi: bool,
+    pub(crate) watch: bool,
+}
+
+/// Which replies are suppressed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    #[default]
+    On,
+    Skip,
+    Off,
+    /// QUIT was sent: the master executes nothing after it.
+    Quit,
+}
+
+/// State that few sessions have, or only for a short time.
+#[derive(Debug, Default)]
+pub(crate) struct ExtendedState {
+    /// In the order of the requests.
+    tracked: VecDeque<TrackedRequest>,
+    /// Size of the values in `specials`.
+    tracked_bytes: usize,
+    pub(crate) settings: SessionSettings,
+    pub(crate) scripts: Vec<[u8; 40]>,
+    pub(crate) eval_scripts: Vec<[u8; 40]>,
+    pub(crate) cursors: ScanCursors,
+    /// A request that the old master did not execute.
+    pub(crate) retry: Option<Box<RetryRequest>>,
+    /// Subscriptions to each of [`ChannelKind`].
+    pub(crate) subscriptions: [u32; 3],
+    /// The client asked for notifications of maintenance.
+    pub(crate) wants_notifications: bool,
+    /// Replies to the requests from this number to before that one wait for copies.
+    pub(crate) sync_range: (u64, u64),
+}
+
+/// A request whose reply has an effect.
+#[derive(Debug)]
+struct TrackedRequest {
+    number: u64,
+    effect: PendingEffect,
+}
+
+/// The effect of such a request, if its reply confirms it.
+#[derive(Debug)]
+pub(crate) enum PendingEffect {
+    Set(SessionSettings),
+    /// `doubtful`: even with an error as its reply, it may have taken effect in part. `unknown`: if it succeeds, it does
+    /// more than is known.
+    Hello {
+        values: SessionSettings,
+        may_apply_partly: bool,
+        has_unknown_option: bool,
+    },
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+    Reset,
+    /// This many replies follow.
+    Subscribe(ChannelKind, u32),
+    /// This many replies follow; 0: one for each current subscription, but at least one.
+    Unsubscribe(ChannelKind, u32),
+    Monitor,
+    Tracking {
+        on: bool,
+    },
+    ReplyOn,
+    Pin,
+    ScriptLoad,
+    /// With the request, if it can be sent to another master.
+    Block(Option<Box<RetryRequest>>),
+    /// WAIT or WAITAOF.
+    Wait,
+    Scan,
+}
+
+impl TransactionState {
+    pub(crate) fn is_active(self) -> bool {
+        self.multi || self.watch
+    }
+}
+
+impl ProtocolState {
+    pub(crate) fn extended(&self) -> Option<&ExtendedState> {
+        self.extended.as_deref()
+    }
+
+    pub(crate) fn settings(&self) -> Option<&SessionSettings> {
+        self.extended().map(|extended| &extended.settings)
+    }
+
+    pub(crate) fn extended_mut(&mut self) -> &mut ExtendedState {
+        self.extended.get_or_insert_default()
+    }
+
+    /// Stops parsing, and forgets all other state, passwords first.
+    pub(crate) fn enter_tunnel(&mut self, reason: CloseReason) {
+        *self = ProtocolState { tunnel: self.tunnel.or(Some(reason)), ..ProtocolState::default() };
+    }
+
+    /// Counts a sent request.
+    #[inline]
+    pub(crate) fn count_request(&mut self) {
+        match self.reply_mode {
+            ReplyMode::On => self.sent += 1,
+            ReplyMode::Skip => self.reply_mode = ReplyMode::On,
+            ReplyMode::Off | ReplyMode::Quit => {}
+        }
+    }
+
+    /// Counts a sent request whose reply has an effect. It must have a reply.
+    pub(crate) fn push_tracked(&mut self, effect: PendingEffect) {
+        let number = self.sent;
+        self.count_request();
+        debug_assert!(self.sent > number, "it gets a reply");
+        let bytes = effect.value_bytes();
+        let extended = self.extended_mut();
+        extended.tracked.push_back(TrackedRequest { number, effect });
+        extended.tracked_bytes += bytes;
+        if extended.tracked.len() > MAX_TRACKED_REQUESTS {
+            return self.enter_tunnel(CloseReason::Bound);
+        }
+        if extended.tracked_bytes + extended.settings.len() > settings::MAX_SETTINGS_BYTES {
+            return self.enter_tunnel(CloseReason::Bound);
+        }
+        self.next_tracked.0 = self.next_tracked.0.min(number);
+    }
+
+    /// The next request to be answered, if its reply has an effect and is not complete.
+    pub(crate) fn front_tracked(&mut self) -> Option<&mut PendingEffect> {
+        if self.next_tracked.0 != self.answered {
+            return None;
+        }
+        self.extended.as_mut()?.tracked.front_mut().map(|request| &mut request.effect)
+    }
+
+    /// The reply to [`Self::front_tracked`] is complete.
+    pub(crate) fn pop_tracked(&mut self) -> Option<PendingEffect> {
+        let tracked = &mut self.extended.as_mut()?.tracked;
+        let effect = tracked.pop_front()?.effect;
+        self.next_tracked =
+            tracked.front().map_or(NextTracked::NONE, |next| NextTracked(next.number));
+        if tracked.is_empty() && tracked.capacity() > IDLE_TRACKED_CAPACITY {
+            *tracked = VecDeque::new();
+        }
+        self.answered += 1;
+        self.extended_mut().tracked_bytes -= effect.value_bytes();
+        Some(effect)
+    }
+
+    /// Whether every request gets its reply, and the protocol is parsed.
+    pub(crate) fn expects_all_replies(&self) -> bool {
+        self.tunnel.is_none() && self.reply_mode == ReplyMode::On && !self.replies_suppressed
+    }
+
+    /// Whether a blocking request is outstanding, possibly among others.
+    pub(crate) fn has_blocking_request(&self) -> bool {
+        let mut tracked = self.extended().into_iter().flat_map(|extended| &extended.tracked);
+        tracked
+            .any(|request| matches!(request.effect, PendingEffect::Block(_) | PendingEffect::Wait))
+    }
+
+    /// Whether exactly one request is outstanding, and it is a blocking command.
+    pub(crate) fn is_blocked(&self) -> bool {
+        let front = self.extended().and_then(|extended| extended.tracked.front());
+        self.sent == self.answered + 1
+            && self.next_tracked.0 == self.answered
+            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(_)))
+    }
+
+    /// Forgets the blocking command that could be sent to another master, outstanding or refused.
+    pub(crate) fn clear_retry(&mut self) {
+        let Some(extended) = &mut self.extended else { return };
+        extended.retry = None;
+        for request in &mut extended.tracked {
+            if let PendingEffect::Block(retry) = &mut request.effect {
+                *retry = None;
+            }
+        }
+    }
+
+    /// Whether exactly one blocking command is outstanding, and it can be sent to another master.
+    pub(crate) fn is_blocked_retryable(&self) -> bool {
+        let front = self.extended().and_then(|extended| extended.tracked.front());
+        self.is_blocked()
+            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(Some(_))))
+    }
+
+    /// Whether the next replies may be withheld from the client.
+    pub(crate) fn may_be_retried(&self) -> bool {
+        self.may_be_refused() || self.is_blocked_retryable()
+    }
+
+    /// The same for requests that do not block. Replies to requests before the last released ones
+    /// need not be withheld.
+    pub(crate) fn may_be_refused(&self) -> bool {
+        let outstanding = self.sent - self.answered;
+        let max_requests = |span: RetrySpan| span.len() as u64 / MIN_REQUEST_BYTES;
+        outstanding > 0 && self.retry_span.is_some_and(|span| outstanding <= max_requests(span))
+    }
+
+    /// Whether every request gets one reply without an effect, and the session can continue on
+    /// another master.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.next_tracked == NextTracked::NONE
+            && !self.mid_request
+            && self.reply_mode == ReplyMode::On
+            && !self.replies_suppressed
+            && !self.sent_transaction.is_active()
+            && !self.open_transaction.is_active()
+            && self.tunnel.is_none()
+            && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
+    }
+
+    /// Whether the old master did not execute a request, which is kept.
+    fn has_pending_retry(&self) -> bool {
+        self.extended().is_some_and(|extended| extended.retry.is_some())
+    }
+
+    /// As [`SessionState::take_retry`].
+    pub(crate) fn take_retry(&mut self, now: u64) -> Option<RetryAction> {
+        let mut retry = self.extended.as_mut()?.retry.take()?;
+        if !retry.update_timeout(now) {
+            return Some(RetryAction::TimeoutReply(if self.resp3 { b"_\r\n" } else { b"*-1\r\n" }));
+        }
+        let request = retry.request().to_vec();
+        if retry.plain_count() == 0 {
+            self.push_tracked(PendingEffect::Block(Some(retry)));
+        } else {
+            self.sent += retry.plain_count();
+        }
+        Some(RetryAction::Resend(request))
+    }
+
+    /// As [`SessionState::mark_moved`].
+    pub(crate) fn mark_moved(&mut self) {
+        (self.moved, self.retry_span, self.wait_barrier) =
+            (true, None, WaitBarrier::NeededAfterMove);
+        if let Some(extended) = &mut self.extended {
+            extended.cursors.clear();
+        }
+    }
+
+    /// Remembers a script by its SHA-1, if the argument is one.
+    pub(crate) fn record_script(&mut self, sha: &[u8]) {
+        let Ok(mut sha) = <[u8; 40]>::try_from(sha) else { return };
+        if !sha.iter().all(u8::is_ascii_hexdigit) {
+            return;
+        }
+        sha.make_ascii_lowercase();
+        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
+        if !scripts.contains(&sha) {
+            if scripts.len() < MAX_SESSION_SCRIPTS {
+                scripts.push(sha);
+                eval_scripts.retain(|other| *other != sha);
+            } else {
+                self.has_untracked_script = true;
+            }
+        }
+    }
+
+    /// As [`SessionState::record_eval_script`].
+    pub(crate) fn record_eval_script(&mut self, sha: [u8; 40]) {
+        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
+        if scripts.contains(&sha) || eval_scripts.contains(&sha) {
+            return;
+        }
+        if eval_scripts.len() == MAX_SESSION_SCRIPTS {
+            eval_scripts.remove(0);
+        }
+        eval_scripts.push(sha);
+    }
+
+    /// As [`SessionState::check_move`].
+    pub(crate) fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
+        let is_failover = change == MasterChangeKind::Failover;
+        let reasons = [
+            (self.mid_request, CloseReason::HalfRequest),
+            (
+                self.open_transaction.is_active() || self.sent_transaction.is_active(),
+                CloseReason::Transaction,
+            ),
+            (self.subscribed, CloseReason::Subscribed),
+            (self.tracking, CloseReason::Tracking),
+            (self.pinned || self.replies_suppressed, CloseReason::Bound),
+            (self.is_blocked(), CloseReason::Blocked),
+            // After QUIT the client waits for the end of the connection.
+            (
+                self.sent != self.answered || self.reply_mode == ReplyMode::Quit,
+                CloseReason::Outstanding,
+            ),
+            (is_failover && self.has_pending_retry(), CloseReason::Outstanding),
+            (is_failover && self.used_wait, CloseReason::Waited),
+            (self.has_untracked_script, CloseReason::Script),
+        ];
+        let blocker = self.tunnel.or_else(|| Some(reasons.iter().find(|(applies, _)| *applies)?.1));
+        blocker.map_or(Ok(()), Err)
+    }
+}
+
+impl ExtendedState {
+    /// The outstanding requests whose replies have an effect.
+    pub(crate) fn tracked(&self) -> impl Iterator<Item = &PendingEffect> {
+        self.tracked.iter().map(|request| &request.effect)
+    }
+}
+
+impl PendingEffect {
+    /// Whether its reply may change the user.
+    pub(crate) fn is_login(&self) -> bool {
+        match self {
+            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => {
+                values.contains(SessionSetting::Auth)
+            }
+            _ => false,
+        }
+    }
+
+    /// Size of its values.
+    fn value_bytes(&self) -> usize {
+        match self {
+            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => values.len(),
+            _ => 0,
+        }
+    }
+}
+
+impl SessionState {
+    /// Releases complete requests, and parts that need not be held back, until `ends`.
+    pub(crate) fn release_requests(
+        &mut self,
+        input: &[u8],
+        now: u64,
+        should_stop: impl Fn(&SessionState) -> bool,
+    ) -> RequestDecision {
+        let mut decision = RequestDecision {
+            released: 0,
+            body_remaining: 0,
+            cut: None,
+            first_script_at: None,
+            retryable: false,
+            rewrite: None,
+        };
+        let was_mid_request = self.protocol.mid_request;
+        self.request_deferred = false;
+        let mut parsed = self.buffered as usize;
+        debug_assert!(parsed <= input.len(), "what was not sent is given again");
+        parsed = parsed.min(input.len());
+        while parsed < input.len() && self.protocol.tunnel.is_none() && !should_stop(self) {
+            let plain_len = self.release_plain(&input[parsed..]);
+            if plain_len > 0 {
+                parsed += plain_len;
+                decision.released = parsed;
+                continue;
+            }
+            let is_tls =
+                input[decision.released] == TLS_HANDSHAKE_BYTE && !self.protocol.mid_request;
+            let scanned =
+                if is_tls { Request::Invalid } else { self.request_scanner.next(&input[parsed..]) };
+            let outcome = match scanned {
+                Request::Complete { end } => {
+                    parsed += end;
+                    let request = &input[decision.released..parsed];
+                    let is_continuation = std::mem::take(&mut self.protocol.mid_request);
+                    // An empty request has no effect. If this is the rest of a request, its effect was found at its beginning.
+                    let effect = if is_continuation { None } else { request_effect(request) };
+                    if let Some(effect) = effect {
+                        let is_login = is_login_request(effect, request);
+                        self.request_deferred = self.must_defer(effect, is_login);
+                        if !self.request_deferred {
+                            decision.rewrite =
+                                self.protocol.rewrite_request(effect, is_login, request);
+                        }
+                        if self.request_deferred || decision.rewrite.is_some() {
+                            parsed = decision.released;
+                            break;
+                        }
+                        self.protocol.handle_request(effect, request, now).map(Some)
+                    } else {
+                        Ok(Some(false))
+                    }
+                }
+                Request::Partial { body_remaining } => {
+                    (parsed, decision.body_remaining) = (input.len(), body_remaining);
+                    self.release_partial(&input[decision.released..], body_remaining)
+                }
+                Request::Invalid => {
+                    self.protocol.enter_tunnel(CloseReason::Tunnel);
+                    break;
+                }
+            };
+            match outcome {
+                Ok(Some(has_script)) => {
+                    decision.first_script_at =
+                        decision.first_script_at.or(has_script.then_some(decision.released));
+                    decision.released = parsed;
+                }
+                Ok(None) => decision.body_remaining = 0,
+                Err(reason) => {
+                    decision.cut = Some(reason);
+                    break;
+                }
+            }
+        }
+        if self.protocol.tunnel.is_some() {
+            (parsed, decision.released, decision.body_remaining) = (input.len(), input.len(), 0);
+        }
+        decision.retryable = !was_mid_request
+            && decision.cut.is_none()
+            && decision.rewrite.is_none()
+            && self.protocol.is_plain();
+        // Much less than this is held back.
+        self.buffered = u32::try_from(parsed - decision.released).unwrap_or(u32::MAX);
+        decision
+    }
+
+    /// Releases complete requests without an effect on the session, up to the first other one.
+    /// Returns their length.
+    #[inline(always)]
+    fn release_plain(&mut self, input: &[u8]) -> usize {
+        if self.protocol.reply_mode != ReplyMode::On {
+            return 0;
+        }
+        let (count, bytes) = self.request_scanner.skip_plain(input, commands::is_plain_command);
+        self.protocol.sent += count;
+        bytes
+    }
+
+    /// Whether this request has to wait until all earlier ones are answered, those of the proxy included. Redis 8 does not
+    /// answer a refused login if it has another reply to send at the same time. Then nobody knows which replies belong to
+    /// which requests.
+    fn must_defer(&self, effect: CommandEffect, is_login: bool) -> bool {
+        matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
+            || (self.outstanding() > 0
+                && (is_login || self.protocol.needs_wait_barrier(effect, is_login)))
+    }
+
+    fn release_partial(
+        &mut self,
+        partial: &[u8],
+        body_remaining: u64,
+    ) -> Result<Option<bool>, CloseReason> {
+        if self.protocol.mid_request {
+            return Ok(Some(false));
+        }
+        let outcome =
+            self.protocol.handle_partial_request(partial, body_remaining, self.low_memory)?;
+        self.protocol.mid_request = outcome.is_some() && self.protocol.tunnel.is_none();
+        Ok(outcome)
+    }
+}
+
+impl SessionState {
+    /// Number of answered requests.
+    #[inline]
+    pub(crate) fn answered(&self) -> u64 {
+        self.protocol.answered
+    }
+
+    /// Number of outstanding replies.
+    #[inline]
+    pub(crate) fn outstanding(&self) -> u64 {
+        self.protocol.sent.saturating_sub(self.protocol.answered)
+    }
+
+    /// Whether requests are outstanding, and none of them can block.
+    pub(crate) fn has_only_plain_outstanding(&self) -> bool {
+        self.outstanding() > 0 && self.protocol.is_plain()
+    }
+
+    /// Whether the last replies contained an error.
+    #[inline]
+    pub(crate) fn last_replies_had_error(&self) -> bool {
+        self.last_replies == LastReplies::Error
+    }
+
+    /// The state of the parser of replies, to parse the next ones again.
+    #[inline]
+    pub(crate) fn reply_scanner(&self) -> Option<Replies> {
+        (!self.reply_scanner.is_at_boundary()).then(|| self.reply_scanner.clone())
+    }
+}
+
+/// What a client gets instead of a reply that was not confirmed.
+const UNCONFIRMED_ERROR: &[u8] =
+    b"-UNCONFIRMED executed by the master, but not confirmed by enough replicas: what it \
+    wrote or read may be lost (redis-hive)\r\n";
+
+/// Whether the reply to one of these requests waits. Of the last one only the beginning need be here.
+fn any_needs_confirmation(sent: &[u8], sync_reads: bool) -> bool {
+    let needs_confirmation =
+        |name: &[u8]| if sync_reads { may_return_data(name) } else { !is_read_only(name) };
+    split_requests(sent).any(|(scanned, request)| {
+        scanned == Request::Invalid
+            || args(request).next().is_some_and(|name| needs_confirmation(&name))
+    })
+}
+
+impl SessionState {
+    /// How many requests were sent that get a reply.
+    pub(crate) fn sent(&self) -> u64 {
+        self.protocol.sent
+    }
+
+    /// Whether the beginning of a request was sent, and not yet its end.
+    pub(crate) fn is_mid_request(&self) -> bool {
+        self.protocol.mid_request
+    }
+
+    /// These bytes were let go when so many requests had been sent before. `begun`: they begin with the rest
+    /// of a request. `reads_too`: replies to reads wait as well.
+    pub(crate) fn record_sync_requests(
+        &mut self,
+        sent_before: u64,
+        mid_request: bool,
+        sent: &[u8],
+        sync_reads: bool,
+    ) {
+        if mid_request || any_needs_confirmation(sent, sync_reads) {
+            self.protocol.extend_sync_range(sent_before.saturating_sub(u64::from(mid_request)));
+        }
+    }
+
+    /// Replies to all outstanding requests wait.
+    pub(crate) fn require_confirmation_of_all(&mut self) {
+        self.protocol.extend_sync_range(self.protocol.answered);
+    }
+
+    /// Whether what the master sends now has to wait. `reads_too`: messages that no request asked for as well. A
+    /// script can publish what it has just written.
+    pub(crate) fn needs_confirmation(&self, sync_reads: bool) -> bool {
+        let protocol = &self.protocol;
+        let in_range = protocol.extended().is_some_and(|it| protocol.answered < it.sync_range.1);
+        in_range || self.is_tunnel() || (sync_reads && self.receives_messages())
+    }
+
+    /// Whether the master may send messages between the replies.
+    pub(crate) fn receives_messages(&self) -> bool {
+        self.protocol.subscribed || self.protocol.tracking
+    }
+
+    /// Takes whole replies that were not confirmed in time. Returns what the client gets, and how many bytes
+    /// were taken.
+    pub(crate) fn replace_unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
+        let (mut out, mut at) = (Vec::new(), 0);
+        let mut scanner = Replies::default();
+        while self.protocol.tunnel.is_none()
+            && self.reply_scanner.is_at_boundary()
+            && let Some(rest @ [_, ..]) = input.get(at..)
+            && let Reply::Complete { end, .. } = scanner.next(rest)
+        {
+            let reply = rest.get(..end).unwrap_or_default();
+            let (needs_confirmation, answered) =
+                (self.protocol.next_needs_confirmation(), self.protocol.answered);
+            if self.inspect_replies(reply, held).released < end {
+                break;
+            }
+            let succeeded = !reply.starts_with(b"-") && reply != b"+QUEUED\r\n";
+            let is_answer = self.protocol.answered > answered;
+            out.extend_from_slice(if needs_confirmation && succeeded && is_answer {
+                UNCONFIRMED_ERROR
+            } else {
+                reply
+            });
+            at += end;
+        }
+        (out, at)
+    }
+}
+
+impl ProtocolState {
+    /// Replies to the requests from this one to the last that was sent wait.
+    fn extend_sync_range(&mut self, first: u64) {
+        let (sent, answered) = (self.sent, self.answered);
+        let range = &mut self.extended_mut().sync_range;
+        let from = if answered < range.1 { range.0.min(first) } else { first };
+        *range = (from, sent);
+    }
+
+    /// Whether the next reply is one that waits.
+    fn next_needs_confirmation(&mut self) -> bool {
+        let number = self.answered;
+        let range = self.extended().map(|it| it.sync_range.0..it.sync_range.1);
+        let in_range = range.is_some_and(|range| range.contains(&number));
+        // Replies to what sets the session say how that went.
+        let returns_data = |effect: &PendingEffect| {
+            matches!(effect, PendingEffect::Exec | PendingEffect::Block(_) | PendingEffect::Scan)
+        };
+        let is_session_reply = self.front_tracked().is_some_and(|effect| !returns_data(effect));
+        in_range && !is_session_reply
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Requests are sent one by one, and each reply is given back.
+    #[test]
+    fn only_requests_that_cannot_block_are_plain() {
+        let mut state = super::SessionState::default();
+        for (request, plain) in [("GET a", true), ("SUBSCRIBE a", false), ("BLPOP a 0", false)] {
+            assert_eq!(state.outstanding(), 0);
+            state.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
+            assert_eq!(state.has_only_plain_outstanding(), plain, "{request}");
+            assert_eq!(state.outstanding(), 1);
+            state = super::SessionState::default();
+        }
+    }
+
+    #[test]
+    fn errors_are_noticed_wherever_they_are() {
+        let mut state = super::SessionState::default();
+        state.inspect_requests(&b"PING\r\n".repeat(9), 0);
+        for (replies, has_error) in [
+            (&b"+OK\r\n+OK\r\n"[..], false),
+            (b"+OK\r\n-ERR a\r\n-ERR b\r\n", true),
+            (b"$5\r\n-E", false),
+            (b"RR \r\n:1\r\n-ER", false),
+            (b"R c\r\n:1\r\n", true),
+        ] {
+            state.inspect_replies(replies, false);
+            assert_eq!(
+                state.last_replies_had_error(),
+                has_error,
+                "{}",
+                String::from_utf8_lossy(replies)
+            );
+        }
+        assert_eq!(state.answered(), 9);
+    }
+
+    #[test]
+    fn what_is_not_known_to_read_may_write() {
+        let reads =
+            [&b"GET a\r\n"[..], b"*2\r\n$3\r\nget\r\n$1\r\na\r\n*1\r\n$4\r\nPING\r\n", b"\r\n"];
+        let writes = [&b"SET a 1\r\n"[..], b"*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nEXEC\r\n", b"FOO\r\n"];
+        for sent in reads {
+            assert!(!any_needs_confirmation(sent, false), "{}", String::from_utf8_lossy(sent));
+        }
+        for sent in writes {
+            assert!(any_needs_confirmation(sent, false), "{}", String::from_utf8_lossy(sent));
+        }
+    }
+
+    fn send_with(state: &mut SessionState, requests: &[u8], sync_reads: bool) {
+        let sent_before = state.sent();
+        let decision = state.inspect_requests(requests, 0);
+        state.record_sync_requests(sent_before, false, &requests[..decision.released], sync_reads);
+    }
+
+    fn send(state: &mut SessionState, requests: &[u8]) {
+        send_with(state, requests, false);
+    }
+
+    #[test]
+    fn replies_to_reads_need_not_wait() {
+        let mut state = SessionState::default();
+        send(&mut state, b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n");
+        assert!(!state.needs_confirmation(false));
+        send(&mut state, b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n");
+        assert!(state.needs_confirmation(false));
+        state.inspect_replies(b"$1\r\n1\r\n", false);
+        assert!(state.needs_confirmation(false), "the write is outstanding");
+        state.inspect_replies(b":2\r\n", false);
+        assert!(!state.needs_confirmation(false));
+    }
+
+    #[test]
+    fn with_sync_reads_all_that_may_show_data_waits() {
+        for (request, reply, waits) in [
+            ("GET a", "$1\r\n1\r\n", true),
+            ("EVAL_RO x 0", "$1\r\n1\r\n", true),
+            ("XREAD BLOCK 0 STREAMS s 0", "*-1\r\n", true),
+            ("INFO", "$1\r\n1\r\n", true),
+            ("EXEC", "*0\r\n", true),
+            ("PING", "+PONG\r\n", false),
+            ("SELECT 1", "+OK\r\n", false),
+        ] {
+            let mut state = SessionState::default();
+            send_with(&mut state, format!("{request}\r\n").as_bytes(), true);
+            assert_eq!(state.needs_confirmation(true), waits, "{request}");
+            state.inspect_replies(reply.as_bytes(), false);
+            assert!(!state.needs_confirmation(true), "{request}: it is answered");
+        }
+    }
+
+    /// A script can publish what it has just written, and an invalidation names a key that was.
+    #[test]
+    fn with_sync_reads_messages_wait_too() {
+        let subscribed = "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n";
+        for (request, reply) in [("SUBSCRIBE news", subscribed), ("CLIENT TRACKING ON", "+OK\r\n")]
+        {
+            let mut state = SessionState::default();
+            state.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
+            state.inspect_replies(reply.as_bytes(), false);
+            assert!(
+                state.needs_confirmation(true) && !state.needs_confirmation(false),
+                "{request}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_data_is_shown_that_was_not_confirmed() {
+        let mut state = SessionState::default();
+        send_with(&mut state, b"SCAN 0\r\nGET a\r\nPING\r\n", true);
+        let (out, _) = state.replace_unconfirmed(b"*2\r\n$1\r\n0\r\n*0\r\n$1\r\n1\r\n", false);
+        assert_eq!(out, UNCONFIRMED_ERROR.repeat(2));
+    }
+
+    #[test]
+    fn only_successful_writes_are_reported_as_unconfirmed() {
+        let mut state = SessionState::default();
+        send(&mut state, b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n");
+        let mut pipeline = b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n".repeat(3);
+        pipeline.extend_from_slice(b"*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n");
+        send(&mut state, &pipeline);
+        let (out, consumed) =
+            state.replace_unconfirmed(b"$1\r\n1\r\n:2\r\n-ERR no\r\n:3\r\n+OK\r\n:4", false);
+        let error = String::from_utf8_lossy(UNCONFIRMED_ERROR);
+        let output = String::from_utf8_lossy(&out).replace(&*error, "(error)");
+        assert_eq!(output, "$1\r\n1\r\n(error)-ERR no\r\n(error)+OK\r\n");
+        assert_eq!(consumed, b"$1\r\n1\r\n:2\r\n-ERR no\r\n:3\r\n+OK\r\n".len());
+        assert!(state.is_idle());
+    }
+}

@@ -1,0 +1,469 @@
+//! The settings of a session, as requests that repeat them.
+
+use std::fmt;
+
+use hive_election::string_enum;
+use hive_resp::{append_request, encode_request, max_request_len};
+use zeroize::Zeroizing;
+
+use super::{CloseReason, ExtendedState, PendingEffect, SessionState, SetupRequests};
+use crate::commands::SessionSetting;
+
+/// Maximum size of the values of a session, including unconfirmed ones.
+pub(super) const MAX_SETTINGS_BYTES: usize = 16 * 1024;
+
+/// Values of some settings. They are wiped from memory when dropped.
+///
+/// The format, for each setting in order: its number, the number of its arguments, and each
+/// argument after its length (two bytes). No arguments: the default of a new connection.
+#[derive(Default)]
+pub(crate) struct SessionSettings(Zeroizing<Box<[u8]>>);
+
+/// One setting of [`SessionSettings`].
+#[derive(Clone, Copy)]
+struct SessionSettingEntry<'a> {
+    setting: SessionSetting,
+    arg_count: u8,
+    encoded_args: &'a [u8],
+}
+
+impl SessionSettings {
+    /// `None` if they are larger than [`MAX_SETTINGS_BYTES`].
+    pub(super) fn new<W: AsRef<[u8]>>(
+        settings: &[(SessionSetting, &[W])],
+    ) -> Option<SessionSettings> {
+        let encoded_len = |args: &[W]| args.iter().map(|arg| 2 + arg.as_ref().len()).sum::<usize>();
+        let length = settings.iter().map(|(_, args)| 2 + encoded_len(args)).sum();
+        if length > MAX_SETTINGS_BYTES
+            || settings.iter().any(|(_, args)| args.len() > u8::MAX.into())
+        {
+            return None;
+        }
+        // The buffer never grows, so that no copy remains in memory.
+        let mut out = Vec::with_capacity(length);
+        for (setting, args) in settings {
+            out.extend([*setting as u8, args.len() as u8]);
+            for arg in args.iter().map(AsRef::as_ref) {
+                out.extend((arg.len() as u16).to_be_bytes());
+                out.extend_from_slice(arg);
+            }
+        }
+        Some(SessionSettings(Zeroizing::new(out.into_boxed_slice())))
+    }
+
+    /// Size in bytes.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Overwrites values with those in `changes`.
+    pub(super) fn apply(&mut self, changes: &SessionSettings) {
+        let merged = |setting| changes.entry(setting).or_else(|| self.entry(setting));
+        self.0 = encode_entries(|setting| merged(setting).filter(|entry| entry.arg_count > 0));
+    }
+
+    /// Removes all other settings.
+    pub(super) fn retain(&mut self, retained: &[SessionSetting]) {
+        self.0 =
+            encode_entries(|setting| self.entry(setting).filter(|_| retained.contains(&setting)));
+    }
+
+    /// The requests that repeat these settings, and their number.
+    pub(super) fn requests(&self, settings: &[SessionSetting]) -> (Zeroizing<Vec<u8>>, u32) {
+        let entries = || settings.iter().filter_map(|setting| self.entry(*setting));
+        let length = entries().map(|entry| max_request_len(entry.request_args())).sum();
+        let mut out = Zeroizing::new(Vec::with_capacity(length));
+        for entry in entries() {
+            append_request(&mut out, entry.request_args().count(), entry.request_args());
+        }
+        (out, entries().count() as u32)
+    }
+
+    /// Whether they include this setting.
+    pub(super) fn contains(&self, setting: SessionSetting) -> bool {
+        self.entry(setting).is_some()
+    }
+
+    /// The arguments of a setting; none if it has its default.
+    pub(super) fn args(&self, setting: SessionSetting) -> impl Iterator<Item = &[u8]> {
+        self.entry(setting).into_iter().flat_map(|entry| entry.args())
+    }
+
+    fn entry(&self, setting: SessionSetting) -> Option<SessionSettingEntry<'_>> {
+        let mut rest = &self.0[..];
+        while let [id, count, args @ ..] = rest {
+            let mut entry = SessionSettingEntry { setting, arg_count: *count, encoded_args: args };
+            let length = entry.args().map(|arg| 2 + arg.len()).sum();
+            (entry.encoded_args, rest) = args.split_at_checked(length)?;
+            if *id == setting as u8 {
+                return Some(entry);
+            }
+        }
+        None
+    }
+}
+
+impl fmt::Debug for SessionSettings {
+    /// Prints no secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Values").field("bytes", &self.len()).finish_non_exhaustive()
+    }
+}
+
+impl<'a> SessionSettingEntry<'a> {
+    /// The arguments of the request that repeats it.
+    fn request_args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.setting.prefix().iter().copied().chain(self.args())
+    }
+
+    fn args(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut rest = self.encoded_args;
+        (0..self.arg_count).map_while(move |_| {
+            let (length, after) = rest.split_first_chunk()?;
+            let (arg, after) = after.split_at_checked(u16::from_be_bytes(*length).into())?;
+            rest = after;
+            Some(arg)
+        })
+    }
+}
+
+fn encode_entries<'a>(
+    entry: impl Fn(SessionSetting) -> Option<SessionSettingEntry<'a>>,
+) -> Zeroizing<Box<[u8]>> {
+    let entries = || SessionSetting::ALL.into_iter().filter_map(&entry);
+    let mut out = Vec::with_capacity(entries().map(|entry| 2 + entry.encoded_args.len()).sum());
+    for entry in entries() {
+        out.extend([entry.setting as u8, entry.arg_count]);
+        out.extend_from_slice(entry.encoded_args);
+    }
+    Zeroizing::new(out.into_boxed_slice())
+}
+
+/// Settings on which replies to ordinary requests depend.
+const POOL_SETTINGS: [SessionSetting; 3] =
+    [SessionSetting::Auth, SessionSetting::Protocol, SessionSetting::Db];
+/// Settings that only show people whose connection it is.
+const NAME_SETTINGS: [SessionSetting; 3] =
+    [SessionSetting::Name, SessionSetting::LibName, SessionSetting::LibVer];
+/// Settings that belong to one connection, and mean something only there.
+const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionSetting::NoTouch];
+
+impl SessionState {
+    /// Whether every ordinary request gets its reply on any connection that was set up with [`SessionState::pool_setup`].
+    pub(crate) fn is_poolable(&self) -> bool {
+        let is_pinned = self
+            .protocol
+            .settings()
+            .is_some_and(|it| PINNING_SETTINGS.iter().any(|setting| it.contains(*setting)));
+        self.protocol.is_plain() && !is_pinned
+    }
+
+    /// The requests that set up such a connection, and the number of their replies. Contains passwords.
+    pub(crate) fn pool_setup(&self) -> SetupRequests {
+        self.requests_for(&POOL_SETTINGS)
+    }
+
+    /// The requests that give a connection the names of this session, and the number of their replies.
+    pub(crate) fn set_name_requests(&self) -> SetupRequests {
+        self.requests_for(&NAME_SETTINGS)
+    }
+
+    /// The requests that remove these names.
+    pub(crate) fn clear_name_requests(&self) -> SetupRequests {
+        let (mut requests, mut replies) = SetupRequests::default();
+        let settings = self.protocol.settings();
+        for name in
+            NAME_SETTINGS.iter().filter(|name| settings.is_some_and(|it| it.contains(**name)))
+        {
+            requests.extend_from_slice(&encode_request(&[name.prefix(), &[b""]].concat()));
+            replies += 1;
+        }
+        (requests, replies)
+    }
+
+    /// Whether the client has logged in.
+    pub(crate) fn has_login(&self) -> bool {
+        self.protocol.settings().is_some_and(|settings| settings.contains(SessionSetting::Auth))
+    }
+}
+
+/// The user of a connection without a login.
+pub(super) const DEFAULT_USER: &[u8] = b"default";
+
+/// The settings of a session that identify the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ClientIdentity<'a> {
+    /// The user of the last successful login.
+    pub(crate) user: &'a [u8],
+    /// The name of the connection, or nothing.
+    pub(crate) name: &'a [u8],
+    /// The client library, or nothing.
+    pub(crate) library: &'a [u8],
+    /// Its version, or nothing.
+    pub(crate) version: &'a [u8],
+    /// The number of the database.
+    pub(crate) db: u32,
+}
+
+string_enum! {
+    /// What a client does.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum ClientState {
+        /// Its requests are forwarded.
+        Forwarded = "forwarded",
+        /// It waits for a master.
+        Held = "held",
+        /// It gets a connection to the master.
+        Connecting = "connecting",
+        /// It was idle when the master changed, and gets a connection with its next request.
+        Waiting = "waiting",
+        /// It waits for the reply to a blocking command.
+        Blocked = "blocked",
+        /// It has begun a transaction.
+        Transaction = "transaction",
+        /// It receives messages.
+        Subscribed = "subscribed",
+        /// The proxy cannot read its protocol, such as TLS.
+        Unknown = "unknown",
+    }
+}
+
+impl SessionState {
+    /// The application of this session.
+    pub(crate) fn identity(&self) -> ClientIdentity<'_> {
+        let value_of = |setting| {
+            let settings = self.protocol.settings();
+            settings.into_iter().flat_map(move |settings| settings.args(setting)).next()
+        };
+        let db =
+            value_of(SessionSetting::Db).and_then(|db| std::str::from_utf8(db).ok()?.parse().ok());
+        ClientIdentity {
+            user: self.user(),
+            name: value_of(SessionSetting::Name).unwrap_or_default(),
+            library: value_of(SessionSetting::LibName).unwrap_or_default(),
+            version: value_of(SessionSetting::LibVer).unwrap_or_default(),
+            db: db.unwrap_or(0),
+        }
+    }
+
+    /// Whether the client has received a reply.
+    pub(crate) fn has_received_reply(&self) -> bool {
+        self.protocol.answered > 0
+    }
+
+    /// Whether the client wants to know that requests take longer for a while.
+    pub(crate) fn wants_notifications(&self) -> bool {
+        self.protocol.resp3
+            && self.protocol.extended().is_some_and(|extra| extra.wants_notifications)
+    }
+
+    /// The user of the last successful login.
+    fn user(&self) -> &[u8] {
+        self.protocol.extended().and_then(logged_in_user).unwrap_or(DEFAULT_USER)
+    }
+
+    /// The user for whose clients this one counts. `None` while that is not known: before the first request, or
+    /// while a login is outstanding.
+    pub(crate) fn user_for_limit(&self) -> Option<&[u8]> {
+        let protocol = &self.protocol;
+        let outstanding = protocol.sent.saturating_sub(protocol.answered);
+        let (tracked, user) = match protocol.extended() {
+            Some(extra) if extra.tracked().any(PendingEffect::is_login) => return None,
+            Some(extra) => (extra.tracked().count() as u64, logged_in_user(extra)),
+            None => (0, None),
+        };
+        user.or((outstanding > tracked).then_some(DEFAULT_USER))
+    }
+
+    /// What keeps this session busy.
+    pub(crate) fn client_state(&self) -> ClientState {
+        let protocol = &self.protocol;
+        match protocol.tunnel {
+            Some(CloseReason::Subscribed) => return ClientState::Subscribed,
+            Some(_) => return ClientState::Unknown,
+            None => {}
+        }
+        if protocol.has_blocking_request() {
+            ClientState::Blocked
+        } else if protocol.subscribed {
+            ClientState::Subscribed
+        } else if protocol.open_transaction.is_active() || protocol.sent_transaction.is_active() {
+            ClientState::Transaction
+        } else {
+            ClientState::Forwarded
+        }
+    }
+}
+
+/// The user of the last successful login, if there was one.
+fn logged_in_user(extra: &ExtendedState) -> Option<&[u8]> {
+    let mut args = extra.settings.args(SessionSetting::Auth);
+    let first = args.next()?;
+    // A single argument is the password of the default user.
+    Some(if args.next().is_some() { first } else { DEFAULT_USER })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each request is sent after the reply to the one before.
+    fn state_after_exchanges(exchanges: &[(&str, &str)]) -> SessionState {
+        let mut state = SessionState::default();
+        for (request, reply) in exchanges {
+            state.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
+            state.inspect_replies(format!("{reply}\r\n").as_bytes(), false);
+        }
+        state
+    }
+
+    #[test]
+    fn sessions_with_the_same_user_database_and_protocol_have_the_same_setup() {
+        let one = state_after_exchanges(&[
+            ("HELLO 3 AUTH app secret SETNAME one", "%0"),
+            ("SELECT 2", "+OK"),
+            ("CLIENT SETINFO LIB-NAME x", "+OK"),
+            ("SELECT x", "-ERR invalid DB index"),
+        ]);
+        let two = state_after_exchanges(&[
+            ("AUTH app secret", "+OK"),
+            ("SELECT 2", "+OK"),
+            ("HELLO 3", "%0"),
+        ]);
+        assert!(one.is_poolable() && two.is_poolable() && one.has_login());
+        assert_eq!(one.pool_setup(), two.pool_setup());
+        assert_eq!(one.pool_setup().1, 3);
+        for (request, reply) in [
+            ("AUTH app other", "+OK"),
+            ("AUTH jobs secret", "+OK"),
+            ("SELECT 1", "+OK"),
+            ("HELLO 2", "*0"),
+        ] {
+            let mut two = state_after_exchanges(&[
+                ("AUTH app secret", "+OK"),
+                ("SELECT 2", "+OK"),
+                ("HELLO 3", "%0"),
+            ]);
+            two.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
+            two.inspect_replies(format!("{reply}\r\n").as_bytes(), false);
+            assert_ne!(one.pool_setup(), two.pool_setup(), "{request}");
+        }
+    }
+
+    #[test]
+    fn a_refused_login_changes_nothing() {
+        let state = state_after_exchanges(&[("AUTH app wrong", "-WRONGPASS no")]);
+        assert!(!state.has_login() && state.pool_setup().1 == 0);
+        let state = state_after_exchanges(&[
+            ("AUTH app secret", "+OK"),
+            ("AUTH other wrong", "-WRONGPASS no"),
+        ]);
+        assert_eq!(
+            state.pool_setup(),
+            state_after_exchanges(&[("AUTH app secret", "+OK")]).pool_setup()
+        );
+    }
+
+    #[test]
+    fn settings_of_a_single_connection_do_not_share() {
+        for (request, reply, poolable) in [
+            ("CLIENT NO-TOUCH ON", "+OK", false),
+            ("CLIENT NO-TOUCH OFF", "+OK", true),
+            // It may have logged in before it failed.
+            ("HELLO 3 AUTH app secret SETNAME x", "-ERR no", false),
+            ("HELLO 3 SOMETHING", "%0", false),
+        ] {
+            assert_eq!(
+                state_after_exchanges(&[(request, reply)]).is_poolable(),
+                poolable,
+                "{request}: {reply}"
+            );
+        }
+    }
+
+    /// Sends these requests, one a line, each answered with `OK`.
+    fn state_after(requests: &[&str]) -> SessionState {
+        let mut state = SessionState::default();
+        for request in requests {
+            state.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
+            state.inspect_replies(b"+OK\r\n", false);
+        }
+        state
+    }
+
+    fn user_after(requests: &[&str]) -> String {
+        String::from_utf8_lossy(state_after(requests).identity().user).into_owned()
+    }
+
+    #[test]
+    fn a_password_is_never_taken_for_a_user() {
+        assert_eq!(user_after(&[]), "default");
+        assert_eq!(user_after(&["AUTH hunter2"]), "default");
+        assert_eq!(user_after(&["AUTH app hunter2"]), "app");
+        assert_eq!(user_after(&["HELLO 2 AUTH app hunter2 SETNAME me"]), "app");
+        assert_eq!(user_after(&["AUTH app hunter2", "RESET"]), "default");
+        assert_eq!(user_after(&["AUTH app hunter2", "AUTH other hunter3"]), "other");
+    }
+
+    #[test]
+    fn a_login_counts_only_after_its_success() {
+        let mut state = state_after(&["AUTH app hunter2"]);
+        state.inspect_requests(b"AUTH other wrong\r\n", 0);
+        assert_eq!(state.identity().user, b"app");
+        state.inspect_replies(b"-WRONGPASS invalid username-password pair\r\n", false);
+        assert_eq!(state.identity().user, b"app");
+    }
+
+    /// Commands that set up a connection may come before the login, and say nothing about its user.
+    #[test]
+    fn a_client_counts_for_its_user_from_the_login_or_the_first_request() {
+        let mut state = SessionState::default();
+        assert_eq!(state.user_for_limit(), None);
+        state.inspect_requests(b"HELLO 2\r\nCLIENT SETNAME a\r\n", 0);
+        assert_eq!(state.user_for_limit(), None);
+        state.inspect_replies(b"*0\r\n+OK\r\n", false);
+        state.inspect_requests(b"AUTH app hunter2\r\nGET a\r\n", 0);
+        assert_eq!(state.user_for_limit(), None, "the login is outstanding");
+        state.inspect_replies(b"+OK\r\n", false);
+        assert_eq!(state.user_for_limit(), Some(&b"app"[..]));
+        let mut state = SessionState::default();
+        state.inspect_requests(b"GET a\r\n", 0);
+        assert_eq!(state.user_for_limit(), Some(DEFAULT_USER));
+        assert_eq!(state_after(&["AUTH hunter2"]).user_for_limit(), Some(DEFAULT_USER));
+    }
+
+    #[test]
+    fn the_application_is_known_by_what_it_has_set() {
+        let state = state_after(&[
+            "SELECT 3",
+            "CLIENT SETNAME worker-1",
+            "CLIENT SETINFO LIB-NAME redis-py",
+            "CLIENT SETINFO LIB-VER 5.0.1",
+        ]);
+        let identity = ClientIdentity {
+            user: b"default",
+            name: b"worker-1",
+            library: b"redis-py",
+            version: b"5.0.1",
+            db: 3,
+        };
+        assert_eq!(state.identity(), identity);
+    }
+
+    #[test]
+    fn the_state_follows_the_requests() {
+        assert_eq!(state_after(&["GET a"]).client_state(), ClientState::Forwarded);
+        assert_eq!(state_after(&["MULTI"]).client_state(), ClientState::Transaction);
+        let mut state = state_after(&[]);
+        state.inspect_requests(b"BLPOP queue 0\r\n", 0);
+        assert_eq!(state.client_state(), ClientState::Blocked);
+        let mut state = state_after(&[]);
+        state.inspect_requests(b"SUBSCRIBE news\r\n", 0);
+        state.inspect_replies(b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n", false);
+        assert_eq!(state.client_state(), ClientState::Subscribed);
+        assert_eq!(state_after(&["MONITOR"]).client_state(), ClientState::Subscribed);
+        let mut state = state_after(&[]);
+        state.inspect_requests(&[0x16, 3, 1, 0, 4], 0);
+        assert_eq!(state.client_state(), ClientState::Unknown);
+    }
+}

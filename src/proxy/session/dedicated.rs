@@ -1,0 +1,1048 @@
+//! A relay: forwards data between a client and its master, and ends the session.
+//!
+//! It is one future, which holds only both sockets and the session state while idle.
+
+use std::borrow::Cow;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use hive_election::Time;
+use tokio::net::TcpStream;
+
+use super::filter::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
+use super::{
+    ReconnectReason, Session, SessionEnd, WaitingSession, drain_upstream, filter, master_change,
+    pooled, update_hold_notification,
+};
+use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
+use crate::splice::SplicePipe;
+use crate::sync::MarkerWait;
+use crate::upstream::{DedicatedReason, Upstream};
+use crate::worker::TaskFlag;
+use crate::{socket, splice};
+
+/// A half-closed session ends after this many checks (every 10 s) without data.
+const MAX_IDLE_SWEEPS: u8 = 6;
+
+/// A session with a master. It ends with either side, or with its generation.
+pub(crate) struct Relay {
+    /// `None` after the end.
+    inner: Option<RelayState>,
+}
+
+struct RelayState {
+    session: Session,
+    upstream: TcpStream,
+    requests: Flow,
+    replies: Flow,
+    generation: u64,
+    last_sweep: u8,
+    idle_sweeps: u8,
+    /// The client does not accept replies any longer.
+    discards_replies: bool,
+}
+
+impl Relay {
+    /// Creates a relay on this connection. See [`WaitingSession::start`].
+    pub(super) fn new(
+        waiting: WaitingSession,
+        upstream: TcpStream,
+        retry: Vec<u8>,
+        force_read: bool,
+    ) -> Relay {
+        let WaitingSession { mut session, generation, unsent_requests, unsent_replies, reason } =
+            waiting;
+        if !session.slot.has_dedicated() {
+            session.slot.set_dedicated(DedicatedReason::Mode);
+        }
+        let worker = session.slot.worker();
+        if reason != ReconnectReason::New && worker.shared().routes.stamp().syncs_replicas() {
+            session.state.require_confirmation_of_all();
+        }
+        worker.update_partial_bytes(0, session.state.buffered_bytes());
+        let requests = Flow::new([&retry[..], &unsent_requests].concat(), retry.len(), force_read);
+        let (released, last_sweep) = (unsent_replies.len(), worker.sweep_count());
+        let replies = Flow::new(unsent_replies.into_vec(), released, false);
+        let inner = RelayState {
+            session,
+            upstream,
+            requests,
+            replies,
+            generation,
+            last_sweep,
+            idle_sweeps: 0,
+            discards_replies: false,
+        };
+        Relay { inner: Some(inner) }
+    }
+}
+
+impl Future for Relay {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let relay = self.get_mut();
+        let Some(inner) = &mut relay.inner else { return Poll::Ready(()) };
+        let buffered_before = inner.session.state.buffered_bytes();
+        let end = inner.poll_session(cx);
+        inner
+            .session
+            .worker()
+            .update_partial_bytes(buffered_before, inner.session.state.buffered_bytes());
+        inner.session.report_to_worker(Some(&inner.upstream));
+        let end = ready!(end);
+        if let Some(inner) = relay.inner.take() {
+            inner.finish(end);
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        if let Some(inner) = &self.inner {
+            // The worker is shutting down.
+            socket::reset_on_close(&inner.upstream);
+            socket::reset_on_close(&inner.session.client);
+            inner.unregister();
+        }
+    }
+}
+
+impl RelayState {
+    fn poll_session(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
+        self.session.slot.register_task(cx.waker());
+        let is_current =
+            self.session.worker().shared().routes.stamp().generation() == self.generation;
+        match if is_current {
+            ready!(self.poll_forward(cx))
+        } else {
+            SessionEnd::Reconnect(ReconnectReason::MasterChanged)
+        } {
+            SessionEnd::Reconnect(ReconnectReason::MasterChanged) => self.poll_master_change(cx),
+            SessionEnd::Reconnect(ReconnectReason::NotExecuted) => {
+                Poll::Ready(self.reconnect_or_cut(ReconnectReason::NotExecuted))
+            }
+            end => Poll::Ready(end),
+        }
+    }
+
+    /// Moves the data of both directions, while the master is the current one.
+    fn poll_forward(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
+        if !update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
+            return Poll::Ready(SessionEnd::ClientGone);
+        }
+        // Replies come first, so that data that a master sent before its connection broke is
+        // delivered.
+        if !self.replies.done
+            && let Poll::Ready(result) = self.poll_replies(cx)
+            && let Some(end) = self.handle_replies_done(result)
+        {
+            return Poll::Ready(end);
+        }
+        if !self.requests.done
+            && !self.is_over_budget()
+            && let Poll::Ready(result) = self.poll_requests(cx)
+            && let Some(end) = self.handle_requests_done(result)
+        {
+            return Poll::Ready(end);
+        }
+        match (self.requests.done, self.replies.done) {
+            (true, _) if self.is_answered() => Poll::Ready(SessionEnd::Complete),
+            (true, true) => Poll::Ready(SessionEnd::Complete),
+            (false, false) if self.is_drained() => Poll::Ready(SessionEnd::Drained),
+            (false, false) if self.may_return_to_pool() => {
+                Poll::Ready(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(None)))
+            }
+            (false, false) => Poll::Pending,
+            _ => self.poll_half_closed(),
+        }
+    }
+
+    fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let (from, to, state) = (&self.upstream, &self.session.client, &mut self.session.state);
+        let last_released_at = &mut self.session.last_reply_at;
+        self.replies.poll(
+            cx,
+            &mut DirectionIo {
+                from,
+                to,
+                filter,
+                state,
+                last_released_at,
+                budget: POLL_BUDGET_BYTES,
+            },
+        )
+    }
+
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
+        let budget = if self.is_throttled() { THROTTLED_BUDGET_BYTES } else { POLL_BUDGET_BYTES };
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
+        let (from, to, state) = (&self.session.client, &self.upstream, &mut self.session.state);
+        // Only replies count for the age of a session.
+        let last_released_at = &mut Time(0);
+        self.requests
+            .poll(cx, &mut DirectionIo { from, to, filter, state, last_released_at, budget })
+    }
+
+    fn handle_replies_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
+        match result {
+            Ok(()) if self.session.state.has_quit() => return Some(SessionEnd::Complete),
+            Ok(()) | Err(SessionEnd::UpstreamClosed) if self.may_wait_for_master() => {
+                return Some(SessionEnd::Reconnect(ReconnectReason::UpstreamLost));
+            }
+            // If both directions are done, closing the socket signals the end.
+            Ok(()) if self.requests.done => {}
+            Ok(()) => socket::shutdown_write(&self.session.client),
+            // Requests that the client sent before it closed still go to the master.
+            Err(SessionEnd::ClientGone) if !self.requests.done => {
+                (self.replies, self.discards_replies) = (Flow::default(), true)
+            }
+            Err(end) => return Some(end),
+        }
+        self.replies.done = true;
+        None
+    }
+
+    fn handle_requests_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
+        match result {
+            Ok(()) if self.discards_replies => return Some(SessionEnd::ClientGone),
+            Ok(()) if self.is_answered() => return Some(SessionEnd::Complete),
+            // The side that closes first keeps its port for a minute. A reset after the last reply
+            // avoids that, and no request is unread at that point.
+            Ok(()) if self.session.state.needs_eof_forwarded() || self.replies.done => {
+                socket::shutdown_write(&self.upstream)
+            }
+            Ok(()) => self.session.worker().start_late_reply_timer(self.session.slot.task_id()),
+            // The master may have sent a reply before that. The end of its data ends the session.
+            Err(SessionEnd::UpstreamClosed) if !self.replies.done => {
+                self.requests = Flow::default()
+            }
+            Err(end) => return Some(end),
+        }
+        self.requests.done = true;
+        None
+    }
+
+    /// One direction has ended. The other one continues as long as it makes progress. Otherwise a
+    /// peer that vanished, or a client that never closes after its master did, would stay forever.
+    fn poll_half_closed(&mut self) -> Poll<SessionEnd> {
+        let worker = self.session.worker();
+        if self.requests.done && self.session.slot.set_flag(TaskFlag::LateReplyTimeout, false) {
+            socket::shutdown_write(&self.upstream);
+        }
+        self.session.slot.set_flag(TaskFlag::HalfClosed, true);
+        if worker.sweep_count() != self.last_sweep {
+            self.last_sweep = worker.sweep_count();
+            let progressed = self.requests.take_progressed() | self.replies.take_progressed();
+            self.idle_sweeps = if progressed { 0 } else { self.idle_sweeps + 1 };
+        }
+        if self.idle_sweeps > MAX_IDLE_SWEEPS {
+            Poll::Ready(SessionEnd::ClientGone)
+        } else {
+            Poll::Pending
+        }
+    }
+
+    /// Whether the master has answered all requests, and the client has received the answers.
+    fn is_answered(&self) -> bool {
+        self.replies.is_empty() && self.session.state.is_answered()
+    }
+
+    /// Whether no reply is outstanding, now or later.
+    fn is_idle(&self) -> bool {
+        self.replies.is_empty()
+            && self.session.state.is_idle()
+            && self.session.state.check_move(MasterChangeKind::Switchover).is_ok()
+    }
+
+    /// Whether the session can wait without a master, and possibly continue with another one.
+    fn may_wait_for_master(&self) -> bool {
+        self.move_blocker().is_none()
+            && self.is_idle()
+            && self.session.worker().shared().settings.move_sessions
+    }
+
+    /// Whether the next requests can be shared: the last ones were ordinary, and their replies prove that they were executed.
+    fn may_return_to_pool(&self) -> bool {
+        let state = &self.session.state;
+        pooled::has_enough_poolable_sends(&self.session.slot)
+            && self.requests.is_empty()
+            && self.move_blocker().is_none()
+            && self.is_idle()
+            && state.is_poolable()
+            && !state.is_request_deferred()
+    }
+
+    /// Whether this node stops, or a redirected reader is to be disconnected, and no request is
+    /// outstanding or incomplete.
+    fn is_drained(&self) -> bool {
+        self.session.slot.should_drain()
+            && self.requests.is_empty()
+            && self.replies.is_empty()
+            && self.move_blocker().is_none()
+            && match self.session.state.check_move(MasterChangeKind::Switchover) {
+                Ok(()) | Err(CloseReason::Script) => true,
+                Err(CloseReason::Tracking) => self.session.state.is_idle(),
+                Err(_) => false,
+            }
+    }
+
+    fn finish(self, end: SessionEnd) {
+        self.unregister();
+        match end {
+            // Data in transit to the client is still delivered. Then the connection closes.
+            SessionEnd::Complete | SessionEnd::ClientGone if self.session.state.is_answered() => {
+                socket::reset_on_close(&self.upstream);
+            }
+            SessionEnd::Complete | SessionEnd::UpstreamClosed => {}
+            // The client is gone, but its requests still have to be executed.
+            SessionEnd::ClientGone => drain_upstream(self.upstream, self.session.slot),
+            SessionEnd::Reconnect(reason @ ReconnectReason::SwitchUpstream(_)) => {
+                self.session.slot.stats().poolable_sends.set(0);
+                let (waiting, stream) = self.into_waiting(reason);
+                waiting.start(Upstream::shared(Some(stream)), Vec::new(), true);
+            }
+            SessionEnd::Reconnect(reason) => {
+                socket::reset_on_close(&self.upstream);
+                master_change::move_session(self.into_waiting(reason).0);
+            }
+            SessionEnd::Cut(_)
+            | SessionEnd::Drained
+            | SessionEnd::MasterBusy
+            | SessionEnd::OverUserLimit(_) => {
+                socket::reset_on_close(&self.upstream);
+                self.session.close(end);
+            }
+        }
+    }
+
+    /// The worker no longer tracks this relay.
+    fn unregister(&self) {
+        self.session.worker().update_partial_bytes(self.session.state.buffered_bytes(), 0);
+        self.session.slot.unregister_task();
+    }
+}
+
+/// Size of the requests in one turn, in bytes. Redis executes that many small ones within a tenth of a millisecond.
+pub(super) const THROTTLED_BUDGET_BYTES: usize = 4 * 1024;
+/// Number of outstanding requests above which the next turn has to wait. Some remain, so that Redis has work until the
+/// next ones arrive.
+const MAX_THROTTLED_OUTSTANDING: u64 = 64;
+
+impl RelayState {
+    /// Whether this client has long pipelines, and others share connections.
+    pub(super) fn is_throttled(&self) -> bool {
+        let worker = self.session.worker();
+        self.session.slot.stats().dedicated.get() == Some(DedicatedReason::Large)
+            && worker.upstream.is_pool_busy(worker.now())
+    }
+
+    /// Whether replies have to come before the next requests are read. They wake this relay. A client that does not read its
+    /// replies may wait until all of its requests are taken.
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.session.state.outstanding() > MAX_THROTTLED_OUTSTANDING
+            && self.session.state.has_only_plain_outstanding()
+            && self.replies.is_empty()
+            // What waits to be sent has not reached the master, and no reply would come.
+            && !self.requests.is_committed()
+            && self.is_throttled()
+    }
+}
+
+impl RelayState {
+    /// Why the session cannot continue on another master, if data is in transit.
+    pub(super) fn move_blocker(&self) -> Option<CloseReason> {
+        let reason = if self.requests.is_committed() || self.requests.done || self.replies.done {
+            CloseReason::HalfRequest
+        } else if !self.replies.is_all_released() {
+            CloseReason::Outstanding
+        } else {
+            return None;
+        };
+        // The session state may know a more specific reason.
+        Some(self.session.state.check_move(MasterChangeKind::Switchover).err().unwrap_or(reason))
+    }
+
+    pub(super) fn reconnect_or_cut(&self, reason: ReconnectReason) -> SessionEnd {
+        self.move_blocker().map_or(SessionEnd::Reconnect(reason), SessionEnd::Cut)
+    }
+
+    /// The route has changed. Data of the old master may have arrived without being inspected. In a
+    /// switchover it can state that requests were not executed. Any other data is a reply that the
+    /// client will not receive. Pending while the client still waits for replies that the next master confirms, or that the
+    /// old one owes.
+    pub(super) fn poll_master_change(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
+        if self.replies.ends_session() {
+            return Poll::Ready(SessionEnd::Cut(CloseReason::Outstanding));
+        }
+        let result = ready!(self.poll_late_replies(cx));
+        Poll::Ready(result.err().unwrap_or_else(|| self.leave_master()))
+    }
+
+    fn leave_master(&mut self) -> SessionEnd {
+        let blocker = self.session.state.check_move(MasterChangeKind::Switchover).err();
+        if let Some(reason @ (CloseReason::Blocked | CloseReason::Outstanding)) = blocker
+            && (reason == CloseReason::Blocked || self.session.state.may_be_retried())
+        {
+            let uninspected = self.take_uninspected_replies();
+            if self.session.state.accept_block_timeout(&uninspected) {
+                return self.reconnect_or_cut(ReconnectReason::NotExecuted);
+            }
+            let decision = filter::inspect_master_replies(
+                self.session.slot.worker(),
+                &mut self.session.state,
+                &uninspected,
+                true,
+            );
+            if decision.not_executed && decision.released == 0 {
+                return self.reconnect_or_cut(ReconnectReason::NotExecuted);
+            }
+            if !uninspected.is_empty() {
+                return SessionEnd::Cut(reason);
+            }
+        }
+        self.reconnect_or_cut(ReconnectReason::MasterChanged)
+    }
+
+    /// Takes data of the master that was not inspected.
+    fn take_uninspected_replies(&mut self) -> Vec<u8> {
+        let (mut released, released_len) = self.replies.take();
+        let mut uninspected = released.split_off(released_len);
+        self.replies.put_back(released, released_len, None);
+        let mut buffer = self.session.worker().buffer.borrow_mut();
+        let received = socket::recv_now(&self.upstream, &mut buffer).unwrap_or(0);
+        uninspected.extend_from_slice(buffer.get(..received).unwrap_or_default());
+        uninspected
+    }
+
+    /// The session, and its connection to the master.
+    pub(super) fn into_waiting(mut self, reason: ReconnectReason) -> (WaitingSession, TcpStream) {
+        let waiting = WaitingSession {
+            session: self.session,
+            generation: self.generation,
+            unsent_requests: self.requests.take().0,
+            unsent_replies: self.replies.take().0.into_boxed_slice(),
+            reason,
+        };
+        (waiting, self.upstream)
+    }
+}
+
+impl RelayState {
+    /// Passes on the replies that wait for copies. Then what the old master still owes, if the next one has all that it had.
+    pub(super) fn poll_late_replies(&mut self, cx: &mut Context<'_>) -> LateReplyPoll {
+        ready!(self.poll_unconfirmed_replies())?;
+        let worker = self.session.worker().clone();
+        let is_lossless = worker.shared().routes.is_lossless_since(self.generation);
+        if !is_lossless || self.requests.is_committed() {
+            return LATE_REPLIES_DONE;
+        }
+        let mut has_uninspected = !self.replies.is_all_released();
+        while self.expects_late_replies() {
+            if std::mem::take(&mut has_uninspected) {
+                ready!(self.forward_late_replies())?;
+                continue;
+            }
+            if self.replies.has_released() {
+                // The client reads slowly.
+                if self.session.client.poll_write_ready(cx).is_pending() {
+                    return self.wait_for_late_replies();
+                }
+                self.flush_replies()?;
+                continue;
+            }
+            match self.upstream.poll_read_ready(cx) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(_)) => return LATE_REPLIES_DONE,
+                Poll::Pending => return self.wait_for_late_replies(),
+            }
+            let mut buffer = worker.buffer.borrow_mut();
+            match socket::recv(&self.upstream, &mut buffer) {
+                Ok(0) => return LATE_REPLIES_DONE,
+                Ok(received) => {
+                    let (mut bytes, _) = self.replies.take();
+                    bytes.extend_from_slice(&buffer[..received]);
+                    self.replies.put_back(bytes, 0, None);
+                    has_uninspected = true;
+                }
+                Err(error) if socket::is_retryable(&error) => {}
+                Err(_) => return LATE_REPLIES_DONE,
+            }
+        }
+        LATE_REPLIES_DONE
+    }
+
+    /// Passes on what was received, when enough copies have what it shows.
+    fn forward_late_replies(&mut self) -> LateReplyPoll {
+        let worker = self.session.worker().clone();
+        let (shared, now) = (worker.shared(), worker.now());
+        if !shared.routes.stamp().syncs_replicas() {
+            return Poll::Ready(self.release_replies(now));
+        }
+        let (bytes, released) = self.replies.take();
+        let marker_wait = MarkerWait::new(
+            shared.markers.next_marker(),
+            now,
+            &worker.unconfirmed_bytes,
+            bytes.len(),
+        );
+        self.replies.put_back(bytes, released, Some(marker_wait));
+        self.poll_unconfirmed_replies()
+    }
+
+    /// Whether replies are outstanding, and the session may continue elsewhere when they have come.
+    fn expects_late_replies(&self) -> bool {
+        let movable = self.session.state.check_move(MasterChangeKind::Switchover);
+        self.session.state.outstanding() > 0
+            && matches!(
+                movable,
+                Err(CloseReason::Outstanding | CloseReason::Blocked | CloseReason::Transaction)
+            )
+    }
+
+    fn wait_for_late_replies(&self) -> LateReplyPoll {
+        let slot = &self.session.slot;
+        // The first call also forgets what an earlier session has left in this slot.
+        let timed_out = slot.set_flag(TaskFlag::LateReplyTimeout, false);
+        if slot.set_flag(TaskFlag::AwaitsLateReplies, true) {
+            slot.worker().start_late_reply_timer(slot.task_id());
+        } else if timed_out {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
+        }
+        Poll::Pending
+    }
+}
+
+/// What becomes of replies of an old master. Pending while they wait for the next master, or for its copies. An error
+/// ends the session.
+pub(super) type LateReplyPoll = Poll<Result<(), SessionEnd>>;
+
+/// No replies wait any longer.
+pub(super) const LATE_REPLIES_DONE: LateReplyPoll = Poll::Ready(Ok(()));
+
+impl RelayState {
+    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
+    pub(super) fn has_only_unsent_requests(&self) -> bool {
+        let client_has_data = || matches!(socket::peek_now(&self.session.client), Ok(1..));
+        self.is_idle() && (!self.requests.is_empty() || client_has_data())
+    }
+
+    /// They go out when the copies of the next master have what they show. Otherwise the client gets errors.
+    pub(super) fn poll_unconfirmed_replies(&mut self) -> LateReplyPoll {
+        let Some((marker, since)) = self.replies.awaited_marker() else { return LATE_REPLIES_DONE };
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        Poll::Ready(match ready!(filter.poll_confirmed_by_successor(marker, since)) {
+            true => self.release_replies(since),
+            false if filter.may_leak_messages(&self.session.state) => {
+                Err(SessionEnd::Cut(CloseReason::Subscribed))
+            }
+            false => match self.replies.take_unconfirmed(&mut self.session.state) {
+                Some(errors) => Err(self.send_unconfirmed_errors(&errors)),
+                None => Ok(()),
+            },
+        })
+    }
+
+    /// Releases replies of an old master that came before this time, and sends what the client takes at once.
+    pub(super) fn release_replies(&mut self, since: Time) -> Result<(), SessionEnd> {
+        let (mut bytes, already_released) = self.replies.take();
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        // The old master may have refused requests that the next one can execute.
+        let permit = ForwardPermit { now: since, held: true, sync_replicas: true };
+        let decision = filter.inspect_and_measure(
+            &mut self.session.state,
+            &bytes[already_released..],
+            &permit,
+        );
+        let released = already_released + decision.released;
+        if decision.end.is_some() {
+            bytes.truncate(released);
+        }
+        self.session.last_reply_at = self.session.last_reply_at.max(since);
+        self.replies.put_back(bytes, released, None);
+        self.flush_replies()?;
+        match decision.end {
+            None => Ok(()),
+            Some(SessionEnd::Reconnect(reason)) => Err(self.reconnect_or_cut(reason)),
+            Some(_) if self.replies.has_released() => {
+                Err(SessionEnd::Cut(CloseReason::Outstanding))
+            }
+            Some(end) => Err(end),
+        }
+    }
+
+    /// Sends released replies, as far as the client takes them now. Fails if the client is gone.
+    pub(super) fn flush_replies(&mut self) -> Result<(), SessionEnd> {
+        let (mut bytes, released) = self.replies.take();
+        let sent = socket::send(&self.session.client, &bytes[..released])
+            .map_err(|_| SessionEnd::ClientGone)?;
+        self.session.worker().counters().bytes_down.add(sent as u64);
+        self.replies.put_back(bytes.split_off(sent), released - sent, None);
+        Ok(())
+    }
+
+    /// The next master may lack what the replies show. The client gets errors instead, so that it does not
+    /// send the same again, and continues if it may.
+    fn send_unconfirmed_errors(&mut self, errors: &[u8]) -> SessionEnd {
+        let sent = socket::send(&self.session.client, errors).unwrap_or(0);
+        self.session.worker().counters().bytes_down.add(sent as u64);
+        if sent < errors.len() {
+            return SessionEnd::Cut(CloseReason::Outstanding);
+        }
+        match self.session.end_after_unconfirmed(self.generation) {
+            SessionEnd::Reconnect(reason) => self.reconnect_or_cut(reason),
+            end => end,
+        }
+    }
+}
+
+/// Bytes moved in one direction before other sessions get their turn.
+pub(super) const POLL_BUDGET_BYTES: usize = 512 * 1024;
+/// Minimum that a step counts towards [`POLL_BUDGET_BYTES`], however little it moves.
+const MIN_STEP_COST_BYTES: usize = 16 * 1024;
+/// The session state holds back less than this of a request.
+const MAX_BUFFERED_BYTES: usize = 2 * 1024 * 1024;
+/// Size of a body from which splicing is cheaper than copying.
+const MIN_SPLICE_BYTES: u64 = 64 * 1024;
+
+/// One direction.
+#[derive(Default)]
+pub(super) struct Flow {
+    /// Data that was read and not yet written. Boxed, because an idle session has none.
+    buffered: Option<Box<FlowBuffer>>,
+    /// Number of following bytes to forward without parsing.
+    body_remaining: u64,
+    /// Read without waiting for readiness, until nothing is left.
+    force_read: bool,
+    eof: bool,
+    progressed: bool,
+    /// The end was forwarded, or the other side is closed.
+    pub(super) done: bool,
+}
+
+/// Both sockets of a direction, and everything that decides about its data.
+pub(super) struct DirectionIo<'a> {
+    pub(super) from: &'a TcpStream,
+    pub(super) to: &'a TcpStream,
+    pub(super) filter: ForwardFilter<'a>,
+    pub(super) state: &'a mut SessionState,
+    /// When data was last released.
+    pub(super) last_released_at: &'a mut Time,
+    /// Bytes that may be moved before other sessions get their turn.
+    pub(super) budget: usize,
+}
+
+/// At most one buffer, or one pipe.
+#[derive(Default)]
+struct FlowBuffer {
+    bytes: Vec<u8>,
+    /// Number of bytes already written.
+    sent: usize,
+    /// Number of bytes that the session state has released.
+    released: usize,
+    /// After these bytes comes data that the session state has not inspected.
+    needs_inspection: bool,
+    /// The rest waits for the end of a hold, and not for more data.
+    held: bool,
+    /// Data that follows the released bytes.
+    pipe: Option<SplicePipe>,
+    /// What happens after that.
+    end: Option<SessionEnd>,
+    /// They are replies that wait for copies.
+    marker_wait: Option<MarkerWait>,
+}
+
+impl Flow {
+    /// Creates a direction that starts with these bytes, of which `clear` are already released.
+    /// `unread`: the socket may have data for which the runtime will not report readiness again.
+    pub(super) fn new(bytes: Vec<u8>, released: usize, force_read: bool) -> Flow {
+        let mut flow = Flow { force_read, ..Flow::default() };
+        flow.put_back(bytes, released, None);
+        flow
+    }
+
+    /// Keeps these bytes, of which `clear` are released. The others may wait for copies.
+    pub(super) fn put_back(
+        &mut self,
+        bytes: Vec<u8>,
+        released: usize,
+        marker_wait: Option<MarkerWait>,
+    ) {
+        if !bytes.is_empty() {
+            self.set_buffered(FlowBuffer {
+                bytes,
+                released,
+                marker_wait,
+                needs_inspection: true,
+                ..FlowBuffer::default()
+            });
+        }
+    }
+
+    /// Takes all bytes that wait here, and the number of released ones among them, which come first.
+    pub(super) fn take(&mut self) -> (Vec<u8>, usize) {
+        let Some(mut buffered) = self.buffered.take() else { return Default::default() };
+        if let Some(pipe) = buffered.pipe {
+            let bytes = pipe.into_bytes();
+            let released = bytes.len();
+            return (bytes, released);
+        }
+        buffered.bytes.drain(..buffered.sent);
+        (buffered.bytes, buffered.released - buffered.sent)
+    }
+
+    /// Moves available data. Ready at the end of file, when everything before it is written, or when
+    /// the direction cannot continue.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<(), SessionEnd>> {
+        let mut budget = io.budget;
+        while budget > 0 {
+            if self.eof && self.buffered.is_none() {
+                return Poll::Ready(Ok(()));
+            }
+            let moved = ready!(self.poll_step(cx, io))?;
+            budget = budget.saturating_sub(moved.max(MIN_STEP_COST_BYTES));
+        }
+        // Wakes this task after the sockets of all other sessions were polled.
+        let _ = pin!(tokio::task::yield_now()).poll(cx);
+        Poll::Pending
+    }
+
+    /// Whether the end of file was read, or released bytes wait here.
+    pub(super) fn is_committed(&self) -> bool {
+        self.eof || self.has_released()
+    }
+
+    /// Whether released bytes wait here.
+    pub(super) fn has_released(&self) -> bool {
+        self.buffered
+            .as_ref()
+            .is_some_and(|buffered| buffered.released > 0 || buffered.pipe.is_some())
+    }
+
+    /// Whether no bytes wait here.
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffered.is_none()
+    }
+
+    /// Whether all bytes that wait here are released.
+    pub(super) fn is_all_released(&self) -> bool {
+        self.buffered.as_ref().is_none_or(|buffered| buffered.released == buffered.bytes.len())
+    }
+
+    /// Whether the session may not continue after the bytes that wait here.
+    pub(super) fn ends_session(&self) -> bool {
+        let end = self.buffered.as_ref().and_then(|buffered| buffered.end);
+        end.is_some_and(|end| !matches!(end, SessionEnd::Reconnect(_)))
+    }
+
+    /// Whether data was forwarded since the last call.
+    pub(super) fn take_progressed(&mut self) -> bool {
+        std::mem::take(&mut self.progressed)
+    }
+
+    fn poll_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let Some(buffered) = &mut self.buffered else { return self.poll_receive(cx, io) };
+        if buffered.sent < buffered.released || buffered.pipe.is_some() {
+            return self.poll_write(cx, io);
+        }
+        if let Some(end) = buffered.end {
+            self.buffered = None;
+            return Poll::Ready(Err(end));
+        }
+        if self.eof {
+            // The rest of an incomplete request or reply, which will never be complete.
+            buffered.released = buffered.bytes.len();
+            self.compact();
+            return Poll::Ready(Ok(0));
+        }
+        if buffered.needs_inspection || (buffered.held && io.filter.is_hold_over()) {
+            let marker_wait = buffered.marker_wait.take();
+            let bytes = self.take_buffered();
+            return self.forward(Cow::Owned(bytes), marker_wait, io);
+        }
+        self.poll_receive(cx, io)
+    }
+
+    fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.filter.poll_may_read(io.state));
+        if !self.force_read {
+            ready!(io.from.poll_read_ready(cx))
+                .map_err(|_| io.filter.direction.end_on_read_error())?;
+        }
+        if !self.force_read
+            && self.body_remaining >= MIN_SPLICE_BYTES
+            && io.filter.worker.shared().settings.splice
+        {
+            let pipe = io.filter.worker.pipes.borrow_mut().acquire();
+            if let Some(pipe) = pipe {
+                return self.splice(pipe, io);
+            }
+        }
+        self.read_and_forward(io)
+    }
+
+    /// Receives once, into the shared buffer. A few kept bytes are copied in front of the new ones.
+    fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+        let mut buffer = io.filter.worker.buffer.borrow_mut();
+        let buffered = self.buffered.as_ref().map_or(&[][..], |buffered| &buffered.bytes);
+        let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
+        let (prefix, free) = buffer.split_at_mut(prefix_len);
+        prefix.copy_from_slice(&buffered[..prefix_len]);
+        // The rest of a value is no further request.
+        let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
+        let free = &mut free[..max_len];
+        let received = socket::recv_or_force(io.from, free, &mut self.force_read);
+        match received {
+            Ok(0) => self.eof = true,
+            Ok(received) if prefix_len < buffered.len() => {
+                let mut bytes = self.take_buffered();
+                bytes.extend_from_slice(&free[..received]);
+                return self.forward(Cow::Owned(bytes), None, io);
+            }
+            Ok(received) => {
+                return self.forward(Cow::Borrowed(&buffer[..prefix_len + received]), None, io);
+            }
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
+        }
+        Poll::Ready(Ok(0))
+    }
+
+    /// Writes what may be sent of this input, which starts with all kept bytes.
+    fn forward(
+        &mut self,
+        input: Cow<'_, [u8]>,
+        mut marker_wait: Option<MarkerWait>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let permit = match io.filter.poll_permit(io.state, false) {
+            Poll::Ready(Ok(permit)) => permit,
+            other => {
+                let bytes = input.into_owned();
+                self.set_buffered(FlowBuffer {
+                    bytes,
+                    needs_inspection: true,
+                    marker_wait,
+                    ..FlowBuffer::default()
+                });
+                return other.map_ok(|_| 0);
+            }
+        };
+        // The rest of a value was there when its beginning went out.
+        if permit.sync_replicas && input.len() as u64 > self.body_remaining {
+            match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return self.fail_unconfirmed(&input, &permit, io),
+                Poll::Pending => {
+                    self.put_back(input.into_owned(), 0, marker_wait);
+                    return Poll::Pending;
+                }
+            }
+        }
+        let ForwardDecision { mut released, body_remaining, end, block_timed_out: timed_out, edit } =
+            io.filter.inspect_and_measure(io.state, &input, &permit);
+        self.body_remaining = body_remaining;
+        if io.filter.direction == Direction::Requests {
+            pooled::record_dedicated_send(io.filter.slot, &input[..released]);
+        }
+        let input = match edit {
+            Some(edit) => {
+                let mut bytes = input.into_owned();
+                let rest = bytes.split_off(released.min(bytes.len()));
+                bytes.extend_from_slice(edit.insert);
+                released = bytes.len();
+                bytes.extend_from_slice(rest.get(edit.remove..).unwrap_or_default());
+                Cow::Owned(bytes)
+            }
+            None => input,
+        };
+        let sent = if released == 0 { Ok(0) } else { socket::send(io.to, &input[..released]) };
+        let sent = sent.map_err(|_| io.filter.direction.end_on_write_error())?;
+        if released > 0 && !timed_out {
+            *io.last_released_at = permit.now;
+        }
+        self.record_sent(sent, io);
+        if sent == input.len() && end.is_none() {
+            self.buffered = None;
+            return Poll::Ready(Ok(sent));
+        }
+        let mut bytes = if sent == 0 { input.into_owned() } else { input[sent..].to_vec() };
+        let released = released - sent;
+        if end.is_some() {
+            // Data after a stop is discarded.
+            bytes.truncate(released);
+        } else if bytes.len() - released > MAX_BUFFERED_BYTES {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::HalfRequest)));
+        }
+        // Data that a hold, an earlier request or an edit has stopped must be inspected again, even if nothing more
+        // arrives.
+        let needs_inspection = edit.is_some()
+            || (permit.held && io.filter.is_blocked_by_hold(io.state, false))
+            || io.filter.is_blocked_by_replies(io.state);
+        self.set_buffered(FlowBuffer {
+            bytes,
+            released,
+            end,
+            needs_inspection,
+            held: permit.held,
+            ..FlowBuffer::default()
+        });
+        Poll::Ready(Ok(sent))
+    }
+
+    /// Replies have waited for too long: the client gets errors instead of those to writes.
+    fn fail_unconfirmed(
+        &mut self,
+        input: &[u8],
+        permit: &ForwardPermit,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let has_messages = io.filter.may_leak_messages(io.state);
+        let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
+        let rest = input.get(consumed..).unwrap_or_default();
+        // Of what cannot be followed no reply can be told from another one.
+        if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
+        }
+        let released = bytes.len();
+        bytes.extend_from_slice(rest);
+        self.set_buffered(FlowBuffer {
+            bytes,
+            released,
+            needs_inspection: true,
+            ..FlowBuffer::default()
+        });
+        Poll::Ready(Ok(0))
+    }
+
+    /// The marker that the replies here wait for, and a time after they came.
+    pub(super) fn awaited_marker(&self) -> Option<(u64, Time)> {
+        let marker_wait = self.buffered.as_ref()?.marker_wait.as_ref()?;
+        Some((marker_wait.marker, marker_wait.since))
+    }
+
+    /// Takes replies that wait for copies, if all that is outstanding is here.
+    pub(super) fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
+        let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
+        let (head, rest) = buffered.bytes.split_at(buffered.released);
+        let (errors, consumed) = state.replace_unconfirmed(rest, false);
+        let is_complete = consumed == rest.len() && state.is_answered();
+        let out = is_complete.then(|| [head, &errors].concat());
+        self.buffered = None;
+        out
+    }
+
+    fn splice(
+        &mut self,
+        mut pipe: SplicePipe,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        match pipe.fill(io.from, self.body_remaining) {
+            Ok(0) => self.eof = true,
+            Ok(moved) => {
+                self.body_remaining = self.body_remaining.saturating_sub(moved as u64);
+                io.filter.record_spliced(io.state, moved);
+                self.set_buffered(FlowBuffer { pipe: Some(pipe), ..FlowBuffer::default() });
+                return self.write_pipe(io);
+            }
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(error) if splice::is_splice_unavailable(&error) => {
+                io.filter.worker.pipes.borrow_mut().disable(&error);
+            }
+            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
+        }
+        io.filter.worker.pipes.borrow_mut().release(pipe);
+        Poll::Ready(Ok(0))
+    }
+
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.to.poll_write_ready(cx)).map_err(|_| io.filter.direction.end_on_write_error())?;
+        if self.buffered.as_ref().is_some_and(|buffered| buffered.pipe.is_some()) {
+            return self.write_pipe(io);
+        }
+        ready!(io.filter.poll_permit(io.state, true))?;
+        let Some(buffered) = &mut self.buffered else { return Poll::Ready(Ok(0)) };
+        let rest = buffered.bytes.get(buffered.sent..buffered.released).unwrap_or_default();
+        let sent =
+            socket::send(io.to, rest).map_err(|_| io.filter.direction.end_on_write_error())?;
+        buffered.sent += sent;
+        self.record_sent(sent, io);
+        self.compact();
+        Poll::Ready(Ok(sent))
+    }
+
+    fn write_pipe(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.filter.poll_permit(io.state, true))?;
+        let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
+        let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
+        let sent = pipe.drain(io.to).map_err(|_| io.filter.direction.end_on_write_error())?;
+        // Nothing else is kept beside a pipe.
+        if pipe.buffered() == 0
+            && let Some(pipe) = self.buffered.take().and_then(|buffered| buffered.pipe)
+        {
+            io.filter.worker.pipes.borrow_mut().release(pipe);
+        }
+        io.filter.worker.counters().bytes_spliced.add(sent as u64);
+        self.record_sent(sent, io);
+        Poll::Ready(Ok(sent))
+    }
+
+    fn record_sent(&mut self, sent: usize, io: &DirectionIo<'_>) {
+        if sent > 0 {
+            self.progressed = true;
+            io.filter.record_sent(sent);
+        }
+    }
+
+    fn take_buffered(&mut self) -> Vec<u8> {
+        self.buffered.take().map(|buffered| buffered.bytes).unwrap_or_default()
+    }
+
+    fn set_buffered(&mut self, buffered: FlowBuffer) {
+        self.buffered = Some(Box::new(buffered));
+    }
+
+    /// Drops the written bytes.
+    fn compact(&mut self) {
+        let Some(buffered) = &mut self.buffered else { return };
+        if buffered.sent < buffered.released {
+            return;
+        }
+        buffered.bytes.drain(..buffered.released.min(buffered.bytes.len()));
+        (buffered.sent, buffered.released) = (0, 0);
+        if buffered.bytes.is_empty() && buffered.end.is_none() {
+            self.buffered = None;
+        } else {
+            buffered.bytes.shrink_to_fit();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A worker keeps one of these for every client: growth is paid ten thousand times.
+    #[test]
+    fn an_idle_session_is_small() {
+        assert!(size_of::<Relay>() <= 288, "{} bytes", size_of::<Relay>());
+    }
+}

@@ -1,0 +1,327 @@
+//! A session between two masters: its client waits, and continues if it cannot notice the change.
+//!
+//! The connection to the new master is only opened when the session needs it. So a change of master
+//! costs idle sessions nothing, and the new master does not receive all connections at once. The
+//! route may change again in the meantime. Every change is checked, and a session that may not
+//! continue is closed at once, not at its next request.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use hive_election::Route;
+use tokio::io::ReadBuf;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{
+    CLIENT_GONE, ClientHold, ConnectFailure, NoMasterReason, ReconnectReason, SessionEnd,
+    WaitingSession, connect_or_hold, notify_hold_ended,
+};
+use crate::protocol::{CloseReason, MasterChangeKind, RetryAction};
+use crate::socket;
+use crate::upstream::{Upstream, UpstreamError, UpstreamMaster};
+use crate::worker::{RouteSnapshot, Worker, list_while_waiting};
+
+/// How long the route may take to change after a master closed an idle connection and still
+/// answers. Then it has not crashed (CLIENT KILL, `timeout`, too many clients), and the client is
+/// closed too.
+const ROUTE_CHANGE_GRACE: Duration = Duration::from_millis(50);
+/// Pause before the next try, if the master serves no new connection.
+const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Keeps the client of a session until the session can continue, or closes it. The connection to
+/// the old master is already closed.
+pub(super) fn move_session(waiting: WaitingSession) {
+    let mut moving = MovingSession::new(waiting);
+    if moving.closed_by.is_some() && !moving.may_move() {
+        return;
+    }
+    match moving.check_move() {
+        Ok(()) => {
+            tokio::task::spawn_local(Box::new(moving).run());
+        }
+        Err(reason) => moving.waiting.session.close(SessionEnd::Cut(reason)),
+    }
+}
+
+/// A session without a master.
+struct MovingSession {
+    waiting: WaitingSession,
+    /// How the master has changed since then.
+    change: MasterChangeKind,
+    /// The generation whose master closed this session. It does not reconnect to that one.
+    closed_by: Option<u64>,
+    /// When the master that closed the session was found to be alive.
+    alive_since: Option<Instant>,
+    /// There is, or was, something to send.
+    needs_upstream: bool,
+    hold: ClientHold,
+    /// The master has changed since the session parted from it.
+    moved: bool,
+}
+
+/// The connection on which the session continues, and the bytes that the master receives first.
+type PreparedUpstream = (Upstream, Vec<u8>);
+
+impl MovingSession {
+    fn new(waiting: WaitingSession) -> MovingSession {
+        let closed_by =
+            (waiting.reason == ReconnectReason::UpstreamLost).then_some(waiting.generation);
+        let needs_upstream = waiting.reason.expects_reply()
+            || !waiting.unsent_requests.is_empty()
+            || !waiting.unsent_replies.is_empty();
+        // Nothing may come between the parts of a reply.
+        let wants_notifications =
+            waiting.unsent_replies.is_empty() && waiting.session.state.wants_notifications();
+        let hold = ClientHold::new(waiting.reason.expects_reply(), wants_notifications);
+        let moved = !waiting.reason.is_same_master();
+        let change = MasterChangeKind::Switchover;
+        MovingSession { waiting, change, closed_by, alive_since: None, needs_upstream, hold, moved }
+    }
+
+    fn worker(&self) -> &Rc<Worker> {
+        self.waiting.session.worker()
+    }
+
+    fn may_move(&self) -> bool {
+        self.worker().shared().settings.move_sessions
+    }
+
+    /// Follows the route to its newest generation, if every change allows this session to continue.
+    fn check_move(&mut self) -> Result<(), CloseReason> {
+        let routes = &self.waiting.session.worker().shared().routes;
+        self.moved |= routes.stamp().generation() != self.waiting.generation;
+        if !self.moved {
+            return Ok(());
+        }
+        if !self.may_move() {
+            return Err(CloseReason::Off);
+        }
+        let decision =
+            routes.check_move(self.waiting.generation, self.waiting.session.last_reply_at)?;
+        if decision.change == MasterChangeKind::Failover {
+            self.change = MasterChangeKind::Failover;
+        }
+        self.waiting.generation = decision.generation;
+        self.waiting.session.state.check_move(self.change)?;
+        // If a script is unknown here, either the next master has it or no node does. Check at
+        // once, so that the session is closed now and not when it needs the script.
+        self.needs_upstream |=
+            !self.worker().shared().scripts.contains_all(self.waiting.session.state.scripts());
+        Ok(())
+    }
+
+    // Boxed, because there may be ten thousand idle sessions, and a future has the size of its
+    // largest state.
+    async fn run(mut self: Box<Self>) {
+        let mut route_rx = self.worker().watch_route();
+        let failure = loop {
+            match self.try_resume(&mut route_rx).await {
+                Ok(_) if !notify_hold_ended(&self.waiting.session) => return,
+                Ok((upstream, retry)) => {
+                    self.worker().counters().moved.add(u64::from(self.moved));
+                    return self.waiting.start(upstream, retry, true);
+                }
+                Err(ConnectFailure::Retry) => {}
+                Err(failure) => break failure,
+            }
+        };
+        // The client would read an error as the rest of a reply of which it has taken a part.
+        let gets_error = matches!(
+            failure,
+            ConnectFailure::Refused(_) | ConnectFailure::Ended(SessionEnd::Drained)
+        );
+        if gets_error && Box::pin(self.flush_replies()).await.is_err() {
+            return;
+        }
+        match failure {
+            ConnectFailure::Refused(reason) => self.waiting.session.refuse(&reason),
+            ConnectFailure::Ended(end) if end != SessionEnd::UpstreamClosed => {
+                self.waiting.session.close(end)
+            }
+            // The settings of a session cannot be handed to the other proxy either.
+            _ => tracing::debug!("the master's close is passed on"),
+        }
+    }
+
+    /// Reads the route once, and waits for a change.
+    async fn try_resume(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> Result<PreparedUpstream, ConnectFailure> {
+        self.check_move().map_err(cut_session)?;
+        let snapshot = route_rx.borrow_and_update().clone();
+        if snapshot.active.generation != self.waiting.generation {
+            // This worker has not read the newest route yet.
+            return Err(route_rx.changed().await.map_or(CLIENT_GONE, |()| ConnectFailure::Retry));
+        }
+        if let Route::Refuse { reason } = &snapshot.active.route {
+            return Err(ConnectFailure::Refused(reason.clone()));
+        }
+        if self.worker().is_draining() && !self.waiting.reason.expects_reply() {
+            return Err(ConnectFailure::Ended(SessionEnd::Drained));
+        }
+        if self.closed_by == Some(self.waiting.generation) {
+            return Err(Box::pin(self.check_closing_master(&snapshot, route_rx)).await);
+        }
+        if !self.needs_upstream {
+            return Err(self.wait_for_request(route_rx).await);
+        }
+        Box::pin(self.reconnect(route_rx)).await
+    }
+
+    /// Called if the master that closed the session is still the current one.
+    async fn check_closing_master(
+        &mut self,
+        snapshot: &RouteSnapshot,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
+        let (Route::Forward { master, .. } | Route::Held { master, .. }) = snapshot.active.route
+        else {
+            return ConnectFailure::Ended(SessionEnd::UpstreamClosed);
+        };
+        if snapshot.probe_id != 0 {
+            self.alive_since = None;
+            return self.wait_for_change(route_rx).await;
+        }
+        let Some(since) = self.alive_since else {
+            let (worker, generation) = (self.worker().clone(), self.waiting.generation);
+            let alive = tokio::select! {
+                biased;
+                failure = self.wait_for_change(route_rx) => return failure,
+                alive = UpstreamMaster::new(&worker, generation).is_alive(master) => alive,
+            };
+            self.alive_since = alive.then(Instant::now);
+            return ConnectFailure::Retry;
+        };
+        let result =
+            tokio::time::timeout_at(since + ROUTE_CHANGE_GRACE, self.wait_for_change(route_rx))
+                .await;
+        result.unwrap_or(ConnectFailure::Ended(SessionEnd::UpstreamClosed))
+    }
+
+    /// Waits like a held client if there is something to send, otherwise until there is.
+    async fn wait_for_change(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
+        if !self.needs_upstream {
+            return self.wait_for_request(route_rx).await;
+        }
+        self.hold.wait_for_change(&self.waiting.session, route_rx, NoMasterReason::Closed).await
+    }
+
+    /// Waits, without a limit, until the client sends something or the route changes.
+    async fn wait_for_request(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> ConnectFailure {
+        // The relay may have consumed the readiness of the socket, so the first read does not wait
+        // for it.
+        let mut first_peek = Some(socket::peek_now(&self.waiting.session.client));
+        let has_data = poll_fn(|cx| match first_peek.take() {
+            Some(Ok(has_data)) => Poll::Ready(has_data > 0),
+            Some(Err(error)) if !socket::is_retryable(&error) => Poll::Ready(false),
+            _ => {
+                let peeked = self.waiting.session.client.poll_peek(cx, &mut ReadBuf::new(&mut [0]));
+                peeked.map(|peeked| matches!(peeked, Ok(1..)))
+            }
+        });
+        let listing = list_while_waiting(&self.waiting.session, false);
+        tokio::select! {
+            biased;
+            changed = route_rx.changed() => changed.map_or(CLIENT_GONE, |()| ConnectFailure::Retry),
+            has_data = has_data => {
+                self.needs_upstream = has_data;
+                if has_data { ConnectFailure::Retry } else { CLIENT_GONE }
+            }
+            never = listing => match never {},
+        }
+    }
+
+    /// Gets a connection to the master that is prepared for this session.
+    async fn reconnect(
+        &mut self,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+    ) -> Result<PreparedUpstream, ConnectFailure> {
+        let (upstream, generation) =
+            connect_or_hold(&self.waiting.session, route_rx, &mut self.hold).await?;
+        if self.check_move().is_err() || self.waiting.generation != generation {
+            return Err(ConnectFailure::Retry);
+        }
+        let (worker, session) = (self.worker().clone(), &self.waiting.session);
+        let timeout = self.hold.prepare_timeout(worker.shared().settings.hold_timeout);
+        let master = UpstreamMaster::new(&worker, generation);
+        let prepare = master.prepare(upstream, &session.state, self.moved, timeout);
+        let prepared = self.hold.unless_disconnected(session, pin!(prepare)).await?;
+        let upstream = match prepared {
+            Ok(upstream) => upstream,
+            Err(UpstreamError::Outdated | UpstreamError::Closed) => {
+                return Err(ConnectFailure::Retry);
+            }
+            Err(UpstreamError::Denied) => return Err(cut_session(CloseReason::Refused)),
+            Err(UpstreamError::Cut(reason)) => return Err(cut_session(reason)),
+            Err(UpstreamError::Busy) => {
+                let result =
+                    tokio::time::timeout(MOVE_RETRY_INTERVAL, self.wait_for_change(route_rx)).await;
+                return Err(result.unwrap_or(ConnectFailure::Retry));
+            }
+        };
+        if self.moved {
+            self.waiting.session.state.mark_moved();
+        }
+        let Upstream::Dedicated(stream) = &upstream else { return Ok((upstream, Vec::new())) };
+        // There must be no await between the check of the master and this point.
+        let retry = match self.waiting.session.state.take_retry(worker.now_millis()) {
+            // A hold does not stop what is sent at once.
+            Some(RetryAction::Resend(mut request)) => {
+                let sent = socket::send(stream, &request)
+                    .map_err(|_| cut_session(CloseReason::Outstanding))?;
+                worker.counters().bytes_up.add(sent as u64);
+                request.split_off(sent)
+            }
+            Some(RetryAction::TimeoutReply(reply)) => {
+                self.waiting.unsent_replies =
+                    [&self.waiting.unsent_replies, reply].concat().into_boxed_slice();
+                Vec::new()
+            }
+            None => Vec::new(),
+        };
+        Ok((upstream, retry))
+    }
+
+    /// Sends the replies that the client has not taken yet.
+    async fn flush_replies(&self) -> std::io::Result<()> {
+        let (client, mut rest) = (&self.waiting.session.client, &self.waiting.unsent_replies[..]);
+        while !rest.is_empty() {
+            client.writable().await?;
+            let sent = socket::send(client, rest)?;
+            self.worker().counters().bytes_down.add(sent as u64);
+            rest = rest.get(sent..).unwrap_or_default();
+        }
+        Ok(())
+    }
+}
+
+fn cut_session(reason: CloseReason) -> ConnectFailure {
+    ConnectFailure::Ended(SessionEnd::Cut(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size_of_future<A, F>(_: fn(A) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// After a change of master there are as many of these as there are idle clients.
+    #[test]
+    fn a_session_that_waits_is_small() {
+        let size = size_of_future(MovingSession::run) + size_of::<MovingSession>();
+        assert!(size <= 720, "{size} bytes");
+    }
+}

@@ -1,0 +1,740 @@
+//! The front half: clients and their sessions.
+//!
+//! A client is accepted ([`accept_loop`]) and waits for a master ([`session`]). The back half gives it a connection, on which
+//! its session starts ([`parted`]): its own ([`relay_stream`]), or the shared ones ([`shared`]). When the master changes, the
+//! session waits and continues ([`moving`]). All sessions end in [`notify_hold_ended`].
+
+mod dedicated;
+mod filter;
+mod master_change;
+mod pooled;
+use std::cell::Cell;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::task::Waker;
+use std::time::Duration;
+
+use dedicated::Relay;
+pub(crate) use filter::Direction;
+use hive_election::{RedisAddr, Route, Time};
+pub(crate) use pooled::PooledClient;
+use pooled::PooledTask;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::spawn_local;
+use tokio::time::Instant;
+
+use crate::metrics::ClientStats;
+use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
+use crate::upstream::{DedicatedReason, Upstream, UpstreamMaster, report_scripts};
+use crate::worker::{RouteSnapshot, TaskFlag, Worker, list_while_waiting};
+use crate::{server, socket};
+
+/// The session of a client, with or without a master.
+pub(crate) struct Session {
+    /// The connection of the client.
+    pub(crate) client: TcpStream,
+    /// The client's place at the worker.
+    pub(crate) slot: ClientSlot,
+    /// The session state.
+    pub(crate) state: SessionState,
+    /// When the last reply was released, since [`crate::ProxySettings::origin`]; 0 if there was
+    /// none.
+    pub(crate) last_reply_at: Time,
+}
+
+impl Session {
+    /// The session of a client that has sent nothing yet.
+    pub(crate) fn new(client: TcpStream, slot: ClientSlot) -> Session {
+        Session { client, slot, state: SessionState::default(), last_reply_at: Time(0) }
+    }
+
+    pub(crate) fn worker(&self) -> &Rc<Worker> {
+        self.slot.worker()
+    }
+
+    /// Reports to the worker after a turn with a master: whether replies are outstanding, which scripts are used, and what a
+    /// list of clients shows. `upstream`: its own connection.
+    pub(crate) fn report_to_worker(&mut self, upstream: Option<&TcpStream>) {
+        self.slot.set_busy(!self.state.is_idle());
+        let (worker, task_id) = (self.slot.worker(), self.slot.task_id());
+        if worker.is_listing() {
+            worker.list_session(self, upstream);
+        }
+        let has_new = self.state.take_has_new_scripts();
+        if has_new || !self.state.scripts().is_empty() {
+            report_scripts(worker, task_id, &self.state, has_new);
+        }
+    }
+}
+
+/// A session without a master: what remains when a relay loses its master.
+///
+/// No data is in transit: released requests were sent, and all replies of the master are here or at the client.
+pub(crate) struct WaitingSession {
+    pub(crate) session: Session,
+    /// The generation of its last master.
+    pub(crate) generation: u64,
+    /// Data from the client that the session state has not released.
+    pub(crate) unsent_requests: Vec<u8>,
+    /// Replies that the session state has released and the client has not taken.
+    pub(crate) unsent_replies: Box<[u8]>,
+    /// Why it has no master.
+    pub(crate) reason: ReconnectReason,
+}
+
+impl WaitingSession {
+    /// A new client, before it uses the master of this generation.
+    pub(crate) fn new(session: Session, generation: u64) -> WaitingSession {
+        let (unsent_requests, unsent_replies) = Default::default();
+        WaitingSession {
+            session,
+            generation,
+            unsent_requests,
+            unsent_replies,
+            reason: ReconnectReason::New,
+        }
+    }
+
+    /// Runs the session on this connection, in a new task. `again`: requests that the session state already includes,
+    /// which are sent first. `unread`: the client may have sent data for which the runtime will not report readiness again.
+    pub(crate) fn start(self, upstream: Upstream, retry: Vec<u8>, force_read: bool) {
+        match upstream {
+            Upstream::Dedicated(stream) => {
+                drop(spawn_local(Relay::new(self, stream, retry, force_read)))
+            }
+            Upstream::Shared(pool_handle) => {
+                drop(spawn_local(PooledTask::new(self, pool_handle, force_read)))
+            }
+        }
+    }
+}
+
+/// Why a session has no master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReconnectReason {
+    /// It has not had one yet.
+    New,
+    /// The route has changed.
+    MasterChanged,
+    /// In a switchover the old master did not execute a request. The new one may.
+    NotExecuted,
+    /// The master closed the connection, or it broke, with no request outstanding. If the master
+    /// has failed, the route will change soon. Otherwise the master wanted to disconnect this
+    /// client, which has to be closed.
+    UpstreamLost,
+    /// It needs another connection to this master: its own, if there is a reason.
+    SwitchUpstream(Option<DedicatedReason>),
+    /// The reply to a request is too large for a shared connection. The request has to be sent again.
+    ReplyTooLarge,
+}
+
+impl ReconnectReason {
+    /// Whether the master is not the reason.
+    pub(crate) fn is_same_master(self) -> bool {
+        matches!(self, ReconnectReason::SwitchUpstream(_) | ReconnectReason::ReplyTooLarge)
+    }
+
+    /// Whether the client waits for a reply, or will as soon as its data is sent.
+    pub(crate) fn expects_reply(self) -> bool {
+        self == ReconnectReason::NotExecuted || self.is_same_master()
+    }
+}
+
+/// The slot of a session that has no master.
+const NO_TASK_ID: u32 = u32::MAX;
+
+/// Where clients arrive: at the write port or the read port.
+pub(crate) struct ClientIntake {
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) redirected: bool,
+}
+
+impl ClientIntake {
+    /// Assigns a client that was accepted on this thread to a worker.
+    pub(crate) fn handle_accepted(self: &Rc<ClientIntake>, client: TcpStream) {
+        let (shared, handle) = (&*self.worker.shared, self.worker.handle());
+        shared.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        let is_least_loaded =
+            server::least_loaded_worker(shared).is_some_and(|least| std::ptr::eq(least, handle));
+        if is_least_loaded && server::try_reserve_slot(shared, handle, false) {
+            return self.start_session(Ok(client));
+        }
+        // This only fails while the runtime shuts down, which closes the socket.
+        match client.into_std() {
+            Ok(client) if is_least_loaded => server::reject_client(client, shared, handle),
+            Ok(client) => server::assign_client(client, shared, false),
+            Err(_) => {}
+        }
+    }
+
+    /// Serves a client that is already included in the counters.
+    pub(crate) fn start_session(self: &Rc<ClientIntake>, client: io::Result<TcpStream>) {
+        let stats = ClientStats::new(self.worker.now());
+        let (task_id, busy) = (Cell::new(NO_TASK_ID), Cell::new(false));
+        let slot =
+            ClientSlot(Box::new(ClientSlotInner { intake: self.clone(), stats, task_id, busy }));
+        if let Ok(client) = client {
+            tokio::task::spawn_local(serve_client(Session::new(client, slot)));
+        }
+    }
+}
+
+/// The place of one client at a worker. The client is counted while this value exists. It is one
+/// pointer in size, because the memory of a task grows in steps of 128 bytes.
+pub(crate) struct ClientSlot(Box<ClientSlotInner>);
+
+struct ClientSlotInner {
+    intake: Rc<ClientIntake>,
+    stats: ClientStats,
+    task_id: Cell<u32>,
+    /// The worker counts this session among those with outstanding replies.
+    busy: Cell<bool>,
+}
+
+impl ClientSlot {
+    pub(crate) fn worker(&self) -> &Rc<Worker> {
+        &self.0.intake.worker
+    }
+
+    /// What is measured of this client.
+    pub(crate) fn stats(&self) -> &ClientStats {
+        &self.0.stats
+    }
+
+    /// The number by which the worker wakes the session, while it has a master.
+    pub(crate) fn task_id(&self) -> u32 {
+        self.0.task_id.get()
+    }
+
+    /// The session has a master: its task is woken when the route changes. Further calls do nothing.
+    #[inline]
+    pub(crate) fn register_task(&self, waker: &Waker) {
+        if self.task_id() == NO_TASK_ID {
+            let worker = self.worker();
+            self.0
+                .task_id
+                .set(worker.tasks.borrow_mut().register(waker.clone(), self.is_redirected()));
+            worker.counters().attached.add(1);
+            worker.counters().dedicated_attached.add(self.has_dedicated().into());
+        }
+    }
+
+    /// Undoes [`ClientSlot::register_task`].
+    pub(crate) fn unregister_task(&self) {
+        self.set_busy(false);
+        let worker = self.worker();
+        if worker.tasks.borrow_mut().unregister(self.0.task_id.replace(NO_TASK_ID)) {
+            worker.counters().attached.decrement();
+            if self.has_dedicated() {
+                worker.counters().dedicated_attached.decrement();
+            }
+        }
+    }
+
+    /// Sets or clears a flag of the session, while it has a master. Returns whether the flag has changed.
+    pub(crate) fn set_flag(&self, flag: TaskFlag, value: bool) -> bool {
+        self.worker().tasks.borrow_mut().set_flag(self.task_id(), flag, value)
+    }
+
+    /// Whether the session is to end as soon as it has no open requests.
+    pub(crate) fn should_drain(&self) -> bool {
+        let is_evicted =
+            || self.worker().tasks.borrow().has_flag(self.task_id(), TaskFlag::Evicted);
+        self.worker().is_draining() || (self.is_redirected() && is_evicted())
+    }
+
+    /// Whether replies are outstanding. A hold waits for them.
+    #[inline]
+    pub(crate) fn set_busy(&self, busy: bool) {
+        if self.0.busy.replace(busy) != busy {
+            self.worker().update_busy_sessions(busy);
+        }
+    }
+
+    /// Hands the client to the other proxy of this node if there is no route here, or closes it if
+    /// there is no other proxy.
+    pub(crate) fn redirect_to_fallback(self, client: TcpStream) {
+        let worker = self.worker().clone();
+        // Otherwise the client would be counted twice.
+        drop(self);
+        // `into_std` only fails while the runtime shuts down, which closes the socket.
+        if let (Some(fallback), Ok(client)) = (&worker.shared.fallback, client.into_std()) {
+            server::assign_client(client, fallback, true);
+        }
+    }
+
+    /// Whether the client needs no connection of its own.
+    pub(crate) fn uses_pool(&self) -> bool {
+        let shared = &self.worker().shared;
+        shared.settings.shared_pool
+            && shared.fallback.is_none()
+            && !self.is_redirected()
+            && !self.has_dedicated()
+    }
+
+    /// The client gets its own connection, and keeps it. The first final reason stays.
+    pub(crate) fn set_dedicated(&self, reason: DedicatedReason) {
+        let dedicated = &self.stats().dedicated;
+        if dedicated
+            .replace(dedicated.get().filter(|it| it.is_permanent()).or(Some(reason)))
+            .is_none()
+        {
+            self.worker().counters().dedicated.add(1);
+        }
+    }
+
+    /// Whether it has one, or gets one when it needs a master.
+    pub(crate) fn has_dedicated(&self) -> bool {
+        self.stats().dedicated.get().is_some()
+    }
+
+    /// Whether the client came through the read endpoint.
+    pub(crate) fn is_redirected(&self) -> bool {
+        self.0.intake.redirected
+    }
+}
+
+impl Drop for ClientSlot {
+    fn drop(&mut self) {
+        let worker = self.worker();
+        let counters = &worker.shared.counters;
+        worker.handle().clients.fetch_sub(1, Ordering::Relaxed);
+        if self.has_dedicated() {
+            worker.counters().dedicated.decrement();
+        }
+        counters.redirected_readers.fetch_sub(usize::from(self.is_redirected()), Ordering::Relaxed);
+        counters.clients.fetch_sub(1, Ordering::Relaxed);
+        worker.shared.total_clients.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Minimum time for a master to prepare the connection of a client that has already waited.
+const MIN_PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Serves a new client: until it has a connection to the master, or is closed.
+pub(crate) async fn serve_client(session: Session) {
+    let mut route_rx = session.worker().watch_route();
+    let mut hold = ClientHold::default();
+    loop {
+        match connect_or_hold(&session, &mut route_rx, &mut hold).await {
+            Ok((upstream, generation)) => {
+                let waiting = WaitingSession::new(session, generation);
+                return waiting.start(upstream, Vec::new(), hold.was_held());
+            }
+            Err(ConnectFailure::Retry) => {}
+            Err(ConnectFailure::Redirect) => {
+                return session.slot.redirect_to_fallback(session.client);
+            }
+            Err(ConnectFailure::Refused(reason)) => return session.refuse(&reason),
+            Err(ConnectFailure::Ended(end)) => return session.close(end),
+        }
+    }
+}
+
+/// Why a client without a master did not get one.
+pub(crate) enum ConnectFailure {
+    /// The route or the state of the master has changed: check again.
+    Retry,
+    /// This proxy has no route, but another proxy accepts the client.
+    Redirect,
+    /// The client gets an error with this reason.
+    Refused(String),
+    /// The session ends.
+    Ended(SessionEnd),
+}
+
+/// The client has closed or reset the connection.
+pub(crate) const CLIENT_GONE: ConnectFailure = ConnectFailure::Ended(SessionEnd::ClientGone);
+
+/// Reads the route once. Returns a connection to the master and its generation, or waits for a change.
+pub(crate) async fn connect_or_hold(
+    session: &Session,
+    route_rx: &mut watch::Receiver<RouteSnapshot>,
+    hold: &mut ClientHold,
+) -> Result<(Upstream, u64), ConnectFailure> {
+    let worker = session.worker();
+    let snapshot = route_rx.borrow_and_update().clone();
+    let current = &*snapshot.active;
+    let no_master = match &current.route {
+        Route::Refuse { reason } if worker.shared().fallback.is_none() => {
+            return Err(ConnectFailure::Refused(reason.clone()));
+        }
+        Route::Forward { .. } if !worker.check_gate() => NoMasterReason::GateClosed,
+        Route::Forward { master: addr, .. } if snapshot.probe_id == 0 => {
+            let master = UpstreamMaster::new(worker, current.generation);
+            let connected = pin!(master.connect(*addr, session.slot.uses_pool()));
+            let upstream =
+                hold.unless_disconnected(session, connected).await?.ok_or(ConnectFailure::Retry)?;
+            return Ok((upstream, current.generation));
+        }
+        Route::Forward { master, .. } => NoMasterReason::Unreachable(*master),
+        Route::Held { master, .. } => NoMasterReason::Switchover(*master, current.since),
+        Route::Hold | Route::Refuse { .. } => NoMasterReason::Unknown(current.since),
+    };
+    if worker.shared().fallback.is_some() {
+        return Err(ConnectFailure::Redirect);
+    }
+    if worker.is_draining() && !hold.expects_reply {
+        return Err(ConnectFailure::Ended(SessionEnd::Drained));
+    }
+    Err(hold.wait_for_change(session, route_rx, no_master).await)
+}
+
+/// When the client was first held, if it was.
+#[derive(Default)]
+pub(crate) struct ClientHold {
+    since: Option<Instant>,
+    /// It has sent a request without an answer, so it must not be closed without an error.
+    expects_reply: bool,
+    /// It has asked for notifications, and does not expect the rest of a reply.
+    wants_notifications: bool,
+}
+
+impl ClientHold {
+    /// A client that was not held yet.
+    pub(crate) fn new(expects_reply: bool, wants_notifications: bool) -> ClientHold {
+        ClientHold { since: None, expects_reply, wants_notifications }
+    }
+
+    /// Whether it was held. Its readiness was consumed then, and an end of file means that it gave
+    /// up.
+    pub(crate) fn was_held(&self) -> bool {
+        self.since.is_some()
+    }
+
+    /// How long a master may take to prepare a connection for this client. It pauses when it forks to copy its data to a
+    /// replica.
+    pub(crate) fn prepare_timeout(&self, hold_timeout: Duration) -> Duration {
+        let elapsed = self.since.map_or(Duration::ZERO, |since| since.elapsed());
+        hold_timeout.saturating_sub(elapsed).max(MIN_PREPARE_TIMEOUT)
+    }
+
+    /// Runs `inner`, which gets a master for the client, and includes the client in lists meanwhile.
+    ///
+    /// A client that was never held may have closed its sending side and still wait for replies. A
+    /// client that was held and has closed does not wait any longer.
+    pub(crate) async fn unless_disconnected<T>(
+        &self,
+        session: &Session,
+        future: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<T, ConnectFailure> {
+        tokio::select! {
+            biased;
+            () = wait_for_disconnect(&session.client), if self.was_held() => Err(CLIENT_GONE),
+            output = future => Ok(output),
+            never = list_while_waiting(session, true) => match never {},
+        }
+    }
+
+    /// Holds the client until something changes. After `--hold-timeout` the client gets this error.
+    pub(crate) async fn wait_for_change(
+        &mut self,
+        session: &Session,
+        route_rx: &mut watch::Receiver<RouteSnapshot>,
+        no_master: NoMasterReason,
+    ) -> ConnectFailure {
+        let worker = session.worker();
+        let since = *self.since.get_or_insert_with(Instant::now);
+        if self.wants_notifications && !notify_hold_started(session) {
+            return CLIENT_GONE;
+        }
+        let _guard = HeldClientGuard::new(worker);
+        let changed = pin!(async {
+            let deadline = since + worker.shared().settings.hold_timeout;
+            match tokio::time::timeout_at(deadline, route_rx.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return CLIENT_GONE,
+                Err(_) => return ConnectFailure::Refused(no_master.message(since)),
+            }
+            // The client may have closed before the change: let the runtime poll its socket first.
+            tokio::task::yield_now().await;
+            ConnectFailure::Retry
+        });
+        self.unless_disconnected(session, changed).await.unwrap_or(CLIENT_GONE)
+    }
+}
+
+/// Returns when the client has closed or reset the connection, even if unread data came before.
+/// This consumes the readiness of the socket, so the next reader must try to read without waiting
+/// for it.
+async fn wait_for_disconnect(client: &TcpStream) {
+    loop {
+        match client.ready(Interest::READABLE).await {
+            Ok(ready) if !ready.is_read_closed() => {
+                let would_block = || Err::<(), _>(io::Error::from(io::ErrorKind::WouldBlock));
+                let _ = client.try_io(Interest::READABLE, would_block);
+            }
+            _ => return,
+        }
+    }
+}
+
+/// Counts a client as held.
+struct HeldClientGuard<'a>(&'a Worker);
+
+impl HeldClientGuard<'_> {
+    fn new(worker: &Worker) -> HeldClientGuard<'_> {
+        worker.counters().held.add(1);
+        HeldClientGuard(worker)
+    }
+}
+
+impl Drop for HeldClientGuard<'_> {
+    fn drop(&mut self) {
+        self.0.counters().held.decrement();
+    }
+}
+
+/// Why there is no master for a client.
+pub(crate) enum NoMasterReason {
+    Unknown(std::time::Instant),
+    Switchover(RedisAddr, std::time::Instant),
+    Unreachable(RedisAddr),
+    /// The leadership is uncertain, so the gate is closed.
+    GateClosed,
+    /// The master closed the last connection of the session.
+    Closed,
+}
+
+impl NoMasterReason {
+    fn message(&self, held: Instant) -> String {
+        let held = held.elapsed().as_secs_f64();
+        match self {
+            NoMasterReason::Unknown(since) => {
+                let age = since.elapsed().as_secs_f64();
+                format!("no master has been known for {age:.1} s (redis-hive)")
+            }
+            NoMasterReason::Switchover(master, since) => {
+                let age = since.elapsed().as_secs_f64();
+                format!(
+                    "the planned change of the master {master} has taken {age:.1} s so far (redis-hive)"
+                )
+            }
+            NoMasterReason::Unreachable(master) => {
+                format!(
+                    "the master {master} has accepted no connection for {held:.1} s (redis-hive)"
+                )
+            }
+            NoMasterReason::Closed => {
+                "the master closed and takes no connections (redis-hive)".into()
+            }
+            NoMasterReason::GateClosed => {
+                format!("no node has confirmed the master for {held:.1} s (redis-hive)")
+            }
+        }
+    }
+}
+
+/// How long a client that received an error may take to close. Until then its data is read and
+/// discarded: closing a socket with unread data causes a reset, which may arrive before the error.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a master may take to finish the requests of a client that left without its replies.
+const UPSTREAM_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum length of the reason in an error to a client, in characters.
+const MAX_REASON_CHARS: usize = 200;
+/// Maximum number of errors for one client.
+const MAX_ERROR_REPLIES: u64 = 32;
+/// The error for a client whose user has too many clients.
+const USER_LIMIT_ERROR: &str =
+    "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)\r\n";
+/// The reason for [`SessionEnd::MasterBusy`].
+const MASTER_BUSY_REASON: &str =
+    "the master takes no new connection: too many clients, or a long script (redis-hive)";
+
+/// How a session ends, or leaves its connection to the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SessionEnd {
+    /// The master closed and all data is delivered, or the client closed and has all its replies.
+    Complete,
+    /// The client is gone, or a half-closed session made no progress.
+    ClientGone,
+    /// The connection of the master broke, or the master disconnected this client.
+    UpstreamClosed,
+    /// This node stops, or a redirected reader is disconnected, and the client has all its replies.
+    Drained,
+    /// The master has served no new connection for `--hold-timeout`.
+    MasterBusy,
+    /// The user of the client has too many clients. The client waits for this many replies.
+    OverUserLimit(u64),
+    /// The session may not continue.
+    Cut(CloseReason),
+    /// The session may continue with another master, or on another connection.
+    Reconnect(ReconnectReason),
+}
+
+impl Session {
+    /// Closes the client.
+    pub(crate) fn close(self, end: SessionEnd) {
+        match end {
+            SessionEnd::Complete
+            | SessionEnd::ClientGone
+            | SessionEnd::UpstreamClosed
+            | SessionEnd::Reconnect(_) => {}
+            SessionEnd::Drained => self.close_with_errors(String::new()),
+            SessionEnd::MasterBusy => self.refuse(MASTER_BUSY_REASON),
+            // One error for each reply: some libraries send several requests at once, and report only the end of the
+            // connection if a reply is missing.
+            SessionEnd::OverUserLimit(outstanding) => {
+                self.worker().counters().over_user_limit.add(1);
+                self.close_with_errors(
+                    USER_LIMIT_ERROR.repeat(outstanding.clamp(1, MAX_ERROR_REPLIES) as usize),
+                );
+            }
+            SessionEnd::Cut(reason) => {
+                tracing::debug!(why = ?reason, "a session is cut");
+                self.worker().counters().cut[reason as usize].add(1);
+                socket::reset_on_close(&self.client);
+            }
+        }
+    }
+
+    /// How the session continues after errors instead of unconfirmed replies from the master of this generation. The next
+    /// master may lack the data that these replies report. If the session ends, a reset could overtake the errors.
+    pub(crate) fn end_after_unconfirmed(&self, generation: u64) -> SessionEnd {
+        let shared = self.worker().shared();
+        let may_move = shared.settings.move_sessions
+            && shared.routes.check_move(generation, self.last_reply_at).is_ok()
+            && self.state.check_move(MasterChangeKind::Failover).is_ok();
+        if may_move {
+            SessionEnd::Reconnect(ReconnectReason::MasterChanged)
+        } else {
+            SessionEnd::Drained
+        }
+    }
+
+    /// Refuses the client, because there is no master for it.
+    pub(crate) fn refuse(self, reason: &str) {
+        self.worker().counters().refused.add(1);
+        // An error to a client must be one line.
+        let sanitize = |c: char| if c.is_control() { ' ' } else { c };
+        let reason: String = reason.chars().take(MAX_REASON_CHARS).map(sanitize).collect();
+        self.close_with_errors(format!("-MASTERDOWN {reason}\r\n"));
+    }
+
+    fn close_with_errors(self, errors: String) {
+        let Session { client, slot, .. } = self;
+        tokio::task::spawn_local(async move {
+            send_errors_and_close(&client, slot.worker(), &errors).await
+        });
+    }
+}
+
+/// Lets a master finish the requests of a client that has left. Closing with unread replies would
+/// cause a reset, which may arrive before the requests are read.
+pub(crate) fn drain_upstream(upstream: TcpStream, slot: ClientSlot) {
+    tokio::task::spawn_local(async move {
+        socket::shutdown_write(&upstream);
+        let _ = tokio::time::timeout(
+            UPSTREAM_DRAIN_TIMEOUT,
+            discard_until_eof(&upstream, slot.worker()),
+        )
+        .await;
+    });
+}
+
+/// Sends these errors to a client, and waits until it has closed its side.
+pub(crate) async fn send_errors_and_close(client: &TcpStream, worker: &Worker, errors: &str) {
+    let closing = async {
+        client.writable().await?;
+        // The buffer of a new socket always has room for one line.
+        if !errors.is_empty() {
+            client.try_write(errors.as_bytes())?;
+        }
+        socket::shutdown_write(client);
+        discard_until_eof(client, worker).await
+    };
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, closing).await;
+}
+
+/// Reads and discards data until the other side closes.
+async fn discard_until_eof(stream: &TcpStream, worker: &Worker) -> io::Result<()> {
+    let mut received = socket::recv_now(stream, &mut worker.buffer.borrow_mut());
+    loop {
+        match received {
+            Ok(0) => return Ok(()),
+            Err(error) if !socket::is_retryable(&error) => return Err(error),
+            _ => {}
+        }
+        stream.readable().await?;
+        received = socket::recv(stream, &mut worker.buffer.borrow_mut());
+    }
+}
+
+/// The number of the notification and the list of shards, which libraries only write to their logs.
+const NOTIFICATION_ID: u64 = 1;
+const NOTIFICATION_SHARDS: &str = "$5\r\n[\"0\"]\r\n";
+
+/// The client, which asked for notifications, has to wait. Returns `false` if it has to be disconnected.
+pub(crate) fn notify_hold_started(session: &Session) -> bool {
+    send_hold_notification(session, true)
+}
+
+/// A master executes the request of a client that may have been told to wait. Returns as [`notify_hold_started`].
+pub(crate) fn notify_hold_ended(session: &Session) -> bool {
+    send_hold_notification(session, false)
+}
+
+/// Both for a session that has a master: its requests wait while a switchover is prepared. Has to be called before replies are
+/// forwarded. `waits`: there is a request that was not sent, and no reply is outstanding. Returns as [`notify_hold_started`].
+pub(crate) fn update_hold_notification(
+    session: &Session,
+    is_waiting: impl FnOnce() -> bool,
+) -> bool {
+    let is_long_hold = session.worker().is_long_hold();
+    send_hold_notification(
+        session,
+        is_long_hold && session.state.wants_notifications() && is_waiting(),
+    )
+}
+
+/// Tells the client whether it has to wait, if that is news. The message has room in the buffer of the socket if the client reads
+/// its replies. If nothing of it fits, it is left out. If a part fits, the client has to be disconnected: it would read the next
+/// reply as the rest.
+fn send_hold_notification(session: &Session, is_waiting: bool) -> bool {
+    let notified = &session.slot.stats().hold_notified;
+    if notified.get() == is_waiting {
+        return true;
+    }
+    let message = match is_waiting {
+        true => failing_over_message(session.worker().shared().settings.hold_timeout),
+        false => failed_over_message(),
+    };
+    let sent = socket::send(&session.client, message.as_bytes()).unwrap_or(0);
+    if sent == message.len() || (sent == 0 && !is_waiting) {
+        notified.set(is_waiting);
+    } else if sent > 0 {
+        socket::reset_on_close(&session.client);
+        return false;
+    }
+    true
+}
+
+fn failing_over_message(timeout: Duration) -> String {
+    let seconds = timeout.as_secs().max(1);
+    format!(
+        ">4\r\n$12\r\nFAILING_OVER\r\n:{NOTIFICATION_ID}\r\n:{seconds}\r\n{NOTIFICATION_SHARDS}"
+    )
+}
+
+fn failed_over_message() -> String {
+    format!(">3\r\n$11\r\nFAILED_OVER\r\n:{NOTIFICATION_ID}\r\n{NOTIFICATION_SHARDS}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Jedis and Lettuce ignore notifications with other fields.
+    #[test]
+    fn notifications_have_the_fields_that_libraries_expect() {
+        assert_eq!(
+            failing_over_message(Duration::from_secs(10)),
+            ">4\r\n$12\r\nFAILING_OVER\r\n:1\r\n:10\r\n$5\r\n[\"0\"]\r\n"
+        );
+        assert_eq!(failed_over_message(), ">3\r\n$11\r\nFAILED_OVER\r\n:1\r\n$5\r\n[\"0\"]\r\n");
+    }
+}

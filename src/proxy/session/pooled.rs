@@ -1,0 +1,990 @@
+//! A client whose requests travel on shared connections.
+//!
+//! At most one piece of its requests is at the master at a time. So its replies are few, each request is executed
+//! after the one before, and between two pieces the session can get a connection of its own or another master.
+
+use std::cell::RefCell;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+
+use hive_resp::{Request, Requests, args};
+use tokio::net::TcpStream;
+
+use super::filter::{Direction, ForwardFilter, ForwardPermit};
+use super::{
+    ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, filter, master_change,
+    update_hold_notification,
+};
+use crate::commands::PoolableKind;
+use crate::protocol::{CloseReason, SetupRequests, split_requests};
+use crate::sync::MarkerWait;
+use crate::upstream::{DedicatedReason, PoolHandle, Upstream, UpstreamError, UpstreamMaster};
+use crate::{commands, socket};
+
+/// A client that sends more than this at once, in bytes, gets its own connection: several pieces, each after the replies
+/// to the one before, would slow it down.
+const MAX_POOLED_INPUT_BYTES: usize = MAX_CHUNK_BYTES;
+/// Capacity of buffers that an idle session keeps.
+const IDLE_BUFFER_CAPACITY: usize = 256;
+
+/// The task of a session. It ends with the client, or when the session continues elsewhere.
+pub(crate) struct PooledTask(Rc<PooledClient>);
+
+pub struct PooledSession {
+    session: Session,
+    generation: u64,
+    waker: Option<Waker>,
+    /// Received data. It starts with the current piece.
+    input: Vec<u8>,
+    /// Length of the piece that is being sent or answered.
+    chunk_len: usize,
+    kind: PoolableKind,
+    /// Complete replies to the piece.
+    replies: Vec<u8>,
+    /// They wait for copies (`--sync-replicas`).
+    marker_wait: Option<MarkerWait>,
+    chunk_state: ChunkState,
+    /// Redis serves this client without a login.
+    admitted: bool,
+    pool_handle: PoolHandle,
+    /// Read without waiting for readiness, until nothing is left.
+    force_read: bool,
+    eof: bool,
+    /// The client does not accept replies any longer. Its requests are still executed.
+    discards_replies: bool,
+}
+
+/// What happens with the current piece.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChunkState {
+    /// There is none.
+    Idle,
+    /// It waits to be sent.
+    Queued,
+    /// It was sent.
+    Sent,
+    /// All replies are here.
+    Answered,
+    /// The rest of the replies is too large, and was dropped.
+    TooLarge,
+    /// The session ends.
+    Ended(SessionEnd),
+}
+
+impl PooledTask {
+    /// Continues a session on shared connections. See [`WaitingSession::start`].
+    pub(super) fn new(
+        waiting: WaitingSession,
+        pool_handle: PoolHandle,
+        force_read: bool,
+    ) -> PooledTask {
+        PooledTask(Rc::new(PooledClient(RefCell::new(Some(PooledSession {
+            // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
+            admitted: waiting.session.state.pool_setup().1 > 0,
+            session: waiting.session,
+            generation: waiting.generation,
+            waker: None,
+            input: waiting.unsent_requests,
+            chunk_len: 0,
+            kind: PoolableKind::Read,
+            replies: Vec::new(),
+            marker_wait: None,
+            chunk_state: ChunkState::Idle,
+            pool_handle,
+            force_read,
+            eof: false,
+            discards_replies: false,
+        })))))
+    }
+}
+
+impl Future for PooledTask {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let mut cell = self.0.0.borrow_mut();
+        let Some(pooled) = cell.as_mut() else { return Poll::Ready(()) };
+        let end = pooled.poll_session(cx, &self.0);
+        pooled.session.report_to_worker(None);
+        let end = ready!(end);
+        let pooled = cell.take();
+        drop(cell);
+        if let Some(pooled) = pooled {
+            pooled.finish(end);
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for PooledTask {
+    fn drop(&mut self) {
+        // Otherwise the worker is shutting down.
+        let pooled = self.0.0.borrow_mut().take();
+        if let Some(pooled) = pooled {
+            socket::reset_on_close(&pooled.session.client);
+            pooled.session.slot.unregister_task();
+        }
+    }
+}
+
+impl PooledSession {
+    fn poll_session(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &Rc<PooledClient>,
+    ) -> Poll<SessionEnd> {
+        self.session.slot.register_task(cx.waker());
+        self.waker.get_or_insert_with(|| cx.waker().clone());
+        loop {
+            if self.session.worker().shared().routes.stamp().generation() != self.generation {
+                // The connection first reads what the old master has sent, and then reports its end.
+                return match self.chunk_state {
+                    ChunkState::Sent => Poll::Pending,
+                    _ => self.poll_master_change(),
+                };
+            }
+            if !update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
+                return Poll::Ready(SessionEnd::ClientGone);
+            }
+            match self.chunk_state {
+                ChunkState::Ended(end) => return Poll::Ready(end),
+                ChunkState::Answered | ChunkState::TooLarge => {
+                    if let Some(end) = ready!(self.poll_deliver()) {
+                        return Poll::Ready(end);
+                    }
+                }
+                ChunkState::Queued | ChunkState::Sent => {
+                    // This also notices that the client has disconnected.
+                    ready!(self.poll_read(cx));
+                }
+                ChunkState::Idle => {
+                    if let Some(end) = self.send_next_chunk(client) {
+                        return Poll::Ready(end);
+                    }
+                    if self.chunk_state == ChunkState::Idle {
+                        ready!(self.poll_read(cx));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Starts to send the next piece, if there is one. Returns the end of the session, if it may not continue here.
+    fn send_next_chunk(&mut self, client: &Rc<PooledClient>) -> Option<SessionEnd> {
+        let worker = self.session.worker();
+        let master = UpstreamMaster::new(worker, self.generation);
+        let use_dedicated =
+            |reason| Some(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(reason))));
+        if !self.session.state.is_poolable() {
+            return use_dedicated(DedicatedReason::Command);
+        }
+        let has_dedicated = self.session.slot.has_dedicated();
+        if !has_dedicated {
+            self.pool_handle.release_connection(master, client, &self.session.state);
+        }
+        if self.pool_handle.is_login_refused() {
+            return if has_dedicated {
+                use_dedicated(DedicatedReason::Login)
+            } else {
+                Some(SessionEnd::UpstreamClosed)
+            };
+        }
+        match next_chunk(&self.input) {
+            NextChunk::NeedsDedicated if !has_dedicated => {
+                self.pool_handle.reclaim_connection(master, client);
+                use_dedicated(DedicatedReason::Command)
+            }
+            NextChunk::NeedsDedicated => use_dedicated(DedicatedReason::Command),
+            NextChunk::Poolable(kind, length) if self.needs_dedicated(kind, length) => {
+                use_dedicated(DedicatedReason::Command)
+            }
+            NextChunk::Poolable(kind, length) => {
+                (self.kind, self.chunk_len, self.chunk_state) = (kind, length, ChunkState::Queued);
+                let (state, awaits_admission) = (&self.session.state, self.awaits_admission());
+                self.pool_handle
+                    .send(master, client, kind, state, awaits_admission)
+                    .err()
+                    .and_then(use_dedicated)
+            }
+            // The rest of a request will never come.
+            NextChunk::Incomplete if self.eof => Some(SessionEnd::Complete),
+            NextChunk::Incomplete if self.input.is_empty() && worker.is_draining() => {
+                Some(SessionEnd::Drained)
+            }
+            NextChunk::Incomplete => None,
+        }
+    }
+
+    /// Whether this session needs its own connection for a piece that other sessions could share.
+    fn needs_dedicated(&self, kind: PoolableKind, length: usize) -> bool {
+        match kind {
+            _ if self.input.len() > MAX_POOLED_INPUT_BYTES => true,
+            // Its own connection needs the setting too.
+            PoolableKind::Setup if self.session.slot.has_dedicated() => true,
+            // `WAIT` needs a right for these writes that the next user may lack.
+            PoolableKind::Setup => {
+                self.session.state.has_written_shared() && chunk_has_auth(&self.input, length)
+            }
+            PoolableKind::Read | PoolableKind::Write => {
+                self.awaits_admission() && exceeds_unauthenticated_limit(&self.input, length)
+            }
+        }
+    }
+
+    /// Whether Redis has not yet decided that this client needs no login.
+    fn awaits_admission(&self) -> bool {
+        !self.admitted && !self.session.state.has_login()
+    }
+
+    /// Receives once. Pending if there is nothing, or enough.
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.eof || self.input.len() > MAX_POOLED_INPUT_BYTES {
+            return Poll::Pending;
+        }
+        if !self.force_read && ready!(self.session.client.poll_read_ready(cx)).is_err() {
+            (self.eof, self.discards_replies) = (true, true);
+            return Poll::Ready(());
+        }
+        let mut buffer = self.session.worker().buffer.borrow_mut();
+        match socket::recv_or_force(&self.session.client, &mut buffer, &mut self.force_read) {
+            Ok(0) => self.eof = true,
+            Ok(received) => {
+                self.input.extend_from_slice(buffer.get(..received).unwrap_or_default());
+            }
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(_) => (self.eof, self.discards_replies) = (true, true),
+        }
+        Poll::Ready(())
+    }
+
+    /// Sends the replies to the client.
+    fn poll_deliver(&mut self) -> Poll<Option<SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        match ready!(filter.poll_permit(&self.session.state, false)) {
+            Ok(permit) => self.deliver_when_confirmed(&permit),
+            Err(_) => self.poll_master_change().map(Some),
+        }
+    }
+
+    /// The same with a permit, when enough copies have what the replies show.
+    fn deliver_when_confirmed(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        if permit.sync_replicas {
+            let (state, size) = (&self.session.state, self.replies.len());
+            let is_confirmed =
+                ready!(filter.poll_confirmed(state, &mut self.marker_wait, size, permit.now));
+            self.marker_wait = None;
+            if !is_confirmed {
+                return Poll::Ready(self.send_unconfirmed_errors(permit.held));
+            }
+        }
+        self.write_replies(permit)
+    }
+
+    /// The same without waiting.
+    fn write_replies(&mut self, permit: &ForwardPermit) -> Poll<Option<SessionEnd>> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let decision = filter.inspect_and_measure(&mut self.session.state, &self.replies, permit);
+        let released = self.replies.get(..decision.released).unwrap_or_default();
+        let sent = match released {
+            [] => 0,
+            _ if self.discards_replies => released.len(),
+            _ => socket::send(&self.session.client, released).unwrap_or_else(|_| {
+                self.discards_replies = true;
+                released.len()
+            }),
+        };
+        if !self.discards_replies {
+            filter.record_sent(sent);
+        }
+        if !released.is_empty() {
+            self.session.last_reply_at = permit.now;
+        }
+        let unsent = released.len() - sent;
+        let is_complete = released.len() == self.replies.len();
+        self.replies.drain(..sent);
+        if let Some(end) = decision.end {
+            // Data after a stop is discarded.
+            self.replies.truncate(unsent);
+            return Poll::Ready(Some(end));
+        }
+        if !is_complete {
+            // Whether the master has refused the requests is decided after the hold.
+            return if filter.is_hold_over() { Poll::Ready(None) } else { Poll::Pending };
+        }
+        if self.chunk_state == ChunkState::TooLarge {
+            return Poll::Ready(Some(self.retry_on_dedicated()));
+        }
+        self.finish_chunk();
+        let slow =
+            SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(DedicatedReason::Slow)));
+        Poll::Ready((unsent > 0).then_some(slow))
+    }
+
+    /// The client has the replies to its piece, or will get the rest on another connection.
+    fn finish_chunk(&mut self) {
+        self.input.drain(..self.chunk_len);
+        (self.chunk_len, self.chunk_state) = (0, ChunkState::Idle);
+        self.input.shrink_to(IDLE_BUFFER_CAPACITY);
+        self.replies.shrink_to(IDLE_BUFFER_CAPACITY);
+    }
+}
+
+/// Replies to one piece, in bytes. Larger ones would delay the replies of others, so the client asks again on its
+/// own connection.
+const MAX_POOLED_REPLY_BYTES: usize = 16 * 1024;
+/// Where the reply to HELLO has the id of the connection.
+const HELLO_ID_FIELD: &[u8] = b"$2\r\nid\r\n:";
+/// Lowest id of clients that Redis does not know. Its own ids count from 1, and every client library can hold twice
+/// this number.
+const MIN_SYNTHETIC_CLIENT_ID: u64 = 1 << 52;
+
+/// What a session and the connections that it uses share. `None` after its end.
+pub struct PooledClient(pub(super) RefCell<Option<PooledSession>>);
+
+impl PooledClient {
+    /// Adds the client's piece to a batch that is sent now. Returns the number of its replies; `None` if it is not
+    /// sent.
+    pub(crate) fn append_to_batch(&self, batch: &mut Vec<u8>) -> Option<u64> {
+        self.with_session(|pooled| pooled.append_to_batch(batch))
+    }
+
+    /// A complete reply came, in two parts. Returns `false` if this and the remaining ones are to be dropped.
+    pub(crate) fn handle_reply(&self, head: &[u8], rest: &[u8]) -> bool {
+        self.with_session(|pooled| {
+            if !pooled.accept_reply_bytes(head.len() + rest.len()) {
+                return false;
+            }
+            let from = pooled.replies.len();
+            pooled.replies.extend_from_slice(head);
+            pooled.replies.extend_from_slice(rest);
+            if pooled.kind == PoolableKind::Setup {
+                pooled.replace_hello_id(from);
+            }
+            true
+        })
+    }
+
+    /// The beginning of a reply came, of this size. Returns as [`PooledClient::handle_reply`].
+    pub(crate) fn accept_reply_bytes(&self, bytes: usize) -> bool {
+        self.with_session(|pooled| pooled.accept_reply_bytes(bytes))
+    }
+
+    /// All replies to its piece have come. `at_once`: they go to the client now, and its task need not run.
+    pub(crate) fn handle_replies_complete(&self, inline: bool) {
+        self.with_session(|pooled| {
+            pooled.chunk_state = ChunkState::Answered;
+            pooled.record_admission();
+            if !inline || !pooled.deliver_inline() {
+                pooled.set_state_and_wake(pooled.chunk_state);
+            }
+        });
+    }
+
+    /// The requests that repeat the settings of its session.
+    pub(crate) fn setup_requests(&self) -> SetupRequests {
+        self.with_session(|pooled| pooled.session.state.setup_requests())
+    }
+
+    /// Its piece was executed on this connection, which has only the settings of this session.
+    pub(crate) fn handle_setup_done(&self, stream: TcpStream) {
+        self.with_session(|pooled| pooled.pool_handle.store_connection(stream));
+    }
+
+    /// The connection broke. If the client's piece was sent, it may have been executed.
+    pub(crate) fn handle_connection_lost(&self, was_sent: bool) {
+        let chunk_state =
+            if was_sent { ChunkState::Ended(SessionEnd::UpstreamClosed) } else { ChunkState::Idle };
+        self.with_session(|pooled| pooled.set_state_and_wake(chunk_state));
+    }
+
+    /// There is no shared connection for it now.
+    pub(crate) fn handle_connect_error(&self, error: UpstreamError) {
+        let end = match error {
+            UpstreamError::Outdated => SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(None)),
+            UpstreamError::Closed | UpstreamError::Busy => SessionEnd::MasterBusy,
+            UpstreamError::Denied | UpstreamError::Cut(_) => {
+                SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(DedicatedReason::Login)))
+            }
+        };
+        self.with_session(|pooled| pooled.set_state_and_wake(ChunkState::Ended(end)));
+    }
+
+    /// Does nothing if the session has ended.
+    fn with_session<T: Default>(&self, action: impl FnOnce(&mut PooledSession) -> T) -> T {
+        self.0.borrow_mut().as_mut().map(action).unwrap_or_default()
+    }
+}
+
+impl PooledSession {
+    fn set_state_and_wake(&mut self, chunk_state: ChunkState) {
+        self.chunk_state = chunk_state;
+        if let Some(waker) = &self.waker {
+            waker.wake_by_ref();
+        }
+    }
+
+    /// Redis serves a client without a login if it served the first request. From then on the client shares with others,
+    /// also if a password is set later.
+    fn record_admission(&mut self) {
+        if !self.admitted && !self.replies.starts_with(b"-") {
+            self.admitted = true;
+            let master = UpstreamMaster::new(self.session.worker(), self.generation);
+            self.pool_handle.admit(master, &self.session.state);
+        }
+    }
+
+    /// Sends the replies to the client. Returns whether its task has nothing to do until the next request.
+    fn deliver_inline(&mut self) -> bool {
+        // The task decides about a connection that was set up, and tells a client first that the wait is over.
+        let hold_notified = self.session.slot.stats().hold_notified.get();
+        if self.kind == PoolableKind::Setup || hold_notified || self.session.worker().is_draining()
+        {
+            return false;
+        }
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let Poll::Ready(Ok(permit)) = filter.poll_permit(&self.session.state, false) else {
+            return false;
+        };
+        let delivery = self.deliver_when_confirmed(&permit);
+        self.session.report_to_worker(None);
+        match delivery {
+            Poll::Ready(Some(end)) => self.chunk_state = ChunkState::Ended(end),
+            Poll::Ready(None) => {}
+            // The worker wakes the task.
+            Poll::Pending => return true,
+        }
+        self.chunk_state == ChunkState::Idle && self.input.is_empty() && !self.eof
+    }
+
+    fn append_to_batch(&mut self, batch: &mut Vec<u8>) -> Option<u64> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
+        let permit = match filter.poll_permit(&self.session.state, false) {
+            Poll::Ready(Ok(permit)) => permit,
+            // The worker wakes this session when requests may be sent again.
+            Poll::Pending => {
+                self.chunk_state = ChunkState::Idle;
+                return None;
+            }
+            Poll::Ready(Err(_)) => {
+                self.set_state_and_wake(ChunkState::Idle);
+                return None;
+            }
+        };
+        let chunk = self.input.get(..self.chunk_len).unwrap_or_default();
+        let sent_before = self.session.state.sent();
+        let decision = filter.inspect_and_measure(&mut self.session.state, chunk, &permit);
+        let replies = self.session.state.sent() - sent_before;
+        if let Some(end @ SessionEnd::OverUserLimit(_)) = decision.end {
+            self.set_state_and_wake(ChunkState::Ended(end));
+            return None;
+        }
+        let sent = match decision.edit {
+            // Another request replaces it.
+            Some(edit) if edit.remove == chunk.len() => edit.insert,
+            None if decision.released == chunk.len() => chunk,
+            _ => &[],
+        };
+        if sent.is_empty() || replies == 0 {
+            // The session state and the table of ordinary requests disagree.
+            self.set_state_and_wake(ChunkState::Ended(SessionEnd::Cut(CloseReason::Tunnel)));
+            return None;
+        }
+        batch.extend_from_slice(sent);
+        filter.record_sent(chunk.len());
+        if self.kind == PoolableKind::Write {
+            self.session.state.record_shared_write();
+        }
+        self.chunk_state = ChunkState::Sent;
+        self.session.report_to_worker(None);
+        Some(replies)
+    }
+
+    /// The id in a reply to HELLO would be that of a connection that others use next.
+    fn replace_hello_id(&mut self, from: usize) {
+        let reply = self.replies.get(from..).unwrap_or_default();
+        let is_hello = matches!(reply.first(), Some(b'%' | b'*'));
+        let position = reply
+            .windows(HELLO_ID_FIELD.len())
+            .position(|bytes| bytes == HELLO_ID_FIELD)
+            .filter(|_| is_hello);
+        let (Some(at), Ok(addr)) = (position, self.session.client.peer_addr()) else { return };
+        let start = from + at + HELLO_ID_FIELD.len();
+        let digits = self.replies.iter().skip(start).take_while(|byte| byte.is_ascii_digit());
+        let end = start + digits.count();
+        self.replies.splice(start..end, synthetic_client_id(addr).to_string().into_bytes());
+    }
+
+    /// Whether more replies may wait here. Only requests that change nothing can be asked again elsewhere.
+    fn accept_reply_bytes(&mut self, bytes: usize) -> bool {
+        let fits =
+            self.kind != PoolableKind::Read || self.replies.len() + bytes <= MAX_POOLED_REPLY_BYTES;
+        if !fits {
+            self.set_state_and_wake(ChunkState::TooLarge);
+        }
+        fits
+    }
+}
+
+/// An id for the client with this address.
+fn synthetic_client_id(addr: SocketAddr) -> u64 {
+    let [.., a, b, c, d] = match addr.ip().to_canonical() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+        IpAddr::V6(ip) => ip.octets(),
+    };
+    MIN_SYNTHETIC_CLIENT_ID
+        + (u64::from(u32::from_be_bytes([a, b, c, d])) << 16)
+        + u64::from(addr.port())
+}
+
+impl PooledSession {
+    /// The rest of the piece goes to the session's own connection.
+    pub(super) fn retry_on_dedicated(&mut self) -> SessionEnd {
+        let chunk_len = self.input.get(..self.chunk_len).unwrap_or_default();
+        if !self.session.state.prepare_retry(Some(chunk_len)) {
+            return SessionEnd::Cut(CloseReason::Outstanding);
+        }
+        SessionEnd::Reconnect(ReconnectReason::ReplyTooLarge)
+    }
+
+    /// The route has changed. The replies of the old master still go out if the next one has all that it had. Otherwise
+    /// it can have stated, in a switchover, that it did not execute the requests. Any other reply is lost, and the
+    /// session with it.
+    pub(super) fn poll_master_change(&mut self) -> Poll<SessionEnd> {
+        // What was sent to the client, or taken back, cannot be decided again.
+        if let ChunkState::Ended(
+            end @ (SessionEnd::OverUserLimit(_)
+            | SessionEnd::Cut(_)
+            | SessionEnd::Reconnect(
+                ReconnectReason::NotExecuted
+                | ReconnectReason::ReplyTooLarge
+                | ReconnectReason::SwitchUpstream(Some(DedicatedReason::Slow)),
+            )),
+        ) = self.chunk_state
+        {
+            return Poll::Ready(end);
+        }
+        if self.chunk_state == ChunkState::Answered {
+            let worker = self.session.slot.worker();
+            if self.marker_wait.is_some()
+                || worker.shared().routes.is_lossless_since(self.generation)
+            {
+                return self.poll_unconfirmed_replies();
+            }
+            let decision = filter::inspect_master_replies(
+                worker,
+                &mut self.session.state,
+                &self.replies,
+                true,
+            );
+            if decision.not_executed && decision.released == 0 {
+                self.replies.clear();
+                return Poll::Ready(SessionEnd::Reconnect(ReconnectReason::NotExecuted));
+            }
+            return Poll::Ready(SessionEnd::Cut(CloseReason::Outstanding));
+        }
+        Poll::Ready(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
+    }
+
+    pub(super) fn finish(mut self, end: SessionEnd) {
+        self.session.slot.unregister_task();
+        let has_dedicated = self.session.slot.has_dedicated();
+        let needs_dedicated = matches!(end, SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(dedicated_reason)) if has_dedicated || dedicated_reason.is_some());
+        let dedicated = self.pool_handle.leave(needs_dedicated);
+        match end {
+            SessionEnd::Reconnect(reason) => self.reconnect(reason, dedicated),
+            SessionEnd::OverUserLimit(outstanding) => {
+                let unsent =
+                    complete_requests(self.input.get(self.chunk_len..).unwrap_or_default());
+                self.session.close(SessionEnd::OverUserLimit(outstanding + unsent.count() as u64));
+            }
+            end => self.session.close(end),
+        }
+    }
+
+    /// Continues on the connection that only this client has used, or gets another one.
+    fn reconnect(self, reason: ReconnectReason, dedicated: Option<Upstream>) {
+        let PooledSession {
+            mut session,
+            generation,
+            input: mut unsent_requests,
+            chunk_len,
+            replies,
+            ..
+        } = self;
+        if session.slot.has_dedicated() && dedicated.is_none() {
+            // The next connection does not know what was written on the last one.
+            session.state.record_shared_write();
+        }
+        match reason {
+            ReconnectReason::SwitchUpstream(Some(dedicated_reason)) => {
+                session.slot.set_dedicated(dedicated_reason)
+            }
+            ReconnectReason::NotExecuted | ReconnectReason::ReplyTooLarge => {
+                session.slot.set_dedicated(if reason == ReconnectReason::ReplyTooLarge {
+                    DedicatedReason::Large
+                } else {
+                    DedicatedReason::Moved
+                });
+                // The session state has these requests.
+                unsent_requests.drain(..chunk_len);
+            }
+            _ => {}
+        }
+        let waiting = WaitingSession {
+            session,
+            generation,
+            unsent_requests,
+            unsent_replies: replies.into_boxed_slice(),
+            reason,
+        };
+        match dedicated {
+            Some(dedicated) => waiting.start(dedicated, Vec::new(), true),
+            None => master_change::move_session(waiting),
+        }
+    }
+}
+
+impl PooledSession {
+    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
+    pub(super) fn has_only_unsent_requests(&self) -> bool {
+        let nothing_sent = matches!(self.chunk_state, ChunkState::Idle | ChunkState::Queued);
+        nothing_sent && !self.input.is_empty() && self.replies.is_empty()
+    }
+
+    /// The client gets errors instead of the replies to writes. Returns the end of the session, if it may not continue.
+    pub(super) fn send_unconfirmed_errors(&mut self, held: bool) -> Option<SessionEnd> {
+        let (errors, consumed) = self.session.state.replace_unconfirmed(&self.replies, held);
+        let is_complete =
+            consumed == self.replies.len() && self.chunk_state == ChunkState::Answered;
+        let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
+        if !is_complete || sent < errors.len() {
+            return Some(SessionEnd::Cut(CloseReason::Outstanding));
+        }
+        self.replies.clear();
+        self.finish_chunk();
+        None
+    }
+
+    /// The master that sent these replies was replaced.
+    pub(super) fn poll_unconfirmed_replies(&mut self) -> Poll<SessionEnd> {
+        let worker = self.session.worker();
+        let shared = worker.shared();
+        let now = worker.now();
+        if self.marker_wait.is_none() && shared.routes.stamp().syncs_replicas() {
+            let size = self.replies.len();
+            self.marker_wait = Some(MarkerWait::new(
+                shared.markers.next_marker(),
+                now,
+                &worker.unconfirmed_bytes,
+                size,
+            ));
+        }
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let since = self.marker_wait.as_ref().map_or(now, |marker_wait| marker_wait.since);
+        let is_confirmed = match &self.marker_wait {
+            Some(marker_wait) => {
+                ready!(filter.poll_confirmed_by_successor(marker_wait.marker, since))
+            }
+            None => true,
+        };
+        self.marker_wait = None;
+        if is_confirmed {
+            // The old master may have refused requests that the next one can execute.
+            let permit = ForwardPermit { now: since, held: true, sync_replicas: false };
+            return Poll::Ready(match self.write_replies(&permit) {
+                Poll::Ready(end) => {
+                    end.unwrap_or(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
+                }
+                Poll::Pending => SessionEnd::Cut(CloseReason::Outstanding),
+            });
+        }
+        let end = self.send_unconfirmed_errors(false);
+        Poll::Ready(end.unwrap_or_else(|| self.session.end_after_unconfirmed(self.generation)))
+    }
+}
+
+/// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
+pub(super) const MAX_CHUNK_BYTES: usize = 1024;
+
+/// Redis closes a connection that needs a login, and has none, if a request has more words.
+const MAX_UNAUTHENTICATED_ARGS: usize = 10;
+
+/// What a client has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NextChunk {
+    /// The first bytes are complete requests of one kind.
+    Poolable(PoolableKind, usize),
+    /// Nothing, or the beginning of a request.
+    Incomplete,
+    /// A request that needs the session's own connection.
+    NeedsDedicated,
+}
+
+/// The requests that may be sent next, at most [`MAX_CHUNK_BYTES`] bytes.
+pub(super) fn next_chunk(input: &[u8]) -> NextChunk {
+    let (mut scanner, mut chunk_kind, mut at) = (Requests::default(), None, 0);
+    while let Some(rest @ [first, ..]) = input.get(at..) {
+        let scanned = match scanner.next(rest) {
+            Request::Complete { end } if at + end <= MAX_CHUNK_BYTES => {
+                rest.get(..end).and_then(classify_request).map(|kind| (kind, at + end))
+            }
+            Request::Partial { body_remaining }
+                if *first == b'*'
+                    && rest.len() as u64 + body_remaining <= MAX_CHUNK_BYTES as u64 =>
+            {
+                break;
+            }
+            _ => None,
+        };
+        match (scanned, chunk_kind) {
+            // Alone: other connections would not have its effect. (Redis 8 also leaves a refused login without an
+            // answer if it has other replies to send.)
+            (Some((PoolableKind::Setup, end)), None) => {
+                return NextChunk::Poolable(PoolableKind::Setup, end);
+            }
+            (Some((kind, end)), None) => (chunk_kind, at) = (Some(kind), end),
+            (Some((kind, end)), Some(first)) if kind == first => at = end,
+            (None, None) => return NextChunk::NeedsDedicated,
+            _ => break,
+        }
+    }
+    chunk_kind.map_or(NextChunk::Incomplete, |kind| NextChunk::Poolable(kind, at))
+}
+
+/// The complete requests.
+pub(super) fn complete_requests(input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    split_requests(input)
+        .filter_map(|(scanned, it)| matches!(scanned, Request::Complete { .. }).then_some(it))
+}
+
+/// Whether Redis may close the connection because of a request in a piece of this length.
+pub(super) fn exceeds_unauthenticated_limit(input: &[u8], length: usize) -> bool {
+    let mut requests = complete_requests(input.get(..length).unwrap_or_default());
+    requests.any(|request| args(request).count() > MAX_UNAUTHENTICATED_ARGS)
+}
+
+/// Whether the first request, of this length, may change the user.
+pub(super) fn chunk_has_auth(input: &[u8], length: usize) -> bool {
+    let mut argv = args(input.get(..length).unwrap_or_default());
+    argv.any(|arg| arg.eq_ignore_ascii_case(b"AUTH"))
+}
+
+/// The kind of a complete request. `None`: it needs the session's own connection.
+pub fn classify_request(request: &[u8]) -> Option<PoolableKind> {
+    let mut argv = args(request);
+    let name = argv.next().filter(|_| request.starts_with(b"*"))?;
+    let kind = commands::poolable_kind(&name, || args(request).nth(1))?;
+    // SET with the option GET returns a value, which may be large. (This also finds a key or value of that name.)
+    let is_set = name.eq_ignore_ascii_case(b"SET");
+    // A request with a dollar sign alone is not repeated on another connection (ledger).
+    let needs_dedicated = |arg: &[u8]| arg == b"$" || (is_set && arg.eq_ignore_ascii_case(b"GET"));
+    (kind == PoolableKind::Setup || !argv.any(|arg| needs_dedicated(&arg))).then_some(kind)
+}
+
+/// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
+const POOLABLE_SENDS_TO_RETURN: u8 = 16;
+/// More requests than this at once, if they do not fit into one piece, are a long pipeline. Its client stays on its own
+/// connection, where requests are not classified.
+const LONG_PIPELINE_REQUESTS: usize = 16;
+
+/// Records what a session has sent on its own connection.
+#[inline]
+pub(crate) fn record_dedicated_send(slot: &ClientSlot, sent: &[u8]) {
+    let stats = slot.stats();
+    if sent.is_empty() || stats.dedicated.get().is_none_or(DedicatedReason::is_permanent) {
+        return;
+    }
+    match is_poolable_send(sent) {
+        Ok(true) => stats.poolable_sends.set(stats.poolable_sends.get().saturating_add(1)),
+        Ok(false) => stats.poolable_sends.set(0),
+        Err(reason) => {
+            stats.poolable_sends.set(0);
+            slot.set_dedicated(reason);
+        }
+    }
+}
+
+/// Whether the session has sent only ordinary requests for long enough.
+#[inline]
+pub(crate) fn has_enough_poolable_sends(slot: &ClientSlot) -> bool {
+    slot.stats().poolable_sends.get() >= POOLABLE_SENDS_TO_RETURN
+}
+
+/// Whether these requests could have been shared.
+///
+/// # Errors
+///
+/// Why the session has to stay on its own connection.
+fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
+    let is_small = sent.len() <= MAX_CHUNK_BYTES;
+    let mut poolable = is_small;
+    let (count, end) = if is_small { (0, 0) } else { skip_repeated_command(sent) };
+    if count > LONG_PIPELINE_REQUESTS {
+        return Err(DedicatedReason::Large);
+    }
+    for (index, (scanned, request)) in
+        (count..).zip(split_requests(sent.get(end..).unwrap_or_default()))
+    {
+        match scanned {
+            Request::Complete { .. } if is_small || index < LONG_PIPELINE_REQUESTS => {}
+            // Only large requests are sent in parts.
+            Request::Complete { .. } | Request::Partial { .. } => {
+                return Err(DedicatedReason::Large);
+            }
+            Request::Invalid => return Err(DedicatedReason::Bound),
+        }
+        let mut argv = args(request);
+        if argv.next().is_some_and(|name| commands::pins_connection(&name, || argv.next())) {
+            return Err(DedicatedReason::Bound);
+        }
+        poolable = poolable
+            && matches!(classify_request(request), Some(PoolableKind::Read | PoolableKind::Write));
+    }
+    Ok(poolable)
+}
+
+/// The number and the length of the first requests, if they repeat one command that does not bind the session. Many
+/// pipelines do, and that command is checked only once.
+fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
+    let is_unpinned =
+        |name: &[u8]| commands::is_plain_command(name) && !commands::pins_connection(name, || None);
+    let Some(first) = args(sent).next().filter(|name| is_unpinned(name)) else { return (0, 0) };
+    let (count, end) = Requests::default().skip_plain(sent, |name| name == &*first);
+    (count as usize, end)
+}
+
+#[cfg(test)]
+mod tests {
+    use hive_resp::encode_request;
+
+    use super::*;
+
+    fn encode(argv: &[&str]) -> Vec<u8> {
+        let mut request = format!("*{}\r\n", argv.len()).into_bytes();
+        argv.iter().for_each(|arg| {
+            request.extend(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
+        });
+        request
+    }
+
+    #[test]
+    fn only_known_requests_share() {
+        for (argv, kind) in [
+            (&["get", "a"][..], PoolableKind::Read),
+            (&["SET", "a", "1", "EX", "10"], PoolableKind::Write),
+            (&["CLIENT", "SETNAME", "a"], PoolableKind::Setup),
+            (&["HELLO", "3", "AUTH", "default", "$"], PoolableKind::Setup),
+        ] {
+            let request = encode(argv);
+            assert_eq!(next_chunk(&request), NextChunk::Poolable(kind, request.len()), "{argv:?}");
+        }
+        for argv in [
+            &["SET", "a", "1", "get"][..],
+            &["GET", "$"],
+            &["CLIENT"],
+            &["CLIENT", "ID"],
+            &["MULTI"],
+            &["QUIT"],
+        ] {
+            assert_eq!(next_chunk(&encode(argv)), NextChunk::NeedsDedicated, "{argv:?}");
+        }
+    }
+
+    /// Redis closes the connection because of some of these, or sends no reply.
+    #[test]
+    fn an_unusual_form_does_not_share() {
+        for input in [
+            &b"PING\r\n"[..],
+            b"\r\n",
+            b"*0\r\n",
+            b"*-1\r\n",
+            b"*01\r\n$4\r\nPING\r\n",
+            b"*1\r\n$04\r\nPING\r\n",
+            b"*1\r\n$+4\r\nPING\r\n",
+            b"*1\r\n$4\r\nPING\n\n",
+            b"*1\r\r$4\r\nPING\r\n",
+            b"*1\r\n:4\r\nPING\r\n",
+            b"\x16\x03\x01",
+        ] {
+            assert_eq!(
+                next_chunk(input),
+                NextChunk::NeedsDedicated,
+                "{}",
+                String::from_utf8_lossy(input)
+            );
+        }
+    }
+
+    #[test]
+    fn a_chunk_has_one_kind_and_is_small() {
+        let (get, set) = (encode(&["GET", "a"]), encode(&["SET", "a", "1"]));
+        let all = [&get[..], &get, &set, &get, b"*2\r\n$3"].concat();
+        assert_eq!(next_chunk(&all), NextChunk::Poolable(PoolableKind::Read, 2 * get.len()));
+        assert_eq!(
+            next_chunk(&all[2 * get.len()..]),
+            NextChunk::Poolable(PoolableKind::Write, set.len())
+        );
+        let many = get.repeat(1000);
+        let NextChunk::Poolable(PoolableKind::Read, length) = next_chunk(&many) else {
+            panic!("they share")
+        };
+        assert!(length <= MAX_CHUNK_BYTES && length + get.len() > MAX_CHUNK_BYTES);
+        let hello = encode(&["HELLO", "3"]);
+        assert_eq!(
+            next_chunk(&hello.repeat(2)),
+            NextChunk::Poolable(PoolableKind::Setup, hello.len())
+        );
+        assert_eq!(complete_requests(&all).count(), 4);
+        let large = encode(&["SET", "a", &"x".repeat(MAX_CHUNK_BYTES)]);
+        assert_eq!(next_chunk(&large), NextChunk::NeedsDedicated);
+        assert_eq!(
+            next_chunk(&large[..40]),
+            NextChunk::NeedsDedicated,
+            "its rest need not be here"
+        );
+    }
+
+    /// Wherever a request is cut, it is incomplete, and never a shorter one.
+    #[test]
+    fn the_beginning_of_a_request_waits() {
+        let request = encode(&["SET", "key", "a value", "PX", "1000"]);
+        for end in 0..request.len() {
+            assert_eq!(next_chunk(&request[..end]), NextChunk::Incomplete, "{end}");
+        }
+    }
+
+    #[test]
+    fn a_send_is_poolable_needs_the_connection_or_pins_it() {
+        let (get, value) = (encode_request(&["GET", "a"]), "x".repeat(MAX_CHUNK_BYTES));
+        let (large, debug) =
+            (encode_request(&["SET", "a", &value]), encode_request(&["SCRIPT", "DEBUG", "YES"]));
+        for (sent, expected) in [
+            ([&get[..], &encode_request(&["INCR", "a"])].concat(), Ok(true)),
+            (get.repeat(LONG_PIPELINE_REQUESTS + 1), Ok(true)),
+            ([&get[..], &encode_request(&["MULTI"])].concat(), Ok(false)),
+            (encode_request(&["SELECT", "1"]).to_vec(), Ok(false)),
+            (b"GET a\r\n".to_vec(), Ok(false)),
+            (large.repeat(LONG_PIPELINE_REQUESTS), Ok(false)),
+            (
+                [&large[..], &encode_request(&["CLIENT", "ID"])].concat(),
+                Err(DedicatedReason::Bound),
+            ),
+            (encode_request(&["RENAMED", &value]).repeat(2), Err(DedicatedReason::Bound)),
+            (
+                [&encode_request(&["SCRIPT", "EXISTS", &value])[..], &debug].concat(),
+                Err(DedicatedReason::Bound),
+            ),
+            (
+                [large.repeat(LONG_PIPELINE_REQUESTS), get.to_vec()].concat(),
+                Err(DedicatedReason::Large),
+            ),
+            (get.repeat(100), Err(DedicatedReason::Large)),
+            (large[..100].to_vec(), Err(DedicatedReason::Large)),
+        ] {
+            assert_eq!(is_poolable_send(&sent), expected, "{}", String::from_utf8_lossy(&sent));
+        }
+    }
+}

@@ -1,0 +1,767 @@
+//! Connections that sessions share (`--pool-mode shared`).
+//!
+//! Redis needs far less time for requests that arrive together. So ordinary requests of all clients of a worker with
+//! the same login, database and protocol version travel on two connections, one for requests that only read and one
+//! for all others: a master that pauses writes still answers the first.
+//!
+//! The first request of a client without a login travels with those of other new clients: Redis may need a login now.
+//!
+//! ```text
+//! front/shared.rs: clients --pieces--> line.rs: a batch each turn (wire.rs) --------------> master
+//!                                  --> setups.rs: HELLO, AUTH, SELECT, one client at a time ->
+//! ```
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use hive_election::{Route, Time};
+use hive_resp::{Replies, Reply};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use super::setup::{Pipeline, RESET_REQUEST, SetupPool};
+use super::{DedicatedReason, Upstream, UpstreamError, UpstreamMaster, setup};
+use crate::commands::PoolableKind;
+use crate::protocol::{SessionState, SetupRequests, WAIT_BARRIER_REQUEST};
+use crate::session::PooledClient;
+use crate::socket;
+use crate::worker::{LATE_REPLY_TIMEOUT, Worker};
+
+/// Maximum number of shared connections of a worker: two for each login, database and protocol version.
+const MAX_POOLED_CONNECTIONS: usize = 128;
+/// How long the shared connections count as busy after a batch. Clients that send one request after the other need
+/// less, also if the master is in another data centre.
+const POOL_BUSY_WINDOW: Duration = Duration::from_millis(5);
+/// Pause before the next try, if the master serves no new connection.
+const POOL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A session's place on the shared connections.
+pub(crate) struct PoolHandle {
+    /// The sessions with which it shares connections.
+    group: Option<GroupMembership>,
+    /// A connection that is as if only this client had used it: its own, or the one on which the last piece has set up the
+    /// session, until it is known whether others may use that one.
+    dedicated: Option<Box<TcpStream>>,
+}
+
+impl PoolHandle {
+    pub(super) fn new(dedicated: Option<TcpStream>) -> PoolHandle {
+        PoolHandle { group: None, dedicated: dedicated.map(Box::new) }
+    }
+
+    /// Sends the client's piece: with the next batch, or alone if it sets up the session. `is_new`: Redis has not yet
+    /// decided whether the client needs a login.
+    ///
+    /// # Errors
+    ///
+    /// The session has to get its own connection.
+    pub(crate) fn send(
+        &mut self,
+        master: UpstreamMaster<'_>,
+        client: &Rc<PooledClient>,
+        kind: PoolableKind,
+        state: &SessionState,
+        awaits_admission: bool,
+    ) -> Result<(), DedicatedReason> {
+        if kind == PoolableKind::Setup {
+            self.group = None;
+            setup::send_setup_request(master, client.clone());
+            return Ok(());
+        }
+        if self.group.is_none() {
+            self.group = master.pool().join_group(master, state, awaits_admission);
+        }
+        let for_reads = kind == PoolableKind::Read;
+        let group = self.group.as_ref().filter(|it| for_reads || !it.read_only.get());
+        master
+            .pool()
+            .find_or_open(master, group.ok_or(DedicatedReason::Login)?, for_reads)
+            .queue
+            .push(client.clone());
+        Ok(())
+    }
+
+    /// Redis has served the client without a login: it no longer shares with new clients.
+    pub(crate) fn admit(&mut self, master: UpstreamMaster<'_>, state: &SessionState) {
+        if self.group.take_if(|group| group.awaits_admission).is_some() {
+            self.group = master.pool().join_group(master, state, false);
+        }
+    }
+
+    /// Whether the session has to end, because Redis closed a connection and refuses the login now.
+    pub(crate) fn is_login_refused(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.login_refused.get())
+    }
+
+    /// Keeps the connection on which the last piece has set up the session.
+    pub(crate) fn store_connection(&mut self, stream: TcpStream) {
+        self.dedicated = Some(Box::new(stream));
+    }
+
+    /// Lets other clients set up their sessions on that connection.
+    pub(crate) fn release_connection(
+        &mut self,
+        master: UpstreamMaster<'_>,
+        client: &Rc<PooledClient>,
+        state: &SessionState,
+    ) {
+        if let Some(stream) = self.dedicated.take() {
+            master.pool().setup_pool.release(*stream, master.generation, client, state);
+        }
+    }
+
+    /// Undoes [`PoolHandle::release_connection`], if no other client has used the connection since.
+    pub(crate) fn reclaim_connection(
+        &mut self,
+        master: UpstreamMaster<'_>,
+        client: &Rc<PooledClient>,
+    ) {
+        self.dedicated = master.pool().setup_pool.reclaim(master.generation, client).map(Box::new);
+    }
+
+    /// The session leaves. If it `goes_alone`, returns the connection that only this client has used.
+    pub(crate) fn leave(&mut self, needs_dedicated: bool) -> Option<Upstream> {
+        // Redis may have closed it (`timeout`).
+        let dedicated = self
+            .dedicated
+            .take_if(|dedicated| needs_dedicated && socket::is_open_and_idle(dedicated));
+        self.dedicated.iter().for_each(|unused| socket::reset_on_close(unused));
+        dedicated.map(|dedicated| Upstream::Dedicated(*dedicated))
+    }
+}
+
+/// The shared connections of a worker.
+#[derive(Default)]
+pub(crate) struct ConnectionPool {
+    connections: RefCell<Vec<Rc<PooledConnection>>>,
+    /// Sessions keep their group while Redis has closed its connections.
+    groups: RefCell<Vec<Weak<PoolGroup>>>,
+    pub(crate) setup_pool: SetupPool,
+    /// When a batch was last sent.
+    last_batch_at: Cell<Time>,
+}
+
+impl ConnectionPool {
+    /// Finds the sessions with which this one may share connections. `None`: there are too many users and databases.
+    fn join_group(
+        &self,
+        master: UpstreamMaster<'_>,
+        state: &SessionState,
+        awaits_admission: bool,
+    ) -> Option<GroupMembership> {
+        let candidate = PoolGroup::new(master.generation, state, awaits_admission);
+        let mut groups = self.groups.borrow_mut();
+        groups.retain(|group| group.strong_count() > 0);
+        if let Some(group) =
+            groups.iter().filter_map(Weak::upgrade).find(|it| it.is_compatible(&candidate))
+        {
+            return Some(GroupMembership::new(group));
+        }
+        let mut connections = self.connections.borrow_mut();
+        connections.retain(|connection| {
+            connection.queue.is_open() && connection.group.generation == master.generation
+        });
+        if connections.len() + 2 > MAX_POOLED_CONNECTIONS {
+            let unused = connections.extract_if(.., |connection| !connection.group.has_sessions());
+            unused.for_each(|connection| connection.queue.close());
+        }
+        if connections.len() + 2 > MAX_POOLED_CONNECTIONS {
+            return None;
+        }
+        let group = Rc::new(candidate);
+        groups.push(Rc::downgrade(&group));
+        if !awaits_admission {
+            // Both at once: Redis may refuse the login later.
+            connections.extend(
+                [true, false].map(|for_reads| PooledConnection::open(master, &group, for_reads)),
+            );
+        }
+        Some(GroupMembership::new(group))
+    }
+
+    /// The open connection of this group for such requests.
+    fn find_connection(
+        &self,
+        group: &Rc<PoolGroup>,
+        for_reads: bool,
+    ) -> Option<Rc<PooledConnection>> {
+        let predicate = |connection: &&Rc<PooledConnection>| {
+            Rc::ptr_eq(&connection.group, group)
+                && connection.for_reads == for_reads
+                && connection.queue.is_open()
+        };
+        self.connections.borrow().iter().find(predicate).cloned()
+    }
+
+    /// The same, opened if there is none.
+    fn find_or_open(
+        &self,
+        master: UpstreamMaster<'_>,
+        group: &Rc<PoolGroup>,
+        for_reads: bool,
+    ) -> Rc<PooledConnection> {
+        self.find_connection(group, for_reads).unwrap_or_else(|| {
+            let (connection, mut connections) =
+                (PooledConnection::open(master, group, for_reads), self.connections.borrow_mut());
+            connections.retain(|connection| connection.queue.is_open());
+            connections.push(connection.clone());
+            connection
+        })
+    }
+
+    pub(super) fn is_busy(&self, now: Time) -> bool {
+        now.since(self.last_batch_at.get()) < POOL_BUSY_WINDOW
+    }
+
+    pub(super) fn handle_master_change(&self) {
+        self.connections.borrow().iter().for_each(|connection| connection.queue.wake());
+    }
+}
+
+impl<'a> UpstreamMaster<'a> {
+    pub(crate) fn pool(self) -> &'a ConnectionPool {
+        &self.worker.upstream.pool
+    }
+
+    /// Opens a connection that belongs to no client, and sends these requests. None may fail.
+    ///
+    /// # Errors
+    ///
+    /// [`UpstreamError::Outdated`] also while there is no master.
+    pub(crate) async fn open_with_setup(
+        self,
+        requests: Pipeline<'_>,
+    ) -> Result<TcpStream, UpstreamError> {
+        let Route::Forward { master: addr, .. } = self.worker.route_tx.borrow().active.route else {
+            return Err(UpstreamError::Outdated);
+        };
+        let Ok(stream) = self.unless_replaced(socket::connect(addr)).await? else {
+            self.mark_unreachable();
+            return Err(UpstreamError::Outdated);
+        };
+        match requests {
+            (_, 0) => self.check_accepted(&stream).await?,
+            _ => self.query(&stream, requests).await?,
+        }
+        Ok(stream)
+    }
+
+    /// Tries this again while the master closes new connections or is too busy for them, until `--hold-timeout` has passed
+    /// since then. Clients that wait for the same connection need no other one.
+    pub(crate) async fn retry_while_busy<T>(
+        self,
+        started_at: Instant,
+        attempt: impl AsyncFn() -> Result<T, UpstreamError>,
+    ) -> Result<T, UpstreamError> {
+        let deadline = started_at + self.worker.shared().settings.hold_timeout;
+        loop {
+            match attempt().await {
+                Err(UpstreamError::Closed | UpstreamError::Busy) if Instant::now() < deadline => {
+                    tokio::time::sleep(POOL_RETRY_INTERVAL).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+/// Finds out whether a new connection may be used without a login. (Redis refuses PING while it cannot save its data.)
+const ECHO_REQUEST: Pipeline<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
+/// Shows people whose connection it is. Some users may not do that.
+const SETNAME_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nredis-hive\r\n";
+/// How long the route may take to change after a master closed a connection.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+
+/// What sessions have in common that share connections. Its login is that of the first one; the others sent the same,
+/// and Redis accepted it.
+pub(super) struct PoolGroup {
+    pub(super) generation: u64,
+    setup: SetupRequests,
+    has_login: bool,
+    /// Its sessions have not logged in, and Redis has not yet served them. A connection that was opened before a password
+    /// was set stays usable without one, so these connections are made like new ones before each batch.
+    pub(super) awaits_admission: bool,
+    /// The user may not execute what `WAIT` needs after writes on these connections.
+    pub(super) read_only: Cell<bool>,
+    /// The login is no longer valid.
+    pub(super) login_refused: Cell<bool>,
+    /// Number of sessions.
+    session_count: Cell<usize>,
+}
+
+/// A shared connection.
+pub(super) struct PooledConnection {
+    pub(super) group: Rc<PoolGroup>,
+    /// It carries requests that change nothing.
+    pub(super) for_reads: bool,
+    pub(super) queue: SendQueue,
+}
+
+impl PoolGroup {
+    pub(super) fn new(generation: u64, state: &SessionState, awaits_admission: bool) -> PoolGroup {
+        PoolGroup {
+            generation,
+            setup: state.pool_setup(),
+            has_login: state.has_login(),
+            awaits_admission,
+            read_only: Cell::new(false),
+            login_refused: Cell::new(false),
+            session_count: Cell::new(0),
+        }
+    }
+
+    /// Whether sessions of `other` may use its connections.
+    pub(super) fn is_compatible(&self, other: &PoolGroup) -> bool {
+        self.generation == other.generation
+            && self.setup == other.setup
+            && self.awaits_admission == other.awaits_admission
+            && !self.login_refused.get()
+    }
+
+    /// Whether it has sessions.
+    pub(super) fn has_sessions(&self) -> bool {
+        self.session_count.get() > 0
+    }
+}
+
+/// A session's place in a group.
+pub(super) struct GroupMembership(Rc<PoolGroup>);
+
+impl GroupMembership {
+    pub(super) fn new(group: Rc<PoolGroup>) -> GroupMembership {
+        group.session_count.set(group.session_count.get() + 1);
+        GroupMembership(group)
+    }
+}
+
+impl Deref for GroupMembership {
+    type Target = Rc<PoolGroup>;
+
+    fn deref(&self) -> &Rc<PoolGroup> {
+        &self.0
+    }
+}
+
+impl Drop for GroupMembership {
+    fn drop(&mut self) {
+        self.0.session_count.set(self.0.session_count.get() - 1);
+    }
+}
+
+impl PooledConnection {
+    /// Opens a connection. Clients may use it at once.
+    pub(super) fn open(
+        master: UpstreamMaster<'_>,
+        group: &Rc<PoolGroup>,
+        for_reads: bool,
+    ) -> Rc<PooledConnection> {
+        let connection = Rc::new(PooledConnection {
+            group: group.clone(),
+            for_reads,
+            queue: SendQueue::default(),
+        });
+        tokio::task::spawn_local(run_pooled_connection(connection.clone(), master.worker.clone()));
+        connection
+    }
+
+    /// Returns a new connection, and whether it can be used for writes.
+    async fn connect(
+        &self,
+        master: UpstreamMaster<'_>,
+    ) -> Result<(TcpStream, bool), UpstreamError> {
+        let group = &*self.group;
+        let setup = match group.setup.1 {
+            // The first requests show whether new clients need a login.
+            _ if group.awaits_admission => RESET_REQUEST,
+            0 => ECHO_REQUEST,
+            replies => (&group.setup.0[..], replies),
+        };
+        let stream = master.open_with_setup(setup).await?;
+        let may_write = self.for_reads || may_run_wait_barrier(master, &stream).await?;
+        Ok((stream, may_write))
+    }
+
+    /// Connects, and serves clients until the connection is lost.
+    ///
+    /// # Errors
+    ///
+    /// The clients cannot use it.
+    async fn serve(&self, master: UpstreamMaster<'_>) -> Result<(), UpstreamError> {
+        let group = &self.group;
+        let connected =
+            master.retry_while_busy(Instant::now(), async || self.connect(master).await).await;
+        // Clients that logged in before a password was changed keep what is open.
+        let is_denied = group.has_login && matches!(connected, Err(UpstreamError::Denied));
+        if is_denied && master.pool().find_connection(group, !self.for_reads).is_none() {
+            group.login_refused.set(true);
+            master.worker.wake_all();
+        }
+        let (stream, may_write) = connected?;
+        if !may_write {
+            group.read_only.set(true);
+            return Err(UpstreamError::Denied);
+        }
+        let mut multiplexer = Multiplexer::new(&self.queue, master, stream);
+        // Redis may refuse a login that it has accepted before.
+        multiplexer.may_retire = !group.has_login;
+        if group.awaits_admission {
+            let (requests, replies) = RESET_REQUEST;
+            multiplexer
+                .set_batch_prefix([requests, &group.setup.0].concat(), replies + group.setup.1);
+        } else {
+            multiplexer.send_first(SETNAME_REQUEST);
+        }
+        multiplexer.run().await;
+        Ok(())
+    }
+}
+
+async fn run_pooled_connection(connection: Rc<PooledConnection>, worker: Rc<Worker>) {
+    let (group, master) =
+        (&connection.group, UpstreamMaster::new(&worker, connection.group.generation));
+    if let Err(error) = connection.serve(master).await {
+        return connection.queue.fail_all(error);
+    }
+    // Redis closes the connections of a deleted user. The sessions of that user must end even if they send nothing, so
+    // a new connection shows whether their login is still valid.
+    if group.has_login {
+        tokio::time::sleep(RECONNECT_DELAY).await;
+        if !master.is_outdated() && !group.login_refused.get() && group.has_sessions() {
+            master.pool().find_or_open(master, group, connection.for_reads);
+        }
+    }
+}
+
+/// Whether the user of this connection may execute [`WAIT_BARRIER_REQUEST`]. While writes are paused, the answer waits as they do.
+async fn may_run_wait_barrier(
+    master: UpstreamMaster<'_>,
+    stream: &TcpStream,
+) -> Result<bool, UpstreamError> {
+    match master
+        .unless_replaced(master.setup_client(stream).query((WAIT_BARRIER_REQUEST, 1)))
+        .await?
+    {
+        // Redis checks rights first, so any other refusal is a yes.
+        Ok(_) | Err(UpstreamError::Busy | UpstreamError::Cut(_)) => Ok(true),
+        Err(UpstreamError::Denied) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Size from which a batch is sent, in bytes; the sockets have room for more.
+const MAX_BATCH_BYTES: usize = 64 * 1024;
+/// Rest of a value, in bytes, for which other clients do not wait.
+const LARGE_VALUE_BYTES: u64 = 1024 * 1024;
+/// Receives before other tasks get their turn.
+const MAX_READS_PER_POLL: usize = 16;
+/// Clients that get their replies before other tasks get their turn. It takes less than a millisecond.
+const MAX_INLINE_DELIVERIES: usize = 64;
+
+/// Clients with a piece to send, and the task that sends.
+#[derive(Default)]
+pub(super) struct SendQueue {
+    ready: RefCell<VecDeque<Rc<PooledClient>>>,
+    waker: RefCell<Option<Waker>>,
+    closed: Cell<bool>,
+}
+
+impl SendQueue {
+    /// Sends the client's piece with the next batch, after the other sessions had their turn.
+    pub(super) fn push(&self, client: Rc<PooledClient>) {
+        self.ready.borrow_mut().push_back(client);
+        self.wake();
+    }
+
+    pub(super) fn wake(&self) {
+        if let Some(waker) = &*self.waker.borrow() {
+            waker.wake_by_ref();
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.closed.get()
+    }
+
+    /// Ends the connection, which no session uses.
+    pub(super) fn close(&self) {
+        self.closed.set(true);
+        self.wake();
+    }
+
+    /// The connection only waits for the replies to what it has sent. The waiting clients get another one.
+    fn retire(&self) {
+        self.closed.set(true);
+        self.ready.take().iter().for_each(|client| client.handle_connection_lost(false));
+    }
+
+    /// There is no connection for the waiting clients.
+    pub(super) fn fail_all(&self, error: UpstreamError) {
+        self.closed.set(true);
+        self.ready.take().iter().for_each(|client| client.handle_connect_error(error));
+    }
+}
+
+/// The side of the master.
+pub(super) struct Multiplexer<'a> {
+    queue: &'a SendQueue,
+    master: UpstreamMaster<'a>,
+    stream: TcpStream,
+    /// The clients that get the next replies, in order.
+    pending: VecDeque<PendingReplies>,
+    scanner: Replies,
+    /// The beginning of an incomplete reply.
+    partial_reply: Vec<u8>,
+    /// Requests before each batch, and the number of their replies.
+    batch_prefix: (Vec<u8>, u32),
+    batch: Vec<u8>,
+    /// Number of bytes of the batch that were sent.
+    sent_bytes: usize,
+    /// Clients whose replies are complete.
+    answered: Vec<Rc<PooledClient>>,
+    /// Others need not wait behind a large value: Redis accepts another connection like this one.
+    pub(super) may_retire: bool,
+}
+
+struct PendingReplies {
+    /// `None`: the replies are dropped.
+    client: Option<Rc<PooledClient>>,
+    /// Number of replies to come.
+    remaining: u64,
+}
+
+/// The connection is closed, broken, or belongs to an old master.
+struct ConnectionLost;
+
+impl<'a> Multiplexer<'a> {
+    /// Uses this connection to the master for the clients in the queue.
+    pub(super) fn new(
+        queue: &'a SendQueue,
+        master: UpstreamMaster<'a>,
+        stream: TcpStream,
+    ) -> Multiplexer<'a> {
+        Multiplexer {
+            queue,
+            master,
+            stream,
+            pending: VecDeque::new(),
+            scanner: Replies::default(),
+            partial_reply: Vec::new(),
+            batch_prefix: Default::default(),
+            batch: Vec::new(),
+            sent_bytes: 0,
+            answered: Vec::new(),
+            may_retire: false,
+        }
+    }
+
+    /// Sends this before all other requests. Nobody gets the reply.
+    pub(super) fn send_first(&mut self, request: &[u8]) {
+        self.batch.extend_from_slice(request);
+        self.pending.push_back(PendingReplies { client: None, remaining: 1 });
+    }
+
+    /// Sends these requests before each batch. Nobody gets their replies.
+    pub(super) fn set_batch_prefix(&mut self, requests: Vec<u8>, replies: u32) {
+        self.batch_prefix = (requests, replies);
+    }
+
+    /// Serves clients until the connection is lost.
+    pub(super) async fn run(mut self) {
+        let master = self.master;
+        let late_reply_timeout = async {
+            master.wait_until_replaced().await;
+            tokio::time::sleep(LATE_REPLY_TIMEOUT).await;
+        };
+        let serving = poll_fn(|cx| match self.poll_io(cx) {
+            Err(ConnectionLost) => Poll::Ready(()),
+            Ok(()) => Poll::Pending,
+        });
+        tokio::select! {
+            biased;
+            () = serving => {}
+            () = late_reply_timeout => {}
+        }
+        self.fail_clients();
+    }
+
+    /// Serves the clients that are in the queue. Returns the connection, unless it is lost.
+    pub(super) async fn run_once(mut self) -> Option<TcpStream> {
+        let replaced = self.master.wait_until_replaced();
+        let serving = poll_fn(|cx| match self.poll_io(cx) {
+            Err(ConnectionLost) => Poll::Ready(false),
+            Ok(()) if self.is_idle() => Poll::Ready(true),
+            Ok(()) => Poll::Pending,
+        });
+        let is_done = tokio::select! {
+            biased;
+            is_done = serving => is_done,
+            // A master that has vanished never answers.
+            () = replaced => false,
+        };
+        if is_done {
+            return Some(self.stream);
+        }
+        self.fail_clients();
+        None
+    }
+
+    fn poll_io(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
+        self.queue.waker.borrow_mut().get_or_insert_with(|| cx.waker().clone());
+        let result = self.receive(cx).and_then(|()| self.send(cx));
+        // The master already works on the next requests.
+        for (index, client) in self.answered.drain(..).enumerate() {
+            client.handle_replies_complete(index < MAX_INLINE_DELIVERIES);
+        }
+        result
+    }
+
+    fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.batch.is_empty() && self.queue.ready.borrow().is_empty()
+    }
+
+    fn fail_clients(self) {
+        let pending = self.pending.iter().filter_map(|pending| pending.client.as_ref());
+        pending.for_each(|client| client.handle_connection_lost(true));
+        self.queue.retire();
+    }
+
+    /// Whether replies of an old master may still go out, because the next one has all that it had.
+    fn may_deliver_late_replies(&self) -> bool {
+        self.batch.is_empty()
+            && self.master.worker.shared().routes.is_lossless_since(self.master.generation)
+    }
+
+    /// Receives replies. From an old master these are the last ones.
+    fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
+        if self.master.is_outdated() && !self.may_deliver_late_replies() {
+            let worker = self.master.worker;
+            let mut buffer = worker.buffer.borrow_mut();
+            let received = socket::recv_now(&self.stream, &mut buffer).unwrap_or(0);
+            self.dispatch_replies(buffer.get(..received).unwrap_or_default())?;
+            return Err(ConnectionLost);
+        }
+        for _ in 0..MAX_READS_PER_POLL {
+            match self.stream.poll_read_ready(cx) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(_)) => return Err(ConnectionLost),
+                Poll::Pending => return Ok(()),
+            }
+            let worker = self.master.worker;
+            let mut buffer = worker.buffer.borrow_mut();
+            match socket::recv(&self.stream, &mut buffer) {
+                Ok(0) => return Err(ConnectionLost),
+                Ok(received) => {
+                    self.dispatch_replies(buffer.get(..received).unwrap_or_default())?
+                }
+                Err(error) if socket::is_retryable(&error) => {}
+                Err(_) => return Err(ConnectionLost),
+            }
+        }
+        cx.waker().wake_by_ref();
+        Ok(())
+    }
+
+    /// Gives each client the replies to its requests.
+    fn dispatch_replies(&mut self, mut input: &[u8]) -> Result<(), ConnectionLost> {
+        while !input.is_empty() {
+            let scanned = self.scanner.next(input);
+            // Any client can let Redis send messages to other connections (`CLIENT TRACKING`).
+            if let Reply::Complete { end, frame } = scanned
+                && frame.kind == b'>'
+            {
+                self.partial_reply.clear();
+                input = input.get(end..).unwrap_or_default();
+                continue;
+            }
+            // Anything else but replies means that their order is unknown.
+            let pending = self.pending.front_mut().ok_or(ConnectionLost)?;
+            match scanned {
+                Reply::Complete { end, .. } => {
+                    let (reply, rest) = input.split_at_checked(end).ok_or(ConnectionLost)?;
+                    pending
+                        .client
+                        .take_if(|client| !client.handle_reply(&self.partial_reply, reply));
+                    self.partial_reply.clear();
+                    input = rest;
+                    pending.remaining -= 1;
+                    if pending.remaining == 0 {
+                        self.answered.extend(pending.client.take());
+                        self.pending.pop_front();
+                    }
+                }
+                Reply::Partial { body_remaining } => {
+                    if body_remaining > LARGE_VALUE_BYTES && self.may_retire && self.queue.is_open()
+                    {
+                        self.queue.retire();
+                    }
+                    let size = (self.partial_reply.len() + input.len())
+                        .saturating_add(body_remaining as usize);
+                    pending.client.take_if(|client| !client.accept_reply_bytes(size));
+                    match pending.client {
+                        Some(_) => self.partial_reply.extend_from_slice(input),
+                        None => self.partial_reply = Vec::new(),
+                    }
+                    return Ok(());
+                }
+                Reply::Invalid => return Err(ConnectionLost),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends what clients have given since the last turn.
+    fn send(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
+        if (!self.queue.is_open() || self.master.is_outdated()) && self.pending.is_empty() {
+            return Err(ConnectionLost);
+        }
+        if self.master.is_outdated() {
+            // It only waits for the last replies.
+            return Ok(());
+        }
+        loop {
+            if self.batch.is_empty() {
+                if self.queue.is_open() {
+                    self.fill_batch();
+                }
+            } else if self.master.is_outdated() || !self.master.worker.shared().gate.is_open() {
+                // The rest of a batch cannot wait for the gate.
+                return Err(ConnectionLost);
+            }
+            if self.batch.is_empty() {
+                return Ok(());
+            }
+            match self.stream.poll_write_ready(cx) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(_)) => return Err(ConnectionLost),
+                Poll::Pending => return Ok(()),
+            }
+            let rest = self.batch.get(self.sent_bytes..).unwrap_or_default();
+            self.sent_bytes += socket::send(&self.stream, rest).map_err(|_| ConnectionLost)?;
+            if self.sent_bytes == self.batch.len() {
+                self.batch.clear();
+                self.sent_bytes = 0;
+                self.master.pool().last_batch_at.set(self.master.worker.now());
+            }
+        }
+    }
+
+    /// Collects pieces for a batch. Each client may add one.
+    fn fill_batch(&mut self) {
+        if self.batch_prefix.1 > 0 && !self.queue.ready.borrow().is_empty() {
+            self.batch.extend_from_slice(&self.batch_prefix.0);
+            self.pending
+                .push_back(PendingReplies { client: None, remaining: self.batch_prefix.1.into() });
+        }
+        while self.batch.len() < MAX_BATCH_BYTES {
+            let Some(client) = self.queue.ready.borrow_mut().pop_front() else { return };
+            if let Some(remaining) = client.append_to_batch(&mut self.batch) {
+                self.pending.push_back(PendingReplies { client: Some(client), remaining });
+            }
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Loads the scripts that sessions run by their SHA-1 into all possible next masters, before one of
+//! them is needed. This shortens a change of the master. It also covers scripts that only another
+//! node knows, because that node has loaded them.
+//!
+//! Scripts are loaded with the login of the session that uses them. If a server refuses or fails,
+//! the script is loaded when the session moves.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hive_election::RedisAddr;
+
+use super::setup::SetupClient;
+use crate::protocol::{SessionState, SetupRequests};
+use crate::scripts::{ScriptCache, ScriptSha};
+use crate::socket;
+use crate::worker::{SuccessorRedis, Worker};
+
+/// Scripts that sessions report within this time are loaded together.
+const PRELOAD_BATCH_DELAY: Duration = Duration::from_millis(20);
+/// Time limit for one server.
+const PRELOAD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before a retry, and number of attempts: a replica whose link is down may refuse scripts.
+const PRELOAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_PRELOAD_RETRIES: u8 = 4;
+/// Maximum number of users, and of scripts per user, in one round.
+const MAX_PRELOAD_USERS: usize = 8;
+const MAX_PRELOAD_SCRIPTS: usize = 1024;
+/// Maximum number of remembered scripts: loaded ones, and ones that a user could not load.
+const MAX_PRELOAD_RESULTS: usize = 4096;
+
+/// The state of this worker.
+#[derive(Default)]
+pub(super) struct ScriptPreloader {
+    successors: RefCell<Arc<Vec<SuccessorRedis>>>,
+    /// Number of times that sessions were asked to report their scripts again.
+    report_round: Cell<u32>,
+    jobs: RefCell<Vec<PreloadJob>>,
+    /// A report was dropped for lack of space.
+    overflowed: Cell<bool>,
+    /// Scripts that all possible next masters have.
+    loaded: RefCell<BTreeSet<ScriptSha>>,
+    /// Scripts that a user could not load.
+    failed: RefCell<BTreeSet<(LoginHash, ScriptSha)>>,
+    hasher: RandomState,
+    running: Cell<bool>,
+}
+
+/// A hash of a login.
+type LoginHash = u64;
+
+/// The scripts that sessions of one user have reported.
+struct PreloadJob {
+    login: SetupRequests,
+    login_hash: LoginHash,
+    shas: BTreeSet<ScriptSha>,
+    /// Number of failed attempts.
+    failures: u8,
+}
+
+impl ScriptPreloader {
+    /// Records the scripts of a session. Returns whether any of them has to be loaded.
+    fn record_scripts(&self, state: &SessionState, cache: &ScriptCache) -> bool {
+        if self.successors.borrow().is_empty() {
+            return false;
+        }
+        let loaded = self.loaded.borrow();
+        let new_shas = state.scripts().iter().filter(|sha| !loaded.contains(*sha));
+        let mut new_shas = cache.filter_cached(new_shas);
+        if new_shas.is_empty() {
+            return false;
+        }
+        let login = state.login_requests();
+        let login_hash = self.hasher.hash_one(&login.0[..]);
+        let failed = self.failed.borrow();
+        new_shas.retain(|sha| !failed.contains(&(login_hash, *sha)));
+        let has_new = !new_shas.is_empty();
+        if has_new {
+            self.enqueue(login, login_hash, new_shas);
+        }
+        has_new
+    }
+
+    fn enqueue(&self, login: SetupRequests, login_hash: LoginHash, new_shas: Vec<ScriptSha>) {
+        let mut jobs = self.jobs.borrow_mut();
+        let index = jobs.iter().position(|job| job.login_hash == login_hash).unwrap_or(jobs.len());
+        if index == jobs.len() && index < MAX_PRELOAD_USERS {
+            jobs.push(PreloadJob { login, login_hash, shas: BTreeSet::new(), failures: 0 });
+        }
+        let Some(job) = jobs.get_mut(index) else { return self.overflowed.set(true) };
+        for sha in new_shas {
+            if job.shas.len() < MAX_PRELOAD_SCRIPTS {
+                job.shas.insert(sha);
+            } else {
+                self.overflowed.set(true);
+            }
+        }
+    }
+
+    /// Records the result for the scripts of a user. Returns whether to retry.
+    fn record_result(&self, mut job: PreloadJob, succeeded: bool) -> bool {
+        let PreloadJob { login_hash, ref shas, failures, .. } = job;
+        if succeeded {
+            extend_bounded(&self.loaded, shas.iter().copied());
+        } else if failures == MAX_PRELOAD_RETRIES {
+            extend_bounded(&self.failed, shas.iter().map(|sha| (login_hash, *sha)));
+        } else {
+            job.failures += 1;
+            self.jobs.borrow_mut().push(job);
+            return true;
+        }
+        false
+    }
+}
+
+/// Adds entries to a set, and clears the set first if it would become too large.
+fn extend_bounded<T: Ord>(set: &RefCell<BTreeSet<T>>, entries: impl ExactSizeIterator<Item = T>) {
+    let mut set = set.borrow_mut();
+    if set.len() + entries.len() > MAX_PRELOAD_RESULTS {
+        set.clear();
+    }
+    set.extend(entries);
+}
+
+/// Called after each turn of the session in `slot`, if it runs scripts by their SHA-1. `is_news`: it has new ones.
+pub(crate) fn report_scripts(
+    worker: &Rc<Worker>,
+    task_id: u32,
+    state: &SessionState,
+    has_new: bool,
+) {
+    let (preloader, cache) = (&worker.upstream.preloader, &worker.shared().scripts);
+    // Sessions report again in each round: for other servers, or because this worker has learned the text of a script.
+    let round = preloader.report_round.get().wrapping_add(cache.resolved_misses());
+    let is_new_round = worker.tasks.borrow_mut().record_script_round(task_id, round);
+    if (has_new || is_new_round)
+        && preloader.record_scripts(state, cache)
+        && !preloader.running.replace(true)
+    {
+        tokio::task::spawn_local(run_preloader(worker.clone()));
+    }
+}
+
+/// Reads the possible next masters. If there are new ones, forgets which scripts the previous ones had, and sessions
+/// have to report their scripts again.
+pub(crate) fn refresh_successors(worker: &Worker) {
+    let (preloader, successors) = (&worker.upstream.preloader, worker.shared().successors());
+    if !Arc::ptr_eq(&successors, &preloader.successors.borrow()) {
+        preloader.loaded.borrow_mut().clear();
+        preloader.failed.borrow_mut().clear();
+        preloader.jobs.borrow_mut().clear();
+        preloader.successors.replace(successors);
+        request_script_reports(worker);
+    }
+}
+
+fn request_script_reports(worker: &Worker) {
+    worker.upstream.preloader.report_round.update(|round| round.wrapping_add(1));
+    worker.tasks.borrow_mut().start_waking_script_users();
+}
+
+async fn run_preloader(worker: Rc<Worker>) {
+    let preloader = &worker.upstream.preloader;
+    let mut delay = PRELOAD_BATCH_DELAY;
+    loop {
+        tokio::time::sleep(delay).await;
+        delay = PRELOAD_BATCH_DELAY;
+        let jobs = preloader.jobs.take();
+        if jobs.is_empty() {
+            break;
+        }
+        for job in jobs {
+            if run_preload_job(&worker, job).await {
+                delay = PRELOAD_RETRY_INTERVAL;
+            }
+        }
+    }
+    preloader.running.set(false);
+    if preloader.overflowed.take() {
+        request_script_reports(&worker);
+        worker.handle().wake.notify_one();
+    }
+}
+
+/// Loads the scripts of one user. Returns whether to retry.
+async fn run_preload_job(worker: &Worker, mut job: PreloadJob) -> bool {
+    let preloader = &worker.upstream.preloader;
+    let cached = worker.shared().scripts.filter_cached(&job.shas);
+    job.shas.retain(|sha| cached.contains(sha));
+    let successors = preloader.successors.borrow().clone();
+    let mut succeeded = true;
+    for (addr, _) in successors.iter() {
+        let loaded =
+            tokio::time::timeout(PRELOAD_TIMEOUT, preload_into(worker, *addr, &job.login, &cached))
+                .await;
+        let loaded = loaded == Ok(Some(()));
+        tracing::debug!(to = %addr, scripts = cached.len(), brought = loaded, "scripts for the next master");
+        succeeded &= loaded;
+    }
+    // If the possible next masters have changed, sessions report the scripts again.
+    Arc::ptr_eq(&successors, &preloader.successors.borrow())
+        && preloader.record_result(job, succeeded)
+}
+
+/// Loads missing scripts into one server. If that fails, some of them may have been loaded.
+async fn preload_into(
+    worker: &Worker,
+    addr: RedisAddr,
+    login: &SetupRequests,
+    shas: &[ScriptSha],
+) -> Option<()> {
+    let stream = socket::connect(addr).await.ok()?;
+    let client = SetupClient::new(&stream, worker);
+    client.query((&login.0, login.1)).await.ok()?;
+    client.load_scripts(shas).await.ok()
+}
