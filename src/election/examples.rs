@@ -1,15 +1,16 @@
-//! Example states of the election core, for tests.
+//! Example states for the tests of this crate and of the crates that use it.
 
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::net::{IpAddr, Ipv4Addr};
 use core::time::Duration;
 
 use crate::{
-    CopyState, DataCopy, ElectionStatus, Epoch, HexId, Incarnation, Leadership, Master as Leading,
-    NodeId, NodeProblems, NodeRole, PeerState, RedisAddr, RedisRole, ReplicationInfo, Route,
-    Version, WaitReason, WallTime,
+    CopyState, DataCopy, ElectionStatus, Epoch, HexId, Incarnation, Leadership, Master, NodeId,
+    NodeProblems, NodeRole, PeerState, RedisAddr, RedisRole, ReplicationInfo, Route, Version,
+    WaitReason, WallTime,
 };
 
 /// The node 10.0.0.`host`.
@@ -86,7 +87,7 @@ pub fn peer(host: u8, replica_of: Option<u8>) -> PeerState {
 /// 10.0.0.4 is a witness.
 pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
     let epoch = Epoch(3);
-    let elected_master = Leading {
+    let elected_master = Master {
         addr: redis_addr(master),
         run_id: HexId([master; 20]),
         replid: HexId([9; 20]),
@@ -129,3 +130,42 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
         sync: None,
     }
 }
+
+#[cfg(test)]
+pub(crate) const NODE_1: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
+
+#[cfg(test)]
+pub(crate) const NODE_2: NodeId = NodeId { port: 2, ..NODE_1 };
+
+#[cfg(test)]
+pub(crate) const MASTER: Master = Master {
+    addr: RedisAddr::DETACHED,
+    run_id: HexId([3; 20]),
+    replid: HexId([4; 20]),
+    lineage: HexId::NONE,
+};
+
+#[cfg(test)]
+pub(crate) const LEADERSHIP: Leadership =
+    Leadership { epoch: Epoch(4), leader: NODE_1, incarnation: Incarnation(2), master: MASTER };
+
+/// A complete copy on that master.
+#[cfg(test)]
+pub(crate) const INFO: ReplicationInfo = ReplicationInfo {
+    run_id: MASTER.run_id,
+    version: Version { major: 7, minor: 2, patch: 0 },
+    role: RedisRole::Master,
+    loading: false,
+    loaded_bytes: 0,
+    has_backlog: true,
+    offset: 100,
+    keys: 1,
+    dataset_bytes: 1,
+    replid: MASTER.replid,
+    replid2: HexId::NONE,
+    second_offset: 0,
+    upstream: None,
+    link_up: false,
+    syncing: false,
+    replicas: 0,
+};

@@ -1,24 +1,30 @@
-//! ELECTION 8: with `--quorum N > 1` no write is acknowledged without a lease, and leases of
-//! different leaders never overlap. Leases use the boot-time clock, which never stops.
+//! Leases (ELECTION 8): with a `--quorum` above 1, the proxies acknowledge no write without a
+//! lease, and the leases of two leaders never overlap.
+//!
+//! A lease starts when the leader sent a frame that a quorum has confirmed, and lasts 0.6
+//! `--peer-timeout`. The nodes that confirmed the frame vote for no other node for a whole
+//! `--peer-timeout`. Leases use the boot-time clock, which also runs while the machine sleeps.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::frame::{Heartbeat, TransferLeadership};
-use crate::io::{Action, DialResult, RedisOrder, RedisState, Target};
-use crate::timing::{LEADER_LEASE_RETENTION, LEASE_PAUSE_MS};
-use crate::types::{Incarnation, NodeId, NodeRole, RedisAddr, Time};
-use crate::{Election, Role};
+use crate::role::Role;
+use crate::timers::{LEADER_LEASE_RETENTION, LEASE_PAUSE_MS};
+use crate::{
+    Action, Election, Epoch, Incarnation, NodeId, NodeRole, RedisAddr, RedisOrder, RedisRole,
+    Target, Time,
+};
 
 /// Number of sent frames whose times are remembered.
 const MAX_SENT_FRAMES: usize = 1024;
 
 /// What is remembered for leases, all on the boot-time clock.
 #[derive(Debug, Default)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     /// When the newest own frames were made.
     sent_frames: VecDeque<(u64, Time)>,
     /// Whose lease this is.
@@ -32,220 +38,32 @@ pub(super) struct Lease {
     /// The route that all threads must have first.
     required_route: u64,
     /// The leaders that were heard, and until when each may have a lease because of this node.
-    leader_leases: BTreeMap<NodeId, (Incarnation, crate::Epoch, Time)>,
+    leader_leases: BTreeMap<NodeId, (Incarnation, Epoch, Time)>,
     /// The same for the receiver of the last vote.
-    voted_lease: Option<(NodeId, crate::Epoch, Time)>,
+    voted_lease: Option<(NodeId, Epoch, Time)>,
     /// When this node started, or has recovered its state.
     started_at: Time,
 }
 
 impl Lease {
     /// For a node that has just started: it may have voted a moment ago, before its restart.
-    pub fn new(boot: Time) -> Lease {
+    pub(crate) fn new(boot: Time) -> Lease {
         Lease { started_at: boot, ..Lease::default() }
     }
 }
 
 impl Election {
-    /// Whether leases are needed at all.
-    pub(super) fn needs_quorum(&self) -> bool {
-        self.settings.quorum > 1
-    }
-
-    /// Remembers when a frame was made.
-    pub(super) fn record_frame_sent(&mut self, seq: u64) {
-        if self.needs_quorum() {
-            self.lease.sent_frames.push_back((seq, self.clock.boot()));
-            if self.lease.sent_frames.len() > MAX_SENT_FRAMES {
-                self.lease.sent_frames.pop_front();
-            }
-        }
-    }
-
-    /// When the own frame with this number was made, or an older one.
-    fn frame_sent_at(&self, seq: u64) -> Option<Time> {
-        let at = self.lease.sent_frames.partition_point(|(frame_seq, _)| *frame_seq <= seq);
-        self.lease.sent_frames.get(at.checked_sub(1)?).map(|(_, at)| *at)
-    }
-
-    /// A frame of a leader arrived. It may hold a lease with the vote of this node.
-    pub(super) fn record_leader_lease(
-        &mut self,
-        from: NodeId,
-        incarnation: Incarnation,
-        heartbeat: &Heartbeat,
-    ) {
-        if let Some(following) = heartbeat.following
-            && self.needs_quorum()
-            && heartbeat.role == NodeRole::Leader
-            && following.leadership.leader == from
-        {
-            let epoch = following.leadership.epoch;
-            let (boot, until) = (self.clock.boot(), self.max_lease_end(heartbeat));
-            self.lease
-                .leader_leases
-                .retain(|_, (_, _, until)| boot.since(*until) < LEADER_LEASE_RETENTION);
-            self.lease.leader_leases.insert(from, (incarnation, epoch, until));
-        }
-    }
-
-    /// How long a lease of the node with this state may last. Its `--peer-timeout` can differ from the own one while the
-    /// setting is changed node by node.
-    fn max_lease_end(&self, heartbeat: &Heartbeat) -> Time {
-        let peer_timeout = Duration::from_millis(heartbeat.peer_timeout_ms.into());
-        self.clock.boot() + self.settings.peer_timeout.max(peer_timeout)
-    }
-
-    /// This node granted a vote.
-    pub(super) fn record_vote_lease(&mut self, to: NodeId, epoch: crate::Epoch) {
-        let until =
-            self.peers.heartbeat(to, self.now()).map(|heartbeat| self.max_lease_end(heartbeat));
-        let until = until.unwrap_or_else(|| self.clock.boot() + self.settings.peer_timeout);
-        self.lease.voted_lease = Some((to, epoch, until));
-    }
-
-    /// A consent was handed back.
-    pub(super) fn release_vote_lease(&mut self, from: NodeId, epoch: crate::Epoch) {
-        self.lease.voted_lease.take_if(|(to, voted, _)| *to == from && *voted == epoch);
-    }
-
-    /// A frame of any kind came in from a leader: its lease may stand on the answer to it.
-    pub(super) fn extend_leader_lease(&mut self, from: NodeId) {
-        let heartbeat = self.peers.heartbeat(from, self.clock.awake());
-        let until = heartbeat.filter(|heartbeat| heartbeat.role == NodeRole::Leader);
-        if let Some(until) = until.map(|heartbeat| self.max_lease_end(heartbeat))
-            && let Some((_, _, before)) = self.lease.leader_leases.get_mut(&from)
-        {
-            *before = until;
-        }
-    }
-
-    /// Whether the lease for the clients of this node has ended.
-    pub(super) fn is_lease_expired(&self) -> bool {
-        self.needs_quorum() && self.lease.expires_at <= self.clock.boot()
-    }
-
-    /// Whether the lease of this node's own leadership is still valid.
-    pub(super) fn holds_lease(&self) -> bool {
-        self.needs_quorum()
-            && !self.settings.ablation.no_lease
-            && self.lease.holder == Some((self.settings.me, self.settings.incarnation))
-            && self.lease.expires_at > self.clock.boot()
-    }
-
-    /// When this node may vote for `node`; `None`: now. A node that led with its vote, or received
-    /// its vote, may continue for a while without hearing from others.
-    pub(super) fn vote_blocked_until(&self, node: NodeId) -> Option<Time> {
-        if !self.needs_quorum() || self.settings.ablation.no_lease {
-            return None;
-        }
-        let leases = self.lease.leader_leases.iter().filter(|(leader, (incarnation, epoch, _))| {
-            let is_same_node = **leader == node && self.incarnation_of(node) == Some(*incarnation);
-            !is_same_node && !self.stepped_down_without_successor(**leader, *incarnation, *epoch)
-        });
-        let leases = leases.map(|(_, (_, _, until))| *until);
-        let voted = self.lease.voted_lease.filter(|(to, _, _)| *to != node);
-        let after_start = self.lease.started_at + self.settings.peer_timeout;
-        let until = leases.chain(voted.map(|(_, _, until)| until)).chain([after_start]).max()?;
-        (until > self.clock.boot()).then_some(until)
-    }
-
-    fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
-        if node == self.settings.me {
-            return Some(self.settings.incarnation);
-        }
-        self.peers.iter().find(|(other, _)| *other == node).map(|(_, peer)| peer.incarnation)
-    }
-
-    /// A leader that stepped down without a successor had no lease any more, or its master accepts
-    /// no writes.
-    fn stepped_down_without_successor(
-        &self,
-        leader: NodeId,
-        incarnation: Incarnation,
-        epoch: crate::Epoch,
-    ) -> bool {
-        self.step_downs.all().any(|step_down| {
-            step_down.leader == leader
-                && step_down.incarnation == incarnation
-                && step_down.epoch >= epoch
-                && step_down.successor.is_none()
-        })
-    }
-
-    /// All nodes that count. An address counts until its node has announced that it stops, refuses
-    /// both ports, or has left DNS and is silent.
-    fn counted_node_count(&self) -> usize {
-        let now = self.now();
-        let mut all: BTreeSet<NodeId> = BTreeSet::new();
-        for (addr, address) in self.addresses.listed() {
-            // A node with two addresses counts once, even while it is silent.
-            let node = address.node.unwrap_or(addr);
-            let redis = self.redis_addr_of(addr);
-            let gone = self.probes.last_state(redis) == Some(RedisState::Gone);
-            let refused = self.addresses.last_dial(addr) == Some(DialResult::Refused);
-            if !(refused && gone) || self.peers.heard(node, now).is_some() {
-                all.insert(node);
-            }
-        }
-        all.extend(self.peers.heartbeats(now).map(|(node, _, _)| node));
-        let is_stopping = |node: &NodeId| {
-            let peer = self.peers.iter().find(|(other, _)| other == node).map(|(_, peer)| peer);
-            peer.and_then(|peer| peer.heartbeat.as_ref())
-                .is_some_and(|heartbeat| heartbeat.stopping)
-        };
-        all.retain(|node| *node != self.settings.me && !is_stopping(node));
-        all.len() + usize::from(!self.shutdown.is_requested())
-    }
-
-    /// 8: why no node may lead with this quorum, if so: it must be more than half of all nodes.
-    pub(super) fn quorum_too_small_reason(&self) -> Option<String> {
-        // Members that are listed by name were counted when the flags were read.
-        if !self.needs_quorum() || self.uses_member_list() {
-            return None;
-        }
-        let (all, quorum) = (self.counted_node_count(), self.settings.quorum as usize);
-        (quorum * 2 <= all).then(|| {
-            format!("--quorum {quorum} is not more than half of the {all} nodes: no node can lead")
-        })
-    }
-
-    /// Why a claim has no chance now, if so; else nothing.
-    pub(super) fn quorum_unreachable_reason(&self) -> Option<String> {
-        if let Some(reason) = self.quorum_too_small_reason() {
-            return Some(reason);
-        }
-        if !self.needs_quorum() {
-            return None;
-        }
-        let (now, counted) = (self.now(), self.counted_peers());
-        let others = self.peers.reachable(now).filter(|(node, _, _)| counted.contains(node));
-        let (reachable, quorum) =
-            (others.count() + self.own_vote_count(), self.settings.quorum as usize);
-        let unit = match self.uses_member_list() {
-            true => format!("of the {} --members", self.members.own().members.len()),
-            false => String::from("nodes"),
-        };
-        (reachable < quorum)
-            .then(|| format!("{reachable} {unit} are reachable, --quorum {quorum} are needed"))
-    }
-
-    /// Whether these consents, and the own one, are enough.
-    pub(super) fn is_quorum(&self, voters: impl Iterator<Item = NodeId>) -> bool {
-        let counted = self.counted_peers();
-        let votes = voters.filter(|node| counted.contains(node)).count() + self.own_vote_count();
-        votes >= self.settings.quorum as usize
-    }
+    // --- The lease under which the proxies forward ---
 
     /// The lease of a new leadership starts at the time of its vote request.
-    pub(super) fn start_lease_from_votes(&mut self, sent_at: Time) {
+    pub(crate) fn start_lease_from_votes(&mut self, sent_at: Time) {
         self.lease.holder = Some((self.settings.me, self.settings.incarnation));
         self.lease.expires_at = sent_at + self.settings.lease_duration();
     }
 
     /// An ordered leadership has what was left of the old lease, counted from the own frame that the
     /// old leader had heard when it said so.
-    pub(super) fn start_lease_from_transfer(
+    pub(crate) fn start_lease_from_transfer(
         &mut self,
         transfer: &TransferLeadership,
         acked_seq: Option<u64>,
@@ -259,7 +77,7 @@ impl Election {
 
     /// Updates the lease and informs the proxies. Called in every turn, and before every open
     /// route.
-    pub(super) fn publish_lease(&mut self) {
+    pub(crate) fn publish_lease(&mut self) {
         if !self.needs_quorum() {
             return;
         }
@@ -277,7 +95,7 @@ impl Election {
     }
 
     /// Nothing is passed on before all threads have the route with this number.
-    pub(super) fn require_route_for_lease(&mut self, route_id: u64) {
+    pub(crate) fn require_route_for_lease(&mut self, route_id: u64) {
         self.lease.required_route = route_id;
     }
 
@@ -334,26 +152,24 @@ impl Election {
         reported.max()
     }
 
-    /// Whether the lease has grown so much that the followers need it now. Their lease is as old as
-    /// the newest frame that they have received.
-    pub(super) fn should_announce_lease(&self) -> bool {
-        let leads = self.role.is_leader() && self.needs_quorum();
-        leads && self.lease.expires_at > self.lease.announced + self.settings.heartbeat_interval / 2
+    /// Remembers when a frame was made.
+    pub(crate) fn record_frame_sent(&mut self, seq: u64) {
+        if self.needs_quorum() {
+            self.lease.sent_frames.push_back((seq, self.clock.boot()));
+            if self.lease.sent_frames.len() > MAX_SENT_FRAMES {
+                self.lease.sent_frames.pop_front();
+            }
+        }
     }
 
-    /// A frame states the lease as it is.
-    pub(super) fn mark_lease_announced(&mut self) {
-        self.lease.announced = self.lease.expires_at;
-    }
-
-    /// What is left of the lease, for frames.
-    pub(super) fn lease_left_ms(&self) -> Option<u32> {
-        let remaining = self.lease_left()?;
-        Some(u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX))
+    /// When the own frame with this number was made, or an older one.
+    fn frame_sent_at(&self, seq: u64) -> Option<Time> {
+        let at = self.lease.sent_frames.partition_point(|(frame_seq, _)| *frame_seq <= seq);
+        self.lease.sent_frames.get(at.checked_sub(1)?).map(|(_, at)| *at)
     }
 
     /// What is left of the lease of the leadership there is.
-    pub(super) fn lease_left(&self) -> Option<Duration> {
+    pub(crate) fn lease_left(&self) -> Option<Duration> {
         let leadership = self.leadership().filter(|_| self.needs_quorum())?;
         let is_current = self.lease.holder == Some((leadership.leader, leadership.incarnation));
         Some(if is_current {
@@ -363,8 +179,54 @@ impl Election {
         })
     }
 
+    /// What is left of the lease, for frames.
+    pub(crate) fn lease_left_ms(&self) -> Option<u32> {
+        let remaining = self.lease_left()?;
+        Some(u32::try_from(remaining.as_millis()).unwrap_or(u32::MAX))
+    }
+
+    /// Whether the lease for the clients of this node has ended.
+    pub(crate) fn is_lease_expired(&self) -> bool {
+        self.needs_quorum() && self.lease.expires_at <= self.clock.boot()
+    }
+
+    /// Whether the lease of this node's own leadership is still valid.
+    pub(crate) fn holds_lease(&self) -> bool {
+        self.needs_quorum()
+            && !self.settings.ablation.no_lease
+            && self.lease.holder == Some((self.settings.me, self.settings.incarnation))
+            && self.lease.expires_at > self.clock.boot()
+    }
+
+    /// Whether the lease has grown so much that the followers need it now. Their lease is as old as
+    /// the newest frame that they have received.
+    pub(crate) fn should_announce_lease(&self) -> bool {
+        let leads = self.role.is_leader() && self.needs_quorum();
+        leads && self.lease.expires_at > self.lease.announced + self.settings.heartbeat_interval / 2
+    }
+
+    /// A frame states the lease as it is.
+    pub(crate) fn mark_lease_announced(&mut self) {
+        self.lease.announced = self.lease.expires_at;
+    }
+
+    /// When the lease ends, in time awake; or when this node may vote again.
+    pub(crate) fn lease_deadline(&self) -> Option<Time> {
+        if !self.needs_quorum() {
+            return None;
+        }
+        let boot = match self.role.current() {
+            Role::Leading(_) => Some(self.lease.expires_at),
+            Role::Candidate(_) => self.vote_blocked_until(self.settings.me),
+            Role::Starting | Role::Following(_) => None,
+        };
+        boot.filter(|at| *at > self.clock.boot()).map(|at| self.now() + at.since(self.clock.boot()))
+    }
+
+    // --- The end of the lease ---
+
     /// Why a leader must step down: its lease has ended, or no node may lead.
-    pub(super) fn lease_loss_reason(&mut self) -> Option<String> {
+    pub(crate) fn lease_loss_reason(&mut self) -> Option<String> {
         if !self.needs_quorum() || self.settings.ablation.no_lease {
             return None;
         }
@@ -379,7 +241,7 @@ impl Election {
     }
 
     /// The master accepts no writes after the end of its lease.
-    pub(super) fn pause_master_writes(&mut self) {
+    pub(crate) fn pause_master_writes(&mut self) {
         let Some(leadership) = self.leadership() else { return };
         let is_local = leadership.master.addr == self.settings.redis;
         let order = RedisOrder::PauseWrites { ms: LEASE_PAUSE_MS };
@@ -391,29 +253,109 @@ impl Election {
         self.actions.push(Action::Redis { id, target: Target::Watched, run_id, order });
     }
 
-    /// When the lease ends, in time awake; or when this node may vote again.
-    pub(super) fn lease_deadline(&self) -> Option<Time> {
-        if !self.needs_quorum() {
-            return None;
-        }
-        let boot = match self.role.current() {
-            Role::Leading(_) => Some(self.lease.expires_at),
-            Role::Candidate(_) => self.vote_blocked_until(self.settings.me),
-            Role::Starting | Role::Following(_) => None,
-        };
-        boot.filter(|at| *at > self.clock.boot()).map(|at| self.now() + at.since(self.clock.boot()))
-    }
-
     /// Whether a Redis at this address may still accept writes, as far as is known.
-    pub(super) fn master_may_write(&self, master: RedisAddr) -> bool {
+    pub(crate) fn master_may_write(&self, master: RedisAddr) -> bool {
         if master == self.settings.redis {
             let role = self.local.info().map(|info| info.role);
             return !self.local.is_gone() && role != Some(crate::RedisRole::Replica);
         }
         self.remote_copies.watched().is_none_or(|watched| {
-            let demoted =
-                watched.info.is_some_and(|(info, _)| info.role == crate::RedisRole::Replica);
+            let demoted = watched.info.is_some_and(|(info, _)| info.role == RedisRole::Replica);
             !watched.gone && !demoted
         })
+    }
+
+    // --- Leases of other nodes, which delay a vote ---
+
+    /// When this node may vote for `node`; `None`: now. A node that led with its vote, or received
+    /// its vote, may continue for a while without hearing from others.
+    pub(crate) fn vote_blocked_until(&self, node: NodeId) -> Option<Time> {
+        if !self.needs_quorum() || self.settings.ablation.no_lease {
+            return None;
+        }
+        let leases = self.lease.leader_leases.iter().filter(|(leader, (incarnation, epoch, _))| {
+            let is_same_node = **leader == node && self.incarnation_of(node) == Some(*incarnation);
+            !is_same_node && !self.stepped_down_without_successor(**leader, *incarnation, *epoch)
+        });
+        let leases = leases.map(|(_, (_, _, until))| *until);
+        let voted = self.lease.voted_lease.filter(|(to, _, _)| *to != node);
+        let after_start = self.lease.started_at + self.settings.peer_timeout;
+        let until = leases.chain(voted.map(|(_, _, until)| until)).chain([after_start]).max()?;
+        (until > self.clock.boot()).then_some(until)
+    }
+
+    fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
+        if node == self.settings.me {
+            return Some(self.settings.incarnation);
+        }
+        self.peers.iter().find(|(other, _)| *other == node).map(|(_, peer)| peer.incarnation)
+    }
+
+    /// A leader that stepped down without a successor had no lease any more, or its master accepts
+    /// no writes.
+    fn stepped_down_without_successor(
+        &self,
+        leader: NodeId,
+        incarnation: Incarnation,
+        epoch: Epoch,
+    ) -> bool {
+        self.step_downs.all().any(|step_down| {
+            step_down.leader == leader
+                && step_down.incarnation == incarnation
+                && step_down.epoch >= epoch
+                && step_down.successor.is_none()
+        })
+    }
+
+    /// A frame of a leader arrived. It may hold a lease with the vote of this node.
+    pub(crate) fn record_leader_lease(
+        &mut self,
+        from: NodeId,
+        incarnation: Incarnation,
+        heartbeat: &Heartbeat,
+    ) {
+        if let Some(following) = heartbeat.following
+            && self.needs_quorum()
+            && heartbeat.role == NodeRole::Leader
+            && following.leadership.leader == from
+        {
+            let epoch = following.leadership.epoch;
+            let (boot, until) = (self.clock.boot(), self.max_lease_end(heartbeat));
+            self.lease
+                .leader_leases
+                .retain(|_, (_, _, until)| boot.since(*until) < LEADER_LEASE_RETENTION);
+            self.lease.leader_leases.insert(from, (incarnation, epoch, until));
+        }
+    }
+
+    /// A frame of any kind came in from a leader: its lease may stand on the answer to it.
+    pub(crate) fn extend_leader_lease(&mut self, from: NodeId) {
+        let heartbeat = self.peers.heartbeat(from, self.clock.awake());
+        let until = heartbeat.filter(|heartbeat| heartbeat.role == NodeRole::Leader);
+        if let Some(until) = until.map(|heartbeat| self.max_lease_end(heartbeat))
+            && let Some((_, _, before)) = self.lease.leader_leases.get_mut(&from)
+        {
+            *before = until;
+        }
+    }
+
+    /// This node granted a vote.
+    pub(crate) fn record_vote_lease(&mut self, to: NodeId, epoch: Epoch) {
+        let until =
+            self.peers.heartbeat(to, self.now()).map(|heartbeat| self.max_lease_end(heartbeat));
+        let until = until.unwrap_or_else(|| self.clock.boot() + self.settings.peer_timeout);
+        self.lease.voted_lease = Some((to, epoch, until));
+    }
+
+    /// A consent was handed back.
+    pub(crate) fn release_vote_lease(&mut self, from: NodeId, epoch: Epoch) {
+        self.lease.voted_lease.take_if(|(to, voted, _)| *to == from && *voted == epoch);
+    }
+
+    /// How long a lease of the node with this state may last. Its `--peer-timeout` can differ from the own one while the
+    /// setting is changed node by node.
+    fn max_lease_end(&self, heartbeat: &Heartbeat) -> Time {
+        let peer_timeout = Duration::from_millis(heartbeat.peer_timeout_ms.into());
+        self.clock.boot() + self.settings.peer_timeout.max(peer_timeout)
     }
 }

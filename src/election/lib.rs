@@ -1,96 +1,136 @@
-//! The election: decides which node may lead, and protects the data. It is a pure function of its
-//! inputs.
+//! The election: decides which node leads and which Redis is the master, so that no failover
+//! replaces good data with worse data.
 //!
-//! No clock, no socket, no thread and no randomness of its own: everything comes in as an argument.
-//! The rules are numbered as in docs/election-rules.md. Where to look:
+//! It is a pure state machine. It has no clock, socket, thread or randomness of its own, so the
+//! simulator can replay every run from a seed. "ELECTION 4.5", or "(4.5)" in this crate, cites a
+//! rule of docs/election-rules.md.
 //!
-//! | folder or file | holds |
-//! |---|---|
-//! | `state` | the parts of the state. Only the file of a part changes its fields |
-//! | `facts` | what is known: inputs, the ranking of copies (2), probes (4.3) |
-//! | `candidate` | an election, from the start of a node to the new master (2.7, 4.2 to 4.6, 4.9) |
-//! | `follow` | following a leader, and losing it (4.1, 4.7) |
-//! | `leader` | leading, stepping down, two leaders (4.8, 4.11, 5) |
-//! | `switchover` | requests of people, planned changes of the master, stopping, pause mode (6) |
-//! | `outputs` | orders to the own Redis (2.8, 2.10, 7), routes, state messages |
-//! | `lease`, `members` | `--quorum` and `--members` (8) |
-//! | `sync`, `epochs`, `markers` | `--sync-replicas` (8.3) |
-//! | `restore` | replacing the data of the hive by a file (2.11) |
-//! | `timing` | every duration |
-//! | `events` | what people hear of all this |
+//! # Driving it
 //!
-//! The contract with the driver:
-//! 1. Call [`Election::handle`] with one input and the clocks, then execute all actions in their order.
-//! 2. Read all input that waits; when none is left and [`Election::deadline`] has come, hand in [`Input::Tick`].
+//! The *driver* is the code that calls the election: the sidecar's event loop, or the simulator.
+//!
+//! 1. Call [`Election::handle`] with one input and the clocks. Execute all actions in their order,
+//!    and call [`Election::take_events`].
+//! 2. Repeat that for all input that waits. When none is left and [`Election::deadline`] has come,
+//!    pass [`Input::Tick`].
 //! 3. Sleep until the next input or the deadline.
 //!
-//! [`Election::take_events`] returns what people should hear of. The driver has to call it after every turn.
+//! An input only records facts, and the tick decides. So a node that was busy reads the heartbeats
+//! that wait in its sockets before it concludes that a peer is silent (3).
 //!
-//! An input only records facts; the tick judges them, so that all waiting input is read before any
-//! timer is judged (ELECTION 3).
+//! # The files
+//!
+//! Each file outside of `api/` holds a part of the state and the methods of [`Election`] for it.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `api/` | inputs, actions, peer messages, settings, events and status: types without decisions |
+//! | **What a node knows** | |
+//! | `timers` | the table of deadlines, the clock, and all fixed durations (3) |
+//! | `peers` | the addresses of other nodes, and which nodes are heard |
+//! | `local_redis` | the local Redis, its copy, and the metadata stored in it (2.1 to 2.4) |
+//! | `remote_redis` | the watched master, probes, and the search for a surviving master (4.3) |
+//! | `reachability` | which node can use which Redis, and handing over for that reason (4.11) |
+//! | `ranking` | which copy, candidate or leader is better; lineages and terms (2.4, 2.6) |
+//! | `compat` | the ranking of the first release, for rolling updates |
+//! | **Roles** | |
+//! | `role` | the roles and their transitions, epochs, invariants (4, 4.10) |
+//! | `startup` | a node that starts, and the first master of an empty hive (4.9, 2.7) |
+//! | `follower` | losing and finding a leader (4.1, 4.7) |
+//! | `candidate` | campaign, vote request and promotion (4.2, 4.4, 4.6) |
+//! | `voter` | answering a vote request (4.5) |
+//! | `leader` | leading, stepping down, the acting leader (4.3, 4.8) |
+//! | `split_brain` | two leaders decide which of them stays (5) |
+//! | **Operations** | |
+//! | `admin` | requests of operators, and their answers |
+//! | `switchover` | the planned change of the master (6) |
+//! | `pause` | pause mode (6, 2.14) |
+//! | `shutdown` | when a stopping node may exit (6) |
+//! | `restore` | replacing the data by a backup or an import (2.11 to 2.13) |
+//! | **Durability** | |
+//! | `quorum` | which nodes count for `--quorum` (8.1, 8.2) |
+//! | `lease` | how long a leader with a quorum may accept writes (8) |
+//! | `sync` | `--sync-replicas`: when enough copies have a write (8.3) |
+//! | **Outputs** | |
+//! | `reconcile` | which order the local Redis needs (2.8, 2.10, 7) |
+//! | `routes` | where the proxies send clients, and which sessions move |
+//! | `heartbeat` | what this node sends to its peers |
+//! | `report` | events and status, for people |
+//!
+//! A failover starts in `leader` (the master is lost) or `follower` (the leader is lost). Each node
+//! becomes a `candidate` and probes for a surviving master (`remote_redis`). The first one by
+//! `ranking` requests votes, each `voter` freezes its copy, and the winner promotes its Redis. Then
+//! `routes` sends the clients to the new master and `reconcile` attaches the replicas.
 
 #![no_std]
 
 extern crate alloc;
 
+mod admin;
+mod api;
 mod candidate;
-mod cause;
-mod epochs;
-pub mod events;
-#[cfg(feature = "testing")]
+mod compat;
+#[cfg(any(test, feature = "testing"))]
 pub mod examples;
-mod facts;
-mod follow;
-pub mod frame;
-mod invariants;
-pub mod io;
+mod follower;
+mod heartbeat;
 mod leader;
 mod lease;
-mod markers;
-pub mod members;
-mod outputs;
+mod local_redis;
+mod pause;
+mod peers;
+mod quorum;
+mod ranking;
+mod reachability;
+mod reconcile;
+mod remote_redis;
+mod report;
 mod restore;
-pub mod settings;
-mod state;
+mod role;
+mod routes;
+mod shutdown;
+mod split_brain;
+mod startup;
 mod switchover;
 mod sync;
-mod timing;
-mod trouble;
-pub mod types;
-mod waits;
-mod word;
+mod timers;
+mod voter;
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub use cause::Cause;
-pub use facts::copies::{copy_state, lost_bytes};
-use facts::outside::RedisReachability;
-pub use frame::{AdminResult, Frame, Message};
-pub use io::{
-    Action, AdminRequest, Clocks, DialResult, InitialData, Input, OrderError, RedisOrder,
-    RedisState, Target,
+use admin::PendingSwitchovers;
+pub use api::events::Cause;
+pub use api::frame::{AdminResult, Frame, Message, SyncState};
+use api::frame::{Hold, SwitchoverRequest, VoteRequest};
+pub use api::settings::*;
+pub use api::status::*;
+pub use api::types::*;
+pub use api::{
+    Action, AdminRequest, Clocks, DialResult, InitialData, Input, Marker, MovePolicy, OrderError,
+    RedisOrder, RedisState, Route, StoredCopy, StoredMetadata, StoredSyncState, Target, events,
+    frame, types,
 };
-use leader::reach::ReachTracker;
+use heartbeat::HeartbeatTracker;
+use leader::StepDownLog;
 use lease::Lease;
-pub use markers::{Marker, SyncStatus};
-pub use members::{Member, Membership, MembershipStatus};
-pub use outputs::kept::{StoredCopy, StoredMetadata, StoredSyncState};
-pub use outputs::view::{ElectionStatus, PeerState};
-pub use settings::*;
-pub use state::MAX_ADDRESSES;
-use state::{
-    ElectionClock, Epochs, EventLog, HeartbeatTracker, HoldState, Inbox, KnownPeers, LocalRedis,
-    MarkerAcks, MembershipState, MetadataCache, OrderTracker, PauseState, PeerAddresses,
-    PendingSwitchovers, ProbeCache, RemoteCopies, Role, RoleState, RoutingState, SessionTracker,
-    StepDownLog, StopState, SyncTracker,
-};
-pub use sync::SyncState;
-use timing::PEER_RETENTION;
-pub use timing::{MAX_LATENESS, MAX_PAUSE};
-pub use trouble::{BackupFlag, NodeProblem, NodeProblems};
-pub use types::*;
-pub use waits::{WaitKind, WaitReason};
+use local_redis::{LocalRedis, MetadataCache};
+use pause::PauseState;
+pub use peers::MAX_ADDRESSES;
+use peers::{KnownPeers, PeerAddresses};
+use quorum::MembershipState;
+pub use ranking::{copy_state, lost_bytes};
+use reachability::{ReachTracker, RedisReachability};
+use reconcile::OrderTracker;
+use remote_redis::{ProbeCache, RemoteCopies};
+use report::EventLog;
+use role::{Epochs, Role, RoleState};
+use routes::{HoldState, RoutingState, SessionTracker};
+use shutdown::StopState;
+use sync::{MarkerAcks, SyncTracker};
+use timers::ElectionClock;
+pub use timers::{MAX_LATENESS, MAX_PAUSE};
+use voter::{QueuedTransfer, QueuedVoteRequest};
 
 /// The state of the election on one node.
 #[derive(Debug)]
@@ -160,6 +200,85 @@ pub struct Election {
     event_log: EventLog,
     /// What the driver has to do, in this order.
     actions: Vec<Action>,
+}
+
+/// What waits for a turn.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    /// These may wait for several turns, until this node has probed for a living master.
+    vote_requests: Vec<QueuedVoteRequest>,
+    transfers: Vec<QueuedTransfer>,
+    holds: Vec<(NodeId, Hold)>,
+    switchover_requests: Vec<(NodeId, SwitchoverRequest)>,
+    admin_requests: Vec<(u64, AdminRequest)>,
+}
+
+impl Inbox {
+    /// A vote request, which replaces an earlier one of the same node.
+    pub(crate) fn push_vote_request(&mut self, from: NodeId, request: VoteRequest, now: Time) {
+        self.vote_requests.retain(|(node, _, _)| *node != from);
+        self.vote_requests.push((from, request, now));
+    }
+
+    /// A vote request was taken back.
+    pub(crate) fn remove_vote_request(&mut self, from: NodeId, epoch: Epoch) {
+        self.vote_requests.retain(|(node, request, _)| *node != from || request.epoch != epoch);
+    }
+
+    /// The vote requests, oldest first.
+    pub(crate) fn take_vote_requests(&mut self) -> Vec<QueuedVoteRequest> {
+        core::mem::take(&mut self.vote_requests)
+    }
+
+    /// A vote request that cannot be judged yet.
+    pub(crate) fn requeue_vote_request(&mut self, request: QueuedVoteRequest) {
+        self.vote_requests.push(request);
+    }
+
+    /// When the oldest vote request has waited for this long.
+    pub(crate) fn vote_request_deadline(&self, timeout: Duration) -> Option<Time> {
+        self.vote_requests.first().map(|(_, _, at)| *at + timeout)
+    }
+
+    /// An order to lead.
+    pub(crate) fn push_transfer(&mut self, transfer: QueuedTransfer) {
+        self.transfers.push(transfer);
+    }
+
+    /// The orders to lead.
+    pub(crate) fn take_transfers(&mut self) -> Vec<QueuedTransfer> {
+        core::mem::take(&mut self.transfers)
+    }
+
+    /// A leader asks this node to hold its clients, or to release them.
+    pub(crate) fn push_hold(&mut self, from: NodeId, hold: Hold) {
+        self.holds.push((from, hold));
+    }
+
+    /// What leaders said about holding clients.
+    pub(crate) fn take_holds(&mut self) -> Vec<(NodeId, Hold)> {
+        core::mem::take(&mut self.holds)
+    }
+
+    /// A peer passes on what a person asked for.
+    pub(crate) fn push_switchover_request(&mut self, from: NodeId, request: SwitchoverRequest) {
+        self.switchover_requests.push((from, request));
+    }
+
+    /// The requests that peers passed on.
+    pub(crate) fn take_switchover_requests(&mut self) -> Vec<(NodeId, SwitchoverRequest)> {
+        core::mem::take(&mut self.switchover_requests)
+    }
+
+    /// A person asks this node for something.
+    pub(crate) fn push_admin_request(&mut self, token: u64, request: AdminRequest) {
+        self.admin_requests.push((token, request));
+    }
+
+    /// What people asked this node for.
+    pub(crate) fn take_admin_requests(&mut self) -> Vec<(u64, AdminRequest)> {
+        core::mem::take(&mut self.admin_requests)
+    }
 }
 
 impl Election {
@@ -252,6 +371,8 @@ impl Election {
         Some(self.clock.to_raw(at))
     }
 
+    // --- The tick ---
+
     fn tick(&mut self) {
         let mut gap = self.clock.take_gap();
         self.refresh_derived_state();
@@ -306,28 +427,100 @@ impl Election {
         self.refresh_reachability();
     }
 
-    /// Updates which addresses to connect to, and which nodes are remembered.
-    fn refresh_addresses(&mut self, now: Time) {
-        let heard: Vec<NodeId> = self
-            .peers
-            .reachable(now)
-            .flat_map(|(_, _, heartbeat)| heartbeat.heard_peers.iter().map(|heard| heard.node))
-            .collect();
-        self.addresses.record_gossiped(heard.into_iter(), now);
-        self.addresses.prune(|node| self.peers.heard(node, now).is_some());
-        if let Some(targets) = self.addresses.take_changed_targets() {
-            self.actions.push(Action::Dial(targets));
+    // --- Inputs ---
+
+    pub(crate) fn record_input(&mut self, input: Input) {
+        let now = self.now();
+        match input {
+            Input::Tick => {}
+            Input::DnsResolved(addresses) => self.record_dns(&addresses, true, now),
+            Input::DnsPartiallyResolved(addresses) => self.record_dns(&addresses, false, now),
+            Input::DnsFailed => {}
+            Input::DialResult { addr, result } => self.record_dial(addr, result, now),
+            Input::LinkDown { node, incarnation } => self.peers.record_link_down(node, incarnation),
+            Input::Frame(frame) => self.record_frame(*frame, now),
+            Input::LocalRedis(state) => self.record_local_state(state, now),
+            Input::WatchedMaster { addr, state } => self.record_watched_state(addr, state, now),
+            Input::ProbeResult { addr, state } => self.record_probe_result(addr, state, now),
+            Input::ReplicationAccess { run_id, allowed } => {
+                self.reachability.record_replication_access(run_id, allowed)
+            }
+            Input::MetadataRead { run_id, metadata, is_local } => {
+                self.record_metadata(run_id, metadata, is_local)
+            }
+            Input::RouteConfirmed { id } => self.record_route_confirmed(id, now),
+            Input::OrderDone { id, result } => self.record_order_done(id, result, now),
+            Input::SidecarChecked { addr, run_id, has_sidecar, .. } => {
+                self.record_sidecar_check(addr, run_id, has_sidecar)
+            }
+            Input::Marker { .. } => {}
+            Input::AdminRequest { token, request } => self.inbox.push_admin_request(token, request),
+            Input::Stop => self.shutdown.request(),
         }
-        self.forget_silent_peers(now);
     }
 
-    /// Hives that are gone for good and no longer listed leave the record.
-    fn forget_silent_peers(&mut self, now: Time) {
-        let gone = self.peers.iter().filter(|(node, peer)| {
-            now.since(peer.heard_at) > PEER_RETENTION && !self.addresses.is_target(*node)
-        });
-        for node in gone.map(|(node, _)| node).collect::<Vec<_>>() {
-            self.peers.forget(node);
+    fn record_frame(&mut self, mut frame: Frame, now: Time) {
+        if !self.settings.ablation.no_terms {
+            frame.message.merge_terms();
+        }
+        if !self.peers.accept(&mut frame, now) {
+            return;
+        }
+        let from = frame.node;
+        self.extend_leader_lease(from);
+        match frame.message {
+            Message::Heartbeat(heartbeat) => {
+                self.epochs.observe(heartbeat.epoch);
+                if heartbeat.wants_reply {
+                    self.heartbeats.request_send();
+                }
+                if let Some(voted_for) =
+                    heartbeat.voted_for.filter(|voted_for| voted_for.candidate == from)
+                {
+                    self.event_log.record_peer_transfer(from, voted_for.epoch);
+                }
+                let ends = heartbeat.pause_left_ms.map(|ms| self.pause_end_after(ms));
+                self.pause.merge(heartbeat.pause, ends);
+                self.record_leader_lease(from, frame.incarnation, &heartbeat);
+                if let Some(copy) = &heartbeat.copy {
+                    self.sessions.record_if_demoted(&copy.info);
+                }
+                for step_down in &heartbeat.step_downs {
+                    self.record_step_down(*step_down, now);
+                }
+            }
+            Message::VoteRequest(request) => {
+                self.epochs.observe(request.epoch);
+                if let Some(candidate) = self.role.candidate_mut() {
+                    candidate.record_vote_request(from, now);
+                }
+                self.inbox.push_vote_request(from, request, now);
+            }
+            Message::Vote(vote) => self.record_vote(from, vote),
+            Message::VoteRefusal(refusal) => self.record_vote_refusal(from, refusal),
+            Message::VoteRequestWithdrawal(withdrawal) => {
+                self.record_vote_withdrawal(from, withdrawal)
+            }
+            Message::TransferLeadership(transfer) => {
+                // Its lease counts from what its sender had heard when it was written.
+                let heartbeat = self.peers.heartbeat(from, now);
+                let acked_seq = heartbeat.and_then(|heartbeat| self.peers.acked_seq(heartbeat));
+                self.inbox.push_transfer((from, transfer, acked_seq));
+            }
+            Message::Hold(hold) => self.inbox.push_hold(from, hold),
+            Message::Held(held) => self.record_held(from, held.epoch),
+            Message::SwitchoverRequest(request) => {
+                self.inbox.push_switchover_request(from, request)
+            }
+            Message::SwitchoverResponse(response) => {
+                self.pending_switchovers.record_result(
+                    from,
+                    Some(response.epoch),
+                    response.result,
+                    &response.reason,
+                );
+            }
+            Message::MarkerAck(_) => {}
         }
     }
 

@@ -1,37 +1,35 @@
-//! ELECTION 2.11 and 2.12: the data of the hive is replaced by a file, or by the data of a server outside of the hive.
+//! Replacing the data of the hive by a file or by the data of an outside server (ELECTION 2.11,
+//! 2.12), and starting an empty hive from a backup (2.13).
 //!
-//! One replica leaves its master and loads the file, which its sidecar sends like a master. Until the file is
-//! complete, this copy counts as empty, and nothing else changes. Then it ranks before all data that was there before
-//! ([`Term::restores`]): the leader steps down for it (4.8), and every other node takes it, also one that was away.
+//! One replica leaves its master and loads the file, which its sidecar sends as a master would.
+//! Until the file is complete, this copy counts as empty, so a broken transfer changes nothing.
+//! Then it ranks above all earlier data ([`Term::restores`]): the leader hands over to it, and
+//! every other node copies it, even a node that was away.
 //!
-//! The data of a living server arrives in the same way, and then continues to change. It stays without a rank until that
-//! server stops accepting writes.
-
-mod first;
-mod handover;
+//! An import arrives in the same way and then keeps changing. It counts as empty until the cutover,
+//! when the outside server stops accepting writes.
 
 use alloc::format;
 use alloc::string::String;
 
-use crate::Election;
-use crate::frame::AdminResult;
-use crate::io::{Action, RedisOrder};
-use crate::outputs::kept::StoredCopy;
-use crate::types::{CopyState, LineageId, RedisAddr, ReplId, ReplicationInfo, RunId, Term};
-use crate::waits::{WaitKind, WaitReason};
+use crate::role::Role;
+use crate::{
+    Action, AdminResult, CopyState, Election, InitialData, LineageId, RedisAddr, RedisOrder,
+    ReplId, ReplicationInfo, RunId, StoredCopy, Term, WaitKind, WaitReason,
+};
 
 const SUSPENDED_MESSAGE: &str =
     "this node was suspended for longer than --peer-timeout: restore the file again";
 
 /// A file on its way into the local Redis.
 #[derive(Debug)]
-pub(super) struct PendingRestore {
+pub(crate) struct PendingRestore {
     /// The request that is answered at the end.
     token: u64,
     /// The Redis that loads it.
     run_id: RunId,
     /// Where its sidecar sends it.
-    from: RedisAddr,
+    pub(crate) from: RedisAddr,
     /// The replication id that the data gets; `None`: the data still changes, until
     /// [`AdminRequest::Cutover`](crate::io::Ask::Cutover) ends that.
     replid: Option<ReplId>,
@@ -39,7 +37,7 @@ pub(super) struct PendingRestore {
     /// What it is for.
     kind: RestoreKind,
     /// Redis has all data, which gets this term.
-    term: Option<Term>,
+    pub(crate) term: Option<Term>,
 }
 
 /// What new data is for.
@@ -55,16 +53,18 @@ enum RestoreKind {
 
 /// A file in the local Redis that no leader has taken yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RestoredCopy {
+pub(crate) struct RestoredCopy {
     run_id: RunId,
     /// The person who asked for it was told that it failed.
     reported_failed: bool,
 }
 
 impl Election {
+    // --- Requests ---
+
     /// Lets the local Redis load the file that is sent from this address, or follow the server behind it, whose data has no
     /// final replication id.
-    pub(super) fn start_restore(&mut self, token: u64, from: RedisAddr, replid: Option<ReplId>) {
+    pub(crate) fn start_restore(&mut self, token: u64, from: RedisAddr, replid: Option<ReplId>) {
         let (validated, kind) = match replid {
             None => (self.validate_import(), RestoreKind::Import),
             Some(_) => (self.validate_restore(), RestoreKind::Restore),
@@ -82,7 +82,7 @@ impl Election {
     }
 
     /// Answers whether the local Redis could follow another server now.
-    pub(super) fn handle_check_import(&mut self, token: u64) {
+    pub(crate) fn handle_check_import(&mut self, token: u64) {
         let (result, message) = match self.validate_import() {
             Err(refusal) => refusal,
             Ok(_) => (AdminResult::Done, String::from("the local Redis can follow another server")),
@@ -90,42 +90,8 @@ impl Election {
         self.actions.push(Action::AdminResponse { token, result, message });
     }
 
-    fn validate_import(&self) -> Result<(RunId, LineageId), (AdminResult, String)> {
-        self.validate_spare_copy().and_then(|()| self.validate_restore())
-    }
-
-    /// The file is not sent any longer. If Redis does not have all of it, it returns to its master. If no leader
-    /// has taken a loaded file by now, it never replaces the data of the hive.
-    pub(super) fn handle_end_restore(&mut self, token: u64) {
-        // Detached by an order that is out, data without a lineage and a term could win by its size.
-        if self.restore.as_ref().is_some_and(|restore| restore.term.is_none()) {
-            self.fail_restore("the file did not arrive completely");
-        }
-        if let Some(restored) = &mut self.restored {
-            restored.reported_failed = true;
-            self.refresh_restored_copy();
-        }
-        let message = String::from("the local Redis receives no file");
-        self.actions.push(Action::AdminResponse { token, result: AdminResult::Done, message });
-    }
-
-    /// 3: this process was suspended. Clients have written to the present data since, and nobody may expect the restore any
-    /// more. So the file never replaces it. The server of an import refuses writes until the hive has its data.
-    pub(super) fn invalidate_restore(&mut self) {
-        if let Some(restore) = self.restore.as_mut().filter(|it| it.kind == RestoreKind::Restore) {
-            match &mut restore.term {
-                // Redis may have been ordered to detach from the file, so its copy gets this term.
-                Some(term) => *term = Term::default(),
-                None => self.fail_restore(SUSPENDED_MESSAGE),
-            }
-        }
-        if self.restored.take().is_some() {
-            self.rank_local_copy_last();
-        }
-    }
-
     /// The data of the followed server replaces that of the hive.
-    pub(super) fn handle_cutover(&mut self, token: u64, replid: ReplId, dry_run: bool) {
+    pub(crate) fn handle_cutover(&mut self, token: u64, replid: ReplId, dry_run: bool) {
         let (result, message) = match self.validate_cutover(replid) {
             Err(refusal) => refusal,
             Ok(()) => (AdminResult::Done, String::from("the local Redis has the data")),
@@ -140,22 +106,54 @@ impl Election {
         self.actions.push(Action::AdminResponse { token, result, message });
     }
 
-    fn validate_cutover(&self, replid: ReplId) -> Result<(), (AdminResult, String)> {
-        let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
-        let Some(restore) = self.restore.as_ref().filter(|it| it.replid.is_none()) else {
-            return refused("the local Redis follows no other server");
-        };
-        self.validate_data_replacement()?;
-        let info = self.local.info().filter(|_| self.local.is_responsive());
-        let has_data = |it: &ReplicationInfo| it.run_id == restore.run_id && it.replid == replid;
-        match info.filter(|info| has_data(info) && !info.loading) {
-            Some(_) => Ok(()),
-            None => {
-                let reason = "the local Redis does not have all data yet";
-                Err((AdminResult::Ineligible, String::from(reason)))
+    /// The hive, which has no copy, begins with this data.
+    pub(crate) fn handle_bootstrap(&mut self, token: u64, data: InitialData) {
+        let (result, message) = match (self.validate_bootstrap(), data) {
+            (Err(reason), _) => (AdminResult::Conflict, reason),
+            (Ok(empty), InitialData::Backup { from, replid }) => {
+                let (run_id, lineage, replid) = (empty.run_id, replid, Some(replid));
+                let (kind, term) = (RestoreKind::Bootstrap, None);
+                self.restore =
+                    Some(PendingRestore { token, run_id, from, replid, lineage, kind, term });
+                return;
             }
-        }
+            // A promotion gives them a backlog. So the copy is complete, and elected like one whose sidecar has restarted.
+            (Ok(empty), InitialData::Disk)
+                if empty.keys > 0 && !empty.is_loading_from_sidecar() =>
+            {
+                self.send_local_order(RedisOrder::Promote { was_empty: true });
+                (
+                    AdminResult::Done,
+                    String::from("the hive begins with the data of the local Redis"),
+                )
+            }
+            (Ok(empty), InitialData::Empty) if empty.keys == 0 => {
+                self.bootstrap_empty = true;
+                (AdminResult::Done, String::from("the hive begins without data"))
+            }
+            (Ok(_), _) => {
+                (AdminResult::Conflict, String::from("the local Redis has restarted meanwhile"))
+            }
+        };
+        self.actions.push(Action::AdminResponse { token, result, message });
     }
+
+    /// The file is not sent any longer. If Redis does not have all of it, it returns to its master. If no leader
+    /// has taken a loaded file by now, it never replaces the data of the hive.
+    pub(crate) fn handle_end_restore(&mut self, token: u64) {
+        // Detached by an order that is out, data without a lineage and a term could win by its size.
+        if self.restore.as_ref().is_some_and(|restore| restore.term.is_none()) {
+            self.fail_restore("the file did not arrive completely");
+        }
+        if let Some(restored) = &mut self.restored {
+            restored.reported_failed = true;
+            self.refresh_restored_copy();
+        }
+        let message = String::from("the local Redis receives no file");
+        self.actions.push(Action::AdminResponse { token, result: AdminResult::Done, message });
+    }
+
+    // --- What may prevent a request ---
 
     /// The run that may load a file now, and the lineage of its copy.
     ///
@@ -189,6 +187,10 @@ impl Election {
             }
             None => Ok((copy.info.run_id, leadership.master.lineage)),
         }
+    }
+
+    fn validate_import(&self) -> Result<(RunId, LineageId), (AdminResult, String)> {
+        self.validate_spare_copy().and_then(|()| self.validate_restore())
     }
 
     /// 8.3: while the local Redis follows another server, for days perhaps, writes are confirmed by the others. A file is
@@ -226,8 +228,46 @@ impl Election {
         Ok(())
     }
 
+    fn validate_cutover(&self, replid: ReplId) -> Result<(), (AdminResult, String)> {
+        let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
+        let Some(restore) = self.restore.as_ref().filter(|it| it.replid.is_none()) else {
+            return refused("the local Redis follows no other server");
+        };
+        self.validate_data_replacement()?;
+        let info = self.local.info().filter(|_| self.local.is_responsive());
+        let has_data = |it: &ReplicationInfo| it.run_id == restore.run_id && it.replid == replid;
+        match info.filter(|info| has_data(info) && !info.loading) {
+            Some(_) => Ok(()),
+            None => {
+                let reason = "the local Redis does not have all data yet";
+                Err((AdminResult::Ineligible, String::from(reason)))
+            }
+        }
+    }
+
+    /// The local Redis, if the whole hive is empty, as far as it can be known.
+    fn validate_bootstrap(&self) -> Result<ReplicationInfo, String> {
+        if !matches!(self.role.current(), Role::Candidate(_)) {
+            return Err(String::from("this node has just started, or has a leader"));
+        }
+        if self.is_paused() || self.shutdown.is_requested() {
+            return Err(String::from("failovers are paused, or this node is stopping"));
+        }
+        if let Some(surviving) = self.surviving_master() {
+            return Err(format!("the master {} is alive", surviving.master.addr));
+        }
+        self.require_no_data_anywhere().map_err(|wait| wait.text)?;
+        let copy = self.local.copy().filter(|_| self.local.is_responsive());
+        let empty = copy.filter(|copy| copy.state == CopyState::Empty);
+        empty
+            .map(|copy| copy.info)
+            .ok_or_else(|| String::from("the local Redis has data, or does not answer"))
+    }
+
+    // --- Loading the data ---
+
     /// Notices that Redis has loaded the file, and then that it is detached: from then on its copy counts.
-    pub(super) fn refresh_restore(&mut self) {
+    pub(crate) fn refresh_restore(&mut self) {
         self.refresh_restored_copy();
         // If all servers restart empty later, the backups are compared again.
         self.bootstrap_empty &= self.leadership().is_none();
@@ -300,6 +340,32 @@ impl Election {
         }
     }
 
+    /// 3: this process was suspended. Clients have written to the present data since, and nobody may expect the restore any
+    /// more. So the file never replaces it. The server of an import refuses writes until the hive has its data.
+    pub(crate) fn invalidate_restore(&mut self) {
+        if let Some(restore) = self.restore.as_mut().filter(|it| it.kind == RestoreKind::Restore) {
+            match &mut restore.term {
+                // Redis may have been ordered to detach from the file, so its copy gets this term.
+                Some(term) => *term = Term::default(),
+                None => self.fail_restore(SUSPENDED_MESSAGE),
+            }
+        }
+        if self.restored.take().is_some() {
+            self.rank_local_copy_last();
+        }
+    }
+
+    fn fail_restore(&mut self, reason: &str) {
+        if let Some(restore) = self.restore.take() {
+            let (token, message) = (restore.token, String::from(reason));
+            self.actions.push(Action::AdminResponse {
+                token,
+                result: AdminResult::Failed,
+                message,
+            });
+        }
+    }
+
     /// All other copies of the hive rank before the local one, so it is replaced by theirs.
     fn rank_local_copy_last(&mut self) {
         self.local.set_term(Some(Term::default()));
@@ -314,31 +380,18 @@ impl Election {
         Term { restores: restores.saturating_add(1), epoch: self.epochs.highest() }
     }
 
-    fn fail_restore(&mut self, reason: &str) {
-        if let Some(restore) = self.restore.take() {
-            let (token, message) = (restore.token, String::from(reason));
-            self.actions.push(Action::AdminResponse {
-                token,
-                result: AdminResult::Failed,
-                message,
-            });
-        }
+    /// The term of the first data: any data that was there before is worth more.
+    pub(crate) fn bootstrap_term(&self) -> Term {
+        Term::default()
     }
 
-    /// What the local Redis has to do for the file; the outer `None`: it receives none.
-    pub(super) fn order_for_restore(&self, info: &ReplicationInfo) -> Option<Option<RedisOrder>> {
-        let restore = self.restore.as_ref()?;
-        Some(match restore.term {
-            Some(_) => (!info.is_detached()).then_some(RedisOrder::Detach),
-            None => {
-                let attached = self.local.is_replica_of(restore.from);
-                (!attached).then_some(RedisOrder::Follow(restore.from))
-            }
-        })
+    /// While the backup is loaded: why it must not replace anything any more.
+    pub(crate) fn hive_has_data(&self) -> bool {
+        self.leadership().is_some() || self.require_no_peer_data().is_err()
     }
 
     /// Data that is complete and does not count yet.
-    pub(super) fn restored_copy(&self) -> Option<StoredCopy> {
+    pub(crate) fn restored_copy(&self) -> Option<StoredCopy> {
         let restore = self.restore.as_ref()?;
         let (replid, term) = restore.replid.zip(restore.term)?;
         Some(StoredCopy { replid, term, lineage: Some(restore.lineage) })
@@ -346,13 +399,13 @@ impl Election {
 
     /// Whether no leader has taken the restored copy yet. A sidecar that restarts now cannot know later whether clients
     /// have written to the present data since, so the copy gets no rank in the stored text.
-    pub(super) fn is_restore_unadopted(&self) -> bool {
+    pub(crate) fn is_restore_unadopted(&self) -> bool {
         let ready = |it: &PendingRestore| it.kind == RestoreKind::Restore && it.term.is_some();
         self.restored.is_some() || self.restore.as_ref().is_some_and(ready)
     }
 
     /// An empty node waits for the file that its Redis receives.
-    pub(super) fn require_no_restore(&self) -> Result<(), WaitReason> {
+    pub(crate) fn require_no_restore(&self) -> Result<(), WaitReason> {
         match self.restore {
             None => Ok(()),
             Some(_) => Err(WaitKind::LocalNode.with_text("the local Redis receives other data")),

@@ -1,36 +1,214 @@
-//! ELECTION 8.3: `--sync-replicas`. What a node knows and reports of its own copy,
-//! and what it stores in its Redis.
+//! `--sync-replicas K`: no failover loses an acknowledged write (ELECTION 8.3).
 //!
-//! `epochs` decides which epochs may begin, `markers` which writes are confirmed.
+//! A proxy holds the replies to writes and sends a [`Marker`] to the master behind them. A node
+//! that reads the marker from its own Redis has all those writes, and acknowledges it. With
+//! acknowledgements from the master's node and K others, the proxy releases the replies.
+//!
+//! In return, an epoch may only begin when so many members take part that one of them must have
+//! every acknowledged write. A *data member* is a member with a Redis. Its copy *counts* if it
+//! still has every write that the member acknowledged, and is *lost* otherwise, for example after
+//! Redis restarted.
 
+use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 
-use crate::Election;
-use crate::facts::copies::copy_state;
-use crate::frame::Heartbeat;
-use crate::outputs::kept::{StoredMetadata, StoredSyncState};
-use crate::types::{CopyState, Epoch, NodeId, RedisRole, RunId, Term};
+use crate::frame::{Heartbeat, MarkerAck};
+use crate::ranking::copy_state;
+use crate::{
+    Action, CopyState, DataCopy, Election, Epoch, Frame, Leadership, Marker, Message, NodeId,
+    RedisRole, ReplId, RunId, StoredSyncState, SyncState, SyncStatus, Term, Time,
+};
 
-/// What a node reports for `--sync-replicas`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct SyncState {
-    /// The setting. 0: not set, or the node speaks a protocol older than 1.6.
-    pub replicas: u32,
-    /// The number of data members whose copies a new epoch does not need.
-    pub tolerated_losses: u32,
-    /// The number of other copies that have every recently acknowledged write.
-    pub required_copies: u32,
-    /// Its copy is lost, or the node is stopping. The copy counts again when it is in sync in this epoch
-    /// or a later one. 0 before the node has a leader.
-    pub lost_until: Option<Epoch>,
-    /// The newest epoch that its Redis has stored.
-    pub stored_epoch: Epoch,
+/// The copies that count. `lost`, `spared` and `needed` are as in [`SyncState`](crate::SyncState).
+#[derive(Debug)]
+pub(crate) struct SyncTracker {
+    enabled: bool,
+    /// The run whose copy was judged by the text stored in that Redis.
+    recovered_run: Option<RunId>,
+    lost_until: Option<Epoch>,
+    tolerated_losses: u32,
+    required_copies: u32,
+    /// Whether a leader has set both since this sidecar started.
+    set_by_leader: bool,
+    raise: Option<PendingRaise>,
+    /// The members that reported a lost copy.
+    lost_copies: BTreeMap<String, LostCopy>,
+}
+
+/// A larger K that is not in force for elections yet.
+#[derive(Clone, Copy, Debug)]
+struct PendingRaise {
+    replicas: u32,
+    epoch: Epoch,
+    started_at: Time,
+    /// The data of the master when every reply began to wait for that many copies.
+    position: Option<(ReplId, u64)>,
+}
+
+/// What a member reported of its lost copy.
+#[derive(Clone, Copy, Debug)]
+struct LostCopy {
+    /// Its copy counts again in this epoch or a later one.
+    counts_from: Epoch,
+    /// The node is stopping: only its next run makes the copy count again.
+    stopped: bool,
+}
+
+/// The confirmations of this node's markers.
+#[derive(Debug, Default)]
+pub(crate) struct MarkerAcks {
+    members: BTreeMap<String, MemberAck>,
+    /// The newest marker that enough copies have.
+    confirmed: u64,
+    /// The latest instruction to the proxies.
+    awaited_master: Option<Option<(Epoch, RunId)>>,
+}
+
+/// The newest marker that a member has confirmed.
+#[derive(Clone, Copy, Debug)]
+struct MemberAck {
+    epoch: Epoch,
+    number: u64,
+    /// From the master's own node: the number of other copies that a write needs.
+    required_copies: Option<u32>,
+}
+
+/// A data member that takes part.
+struct Participant {
+    /// Its copy counts.
+    copy_counts: bool,
+    /// As in [`crate::SyncState`].
+    tolerated_losses: u32,
 }
 
 impl Election {
+    // --- Confirming a write ---
+
+    /// Informs the proxies which master's replies have to wait, when that changes.
+    pub(crate) fn publish_awaited_master(&mut self) {
+        if self.settings.sync_replicas == 0 {
+            return;
+        }
+        // Without a leader the latest instruction stays valid. At the start, replies wait.
+        let Some(leadership) = self.leadership() else { return };
+        let awaited = self.sync.is_enabled().then_some((leadership.epoch, leadership.master));
+        if self
+            .marker_acks
+            .set_awaited_master(awaited.map(|(epoch, master)| (epoch, master.run_id)))
+        {
+            self.actions.push(Action::AwaitCopies(awaited));
+        }
+    }
+
+    /// The own Redis has passed a marker on; its stream was `replid` after that.
+    pub(crate) fn handle_marker(&mut self, marker: Marker, replid: ReplId) {
+        let Some(leadership) = self.leadership().filter(|_| self.sync.is_enabled()) else { return };
+        let always = self.settings.ablation.sync_confirms_always;
+        let newest = leadership.epoch == marker.epoch && self.epochs.highest() == leadership.epoch;
+        if leadership.master.run_id != marker.run_id
+            || !(newest && self.is_voting_data_member() || always)
+        {
+            return;
+        }
+        let is_local_master = self.local.run_id() == Some(marker.run_id);
+        if !is_local_master && newest {
+            self.adopt_term_from_marker(marker.epoch, replid == leadership.master.replid);
+        }
+        let required_copies =
+            if is_local_master { self.master_ack_requirement(&leadership) } else { None };
+        if required_copies.is_none()
+            && (is_local_master || !(self.may_ack_as_replica(&leadership, replid) || always))
+        {
+            return;
+        }
+        let Marker { incarnation, epoch, number, .. } = marker;
+        let ack = MarkerAck { to: incarnation, epoch, number, required_copies };
+        if marker.node == self.settings.me {
+            let name = self.members.own().name.clone();
+            self.record_marker_ack(name, ack);
+        } else {
+            self.send(marker.node, Message::MarkerAck(ack));
+        }
+    }
+
+    /// The master's data of this epoch is here: the copy takes part in the epoch (2.4). A marker shows this
+    /// sooner than the offsets in heartbeats.
+    fn adopt_term_from_marker(&mut self, epoch: Epoch, same_stream: bool) {
+        let complete = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
+        // No replica takes part before its master does.
+        let master =
+            self.leadership().and_then(|leadership| self.term_of(leadership.master.run_id));
+        let has_term = master.is_some_and(|term| term.epoch == epoch);
+        if complete && same_stream && has_term && self.local.term() < master {
+            self.local.raise_term(master);
+            self.clock.request_tick();
+        }
+    }
+
+    /// For the node beside the master: whether it leads the newest epoch that it knows, and its Redis has stored
+    /// that its copy took part.
+    fn master_ack_requirement(&self, leadership: &Leadership) -> Option<u32> {
+        let required_copies = self.required_copies();
+        let is_leader = self.role.is_leader() && !self.is_lease_expired();
+        let term_stored = required_copies == 0 || self.has_stored_term(leadership.epoch);
+        (is_leader && self.sync.lost_until().is_none() && term_stored).then_some(required_copies)
+    }
+
+    /// Whether the copy counts, belongs to this stream, and a restarted sidecar would know that it took part in
+    /// this epoch.
+    fn may_ack_as_replica(&self, leadership: &Leadership, replid: ReplId) -> bool {
+        let copy = self.local.copy().filter(|copy| copy.state == CopyState::Complete);
+        let has_term = copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
+            && self.has_stored_term(leadership.epoch);
+        has_term && self.sync.lost_until().is_none() && replid == leadership.master.replid
+    }
+
+    /// Another node has confirmed a marker of this one.
+    pub(crate) fn handle_marker_ack(&mut self, mut frame: Frame) {
+        let now = self.now();
+        if !self.peers.accept(&mut frame, now) {
+            return;
+        }
+        self.extend_leader_lease(frame.node);
+        let Message::MarkerAck(ack) = frame.message else { return };
+        let heartbeat = self.peers.heartbeat(frame.node, now);
+        if let Some(name) = heartbeat.map(|heartbeat| heartbeat.membership.name.clone()) {
+            self.record_marker_ack(name, ack);
+        }
+    }
+
+    fn record_marker_ack(&mut self, name: String, ack: MarkerAck) {
+        if ack.to != self.settings.incarnation || !self.is_data_member(&name) {
+            return;
+        }
+        if let Some(number) = self.marker_acks.add(name, &ack) {
+            self.actions.push(Action::MarkerConfirmed(number));
+        }
+    }
+
+    /// The number of other copies that must have a write before its reply is sent.
+    pub(crate) fn required_copies(&self) -> u32 {
+        let required_copies = self.sync.required_copies();
+        let Some(leadership) = self.leadership().filter(|_| self.settings.sync_preferred) else {
+            return required_copies;
+        };
+        if self.has_only_copy() {
+            return 0;
+        }
+        // A copy that counts again in this epoch is waited for, whatever its node reported last.
+        let lost =
+            self.other_data_members().filter(|name| self.sync.is_copy_lost(name, leadership.epoch));
+        let others = self.data_member_count().saturating_sub(1 + lost.count());
+        required_copies.min(u32::try_from(others).unwrap_or(u32::MAX))
+    }
+
+    // --- Which copies count ---
+
     /// Updates whether the rules apply, and what is known of the local copy.
-    pub(super) fn refresh_sync(&mut self) {
+    pub(crate) fn refresh_sync(&mut self) {
         let configured = self.settings.sync_replicas;
         let heard = || self.peers.heartbeats(self.now()).map(|(_, _, heartbeat)| heartbeat);
         if !self.has_member_list()
@@ -70,35 +248,6 @@ impl Election {
         }
     }
 
-    /// The names of the other members that have a Redis.
-    fn other_data_members(&self) -> impl Iterator<Item = &str> {
-        let own = self.members.own();
-        let others =
-            own.members.iter().filter(move |member| !member.witness && member.name != own.name);
-        others.map(|member| member.name.as_str())
-    }
-
-    /// Whether this node has the only copy that counts, because all other nodes with a Redis have stopped. No epoch can
-    /// begin without this copy, so that remains true until another run of one of them is heard.
-    fn has_only_copy(&self) -> bool {
-        self.sync.lost_until().is_none()
-            && self.other_data_members().all(|name| self.sync.has_stopped(name))
-    }
-
-    /// The text that is known to be stored in the local Redis now.
-    pub(super) fn local_metadata(&self) -> Option<StoredMetadata> {
-        let (run_id, metadata) = self.metadata.local()?;
-        metadata.filter(|_| self.local.run_id() == Some(run_id))
-    }
-
-    /// Whether a restarted sidecar would know that this copy takes part in this epoch, and counts.
-    pub(super) fn has_stored_term(&self, epoch: Epoch) -> bool {
-        let metadata =
-            self.local_metadata().filter(|metadata| metadata.sync.is_some_and(|sync| !sync.lost));
-        let term = metadata.and_then(|metadata| metadata.copy).map(|copy| copy.term);
-        term.is_some_and(|term| term.epoch == epoch) || self.settings.ablation.sync_forgets
-    }
-
     /// A sidecar that has started finds a copy. It counts if the text stored in Redis says so for this copy.
     fn recover_copy_state(&mut self) {
         let Some(info) = self.local.info() else { return };
@@ -127,24 +276,8 @@ impl Election {
     }
 
     /// Whether this copy was judged already. Until then the stored text must not be replaced.
-    pub(super) fn is_copy_recovered(&self, run_id: RunId) -> bool {
+    pub(crate) fn is_copy_recovered(&self, run_id: RunId) -> bool {
         self.settings.sync_replicas == 0 || self.sync.has_recovered(run_id)
-    }
-
-    /// The part of the stored text that `--sync-replicas` needs.
-    pub(super) fn sync_state_to_store(&self) -> Option<StoredSyncState> {
-        let lost = self.sync.lost_until().is_some()
-            || self.is_retiring_copy()
-            || self.is_restore_unadopted();
-        let (tolerated_losses, required_copies) =
-            (self.sync.tolerated_losses(), self.sync.required_copies());
-        let only_copy = !lost && self.has_only_copy();
-        (self.settings.sync_replicas > 0).then_some(StoredSyncState {
-            lost,
-            only_copy,
-            tolerated_losses,
-            required_copies,
-        })
     }
 
     /// An empty copy is lost. A lost one counts again in an epoch that began after the leader knew.
@@ -186,6 +319,15 @@ impl Election {
         }
     }
 
+    /// Under another leader, a lost copy counts in none of its present epochs, except the one that this
+    /// node voted for.
+    pub(crate) fn reset_lost_until_for_leader(&mut self, leader: NodeId, epoch: Epoch) {
+        let same = self.leadership().is_some_and(|leadership| leadership.leader == leader);
+        if self.sync.lost_until() != Some(epoch) && !same {
+            self.sync.set_lost_until(Epoch(0));
+        }
+    }
+
     /// `--sync-mode preferred`: a stopping node reports that its copy no longer counts.
     fn is_retiring_copy(&self) -> bool {
         // Without a leader no node knows whether another copy has all data of this one.
@@ -198,7 +340,7 @@ impl Election {
     }
 
     /// Whether the others have not yet heard that the copy of this stopping node no longer counts.
-    pub(super) fn must_announce_retired_copy(&self) -> bool {
+    pub(crate) fn must_announce_retired_copy(&self) -> bool {
         let announced = self
             .heartbeats
             .last_sent()
@@ -206,36 +348,29 @@ impl Election {
         self.is_retiring_copy() && self.local.is_responsive() && !announced
     }
 
-    /// Under another leader, a lost copy counts in none of its present epochs, except the one that this
-    /// node voted for.
-    pub(super) fn reset_lost_until_for_leader(&mut self, leader: NodeId, epoch: Epoch) {
-        let same = self.leadership().is_some_and(|leadership| leadership.leader == leader);
-        if self.sync.lost_until() != Some(epoch) && !same {
-            self.sync.set_lost_until(Epoch(0));
-        }
+    /// Whether this node has the only copy that counts, because all other nodes with a Redis have stopped. No epoch can
+    /// begin without this copy, so that remains true until another run of one of them is heard.
+    fn has_only_copy(&self) -> bool {
+        self.sync.lost_until().is_none()
+            && self.other_data_members().all(|name| self.sync.has_stopped(name))
     }
 
-    /// The data members that are heard, with their states. A stopping one still has its copy.
-    pub(super) fn heard_data_members(&self) -> Vec<(NodeId, &Heartbeat)> {
-        let heard = self.peers.heartbeats(self.now()).filter(|(node, _, heartbeat)| {
-            self.is_data_member(&heartbeat.membership.name) && self.counts_by_name(*node, heartbeat)
+    /// A follower whose lost copy is in sync, and counts again in the next epoch.
+    pub(crate) fn find_readmittable(&self) -> Option<NodeId> {
+        let leadership = self.leadership().filter(|_| self.sync.is_enabled())?;
+        let heard = self.heard_data_members();
+        let readmittable = heard.iter().find(|(_, heartbeat)| {
+            let is_following =
+                heartbeat.following.is_some_and(|it| it.leadership.epoch == leadership.epoch);
+            let lost =
+                heartbeat.sync.lost_until.is_some_and(|counts_from| counts_from > leadership.epoch);
+            let in_sync = heartbeat.copy.is_some_and(|copy| copy.in_sync);
+            is_following && lost && in_sync && !heartbeat.stopping
         });
-        heard.map(|(node, _, heartbeat)| (node, heartbeat)).collect()
+        readmittable.map(|(node, _)| *node)
     }
 
-    /// Whether this node is a data member, and the only one of its name.
-    pub(super) fn is_voting_data_member(&self) -> bool {
-        self.is_data_member(&self.members.own().name) && !self.abstains()
-    }
-
-    /// The number of members that have a Redis.
-    pub(super) fn data_member_count(&self) -> usize {
-        self.members.own().members.iter().filter(|member| !member.witness).count()
-    }
-
-    pub(super) fn is_data_member(&self, name: &str) -> bool {
-        self.members.own().members.iter().any(|member| !member.witness && member.name == name)
-    }
+    // --- Changing K ---
 
     /// While the members have different K, replies wait for the largest, and elections use the smallest.
     /// The leader decides, and the others use its values.
@@ -303,24 +438,170 @@ impl Election {
         holders.count() >= replicas as usize
     }
 
-    /// The number of other copies that must have a write before its reply is sent.
-    pub(super) fn required_copies(&self) -> u32 {
-        let required_copies = self.sync.required_copies();
-        let Some(leadership) = self.leadership().filter(|_| self.settings.sync_preferred) else {
-            return required_copies;
+    // --- Which epochs may begin ---
+
+    /// The epoch after all that are known in which this node may lead. With `--sync-replicas` every member has
+    /// epochs of its own, so that no two begin the same one.
+    pub(crate) fn next_epoch(&self, leader: NodeId) -> Epoch {
+        let next = self.epochs.highest().next();
+        let members = &self.members.own().members;
+        let name = match leader == self.settings.me {
+            true => Some(&self.members.own().name),
+            false => {
+                self.peers.heartbeat(leader, self.now()).map(|heartbeat| &heartbeat.membership.name)
+            }
         };
-        if self.has_only_copy() {
-            return 0;
+        let index = members.iter().position(|member| Some(&member.name) == name);
+        let Some(index) = index.filter(|_| self.sync.is_enabled()) else { return next };
+        let (index, total) = (index as u64, members.len() as u64);
+        Epoch(next.0 + (index + total - next.0 % total) % total)
+    }
+
+    /// Whether only this node can have begun this epoch, or tried to.
+    pub(crate) fn is_own_epoch(&self, epoch: Epoch) -> bool {
+        let own = self.members.own();
+        let index = own.members.iter().position(|member| member.name == own.name);
+        index.is_some_and(|index| epoch.0 % own.members.len() as u64 == index as u64)
+    }
+
+    /// The epoch in which this node may lead from now on, or hand the leadership to another one. `None`:
+    /// not yet. The members have to know it first, and to have stored it.
+    pub(crate) fn try_begin_epoch(&mut self, leader: NodeId) -> Option<Epoch> {
+        if !self.sync.is_enabled() || self.settings.ablation.sync_any_epoch {
+            return Some(self.next_epoch(leader));
         }
-        // A copy that counts again in this epoch is waited for, whatever its node reported last.
-        let lost =
-            self.other_data_members().filter(|name| self.sync.is_copy_lost(name, leadership.epoch));
-        let others = self.data_member_count().saturating_sub(1 + lost.count());
-        required_copies.min(u32::try_from(others).unwrap_or(u32::MAX))
+        if self.copy_shortage_reason(&self.epoch_participants(Epoch(0), leader)).is_some() {
+            self.epochs.cancel_prepared();
+            return None;
+        }
+        let epoch = match self.epochs.prepared_for(leader) {
+            Some(epoch) => epoch,
+            None => {
+                let epoch = self.next_epoch(leader).min(Epoch::MAX);
+                self.epochs.prepare_for(epoch, leader);
+                epoch
+            }
+        };
+        self.copy_shortage_reason(&self.epoch_participants(epoch, leader))
+            .is_none()
+            .then_some(epoch)
+    }
+
+    /// The members that follow this leader, have stored this epoch and know no later one. The `next` leader may have a
+    /// better copy: restored data.
+    fn epoch_participants(&self, epoch: Epoch, next_leader: NodeId) -> Vec<Participant> {
+        let master = self.master_copy();
+        let ranking = self.ranking();
+        let heard = self.heard_data_members();
+        let others = heard.iter().filter(|(node, heartbeat)| {
+            let is_following =
+                heartbeat.following.is_some_and(|it| it.leadership.leader == self.settings.me);
+            let knows_epoch = epoch == Epoch(0)
+                || (heartbeat.sync.stored_epoch >= epoch && heartbeat.epoch <= epoch);
+            let attached = |copy: &DataCopy| copy.info.link_up && !copy.info.is_detached();
+            let behind = match (&heartbeat.copy, &master) {
+                (Some(copy), Some(master)) => {
+                    attached(copy) || ranking.compare(copy, master) != Ordering::Greater
+                }
+                _ => true,
+            };
+            let acceptable = behind || *node == next_leader;
+            is_following && knows_epoch && acceptable && self.peers.is_reachable(*node, self.now())
+        });
+        let others = others.filter_map(|(_, heartbeat)| to_participant(heartbeat, heartbeat.copy));
+        others.chain(self.own_participant(epoch)).collect()
+    }
+
+    /// The copy of this node, as it counts here.
+    fn own_participant(&self, epoch: Epoch) -> Option<Participant> {
+        let copy = self.local.copy().filter(|_| self.local.is_responsive())?;
+        let participates = self.is_voting_data_member() && self.has_stored_epoch(epoch);
+        let copy_counts = self.sync.lost_until().is_none() && copy.state == CopyState::Complete;
+        participates
+            .then_some(Participant { copy_counts, tolerated_losses: self.sync.tolerated_losses() })
+    }
+
+    /// Why these members together may lack an acknowledged write, if so.
+    fn copy_shortage_reason(&self, participants: &[Participant]) -> Option<String> {
+        let total = self.data_member_count();
+        let counting = participants.iter().filter(|member| member.copy_counts).count();
+        let tolerated_losses =
+            participants.iter().map(|member| member.tolerated_losses).min().unwrap_or(0) as usize;
+        let enough =
+            participants.len() >= total || (counting > 0 && counting + tolerated_losses >= total);
+        let needed = total.saturating_sub(tolerated_losses);
+        (!enough).then(|| {
+            format!(
+                "the copies of {counting} members are in reach, --sync-replicas needs {needed} of {total}"
+            )
+        })
+    }
+
+    /// Why a vote request has no chance now, if so.
+    pub(crate) fn copies_unreachable_reason(&self) -> Option<String> {
+        if !self.sync.is_enabled() || self.settings.ablation.sync_any_epoch {
+            return None;
+        }
+        if !self.is_data_member(&self.members.own().name) && !self.settings.witness {
+            return Some(String::from("only --members lead with --sync-replicas"));
+        }
+        let heard = self.heard_data_members();
+        let others = heard.iter().filter(|(node, _)| self.peers.is_reachable(*node, self.now()));
+        let others = others.filter_map(|(_, heartbeat)| to_participant(heartbeat, heartbeat.copy));
+        self.copy_shortage_reason(&others.chain(self.own_participant(Epoch(0))).collect::<Vec<_>>())
+    }
+
+    /// Why the votes of these nodes are not enough, if so.
+    pub(crate) fn vote_shortage_reason(&self) -> Option<String> {
+        let candidacy = self.role.candidacy().filter(|_| self.sync.is_enabled())?;
+        if self.settings.ablation.sync_any_epoch {
+            return None;
+        }
+        let heard = self.heard_data_members();
+        let voters = heard.iter().filter_map(|(node, heartbeat)| {
+            let copy = candidacy.vote_of(*node)?;
+            to_participant(heartbeat, copy)
+        });
+        let own = self.own_participant(candidacy.request.epoch);
+        self.copy_shortage_reason(&voters.chain(own).collect::<Vec<_>>())
+    }
+
+    // --- What is stored in Redis and reported ---
+
+    /// The part of the stored text that `--sync-replicas` needs.
+    pub(crate) fn sync_state_to_store(&self) -> Option<StoredSyncState> {
+        let lost = self.sync.lost_until().is_some()
+            || self.is_retiring_copy()
+            || self.is_restore_unadopted();
+        let (tolerated_losses, required_copies) =
+            (self.sync.tolerated_losses(), self.sync.required_copies());
+        let only_copy = !lost && self.has_only_copy();
+        (self.settings.sync_replicas > 0).then_some(StoredSyncState {
+            lost,
+            only_copy,
+            tolerated_losses,
+            required_copies,
+        })
+    }
+
+    /// Whether a restarted sidecar would know that this copy takes part in this epoch, and counts.
+    pub(crate) fn has_stored_term(&self, epoch: Epoch) -> bool {
+        let metadata =
+            self.local_metadata().filter(|metadata| metadata.sync.is_some_and(|sync| !sync.lost));
+        let term = metadata.and_then(|metadata| metadata.copy).map(|copy| copy.term);
+        term.is_some_and(|term| term.epoch == epoch) || self.settings.ablation.sync_forgets
+    }
+
+    /// Whether the local Redis has stored this epoch. If it does not answer, it stores nothing, and its copy
+    /// does not count.
+    pub(crate) fn has_stored_epoch(&self, epoch: Epoch) -> bool {
+        let stores =
+            self.settings.sync_replicas > 0 && !self.settings.witness && self.local.is_responsive();
+        !stores || self.settings.ablation.sync_forgets || self.sync_state().stored_epoch >= epoch
     }
 
     /// What this node reports.
-    pub(super) fn sync_state(&self) -> SyncState {
+    pub(crate) fn sync_state(&self) -> SyncState {
         if self.settings.sync_replicas == 0 {
             return SyncState::default();
         }
@@ -338,11 +619,333 @@ impl Election {
         }
     }
 
-    /// Whether the local Redis has stored this epoch. If it does not answer, it stores nothing, and its copy
-    /// does not count.
-    pub(super) fn has_stored_epoch(&self, epoch: Epoch) -> bool {
-        let stores =
-            self.settings.sync_replicas > 0 && !self.settings.witness && self.local.is_responsive();
-        !stores || self.settings.ablation.sync_forgets || self.sync_state().stored_epoch >= epoch
+    /// The figures for `status` and metrics; `None` without `--sync-replicas`.
+    pub(crate) fn sync_status(&self) -> Option<SyncStatus> {
+        let replicas = self.settings.sync_replicas;
+        if replicas == 0 {
+            return None;
+        }
+        let leadership = self.leadership();
+        let heard = self.heard_data_members();
+        let confirming = heard.iter().filter(|(_, heartbeat)| {
+            let has_term = |leadership: Leadership| {
+                let copy =
+                    heartbeat.copy.filter(|copy| copy.info.run_id != leadership.master.run_id);
+                copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
+                    && heartbeat.epoch <= leadership.epoch
+            };
+            heartbeat.sync.lost_until.is_none() && leadership.is_some_and(has_term)
+        });
+        let own = leadership.is_some_and(|leadership| {
+            self.local.run_id() != Some(leadership.master.run_id)
+                && self.may_ack_as_replica(&leadership, leadership.master.replid)
+        });
+        Some(SyncStatus {
+            replicas,
+            required_copies: self.required_copies(),
+            confirming: confirming.count() as u32 + u32::from(own),
+            in_force: self.sync.is_enabled() && self.sync.tolerated_losses() > 0,
+        })
+    }
+
+    // --- The members that have a Redis ---
+
+    pub(crate) fn is_data_member(&self, name: &str) -> bool {
+        self.members.own().members.iter().any(|member| !member.witness && member.name == name)
+    }
+
+    /// Whether this node is a data member, and the only one of its name.
+    pub(crate) fn is_voting_data_member(&self) -> bool {
+        self.is_data_member(&self.members.own().name) && !self.abstains()
+    }
+
+    /// The number of members that have a Redis.
+    pub(crate) fn data_member_count(&self) -> usize {
+        self.members.own().members.iter().filter(|member| !member.witness).count()
+    }
+
+    /// The names of the other members that have a Redis.
+    fn other_data_members(&self) -> impl Iterator<Item = &str> {
+        let own = self.members.own();
+        let others =
+            own.members.iter().filter(move |member| !member.witness && member.name != own.name);
+        others.map(|member| member.name.as_str())
+    }
+
+    /// The data members that are heard, with their states. A stopping one still has its copy.
+    pub(crate) fn heard_data_members(&self) -> Vec<(NodeId, &Heartbeat)> {
+        let heard = self.peers.heartbeats(self.now()).filter(|(node, _, heartbeat)| {
+            self.is_data_member(&heartbeat.membership.name) && self.counts_by_name(*node, heartbeat)
+        });
+        heard.map(|(node, _, heartbeat)| (node, heartbeat)).collect()
+    }
+}
+
+impl SyncTracker {
+    /// A node that starts has no copy that counts.
+    pub(crate) fn new() -> SyncTracker {
+        SyncTracker {
+            enabled: false,
+            recovered_run: None,
+            lost_until: Some(Epoch(0)),
+            tolerated_losses: 0,
+            required_copies: 0,
+            set_by_leader: false,
+            raise: None,
+            lost_copies: BTreeMap::new(),
+        }
+    }
+
+    /// Whether the rules apply now.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.enabled
+    }
+
+    /// The rules apply from now on, or do not.
+    pub(crate) fn set_enabled(&mut self, enabled: bool) {
+        self.enabled = enabled;
+    }
+
+    /// The epoch in which the lost copy of this node counts again, 0 if that is not known; `None`: it counts.
+    pub(crate) fn lost_until(&self) -> Option<Epoch> {
+        self.lost_until
+    }
+
+    /// The copy of this node counts: its election knew what all copies held.
+    pub(crate) fn mark_copy_counted(&mut self) {
+        self.lost_until = None;
+    }
+
+    /// The copy of this node does not count any more.
+    pub(crate) fn mark_copy_lost(&mut self) {
+        self.lost_until.get_or_insert(Epoch(0));
+    }
+
+    /// If the copy of this node is lost, it counts again in this epoch; 0: that is not known.
+    pub(crate) fn set_lost_until(&mut self, epoch: Epoch) {
+        if let Some(lost) = &mut self.lost_until {
+            *lost = epoch;
+        }
+    }
+
+    /// The Redis is gone, and its copy with it. If the same run answers again, its stored text is still
+    /// valid.
+    pub(crate) fn forget_copy(&mut self) {
+        (self.recovered_run, self.lost_until) = (None, Some(Epoch(0)));
+    }
+
+    /// Whether the copy of this run was judged by its stored text.
+    pub(crate) fn has_recovered(&self, run_id: RunId) -> bool {
+        self.recovered_run == Some(run_id)
+    }
+
+    /// Judges the copy of this run by its stored text. That text also has the numbers, until a leader sets them;
+    /// `own` is the setting.
+    pub(crate) fn recover(
+        &mut self,
+        run_id: RunId,
+        counts: bool,
+        stored: Option<StoredSyncState>,
+        configured: u32,
+    ) {
+        self.recovered_run = Some(run_id);
+        self.lost_until = (!counts).then_some(Epoch(0));
+        if let Some(stored) = stored.filter(|_| !self.set_by_leader) {
+            self.set_replicas(stored.required_copies, stored.tolerated_losses, configured);
+        }
+    }
+
+    /// The number of other copies that a write needs.
+    pub(crate) fn required_copies(&self) -> u32 {
+        self.required_copies
+    }
+
+    /// The number of copies that a new epoch does not need.
+    pub(crate) fn tolerated_losses(&self) -> u32 {
+        self.tolerated_losses
+    }
+
+    /// Sets both numbers, within the setting of this node.
+    pub(crate) fn set_replicas(
+        &mut self,
+        required_copies: u32,
+        tolerated_losses: u32,
+        configured: u32,
+    ) {
+        (self.required_copies, self.tolerated_losses) =
+            (required_copies.max(configured), tolerated_losses.min(configured));
+    }
+
+    /// There is a leader, which decides both numbers.
+    pub(crate) fn mark_set_by_leader(&mut self) {
+        self.set_by_leader = true;
+    }
+
+    /// From now on a write needs so many copies.
+    pub(crate) fn set_required_copies(&mut self, replicas: u32) {
+        self.required_copies = replicas;
+    }
+
+    /// From now on a new epoch does not need so many copies.
+    pub(crate) fn set_tolerated_losses(&mut self, replicas: u32) {
+        (self.tolerated_losses, self.raise) = (replicas, None);
+    }
+
+    /// No larger number is to come into force.
+    pub(crate) fn cancel_raise(&mut self) {
+        self.raise = None;
+    }
+
+    /// A larger number comes into force for elections when enough copies have the data that this returns. `master`
+    /// is what the master had when it was `read`.
+    pub(crate) fn track_raise(
+        &mut self,
+        (replicas, epoch): (u32, Epoch),
+        master: (ReplId, u64),
+        read_at: Option<Time>,
+        now: Time,
+    ) -> Option<(ReplId, u64)> {
+        let known = self.raise.filter(|raise| raise.replicas == replicas && raise.epoch == epoch);
+        let mut raise =
+            known.unwrap_or(PendingRaise { replicas, epoch, started_at: now, position: None });
+        if raise.position.is_none_or(|(replid, _)| replid != master.0) {
+            raise.position = read_at.filter(|read_at| *read_at > raise.started_at).map(|_| master);
+        }
+        self.raise = Some(raise);
+        raise.position
+    }
+
+    /// What a member reports of its copy, and whether it is stopping.
+    pub(crate) fn record_member(&mut self, name: String, lost: Option<Epoch>, stopped: bool) {
+        match lost {
+            Some(counts_from) => self.lost_copies.insert(name, LostCopy { counts_from, stopped }),
+            None => self.lost_copies.remove(&name),
+        };
+    }
+
+    /// Whether the copy of this member does not count in this epoch.
+    pub(crate) fn is_copy_lost(&self, name: &str, epoch: Epoch) -> bool {
+        self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.counts_from > epoch)
+    }
+
+    /// Whether this member gave up its copy to stop, and no later run of it was heard.
+    pub(crate) fn has_stopped(&self, name: &str) -> bool {
+        self.lost_copies.get(name).is_some_and(|lost_copy| lost_copy.stopped)
+    }
+
+    /// This node took part in an epoch of another one, which may have made the copy of a member count that is not heard here.
+    pub(crate) fn clear_stopped(&mut self) {
+        self.lost_copies.values_mut().for_each(|lost_copy| lost_copy.stopped = false);
+    }
+}
+
+impl MarkerAcks {
+    /// A member confirms a marker. Returns the newest one that enough copies have, if that is news.
+    pub(crate) fn add(&mut self, name: String, ack: &MarkerAck) -> Option<u64> {
+        let MarkerAck { epoch, number, required_copies, .. } = *ack;
+        let previous = self.members.get(&name).filter(|previous| previous.epoch >= epoch);
+        if previous.is_none_or(|previous| previous.epoch == epoch && previous.number < number) {
+            self.members.insert(name, MemberAck { epoch, number, required_copies });
+        }
+        let all = self.members.values().filter(|it| it.epoch == epoch);
+        let (masters, others): (Vec<&MemberAck>, Vec<&MemberAck>) =
+            all.partition(|it| it.required_copies.is_some());
+        let master = masters.first()?;
+        let mut others: Vec<u64> = others.into_iter().map(|it| it.number).collect();
+        others.sort_unstable_by(|a, b| b.cmp(a));
+        let copies = match master.required_copies.unwrap_or(0).checked_sub(1) {
+            None => u64::MAX,
+            Some(last) => others.get(last as usize).copied().unwrap_or(0),
+        };
+        let confirmed = copies.min(master.number);
+        let is_new = confirmed > self.confirmed;
+        self.confirmed = self.confirmed.max(confirmed);
+        is_new.then_some(confirmed)
+    }
+
+    /// Replies of this master wait for copies; `None`: replies do not wait. Returns `false` if the proxies know that.
+    pub(crate) fn set_awaited_master(&mut self, master: Option<(Epoch, RunId)>) -> bool {
+        self.awaited_master.replace(master) != Some(master)
+    }
+}
+
+/// How this copy of a member counts. If its Redis does not answer, it is neither in reach nor lost.
+fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Participant> {
+    let copy = copy.filter(|_| heartbeat.redis_responsive)?;
+    let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);
+    let counts = heartbeat.sync.replicas > 0 && heartbeat.sync.lost_until.is_none() && same_run;
+    let copy_counts = counts && copy.state == CopyState::Complete;
+    Some(Participant { copy_counts, tolerated_losses: heartbeat.sync.tolerated_losses })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Incarnation;
+    use crate::examples::MASTER;
+
+    #[test]
+    fn a_lost_copy_counts_again_in_the_epoch_that_knows_it() {
+        let mut sync = SyncTracker::new();
+        sync.set_lost_until(Epoch(4));
+        assert_eq!(sync.lost_until(), Some(Epoch(4)));
+        sync.mark_copy_lost();
+        assert_eq!(sync.lost_until(), Some(Epoch(4)), "it was lost before");
+        sync.mark_copy_counted();
+        sync.set_lost_until(Epoch(5));
+        assert_eq!(sync.lost_until(), None, "it was not lost");
+        sync.mark_copy_lost();
+        assert_eq!(sync.lost_until(), Some(Epoch(0)));
+    }
+
+    #[test]
+    fn a_member_that_stopped_is_out_until_another_run_of_it_reports() {
+        let mut sync = SyncTracker::new();
+        let name = || String::from("redis-1");
+        sync.record_member(name(), Some(Epoch(5)), true);
+        assert!(sync.is_copy_lost("redis-1", Epoch(4)) && !sync.is_copy_lost("redis-1", Epoch(5)));
+        assert!(sync.has_stopped("redis-1") && !sync.has_stopped("redis-2"));
+        sync.record_member(name(), Some(Epoch(7)), false);
+        assert!(!sync.has_stopped("redis-1") && sync.is_copy_lost("redis-1", Epoch(5)));
+        sync.record_member(name(), Some(Epoch(7)), true);
+        sync.clear_stopped();
+        assert!(!sync.has_stopped("redis-1"));
+    }
+
+    #[test]
+    fn a_larger_number_waits_for_data_that_was_read_since() {
+        let mut sync = SyncTracker::new();
+        let (raise, at) = ((2, Epoch(1)), (MASTER.replid, 100));
+        assert_eq!(sync.track_raise(raise, at, Some(Time(5)), Time(5)), None);
+        assert_eq!(sync.track_raise(raise, at, Some(Time(6)), Time(7)), Some(at));
+        let later = (MASTER.replid, 200);
+        assert_eq!(sync.track_raise(raise, later, Some(Time(8)), Time(8)), Some(at), "it stays");
+        assert_eq!(
+            sync.track_raise((3, Epoch(1)), later, Some(Time(8)), Time(9)),
+            None,
+            "a larger one"
+        );
+    }
+
+    #[test]
+    fn a_marker_counts_when_the_master_and_enough_copies_have_it() {
+        let ack = |epoch, number, required_copies| {
+            let epoch = Epoch(epoch);
+            MarkerAck { to: Incarnation(1), epoch, number, required_copies }
+        };
+        let mut acks = MarkerAcks::default();
+        assert_eq!(acks.add("b".into(), &ack(1, 7, None)), None);
+        assert_eq!(acks.add("a".into(), &ack(1, 9, Some(1))), Some(7));
+        assert_eq!(acks.add("c".into(), &ack(1, 8, None)), Some(8));
+        assert_eq!(acks.add("c".into(), &ack(1, 8, None)), None, "it is known");
+        assert_eq!(acks.add("c".into(), &ack(2, 9, None)), None, "another epoch");
+        assert_eq!(acks.add("a".into(), &ack(2, 10, Some(0))), Some(10), "none is needed");
+    }
+
+    #[test]
+    fn an_instruction_is_given_once() {
+        let mut acks = MarkerAcks::default();
+        assert!(acks.set_awaited_master(None) && !acks.set_awaited_master(None));
+        assert!(acks.set_awaited_master(Some((Epoch(1), RunId::NONE))));
     }
 }

@@ -1,0 +1,1133 @@
+//! A node without a leader, from losing the leader to becoming one.
+//!
+//! 1. **Campaign** (ELECTION 4.2, 4.4): it asks its peers whether they have a leader, and probes
+//!    for a surviving master. This raises no epoch and disconnects no client.
+//! 2. **Vote request** (4.4): the candidate that ranks first asks all reachable nodes for votes.
+//!    `voter` holds their side.
+//! 3. **Promotion** (4.6): with all votes, it freezes its own copy, compares it with the frozen
+//!    copies of the voters, and promotes its Redis. With a surviving master it leads at once.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::time::Duration;
+
+use crate::events::{EventKind, Phase};
+use crate::frame::{
+    TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
+    VotedFor,
+};
+use crate::ranking::{Rank, compare_ranks, copy_state};
+use crate::role::{Role, TransitionReason};
+use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_RETRY_DELAY};
+use crate::{
+    Action, Cause, CopyState, DataCopy, Election, Epoch, Incarnation, Leadership, Master, Message,
+    NodeId, NodeRole, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo,
+    Route, Target, Time, WaitKind, WaitReason, WallTime,
+};
+
+/// Maximum number of remembered refusals.
+const MAX_VETOES: usize = 256;
+
+/// A node without a leader.
+#[derive(Debug)]
+pub(crate) struct CandidateState {
+    election_timestamp: WallTime,
+    started_at: Time,
+    first_seq: u64,
+    successor: Option<NodeId>,
+    wants_reply: bool,
+    probes_done: bool,
+    better_candidate: Option<(NodeId, Time)>,
+    /// With the frame number that each node has to hear first.
+    excluded: BTreeMap<NodeId, u64>,
+    retry_at: Option<Time>,
+    vetoes: Vec<Veto>,
+    candidacy: Option<Candidacy>,
+}
+
+/// A peer that refused a vote because it has this leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Veto {
+    /// The peer.
+    pub(crate) peer: NodeId,
+    /// Its leader.
+    pub(crate) leader: NodeId,
+    /// Which run of that.
+    pub(crate) incarnation: Incarnation,
+}
+
+/// A claim that is out.
+#[derive(Debug)]
+pub(crate) struct Candidacy {
+    pub(crate) request: VoteRequest,
+    /// Those whose grants count.
+    pub(crate) voters: BTreeSet<NodeId>,
+    /// Their copies, frozen.
+    votes: BTreeMap<NodeId, Option<DataCopy>>,
+    /// The first refusal.
+    pub(crate) refusal: Option<(NodeId, VoteRefusalReason)>,
+    pub(crate) started_at: Time,
+    /// The same on the boot-time clock: a lease begins with it (8). `None`: it stands on an order.
+    pub(crate) sent_at: Option<Time>,
+    step: CandidacyStep,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum CandidacyStep {
+    /// Waiting for all grants.
+    CollectingVotes,
+    /// a. The route is being cut.
+    ClosingRoute,
+    /// b. Detaching the local Redis.
+    Detaching,
+    /// c. Looking once more, since then.
+    Probing(Time),
+    /// c. Promoting the local Redis. This was its frozen copy state.
+    Promoting(ReplicationInfo),
+    /// It is promoted, with this copy state.
+    Promoted(ReplicationInfo),
+    /// It could not be promoted.
+    Failed(String),
+}
+
+impl Election {
+    // --- The campaign ---
+
+    /// Enters the campaign. Routes and copies stay as they are.
+    pub(crate) fn become_candidate(
+        &mut self,
+        transition: TransitionReason,
+        cause: Cause,
+        reason: String,
+    ) {
+        let now = self.now();
+        // A leader that steps down has said why.
+        if transition != TransitionReason::SteppedDown {
+            self.report(EventKind::LeaderLost { cause }, self.epochs.highest(), reason);
+        }
+        let (first_seq, successor) = (self.heartbeats.next_seq(), self.named_successor());
+        let planned = successor.is_some() || transition == TransitionReason::PromotionOrdered;
+        self.report_phase(if planned { Phase::Handover } else { Phase::Campaign });
+        let candidate = CandidateState::new(self.clock.wall(), now, first_seq, successor);
+        let role = Role::Candidate(Box::new(candidate));
+        self.role.transition(role, transition, now);
+        self.heartbeats.set_wait_reason(WaitReason::default());
+        self.heartbeats.request_send();
+    }
+
+    /// One turn of a candidate.
+    pub(crate) fn tick_candidate(&mut self, gap: Duration) {
+        if gap >= self.settings.peer_timeout {
+            self.withdraw_vote_request(None);
+            return self.restart_after_suspend();
+        }
+        if gap >= self.settings.election_timeout && self.own_vote_request().is_some() {
+            let reason = String::from("this node was suspended while it requested votes");
+            self.abandon_candidacy(reason, None);
+        }
+        self.hold_if_master_replaced();
+        if self.try_follow() {
+            return;
+        }
+        let now = self.now();
+        self.advance_campaign_probes(now);
+        let Some(candidate) = self.role.candidate() else { return };
+        if candidate.candidacy().is_some() {
+            return self.advance_candidacy();
+        }
+        let backing_off = candidate.retry_at().is_some_and(|retry| now < retry);
+        if self.role.vote().is_some() || backing_off || !candidate.probes_done() {
+            return;
+        }
+        // A leader that is heard but may not be followed yet still counts as a leader. So does one
+        // that a peer reports as its leader.
+        if !self.followable_leaders().is_empty() || self.is_vetoed(now) {
+            return;
+        }
+        self.readmit_peers();
+        if self.awaited_successor(now).is_some() || !self.check_pause_allows_candidacy() {
+            return;
+        }
+        if self.await_peer_replies(now) {
+            self.request_votes_or_defer(now);
+        }
+    }
+
+    /// 2.10: if another run answers at the master's address, clients must not be sent there.
+    fn hold_if_master_replaced(&mut self) {
+        let last = self.role.last_leadership().map(|last| last.master);
+        let gone = self.remote_copies.watched().is_some_and(|watched| {
+            watched.gone && last.is_some_and(|last| last.run_id == watched.master.run_id)
+        });
+        if gone {
+            self.set_route(Route::Hold);
+        }
+    }
+
+    /// 4.3: keeps asking the Redis servers in question; the first round is waited for.
+    fn advance_campaign_probes(&mut self, now: Time) {
+        let Some(candidate) = self.role.candidate() else { return };
+        let started_at = candidate.started_at();
+        // During a switchover there is no need to look for a master, and the nodes are busy.
+        if self.awaited_successor(now).is_none() && self.transfer_vote().is_none() {
+            self.probe_for_campaign(started_at);
+        }
+        let timeout = self.settings.election_timeout;
+        let self_probed = self.reachability.probed || !self.local.is_responsive();
+        let ready = (self.campaign_probes_done(started_at) && self_probed)
+            || now.since(started_at) >= timeout;
+        let late = self.heartbeats.is_silent_for(self.settings.heartbeat_interval, now);
+        if let Some(candidate) = self.role.candidate_mut() {
+            if ready {
+                candidate.set_probes_done();
+            }
+            // 4.2: asked again at the latest after a heartbeat.
+            let unheard = self.heartbeats.seq() < candidate.first_seq();
+            candidate.set_wants_reply(self.heartbeats.last_sent().is_none() || late || unheard);
+        }
+    }
+
+    /// 4.2: whether a peer that refused a claim for its leader's sake still says that it has it.
+    pub(crate) fn is_vetoed(&mut self, now: Time) -> bool {
+        let Some(candidate) = self.role.candidate_mut() else { return false };
+        let peers = &self.peers;
+        candidate.is_vetoed(|veto| {
+            let heartbeat = peers.heartbeat(veto.peer, now);
+            let following = heartbeat
+                .filter(|_| peers.is_reachable(veto.peer, now))
+                .and_then(|heartbeat| heartbeat.following);
+            following.is_some_and(|following| {
+                let leadership = following.leadership;
+                leadership.leader == veto.leader && leadership.incarnation == veto.incarnation
+            })
+        })
+    }
+
+    /// Excluded nodes take part again when they have answered a later frame.
+    fn readmit_peers(&mut self) {
+        let now = self.now();
+        let acked_seqs: BTreeMap<NodeId, u64> = self
+            .peers
+            .reachable(now)
+            .filter_map(|(node, _, heartbeat)| Some((node, self.peers.acked_seq(heartbeat)?)))
+            .collect();
+        if let Some(candidate) = self.role.candidate_mut() {
+            candidate.readmit(&acked_seqs);
+        }
+    }
+
+    /// The successor in a switchover, for which this node holds its clients.
+    fn named_successor(&self) -> Option<NodeId> {
+        let last = self.role.last_leadership()?;
+        if !self.is_holding_for(&last) {
+            return None;
+        }
+        self.step_downs.ending(last).next_back()?.successor
+    }
+
+    /// 6.4: the node that was ordered to lead gets some time before any other node requests votes
+    /// or receives one. It is either the successor for which this node holds its clients, or a node
+    /// that reports the order itself.
+    pub(crate) fn awaited_successor(&self, now: Time) -> Option<NodeId> {
+        let candidate = self.role.candidate()?;
+        if now.since(candidate.started_at()) >= self.settings.vote_timeout() {
+            return None;
+        }
+        let announced = self.peers.reachable(now).find(|(node, _, heartbeat)| {
+            let votes_for_itself =
+                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate == *node);
+            votes_for_itself && heartbeat.role == NodeRole::Candidate
+        });
+        let successor = candidate.successor().or(announced.map(|(node, _, _)| node))?;
+        if successor == self.settings.me {
+            // The message about the resignation may arrive first, through another node; the order
+            // follows. A node that is stopping ignores it.
+            return (self.local.is_responsive() && !self.shutdown.is_requested())
+                .then_some(successor);
+        }
+        let heartbeat = self.peers.heartbeat(successor, now);
+        // The order was lost if its vote is for another node.
+        let able = heartbeat.is_some_and(|heartbeat| {
+            let voted_for_other =
+                heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate != successor);
+            heartbeat.redis_responsive
+                && !heartbeat.failed_promotion
+                && !heartbeat.stopping
+                && !voted_for_other
+        });
+        able.then_some(successor)
+    }
+
+    /// 4.4: every reachable peer has answered, or had its time and is left out.
+    fn await_peer_replies(&mut self, now: Time) -> bool {
+        let Some(candidate) = self.role.candidate() else { return false };
+        let late = now.since(candidate.started_at()) >= self.settings.election_timeout;
+        let missing = self.peers.reachable(now).filter(|(node, peer, heartbeat)| {
+            // A node that has just reported that it has no leader, or that it has not heard the
+            // leader for as long, needs no further question.
+            let recent =
+                peer.heartbeat_at + self.settings.heartbeat_interval * 2 >= candidate.started_at();
+            let has_no_leader = Election::is_leaderless(heartbeat)
+                || self.leadership_heard_by(peer, heartbeat, now).is_none();
+            let answered = self
+                .peers
+                .acked_seq(heartbeat)
+                .is_some_and(|acked_seq| acked_seq >= candidate.first_seq())
+                || (recent && has_no_leader);
+            !answered && !candidate.is_excluded(*node)
+        });
+        // A node that was heard for the first time a moment ago may not have heard this one yet.
+        let fresh = self.peers.heartbeats(now).filter(|(node, peer, _)| {
+            now.since(peer.first_heard_at) < self.settings.peer_timeout
+                && !self.peers.is_reachable(*node, now)
+        });
+        let missing = missing.chain(fresh.filter(|_| !late));
+        let missing: Vec<NodeId> = missing.map(|(node, _, _)| node).collect();
+        if !missing.is_empty() && !late {
+            return false;
+        }
+        self.exclude_peers(missing);
+        true
+    }
+
+    /// 4.4: these are not asked and not waited for until they answer again.
+    pub(crate) fn exclude_peers(&mut self, nodes: Vec<NodeId>) {
+        let seq = self.heartbeats.seq();
+        if let Some(candidate) = self.role.candidate_mut() {
+            nodes.into_iter().for_each(|node| candidate.exclude(node, seq));
+        }
+    }
+
+    /// 4.4: the best candidate claims; the others wait for it, but not for ever.
+    fn request_votes_or_defer(&mut self, now: Time) {
+        let own = self.own_rank();
+        if let Some(best) = self.best_candidate_above(&own) {
+            return self.defer_to_candidate(best, now);
+        }
+        if let Some(candidate) = self.role.candidate_mut() {
+            candidate.wait_for(None, now);
+        }
+        match self.require_electable() {
+            Ok(()) => self.request_votes(),
+            Err(reason) => self.report_wait_reason(reason),
+        }
+    }
+
+    /// The first of the nodes that rank before this one and are not excluded.
+    fn best_candidate_above(&self, own: &Rank) -> Option<Rank> {
+        let candidate = self.role.candidate()?;
+        let ranking = self.ranking();
+        let others = self.peer_ranks().filter(|other| !candidate.is_excluded(other.node));
+        let above = others.filter(|other| {
+            compare_ranks(&ranking, other, own, &self.settings.ablation) == Ordering::Greater
+        });
+        above.max_by(|a, b| compare_ranks(&ranking, a, b, &self.settings.ablation))
+    }
+
+    fn defer_to_candidate(&mut self, best: Rank, now: Time) {
+        let timeout = self.deferral_timeout(&best, now);
+        // 8: while an older leader may have a lease, no node can lead, whatever its rank. It may have been this one.
+        let lease_pending =
+            self.vote_blocked_until(self.settings.me).is_some() || self.holds_lease();
+        let Some(candidate) = self.role.candidate_mut() else { return };
+        match candidate.better_candidate() {
+            // As long as its load moves the wait has not begun.
+            Some((node, since)) if node == best.node && timeout.is_some() && !lease_pending => {
+                if timeout.is_some_and(|timeout| now.since(since) >= timeout) {
+                    candidate.wait_for(None, now);
+                    self.exclude_peers([best.node].into());
+                }
+            }
+            _ => candidate.wait_for(Some(best.node), now),
+        }
+        if timeout.is_none() {
+            let reason = format!("waiting for {}: it has the best copy", best.node);
+            self.report_wait_reason(WaitKind::Node.with_text(reason));
+        }
+    }
+
+    /// How long a better candidate is waited for; `None`: as long as its load moves (2.2).
+    fn deferral_timeout(&self, best: &Rank, now: Time) -> Option<Duration> {
+        let loading = best.copy.is_some_and(|copy| copy.state == CopyState::Loading);
+        if loading && self.peers.is_load_progressing(best.node, now, LOAD_STALL_TIMEOUT) {
+            return None;
+        }
+        let heartbeat = self.peers.heartbeat(best.node, now);
+        let starting = heartbeat.is_some_and(|heartbeat| heartbeat.role == NodeRole::Starting);
+        let has_voted = heartbeat.is_some_and(|heartbeat| heartbeat.voted_for.is_some());
+        let timeout = self.settings.election_timeout;
+        Some(match (starting, has_voted) {
+            (true, _) => self.settings.peer_timeout + timeout,
+            // It cannot claim before its promise has ended.
+            (_, true) => timeout * 3,
+            // It may have to wait an election timeout itself, for answers.
+            _ => timeout * 2,
+        })
+    }
+
+    /// The frame number that has to be heard for an answer to be one to this campaign.
+    pub(crate) fn campaign_first_seq(&self) -> u64 {
+        self.role.candidate().map_or(0, |candidate| candidate.first_seq())
+    }
+
+    /// When a candidate has something to do next.
+    pub(crate) fn candidate_deadline(&self) -> Option<Time> {
+        let candidate = self.role.candidate()?;
+        let now = self.now();
+        let timeout = self.settings.election_timeout;
+        let requested_at = candidate.candidacy().map(|candidacy| candidacy.started_at);
+        let better = candidate.better_candidate().map(|(_, since)| since + timeout * 2);
+        let times = [
+            Some(candidate.started_at() + timeout),
+            Some(candidate.started_at() + timeout * 2),
+            candidate.retry_at(),
+            better,
+            better.map(|at| at + self.settings.peer_timeout),
+            requested_at.map(|at| at + timeout),
+            requested_at.map(|at| at + timeout * 2),
+        ];
+        times.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
+    // --- The vote request ---
+
+    /// Whether this node can lead at all: as acting leader, with a complete copy, or with the first
+    /// one (2.7).
+    pub(crate) fn require_electable(&self) -> Result<(), WaitReason> {
+        if let Some(reason) = self.quorum_unreachable_reason() {
+            return Err(WaitKind::Quorum.with_text(reason));
+        }
+        if let Some(reason) = self.copies_unreachable_reason() {
+            return Err(WaitKind::Copies.with_text(reason));
+        }
+        if self.vote_blocked_until(self.settings.me).is_some() {
+            return Err(WaitKind::LocalNode.with_text("an earlier leader may still have a lease"));
+        }
+        if self.surviving_master().is_some() {
+            return Ok(());
+        }
+        if self.holds_lease() {
+            return Err(
+                WaitKind::LocalNode.with_text("the last lease of this node has not ended yet")
+            );
+        }
+        if self.settings.witness {
+            return Err(WaitKind::LocalNode.with_text("no node with a copy is reachable"));
+        }
+        let failed = self.orders.promotion_failed_within(PROMOTION_RETRY_DELAY, self.now());
+        if failed {
+            return Err(WaitKind::LocalNode
+                .with_text("the local Redis could not be promoted in the last attempt"));
+        }
+        let Some(copy) = self.local.copy().filter(|_| self.local.is_responsive()) else {
+            return Err(WaitKind::LocalNode
+                .with_text("the local Redis does not answer, and no other node can lead"));
+        };
+        match copy.state {
+            CopyState::Complete => Ok(()),
+            CopyState::Loading => {
+                Err(WaitKind::LocalNode.with_text("the local Redis is loading its copy"))
+            }
+            CopyState::Empty => self.require_bootstrap_allowed(),
+        }
+    }
+
+    /// 4.4: requests votes from all reachable nodes, for the highest known epoch + 1.
+    pub(crate) fn request_votes(&mut self) {
+        let now = self.now();
+        let epoch = self.next_epoch(self.settings.me);
+        if epoch >= Epoch::MAX {
+            return self.report_wait_reason(WaitKind::Epoch.with_text("no epoch is left"));
+        }
+        let (surviving, ranks_by_term) = (self.surviving_master(), self.ranks_by_term());
+        let Some(candidate) = self.role.candidate_mut() else { return };
+        let reachable = self.peers.reachable(now).map(|(node, _, _)| node);
+        let voters: BTreeSet<NodeId> =
+            reachable.filter(|node| !candidate.is_excluded(*node)).collect();
+        let (election_timestamp, copy) = (candidate.election_timestamp(), self.local.copy());
+        let request = VoteRequest {
+            epoch,
+            election_timestamp,
+            copy,
+            surviving_master: surviving,
+            ranks_by_term,
+            term: None,
+        };
+        let sent_at = self.clock.boot();
+        candidate.start_candidacy(Candidacy::new(request, voters.clone(), now, sent_at));
+        self.epochs.join(epoch);
+        self.sync.set_lost_until(epoch);
+        let description = match surviving {
+            Some(surviving) => {
+                format!("asks for votes, to lead with the living master {}", surviving.master.addr)
+            }
+            None => format!(
+                "asks {} nodes for votes, to lead with its own copy{}",
+                voters.len(),
+                self.describe_version_risk(self.settings.me)
+            ),
+        };
+        self.report_phase(Phase::Vote);
+        self.report(
+            EventKind::VotesRequested { copies: self.copy_summaries() },
+            epoch,
+            description,
+        );
+        for node in voters {
+            self.send(node, Message::VoteRequest(request));
+        }
+        self.advance_candidacy();
+    }
+
+    /// A grant came in.
+    pub(crate) fn record_vote(&mut self, from: NodeId, vote: Vote) {
+        if let Some(candidacy) = self.role.candidacy_mut()
+            && candidacy.request.epoch == vote.epoch
+            && candidacy.voters.contains(&from)
+        {
+            candidacy.votes.insert(from, vote.copy);
+            self.report_vote_answer(from, self.settings.me, vote.epoch, None, vote.copy);
+        }
+    }
+
+    /// A claim was refused.
+    pub(crate) fn record_vote_refusal(&mut self, from: NodeId, refusal: VoteRefusal) {
+        match refusal.reason {
+            VoteRefusalReason::StaleEpoch(epoch) => self.epochs.observe(epoch),
+            VoteRefusalReason::HasLeader(leadership) => self.epochs.observe(leadership.epoch),
+            VoteRefusalReason::SurvivingMaster(surviving) => self.epochs.observe(surviving.epoch),
+            VoteRefusalReason::AlreadyVoted(vote) => self.epochs.observe(vote.epoch),
+            VoteRefusalReason::BetterCandidate(_) | VoteRefusalReason::NotReady => {}
+        }
+        let implausible = matches!(refusal.reason, VoteRefusalReason::StaleEpoch(epoch) if !self.epochs.is_plausible(epoch));
+        if let Some(candidate) = self.role.candidate_mut()
+            && let Some(candidacy) = candidate.candidacy_mut()
+            && candidacy.request.epoch == refusal.epoch
+            && candidacy.voters.contains(&from)
+        {
+            if implausible {
+                // This node would refuse every possible epoch, so the others decide.
+                candidacy.voters.remove(&from);
+                candidate.exclude(from, self.heartbeats.seq());
+                return;
+            }
+            candidacy.refusal = Some((from, refusal.reason));
+            if let VoteRefusalReason::HasLeader(leadership) = refusal.reason {
+                let Leadership { leader, incarnation, .. } = leadership;
+                candidate.add_veto(Veto { peer: from, leader, incarnation });
+            }
+            self.report_vote_answer(
+                from,
+                self.settings.me,
+                refusal.epoch,
+                Some(refusal.reason),
+                None,
+            );
+        }
+    }
+
+    /// Takes the running claim back, if there is one.
+    pub(crate) fn withdraw_vote_request(&mut self, better_candidate: Option<NodeId>) {
+        let ended = self.role.candidate_mut().and_then(CandidateState::take_candidacy);
+        let Some(candidacy) = ended else { return };
+        if candidacy.may_have_fenced() {
+            self.actions.push(Action::LiftFence);
+        }
+        let epoch = candidacy.request.epoch;
+        for node in candidacy.voters {
+            self.send(
+                node,
+                Message::VoteRequestWithdrawal(VoteRequestWithdrawal { epoch, better_candidate }),
+            );
+        }
+    }
+
+    /// Takes the claim back for a reason, and tries again a little later.
+    pub(crate) fn abandon_candidacy(&mut self, reason: String, better_candidate: Option<NodeId>) {
+        let epoch = self.epochs.joined();
+        self.withdraw_vote_request(better_candidate);
+        self.report(EventKind::VoteRequestWithdrawn, epoch, reason);
+        self.report_phase(Phase::Campaign);
+        // A node that waits for the end of an older lease is not asked every few milliseconds.
+        let backoff = if self.needs_quorum() {
+            self.clock.random_backoff() * 3
+        } else {
+            self.clock.random_backoff()
+        };
+        let now = self.now();
+        if let Some(candidate) = self.role.candidate_mut() {
+            candidate.set_retry_at(now + backoff);
+            candidate.wait_for(better_candidate, now);
+        }
+    }
+
+    fn abandon_refused_candidacy(&mut self, from: NodeId, reason: VoteRefusalReason) {
+        let best = match reason {
+            VoteRefusalReason::BetterCandidate(node) => Some(node),
+            _ => None,
+        };
+        self.abandon_candidacy(format!("{from} {reason}"), best);
+    }
+
+    fn expire_candidacy(&mut self) {
+        self.abandon_candidacy(String::from("the election took too long"), None);
+    }
+
+    /// The current vote request of this node.
+    pub(crate) fn own_vote_request(&self) -> Option<VoteRequest> {
+        self.role.candidacy().map(|candidacy| candidacy.request)
+    }
+
+    // --- From the votes to the new master ---
+
+    /// Takes the running claim one or more steps further.
+    pub(crate) fn advance_candidacy(&mut self) {
+        loop {
+            let Some(candidacy) = self.role.candidacy() else { return };
+            if let Some((from, reason)) = candidacy.refusal {
+                return self.abandon_refused_candidacy(from, reason);
+            }
+            // Every step is taken only while the claim is younger than two election timeouts.
+            if self.now().since(candidacy.started_at) >= self.settings.vote_timeout() {
+                return self.expire_candidacy();
+            }
+            let before = candidacy.step.clone();
+            match before.clone() {
+                CandidacyStep::CollectingVotes => self.collect_votes(),
+                CandidacyStep::ClosingRoute if self.routing.is_applied() => {
+                    self.detach_for_promotion()
+                }
+                CandidacyStep::Detaching if self.orders.pending().is_none() => {
+                    self.compare_frozen_copies()
+                }
+                CandidacyStep::Probing(since) => self.probe_and_promote(since),
+                CandidacyStep::Promoted(info) => return self.lead_with_promoted_master(info),
+                CandidacyStep::Failed(reason) => {
+                    self.orders.record_promotion_failure(self.now());
+                    return self.abandon_candidacy(reason, None);
+                }
+                CandidacyStep::ClosingRoute
+                | CandidacyStep::Detaching
+                | CandidacyStep::Promoting(_) => {}
+            }
+            if self.role.candidacy().is_none_or(|candidacy| candidacy.step == before) {
+                return;
+            }
+        }
+    }
+
+    fn set_candidacy_step(&mut self, step: CandidacyStep) {
+        if let Some(candidacy) = self.role.candidacy_mut() {
+            candidacy.step = step;
+        }
+    }
+
+    /// 4.6: collects the votes of all reachable peers. Nodes that do not answer within the election
+    /// timeout are excluded.
+    fn collect_votes(&mut self) {
+        let now = self.now();
+        let Some(candidacy) = self.role.candidacy() else { return };
+        // On busy machines votes may come later. They are waited for if there are too few without them.
+        let enough = self.is_quorum(candidacy.votes.keys().copied())
+            && self.vote_shortage_reason().is_none();
+        let late = enough && now.since(candidacy.started_at) >= self.settings.election_timeout;
+        let Some(candidacy) = self.role.candidacy_mut() else { return };
+        let peers = &self.peers;
+        let missing: Vec<NodeId> = candidacy
+            .voters
+            .iter()
+            .filter(|node| !candidacy.votes.contains_key(node))
+            .copied()
+            .collect();
+        let (waiting, gone): (Vec<NodeId>, Vec<NodeId>) =
+            missing.into_iter().partition(|node| !late && peers.is_reachable(*node, now));
+        for node in &gone {
+            candidacy.voters.remove(node);
+        }
+        let skip_waiting = self.settings.ablation.promote_before_votes;
+        if !waiting.is_empty() && !skip_waiting {
+            return self.exclude_peers(gone);
+        }
+        let surviving = candidacy.request.surviving_master;
+        let voters: Vec<NodeId> = candidacy.votes.keys().copied().collect();
+        self.exclude_peers(gone);
+        if !self.is_quorum(voters.into_iter()) {
+            let reason = format!("fewer than {} nodes voted for it", self.settings.quorum);
+            return self.abandon_candidacy(reason, None);
+        }
+        // 8.3: its own vote counts once its Redis has stored it.
+        if self.sync.is_enabled() && !self.has_stored_epoch(self.epochs.joined()) {
+            return;
+        }
+        if let Some(reason) = self.vote_shortage_reason() {
+            return self.abandon_candidacy(reason, None);
+        }
+        match surviving {
+            Some(surviving) => {
+                let epoch = self.epochs.joined();
+                self.lead_with_surviving_master(epoch, surviving.master);
+            }
+            None => self.close_route_and_fence(),
+        }
+    }
+
+    /// a. Closes the route, and sets a fence on an old master that does not answer. The fence stays
+    /// while this node leads. It only detaches that Redis, because its copy was not read yet and
+    /// may be the newest.
+    fn close_route_and_fence(&mut self) {
+        self.set_route(Route::Hold);
+        self.fence_old_master();
+        self.set_candidacy_step(CandidacyStep::ClosingRoute);
+    }
+
+    fn fence_old_master(&mut self) {
+        let Some(watched) = self.remote_copies.watched() else { return };
+        let now = self.now();
+        let addr = watched.master.addr;
+        let silent = watched.silent_since.is_some()
+            || self.probes.fresh(addr, now).is_some_and(|a| a.state == RedisState::Silent);
+        let complete = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
+        // 2.8: an empty winner sets no fence.
+        if silent && !watched.gone && complete && addr != self.settings.redis {
+            self.actions.push(Action::Fence { master: watched.master, to: RedisAddr::DETACHED });
+        }
+    }
+
+    /// b. The own copy is frozen too.
+    fn detach_for_promotion(&mut self) {
+        let detached = self.local.info().is_some_and(|info| info.is_detached());
+        if !detached {
+            self.report_phase(Phase::Freeze);
+            self.send_local_order(RedisOrder::Detach);
+        }
+        self.set_candidacy_step(CandidacyStep::Detaching);
+        let now = self.now();
+        self.probe_all(now);
+    }
+
+    /// b. If a frozen copy ranks above the local one by data, its node should lead.
+    fn compare_frozen_copies(&mut self) {
+        let frozen =
+            self.local.copy().filter(|copy| copy.info.is_detached() && self.local.is_responsive());
+        let Some(own) = frozen else {
+            return self.set_candidacy_step(CandidacyStep::Failed(String::from(
+                "the local Redis cannot be detached",
+            )));
+        };
+        if let Some(best) = self.voter_with_better_copy(&own) {
+            let reason = format!("the frozen copy of {best} is better");
+            return self.abandon_candidacy(reason, Some(best));
+        }
+        self.set_candidacy_step(CandidacyStep::Probing(self.now()));
+    }
+
+    fn voter_with_better_copy(&self, own: &DataCopy) -> Option<NodeId> {
+        let candidacy = self.role.candidacy()?;
+        if self.settings.ablation.no_frozen_copies || self.settings.ablation.ignore_data_in_rank {
+            return None;
+        }
+        let ranking = self.ranking_with(candidacy.request.ranks_by_term);
+        let failed = |node: NodeId| {
+            let heartbeat = self.peers.heartbeat(node, self.now());
+            heartbeat.is_some_and(|heartbeat| heartbeat.failed_promotion)
+        };
+        let copies = candidacy.votes.iter().filter_map(|(node, copy)| Some((*node, (*copy)?)));
+        let better = copies
+            .filter(|(_, copy)| ranking.compare(copy, own) == Ordering::Greater)
+            .filter(|(node, _)| self.sync.is_enabled() || !failed(*node));
+        better.max_by(|(_, a), (_, b)| ranking.compare(a, b)).map(|(node, _)| node)
+    }
+
+    /// c. One more look for a living master, and for a copy if this one is blank; then the promotion.
+    fn probe_and_promote(&mut self, since: Time) {
+        self.probe_all(since);
+        // What was silent a moment ago is not waited for a second time; its answer counts if it comes.
+        if !self.all_probed_since(since, true) {
+            return;
+        }
+        if let Some(surviving) = self.surviving_master() {
+            let reason = format!("the master {} is alive", surviving.master.addr);
+            return self.abandon_candidacy(reason, None);
+        }
+        let Some(copy) = self.local.copy().filter(|copy| copy.info.is_detached()) else {
+            return self.set_candidacy_step(CandidacyStep::Failed(String::from(
+                "the local Redis is no longer detached",
+            )));
+        };
+        let was_empty = copy.state == CopyState::Empty;
+        if was_empty && let Err(reason) = self.require_bootstrap_allowed() {
+            return self.abandon_candidacy(reason.text, None);
+        }
+        if copy.state == CopyState::Loading {
+            let reason = String::from("the local Redis began to load");
+            return self.abandon_candidacy(reason, None);
+        }
+        self.set_candidacy_step(CandidacyStep::Promoting(copy.info));
+        self.report_phase(Phase::Promote);
+        self.send_local_order(RedisOrder::Promote { was_empty });
+    }
+
+    /// c. Checks what the promotion made: the same run, a master, and the continuation of its copy.
+    pub(crate) fn record_promotion(&mut self, result: Result<ReplicationInfo, OrderError>) {
+        let Some(candidacy) = self.role.candidacy_mut() else { return };
+        let CandidacyStep::Promoting(frozen) = &candidacy.step else { return };
+        let empty = copy_state(frozen) == CopyState::Empty;
+        candidacy.step = match result {
+            Ok(info) => {
+                let continues = info.replid2 == frozen.replid || info.replid == frozen.replid;
+                if info.run_id != frozen.run_id {
+                    CandidacyStep::Failed(String::from(
+                        "the local Redis restarted before its promotion",
+                    ))
+                } else if info.role != RedisRole::Master {
+                    CandidacyStep::Failed(String::from(
+                        "the local Redis is not a master after its promotion",
+                    ))
+                } else if !continues && !empty {
+                    CandidacyStep::Failed(String::from(
+                        "the promoted Redis does not continue its copy",
+                    ))
+                } else {
+                    CandidacyStep::Promoted(info)
+                }
+            }
+            Err(error) => {
+                CandidacyStep::Failed(format!("the local Redis could not be promoted: {error:?}"))
+            }
+        };
+    }
+
+    /// d. Followers attach, routes open.
+    fn lead_with_promoted_master(&mut self, info: ReplicationInfo) {
+        let epoch = self.epochs.joined();
+        if self.local.is_lineage_uncertain()
+            || self.local.copy().is_some_and(|copy| copy.lineage.is_none())
+        {
+            self.local.set_lineage(
+                self.local.copy().and_then(|copy| copy.lineage).unwrap_or(info.replid),
+            );
+        }
+        let lineage = self.local.copy().and_then(|copy| copy.lineage).unwrap_or(info.replid);
+        let master =
+            Master { addr: self.settings.redis, run_id: info.run_id, replid: info.replid, lineage };
+        self.finish_candidacy(epoch, master, "with its own copy");
+    }
+
+    fn lead_with_surviving_master(&mut self, epoch: Epoch, master: Master) {
+        let description = if master.addr == self.settings.redis {
+            "its Redis is already the master"
+        } else {
+            "as acting leader"
+        };
+        self.finish_candidacy(epoch, master, description);
+        self.resume_master_writes(&master);
+    }
+
+    /// The old leader may have died during a switchover: ends its pause of writes.
+    fn resume_master_writes(&mut self, master: &Master) {
+        if self.leadership().is_none_or(|leadership| leadership.master.run_id != master.run_id) {
+            return;
+        }
+        if master.addr == self.settings.redis {
+            self.orders.mark_writes_paused();
+            return;
+        }
+        let (id, order) = (self.orders.next_id(), RedisOrder::ResumeWrites);
+        self.actions.push(Action::Redis {
+            id,
+            target: Target::Watched,
+            run_id: master.run_id,
+            order,
+        });
+    }
+
+    fn finish_candidacy(&mut self, epoch: Epoch, master: Master, description: &str) {
+        let Some(candidate) = self.role.candidate_mut() else { return };
+        let election_timestamp = candidate.election_timestamp();
+        let Some(candidacy) = candidate.take_candidacy() else { return };
+        // An order carries the rest of the old lease.
+        if let Some(sent_at) = candidacy.sent_at {
+            self.start_lease_from_votes(sent_at);
+        }
+        self.become_leader(epoch, master, election_timestamp, description, None);
+    }
+
+    // --- Promotion without votes, in a switchover ---
+
+    /// 6.4: promotes the own Redis at the word of the leader, whose every byte it has.
+    pub(crate) fn promote_for_transfer(&mut self, transfer: TransferLeadership) {
+        let Some(frozen) = self.local.info() else { return };
+        let now = self.now();
+        if self.role.candidate().is_none() {
+            let reason = format!("ordered to lead by {}", transfer.previous.leader);
+            self.become_candidate(TransitionReason::PromotionOrdered, Cause::Planned, reason);
+        }
+        self.event_log.record_own_transfer();
+        self.report_phase(Phase::Promote);
+        self.withdraw_vote_request(None);
+        self.role.clear_vote();
+        self.epochs.join(transfer.epoch);
+        let election_timestamp = self.clock.wall();
+        if let Some(candidate) = self.role.candidate_mut() {
+            candidate.start_candidacy(Candidacy::from_transfer(
+                &transfer,
+                frozen,
+                election_timestamp,
+                now,
+            ));
+        }
+        self.send_local_order(RedisOrder::Promote { was_empty: false });
+    }
+
+    /// The claim that stands on an order, as it is stated to others.
+    pub(crate) fn transfer_vote(&self) -> Option<VotedFor> {
+        let candidacy = self.role.candidacy().filter(|candidacy| candidacy.sent_at.is_none())?;
+        Some(VotedFor { epoch: candidacy.request.epoch, candidate: self.settings.me })
+    }
+}
+
+impl CandidateState {
+    /// A campaign that begins now, with the next frame of this node. The successor that the last leader named goes
+    /// first (6).
+    pub(crate) fn new(
+        election_timestamp: WallTime,
+        started_at: Time,
+        first_seq: u64,
+        successor: Option<NodeId>,
+    ) -> CandidateState {
+        CandidateState {
+            election_timestamp,
+            started_at,
+            first_seq,
+            successor,
+            wants_reply: true,
+            probes_done: false,
+            better_candidate: None,
+            excluded: BTreeMap::new(),
+            retry_at: None,
+            vetoes: Vec::new(),
+            candidacy: None,
+        }
+    }
+
+    /// Its election timestamp: fixed until it has a leader again.
+    pub(crate) fn election_timestamp(&self) -> WallTime {
+        self.election_timestamp
+    }
+
+    /// When that was, in its own time.
+    pub(crate) fn started_at(&self) -> Time {
+        self.started_at
+    }
+
+    /// The first frame of the campaign. A node that has heard it answers with its next frame.
+    pub(crate) fn first_seq(&self) -> u64 {
+        self.first_seq
+    }
+
+    /// The successor that the last leader named.
+    pub(crate) fn successor(&self) -> Option<NodeId> {
+        self.successor
+    }
+
+    /// Whether the next state message asks for an answer.
+    pub(crate) fn wants_reply(&self) -> bool {
+        self.wants_reply
+    }
+
+    /// The next state message asks for an answer, or does not.
+    pub(crate) fn set_wants_reply(&mut self, wants_reply: bool) {
+        self.wants_reply = wants_reply;
+    }
+
+    /// Whether the answers of Redis servers are in (4.3), or were waited for long enough.
+    pub(crate) fn probes_done(&self) -> bool {
+        self.probes_done
+    }
+
+    /// They are.
+    pub(crate) fn set_probes_done(&mut self) {
+        self.probes_done = true;
+    }
+
+    /// The better candidate that this one waits for, and since when.
+    pub(crate) fn better_candidate(&self) -> Option<(NodeId, Time)> {
+        self.better_candidate
+    }
+
+    /// Waits for a better candidate from now on, or for none.
+    pub(crate) fn wait_for(&mut self, better: Option<NodeId>, now: Time) {
+        self.better_candidate = better.map(|node| (node, now));
+    }
+
+    /// A node asks for votes. If it is the better candidate, its time begins anew.
+    pub(crate) fn record_vote_request(&mut self, from: NodeId, now: Time) {
+        if self.better_candidate.is_some_and(|(node, _)| node == from) {
+            self.better_candidate = Some((from, now));
+        }
+    }
+
+    /// 4.4: this node is not asked and not waited for until it answers a later frame than `number`.
+    pub(crate) fn exclude(&mut self, node: NodeId, seq: u64) {
+        self.excluded.insert(node, seq);
+    }
+
+    /// Whether this node is left out.
+    pub(crate) fn is_excluded(&self, node: NodeId) -> bool {
+        self.excluded.contains_key(&node)
+    }
+
+    /// Nodes take part again when they have heard a later frame. `heard` is the newest frame that each has heard.
+    pub(crate) fn readmit(&mut self, acked: &BTreeMap<NodeId, u64>) {
+        self.excluded.retain(|node, seq| acked.get(node).is_none_or(|acked| *acked <= *seq));
+    }
+
+    /// When it may ask for votes again.
+    pub(crate) fn retry_at(&self) -> Option<Time> {
+        self.retry_at
+    }
+
+    /// It does not ask for votes before this time.
+    pub(crate) fn set_retry_at(&mut self, time: Time) {
+        self.retry_at = Some(time);
+    }
+
+    /// A peer refused a vote because it has a leader.
+    pub(crate) fn add_veto(&mut self, veto: Veto) {
+        if !self.vetoes.contains(&veto) && self.vetoes.len() < MAX_VETOES {
+            self.vetoes.push(veto);
+        }
+    }
+
+    /// Whether such a refusal still `stands`, of a node that is not left out. The others are forgotten.
+    pub(crate) fn is_vetoed(&mut self, is_valid: impl Fn(&Veto) -> bool) -> bool {
+        self.vetoes.retain(is_valid);
+        self.vetoes.iter().any(|veto| !self.excluded.contains_key(&veto.peer))
+    }
+
+    /// The vote request that is out.
+    pub(crate) fn candidacy(&self) -> Option<&Candidacy> {
+        self.candidacy.as_ref()
+    }
+
+    /// The same, to change it.
+    pub(crate) fn candidacy_mut(&mut self) -> Option<&mut Candidacy> {
+        self.candidacy.as_mut()
+    }
+
+    /// Asks for votes.
+    pub(crate) fn start_candidacy(&mut self, candidacy: Candidacy) {
+        self.candidacy = Some(candidacy);
+    }
+
+    /// The vote request ends, won or taken back.
+    pub(crate) fn take_candidacy(&mut self) -> Option<Candidacy> {
+        self.candidacy.take()
+    }
+}
+
+impl Candidacy {
+    pub(crate) fn new(
+        request: VoteRequest,
+        voters: BTreeSet<NodeId>,
+        started_at: Time,
+        sent_at: Time,
+    ) -> Candidacy {
+        let step = CandidacyStep::CollectingVotes;
+        Candidacy {
+            request,
+            voters,
+            votes: BTreeMap::new(),
+            refusal: None,
+            started_at,
+            sent_at: Some(sent_at),
+            step,
+        }
+    }
+
+    /// An order stands for all grants: the own copy is promoted as it is (6).
+    pub(crate) fn from_transfer(
+        transfer: &TransferLeadership,
+        frozen: ReplicationInfo,
+        election_timestamp: WallTime,
+        started_at: Time,
+    ) -> Candidacy {
+        let epoch = transfer.epoch;
+        let request = VoteRequest {
+            epoch,
+            election_timestamp,
+            copy: None,
+            surviving_master: None,
+            ranks_by_term: false,
+            term: None,
+        };
+        let step = CandidacyStep::Promoting(frozen);
+        let (voters, votes) = (BTreeSet::new(), BTreeMap::new());
+        Candidacy { request, voters, votes, refusal: None, started_at, sent_at: None, step }
+    }
+
+    /// Whether a fence may have been set.
+    pub(crate) fn may_have_fenced(&self) -> bool {
+        self.step != CandidacyStep::CollectingVotes
+    }
+
+    /// The copy in the vote of this node, if it has voted.
+    pub(crate) fn vote_of(&self, node: NodeId) -> Option<Option<DataCopy>> {
+        self.votes.get(&node).copied()
+    }
+
+    /// Whether its promotion is under way.
+    pub(crate) fn is_promoting(&self) -> bool {
+        matches!(self.step, CandidacyStep::Promoting(_))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{LEADERSHIP, NODE_1, NODE_2};
+
+    fn candidate() -> CandidateState {
+        CandidateState::new(WallTime(1), Time(0), 5, None)
+    }
+
+    #[test]
+    fn an_excluded_node_is_readmitted_by_a_later_reply() {
+        let mut candidate = candidate();
+        candidate.exclude(NODE_2, 7);
+        candidate.readmit(&BTreeMap::from([(NODE_2, 7)]));
+        assert!(candidate.is_excluded(NODE_2));
+        candidate.readmit(&BTreeMap::from([(NODE_2, 8)]));
+        assert!(!candidate.is_excluded(NODE_2));
+    }
+
+    #[test]
+    fn a_refusal_counts_while_the_peer_has_that_leader() {
+        let mut candidate = candidate();
+        candidate.add_veto(Veto {
+            peer: NODE_2,
+            leader: NODE_1,
+            incarnation: LEADERSHIP.incarnation,
+        });
+        assert!(candidate.is_vetoed(|_| true));
+        candidate.exclude(NODE_2, 7);
+        assert!(!candidate.is_vetoed(|_| true));
+        candidate.readmit(&BTreeMap::from([(NODE_2, 8)]));
+        assert!(candidate.is_vetoed(|_| true) && !candidate.is_vetoed(|_| false));
+        assert!(!candidate.is_vetoed(|_| true), "it was forgotten");
+    }
+
+    #[test]
+    fn a_better_candidate_that_asks_for_votes_gets_more_time() {
+        let mut candidate = candidate();
+        candidate.wait_for(Some(NODE_2), Time(1));
+        candidate.record_vote_request(NODE_1, Time(2));
+        assert_eq!(candidate.better_candidate(), Some((NODE_2, Time(1))));
+        candidate.record_vote_request(NODE_2, Time(3));
+        assert_eq!(candidate.better_candidate(), Some((NODE_2, Time(3))));
+    }
+}

@@ -1,0 +1,109 @@
+//! Rolling updates from the first release, whose nodes know no terms and rank copies of one lineage
+//! by offset alone (ELECTION 2.6).
+//!
+//! With two rankings in one hive, each candidate could refuse its vote to the other and no node
+//! would win. So all nodes use the old ranking while such a node takes part.
+
+use core::cmp::Ordering;
+
+use crate::ranking::directly_related;
+use crate::{CopyState, DataCopy, Election, Message, ReplicationInfo};
+
+impl Election {
+    /// Whether this node ranks copies by terms now. It does not while it, or a node that it hears,
+    /// hears a node that reports no terms: with two rankings at the same time no node could win an
+    /// election.
+    pub(crate) fn ranks_by_term(&self) -> bool {
+        !self.settings.ablation.no_terms
+            && self
+                .peers
+                .heartbeats(self.now())
+                .all(|(_, _, heartbeat)| heartbeat.peers_support_terms)
+    }
+
+    /// Whether all nodes that are heard report terms.
+    pub(crate) fn peers_support_terms(&self) -> bool {
+        let mut heartbeats = self.peers.heartbeats(self.now());
+        !self.settings.ablation.no_terms
+            && heartbeats.all(|(_, _, heartbeat)| heartbeat.supports_terms)
+    }
+}
+
+/// The greater copy ranks first. Copies of the same history are compared by offset, others by
+/// weight.
+pub(crate) fn compare_by_offset(copies: &[DataCopy], a: &DataCopy, b: &DataCopy) -> Ordering {
+    let is_loading_unknown =
+        |copy: &DataCopy| copy.state == CopyState::Loading && copy.lineage.is_none();
+    if is_loading_unknown(a) || is_loading_unknown(b) {
+        return is_loading_unknown(a).cmp(&is_loading_unknown(b));
+    }
+    let has_data = |copy: &DataCopy| copy.state != CopyState::Empty;
+    match (has_data(a), has_data(b)) {
+        (true, true) if directly_related(a, b) => {
+            a.offset.cmp(&b.offset).then(a.state.cmp(&b.state))
+        }
+        (true, true) => legacy_lineage_weight(copies, a).cmp(&legacy_lineage_weight(copies, b)),
+        (a, b) => a.cmp(&b),
+    }
+}
+
+/// The weight of a history: MiB of data, then keys.
+type LegacyWeight = (u64, u64);
+
+fn legacy_weight(info: &ReplicationInfo) -> LegacyWeight {
+    (info.dataset_bytes >> 20, info.keys)
+}
+
+/// The weight of this copy's history, which is that of its furthest reachable copy.
+fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LegacyWeight {
+    let furthest = copies
+        .iter()
+        .filter(|other| other.state == CopyState::Complete && directly_related(copy, other))
+        .max_by_key(|other| other.offset);
+    match furthest {
+        Some(other) if other.offset > copy.offset => legacy_weight(&other.info),
+        _ => legacy_weight(&copy.info),
+    }
+}
+
+impl Message {
+    /// Terms are sent after all fields that older nodes read, not within the copies to which they
+    /// belong.
+    pub(crate) fn extract_terms(&mut self) {
+        match self {
+            Message::Heartbeat(heartbeat) => {
+                heartbeat.term = heartbeat.copy.as_mut().and_then(|copy| copy.term.take());
+                heartbeat.summary_terms =
+                    heartbeat.summaries.iter_mut().map(|summary| summary.term.take()).collect();
+            }
+            Message::VoteRequest(request) => {
+                request.term = request.copy.as_mut().and_then(|copy| copy.term.take());
+            }
+            Message::Vote(vote) => {
+                vote.term = vote.copy.as_mut().and_then(|copy| copy.term.take());
+            }
+            _ => {}
+        }
+    }
+
+    /// Puts received terms back into their copies.
+    pub(crate) fn merge_terms(&mut self) {
+        let set_term = |copy: &mut Option<DataCopy>, term| {
+            if let Some(copy) = copy {
+                copy.term = term;
+            }
+        };
+        match self {
+            Message::Heartbeat(heartbeat) => {
+                set_term(&mut heartbeat.copy, heartbeat.term);
+                for (summary, term) in heartbeat.summaries.iter_mut().zip(&heartbeat.summary_terms)
+                {
+                    summary.term = *term;
+                }
+            }
+            Message::VoteRequest(request) => set_term(&mut request.copy, request.term),
+            Message::Vote(vote) => set_term(&mut vote.copy, vote.term),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! What this node sends to its peers: numbered frames, and the heartbeat with its whole state.
+//!
+//! A heartbeat goes out at every interval, and at once when the state changes or a peer asks for
+//! one. So a lost frame needs no retransmission: the next heartbeat replaces it.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::candidate::CandidateState;
+use crate::frame::{FollowedLeadership, Heartbeat, KnownLeader, LeaderSummary, StepDown, VotedFor};
+use crate::role::Role;
+use crate::timers::STEP_DOWN_GOSSIP_DURATION;
+use crate::{
+    Action, Election, Frame, Leadership, Message, NodeId, NodeProblems, NodeRole, Time, WaitReason,
+    WallTime,
+};
+
+/// Maximum number of items of one kind that are passed on.
+const MAX_GOSSIP_ITEMS: usize = 32;
+
+/// What was said, when, and what is due.
+#[derive(Debug)]
+pub(crate) struct HeartbeatTracker {
+    /// The number of the newest frame.
+    seq: u64,
+    /// The newest state message, without what changes all the time.
+    last_sent: Option<Heartbeat>,
+    last_sent_at: Time,
+    send_requested: bool,
+    /// The first frame after the start, or after the last long sleep.
+    first_seq_since_wake: u64,
+    wait_reason: WaitReason,
+    problems: NodeProblems,
+}
+
+impl Election {
+    /// Reports the problems of this node to the others with the next heartbeat. No decision depends
+    /// on them.
+    pub fn set_problems(&mut self, problems: NodeProblems) {
+        self.heartbeats.set_problems(problems);
+    }
+
+    /// Sends a message to one node.
+    pub(crate) fn send(&mut self, to: NodeId, message: Message) {
+        let frame = self.build_frame(message);
+        self.actions.push(Action::Send { to, frame });
+    }
+
+    /// Creates a frame of this node.
+    pub(crate) fn build_frame(&mut self, mut message: Message) -> Frame {
+        message.extract_terms();
+        let seq = self.heartbeats.allocate_seq();
+        self.record_frame_sent(seq);
+        Frame { node: self.settings.me, incarnation: self.settings.incarnation, seq, message }
+    }
+
+    /// Sends a state message if a heartbeat is due, something has changed, or a node has asked.
+    pub(crate) fn send_heartbeat_if_due(&mut self) {
+        let now = self.now();
+        let heartbeat = self.build_heartbeat();
+        let stable = without_volatile_fields(&heartbeat);
+        if self.heartbeats.is_due(&stable, self.settings.heartbeat_interval, now)
+            || self.should_announce_lease()
+        {
+            self.mark_lease_announced();
+            self.heartbeats.record_sent(stable, now);
+            let frame = self.build_frame(Message::Heartbeat(Box::new(heartbeat)));
+            self.actions.push(Action::Broadcast(frame));
+        }
+    }
+
+    fn build_heartbeat(&self) -> Heartbeat {
+        let now = self.now();
+        let candidate = self.role.candidate();
+        let leaderless = self.leadership().is_none();
+        Heartbeat {
+            epoch: self.epochs.highest(),
+            role: self.role.kind(),
+            start_age_ms: now.since(self.clock.started_at()).as_millis() as u64,
+            stopping: self.shutdown.is_requested(),
+            wants_reply: candidate
+                .map_or(self.wants_heartbeat_reply(now), CandidateState::wants_reply),
+            witness: self.settings.witness,
+            priority: self.settings.priority,
+            failed_promotion: self.should_avoid_promotion(),
+            redis: (!self.settings.witness).then_some(self.settings.redis),
+            copy: self.local.copy(),
+            redis_responsive: self.local.is_responsive(),
+            following: self.followed_leadership(now),
+            election_timestamp: candidate.map(CandidateState::election_timestamp),
+            voted_for: self.voted_for(),
+            surviving_master: if leaderless && self.are_probes_done() {
+                self.surviving_master()
+            } else {
+                None
+            },
+            step_downs: self.recent_step_downs(now),
+            leaders: self.known_leaders(now),
+            summaries: self.leader_summaries(now),
+            heard_peers: self.peers.heard_peers(now),
+            usable_peers: self.usable_peers(),
+            pause: self.pause.newest(),
+            reach: u16::try_from(self.own_reach()).unwrap_or(u16::MAX),
+            wall_time: self.clock.wall(),
+            version: self.settings.version,
+            problems: self.heartbeats.problems(),
+            supports_terms: !self.settings.ablation.no_terms,
+            peers_support_terms: self.peers_support_terms(),
+            term: None,
+            master_term: self.master_term(),
+            summary_terms: Vec::new(),
+            membership: self.members.own().clone(),
+            abstains: self.abstains(),
+            sync: self.sync_state(),
+            place: self.settings.place.clone(),
+            pause_left_ms: self.pause.left_ms(self.clock.boot()),
+            peer_timeout_ms: u32::try_from(self.settings.peer_timeout.as_millis())
+                .unwrap_or(u32::MAX),
+            handed_over: self.pause.is_handed_over(),
+        }
+    }
+
+    /// The claim that is not to be disturbed: another's, or the own one that stands on an order.
+    fn voted_for(&self) -> Option<VotedFor> {
+        let voted_for =
+            self.role.vote().map(|vote| VotedFor { epoch: vote.epoch, candidate: vote.candidate });
+        voted_for.or(self.transfer_vote())
+    }
+
+    /// A node that has just started asks once, and with every heartbeat, to avoid a reply loop. So
+    /// does a leader whose lease depends on the answers.
+    fn wants_heartbeat_reply(&self, now: Time) -> bool {
+        let first = self.heartbeats.seq() < self.heartbeats.first_seq_since_wake();
+        let is_due = self.heartbeats.is_silent_for(self.settings.heartbeat_interval, now);
+        match self.role.current() {
+            Role::Starting => first || is_due,
+            Role::Leading(_) => is_due && self.needs_quorum(),
+            Role::Candidate(_) | Role::Following(_) => false,
+        }
+    }
+
+    fn followed_leadership(&self, now: Time) -> Option<FollowedLeadership> {
+        let leadership = self.leadership()?;
+        let heard_ago_ms = if leadership.leader == self.settings.me {
+            Some(0)
+        } else {
+            let peer = self.peers.heard(leadership.leader, now);
+            let same = peer.filter(|peer| peer.incarnation == leadership.incarnation);
+            same.map(|peer| age_ms(now, peer.heard_at))
+        };
+        Some(FollowedLeadership { leadership, heard_ago_ms, lease_ms: self.lease_left_ms() })
+    }
+
+    /// Leaders heard directly; news of them goes one hop, so that it cannot outlive them.
+    fn known_leaders(&self, now: Time) -> Vec<KnownLeader> {
+        let known_leader =
+            |leadership: Leadership, at| KnownLeader { leadership, age_ms: age_ms(now, at) };
+        let own = self.role.leader().map(|leader| known_leader(leader.leadership, now));
+        let heard = self.peers.all_heard(now).filter_map(|(node, peer)| {
+            peer.own_leadership(node).map(|leadership| known_leader(leadership, peer.heartbeat_at))
+        });
+        own.into_iter().chain(heard).take(MAX_GOSSIP_ITEMS).collect()
+    }
+
+    /// The facts of this leader and of leaders that are heard directly, which are passed on once
+    /// (5).
+    fn leader_summaries(&self, now: Time) -> Vec<LeaderSummary> {
+        let own =
+            self.role.leader().map_or(Vec::new(), |leader| leader.rivals.summaries().to_vec());
+        let heard = self.peers.heartbeats(now).flat_map(|(node, _, heartbeat)| {
+            heartbeat
+                .summaries
+                .iter()
+                .filter(move |summary| summary.leadership.leader == node)
+                .copied()
+        });
+        own.into_iter().chain(heard).take(MAX_GOSSIP_ITEMS).collect()
+    }
+
+    /// Resignations are passed on for a short time and remembered for a long one, so that they
+    /// disappear eventually.
+    fn recent_step_downs(&self, now: Time) -> Vec<StepDown> {
+        self.step_downs
+            .recent(STEP_DOWN_GOSSIP_DURATION, now)
+            .take(MAX_GOSSIP_ITEMS)
+            .copied()
+            .collect()
+    }
+}
+
+impl HeartbeatTracker {
+    /// A node that starts now has everything to say.
+    pub(crate) fn new(now: Time) -> HeartbeatTracker {
+        HeartbeatTracker {
+            seq: 0,
+            last_sent: None,
+            last_sent_at: now,
+            send_requested: true,
+            first_seq_since_wake: 1,
+            wait_reason: WaitReason::default(),
+            problems: NodeProblems::default(),
+        }
+    }
+
+    /// The number for a new frame.
+    pub(crate) fn allocate_seq(&mut self) -> u64 {
+        self.seq += 1;
+        self.seq
+    }
+
+    /// The number of the newest frame.
+    pub(crate) fn seq(&self) -> u64 {
+        self.seq
+    }
+
+    /// The number of the next frame. What answers it has heard what this node knows now.
+    pub(crate) fn next_seq(&self) -> u64 {
+        self.seq + 1
+    }
+
+    /// The state is to be sent at the end of this turn, changed or not.
+    pub(crate) fn request_send(&mut self) {
+        self.send_requested = true;
+    }
+
+    /// Whether a state message is due: somebody waits for it, this one is news, or a heartbeat has passed.
+    pub(crate) fn is_due(&self, stable: &Heartbeat, interval: Duration, now: Time) -> bool {
+        self.send_requested
+            || self.is_silent_for(interval, now)
+            || self.last_sent.as_ref() != Some(stable)
+    }
+
+    /// A state message was sent. `steady` is the part of it that would be news if it changed.
+    pub(crate) fn record_sent(&mut self, stable: Heartbeat, now: Time) {
+        (self.last_sent, self.last_sent_at, self.send_requested) = (Some(stable), now, false);
+    }
+
+    /// The newest state message, without what changes all the time.
+    pub(crate) fn last_sent(&self) -> Option<&Heartbeat> {
+        self.last_sent.as_ref()
+    }
+
+    /// Whether no state message was sent for this long.
+    pub(crate) fn is_silent_for(&self, duration: Duration, now: Time) -> bool {
+        now.since(self.last_sent_at) >= duration
+    }
+
+    /// When the next heartbeat is due.
+    pub(crate) fn deadline(&self, interval: Duration) -> Time {
+        self.last_sent_at + interval
+    }
+
+    /// A long sleep has ended: answers to earlier frames say nothing about now.
+    pub(crate) fn wake(&mut self) {
+        self.first_seq_since_wake = self.next_seq();
+        self.send_requested = true;
+    }
+
+    /// The first frame after the start, or after the last long sleep.
+    pub(crate) fn first_seq_since_wake(&self) -> u64 {
+        self.first_seq_since_wake
+    }
+
+    /// What this node waits for, as it was last reported.
+    pub(crate) fn wait_reason(&self) -> &WaitReason {
+        &self.wait_reason
+    }
+
+    /// Notes what this node waits for. Returns `true` if that is news.
+    pub(crate) fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
+        let changed = self.wait_reason != reason;
+        self.wait_reason = reason;
+        changed
+    }
+
+    /// The problems of this node, which the others show.
+    pub(crate) fn problems(&self) -> NodeProblems {
+        self.problems
+    }
+
+    /// Replaces the problems of this node.
+    pub(crate) fn set_problems(&mut self, problems: NodeProblems) {
+        self.problems = problems;
+    }
+}
+
+/// Milliseconds from `at` to `now`.
+pub(crate) fn age_ms(now: Time, at: Time) -> u32 {
+    u32::try_from(now.since(at).as_millis()).unwrap_or(u32::MAX)
+}
+
+/// A state without what changes all the time: only a change of the rest is news.
+fn without_volatile_fields(heartbeat: &Heartbeat) -> Heartbeat {
+    let mut stable = heartbeat.clone();
+    (stable.start_age_ms, stable.wall_time, stable.pause_left_ms) = (0, WallTime(0), None);
+    // What is only for people waits for the next heartbeat.
+    stable.problems = NodeProblems::default();
+    stable.wants_reply &= stable.role != NodeRole::Leader;
+    stable.heard_peers.iter_mut().for_each(|heard| heard.seq = 0);
+    stable.leaders.iter_mut().for_each(|known_leader| known_leader.age_ms = 0);
+    if let Some(following) = &mut stable.following {
+        following.heard_ago_ms = following.heard_ago_ms.map(|_| 0);
+        following.lease_ms = following.lease_ms.map(|_| 0);
+    }
+    if let Some(surviving) = &mut stable.surviving_master {
+        (surviving.offset, surviving.dataset_bytes, surviving.keys) = (0, 0, 0);
+    }
+    if let Some(copy) = &mut stable.copy {
+        (copy.offset, copy.info.offset, copy.info.keys) = (0, 0, 0);
+        (copy.info.dataset_bytes, copy.info.loaded_bytes) = (0, 0);
+        copy.info.replicas = 0;
+    }
+    stable
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::WaitKind;
+
+    #[test]
+    fn after_a_sleep_only_new_frames_count() {
+        let mut tracker = HeartbeatTracker::new(Time(0));
+        assert_eq!((tracker.first_seq_since_wake(), tracker.next_seq()), (1, 1));
+        tracker.allocate_seq();
+        tracker.allocate_seq();
+        tracker.wake();
+        assert_eq!((tracker.first_seq_since_wake(), tracker.seq()), (3, 2));
+    }
+
+    #[test]
+    fn a_wait_reason_is_new_only_once() {
+        let mut tracker = HeartbeatTracker::new(Time(0));
+        assert!(!tracker.set_wait_reason(WaitReason::default()));
+        assert!(tracker.set_wait_reason(WaitKind::Dns.with_text("no answer")));
+        assert!(!tracker.set_wait_reason(WaitKind::Dns.with_text("no answer")));
+        assert_eq!(tracker.wait_reason().kind, WaitKind::Dns);
+    }
+}

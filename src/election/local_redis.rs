@@ -1,0 +1,656 @@
+//! The Redis beside this sidecar, and its copy of the data (ELECTION 2.1 to 2.4).
+//!
+//! `INFO` shows neither the term nor the lineage of a copy, and the sidecar forgets both when it
+//! restarts. So the node stores them as metadata in its Redis. If Redis restarts empty, the
+//! metadata disappears together with the copy that it describes.
+
+use alloc::collections::BTreeMap;
+
+use crate::ranking::copy_state;
+use crate::timers::FIRST_DATA_DELAY;
+use crate::{
+    Action, CopyState, DataCopy, Election, LineageId, Master, RedisAddr, RedisOrder, RedisRole,
+    RedisState, ReplicationInfo, RunId, StoredCopy, StoredMetadata, Target, Term, Time,
+};
+
+/// Maximum number of runs whose texts are remembered. A hive has a few dozen.
+const MAX_CACHED_RUNS: usize = 256;
+
+/// What a node knows of its local Redis.
+#[derive(Debug, Default)]
+pub(crate) struct LocalRedis {
+    /// The latest copy state of the current Redis process, and when it was read.
+    info: Option<(ReplicationInfo, Time)>,
+    /// When the reading before that one arrived. The latest one was requested afterwards.
+    previous_read_at: Option<Time>,
+    /// It answers orders now.
+    responsive: bool,
+    /// Since when it has answered, or when it last began to.
+    responsive_since: Time,
+    /// Since when it has accepted connections without answering.
+    silent_since: Option<Time>,
+    /// It refuses connections or cannot be used.
+    gone: bool,
+    lineage: Option<LineageId>,
+    provisional_lineage: bool,
+    /// When the link to the current master came up.
+    link_up_since: Option<Time>,
+    /// The first offset that its master reported after that (2.3).
+    sync_target_offset: Option<u64>,
+    /// The offset of the full copy that it has loaded, until its master sends it data.
+    loaded_offset: Option<u64>,
+    /// What the leader had reported when the sync began (2.2).
+    sync_origin: Option<SyncOrigin>,
+    /// The term of its copy, if known (2.6).
+    term: Option<Term>,
+    /// The term and the offset that the master of an epoch had. A copy that has reached it takes part in
+    /// that epoch.
+    term_target: Option<(Term, u64)>,
+    /// When a load last made progress.
+    load_progress_at: Time,
+    /// When the previous reading showed the same offset from the same master.
+    offset_unchanged_since: Option<Time>,
+    /// It is the master of the last known leadership. Any other master is not in sync.
+    is_hive_master: bool,
+    /// The master whose copy may replace this one, because the two were compared or it already
+    /// replicates from it.
+    replaceable_by: Option<RunId>,
+    /// It is a master that lost against another one.
+    deposed: bool,
+}
+
+/// The master's copy from which a sync starts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SyncOrigin {
+    pub(crate) lineage: LineageId,
+    pub(crate) offset: u64,
+    pub(crate) term: Option<Term>,
+}
+
+/// The texts that were read, and the ones that were sent.
+#[derive(Debug, Default)]
+pub(crate) struct MetadataCache {
+    first_read: BTreeMap<RunId, Option<StoredMetadata>>,
+    local: Option<(RunId, Option<StoredMetadata>)>,
+    /// The latest text sent to the local Redis, and to the watched one.
+    sent: [Option<(RunId, StoredMetadata)>; 2],
+}
+
+impl Election {
+    pub(crate) fn record_local_state(&mut self, state: RedisState, now: Time) {
+        match state {
+            RedisState::Up(info) => {
+                self.record_local_info(info, now);
+                self.sessions.record_poll(&info, now);
+            }
+            RedisState::Busy => self.local.record_unresponsive(false, now),
+            RedisState::Silent => self.local.record_unresponsive(true, now),
+            // It refuses to be asked: the copy it last stated is still there.
+            RedisState::Unusable if self.local.info().is_some() => {
+                self.local.record_unresponsive(true, now)
+            }
+            RedisState::Gone | RedisState::Unusable => self.record_local_gone(),
+        }
+    }
+
+    pub(crate) fn record_local_info(&mut self, info: ReplicationInfo, now: Time) {
+        if self.local.run_id().is_some_and(|run_id| run_id != info.run_id) {
+            self.record_local_gone();
+        }
+        let before = self.local.info();
+        let sync_started = info.syncing && !before.is_some_and(|before| before.syncing);
+        self.local.record_info(info, now);
+        if sync_started {
+            self.record_sync_origin();
+        }
+    }
+
+    fn record_local_gone(&mut self) {
+        self.local.record_gone();
+        self.sync.forget_copy();
+        self.orders.record_redis_gone();
+    }
+
+    /// What is derived from copies: roots (2.4), whether the own copy is current (2.3), and the last
+    /// moment a copy was known anywhere (2.7).
+    pub(crate) fn refresh_copy(&mut self, now: Time) {
+        self.refresh_lineage();
+        let run_id = self.local.run_id();
+        let last = self.role.last_leadership();
+        self.local.set_hive_master(last.is_some_and(|last| Some(last.master.run_id) == run_id));
+        if let Some((offset, at)) = self.reported_master_offset() {
+            self.local.record_master_offset(offset, at);
+        }
+        let master = self.leadership().map(|leadership| leadership.master);
+        if let Some(master) = master.filter(|master| self.local.is_replica_of(master.addr)) {
+            if self.local.info().is_some_and(|info| info.link_up) {
+                self.local.set_replaceable_by(Some(master.run_id));
+            }
+            // This node has restarted in the meantime: the master now has at least what it had
+            // before.
+            if self.local.is_loading_unknown_origin() {
+                self.record_sync_origin();
+            }
+        }
+        let has_data =
+            |copy: Option<DataCopy>| copy.is_some_and(|copy| copy.state != CopyState::Empty);
+        let heard = self.peers.heartbeats(now).any(|(_, _, heartbeat)| has_data(heartbeat.copy));
+        if heard || has_data(self.local.copy()) {
+            self.remote_copies.record_copy_seen(now);
+        }
+    }
+
+    /// A sync begins: the copy that comes will be worth what its leader states now (2.2).
+    pub(crate) fn record_sync_origin(&mut self) {
+        let master = self.role.last_leadership().map(|last| last.master);
+        if let Some(master) = master {
+            let offset = self.reported_master_offset().map_or(0, |(offset, _)| offset);
+            let term = self.term_of(master.run_id);
+            self.local.set_sync_origin(SyncOrigin { lineage: master.lineage, offset, term });
+        }
+    }
+
+    // --- The metadata that is stored in Redis ---
+
+    /// The text in a Redis was read.
+    pub(crate) fn record_metadata(
+        &mut self,
+        run_id: RunId,
+        metadata: Option<StoredMetadata>,
+        is_local: bool,
+    ) {
+        if self.settings.ablation.no_terms || self.settings.ablation.forget_terms {
+            return;
+        }
+        if is_local {
+            let known = self.metadata.local().is_some_and(|(stored_run, _)| stored_run == run_id);
+            self.metadata.set_local(run_id, metadata);
+            if known {
+                return;
+            }
+        }
+        self.metadata.record_read(run_id, metadata);
+        if let Some(metadata) =
+            metadata.filter(|metadata| is_local && self.epochs.is_plausible(metadata.epoch))
+        {
+            // It may have voted in that epoch.
+            self.epochs.join(metadata.epoch);
+        }
+    }
+
+    /// The text that is known to be stored in the local Redis now.
+    pub(crate) fn local_metadata(&self) -> Option<StoredMetadata> {
+        let (run_id, metadata) = self.metadata.local()?;
+        metadata.filter(|_| self.local.run_id() == Some(run_id))
+    }
+
+    /// What is stored in this Redis about its copy.
+    pub(crate) fn stored_copy(&self, info: &ReplicationInfo) -> Option<StoredCopy> {
+        self.metadata.get(info.run_id)??.copy_matching(info)
+    }
+
+    /// Stores the present knowledge in the local Redis. An acting leader does this for its master while no sidecar
+    /// runs beside it.
+    pub(crate) fn store_metadata(&mut self) {
+        if self.settings.ablation.no_terms {
+            return;
+        }
+        let epoch = self.epochs.highest();
+        if let Some(info) = self.local.info()
+            && self.local.is_responsive()
+            && !info.loading
+            // The present text must be read first.
+            && self.metadata.get(info.run_id).is_some()
+            && self.is_copy_recovered(info.run_id)
+        {
+            let complete = copy_state(&info) == CopyState::Complete;
+            let (replid, lineage) = (info.replid, self.local.certain_lineage());
+            let copy = self.local.term().filter(|_| complete);
+            let copy = copy.map(|term| StoredCopy { replid, term, lineage });
+            let mut copy = copy.or_else(|| self.restored_copy());
+            if let Some(copy) = copy.as_mut().filter(|_| self.is_restore_unadopted()) {
+                copy.term = Term::default();
+            }
+            let metadata = StoredMetadata {
+                epoch,
+                copy,
+                next_copy: self.incoming_copy(),
+                sync: self.sync_state_to_store(),
+            };
+            self.send_metadata(Target::Local, info.run_id, metadata);
+        }
+        if let Some(leader) = self.role.leader()
+            && self.is_acting_leader()
+            // Only the node of that Redis knows the part of --sync-replicas.
+            && self.settings.sync_replicas == 0
+            && let Some(term) = self.master_term()
+        {
+            let master = leader.leadership.master;
+            let sidecar = self.node_of_redis(master.addr);
+            if self.peers.heard(sidecar, self.now()).is_none() {
+                let copy =
+                    StoredCopy { replid: master.replid, term, lineage: Some(master.lineage) };
+                let metadata =
+                    StoredMetadata { epoch, copy: Some(copy), next_copy: None, sync: None };
+                self.send_metadata(Target::Watched, master.run_id, metadata);
+            }
+        }
+    }
+
+    /// The copy that the local Redis is ordered to take, until it is in sync.
+    fn incoming_copy(&self) -> Option<StoredCopy> {
+        let leadership = self.leadership()?;
+        let ordered = matches!(self.orders.pending(), Some(RedisOrder::Follow(_)));
+        let is_following = ordered || self.local.is_replica_of(leadership.master.addr);
+        let is_incoming =
+            is_following && self.local.term().is_none_or(|term| term.epoch != leadership.epoch);
+        let Master { run_id, replid, lineage, .. } = leadership.master;
+        let term = self.term_of(run_id).filter(|_| is_incoming)?;
+        Some(StoredCopy { replid, term, lineage: Some(lineage) })
+    }
+
+    fn send_metadata(&mut self, target: Target, run_id: RunId, metadata: StoredMetadata) {
+        if self.metadata.record_sent(target, run_id, metadata) {
+            self.actions.push(Action::StoreMetadata { target, run_id, metadata });
+        }
+    }
+}
+
+impl LocalRedis {
+    /// A copy state was read.
+    pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
+        let before = self.info.map(|(info, _)| info);
+        if before.is_none_or(|before| before.run_id != info.run_id) {
+            *self = LocalRedis { load_progress_at: now, ..LocalRedis::default() };
+        }
+        self.deposed &= info.role == RedisRole::Master;
+        let is_unchanged = |previous: &ReplicationInfo| {
+            previous.upstream == info.upstream && previous.offset == info.offset
+        };
+        let unchanged = self.info.filter(|(before, _)| is_unchanged(before));
+        self.offset_unchanged_since = unchanged.map(|(_, at)| at);
+        let same_link = before.is_some_and(|before| before.upstream == info.upstream);
+        if !info.link_up || !same_link {
+            (self.link_up_since, self.sync_target_offset) = (None, None);
+        }
+        if info.link_up && self.link_up_since.is_none() {
+            self.link_up_since = Some(now);
+            let continued = before.is_some_and(|before| is_partial_resync(&before, &info));
+            self.loaded_offset = (!continued).then_some(info.offset);
+        }
+        let has_received_data = |loaded| {
+            let waited =
+                self.link_up_since.is_some_and(|since| now.since(since) >= FIRST_DATA_DELAY);
+            info.offset > loaded || waited
+        };
+        if self.loaded_offset.is_some_and(has_received_data) {
+            self.loaded_offset = None;
+        }
+        let load = |info: &ReplicationInfo| (info.loading, info.loaded_bytes);
+        if before.is_none_or(|before| load(&before) != load(&info)) {
+            self.load_progress_at = now;
+        }
+        // Loading replaces the copy, so the lineage of the old one does not apply any longer.
+        let replid_changed = before.is_some_and(|before| !before.shares_replid(&info));
+        self.reset_term_for_new_copy(before, &info, replid_changed);
+        let attached = same_link || info.is_detached();
+        if info.role == RedisRole::Master || !attached || replid_changed {
+            self.term_target = None;
+        }
+        if copy_state(&info) != CopyState::Complete || replid_changed {
+            (self.lineage, self.provisional_lineage) = (None, false);
+        }
+        let loaded = before.is_some_and(|before| before.loading) && !info.loading;
+        if loaded && copy_state(&info) == CopyState::Complete {
+            self.lineage = self.sync_origin.map(|origin| origin.lineage);
+        }
+        self.previous_read_at = self.read_at();
+        self.info = Some((info, now));
+        if !self.responsive {
+            self.responsive_since = now;
+        }
+        (self.responsive, self.silent_since, self.gone) = (true, None, false);
+        self.adopt_term_if_caught_up();
+    }
+
+    /// The latest copy state of the current Redis process.
+    pub(crate) fn info(&self) -> Option<ReplicationInfo> {
+        self.info.map(|(info, _)| info)
+    }
+
+    /// When that was read.
+    pub(crate) fn read_at(&self) -> Option<Time> {
+        self.info.map(|(_, at)| at)
+    }
+
+    /// The same, unless that reading may have been requested before this time.
+    pub(crate) fn read_since(&self, since: Time) -> Option<Time> {
+        self.read_at().filter(|at| self.previous_read_at.unwrap_or(*at) >= since)
+    }
+
+    /// Whether it answers orders now.
+    pub(crate) fn is_responsive(&self) -> bool {
+        self.responsive
+    }
+
+    /// Since when it has answered, or when it last began to.
+    pub(crate) fn responsive_since(&self) -> Time {
+        self.responsive_since
+    }
+
+    /// Since when it has accepted connections without answering.
+    pub(crate) fn silent_since(&self) -> Option<Time> {
+        self.silent_since
+    }
+
+    /// Whether it refuses connections or cannot be used.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.gone
+    }
+
+    /// The term of its copy, if known (2.6).
+    pub(crate) fn term(&self) -> Option<Term> {
+        self.term
+    }
+
+    /// The term of its copy, as it was stored or forgotten.
+    pub(crate) fn set_term(&mut self, term: Option<Term>) {
+        self.term = term;
+    }
+
+    /// Its copy takes part in this epoch, or in a later one already.
+    pub(crate) fn raise_term(&mut self, term: Option<Term>) {
+        self.term = self.term.max(term);
+    }
+
+    /// Whether it is the master of the last known leadership.
+    pub(crate) fn set_hive_master(&mut self, is_hive_master: bool) {
+        self.is_hive_master = is_hive_master;
+    }
+
+    /// The master whose copy may replace this one.
+    pub(crate) fn replaceable_by(&self) -> Option<RunId> {
+        self.replaceable_by
+    }
+
+    /// The copy of this master may replace this one from now on.
+    pub(crate) fn set_replaceable_by(&mut self, master: Option<RunId>) {
+        self.replaceable_by = master;
+    }
+
+    /// Whether it is a master that lost against another one: no node may treat it as a living master.
+    pub(crate) fn is_deposed(&self) -> bool {
+        self.deposed
+    }
+
+    /// It lost as a master against another one, or leads again.
+    pub(crate) fn set_deposed(&mut self, deposed: bool) {
+        self.deposed = deposed;
+    }
+
+    /// 2.6: the offset that the master with this term had at this time, if the link was already up.
+    pub(crate) fn record_term_offset(&mut self, term: Term, offset: u64, at: Time) {
+        let link_was_up = self.link_up_since.is_some_and(|since| at > since);
+        if link_was_up && self.term_target.is_none_or(|(known, _)| known != term) {
+            self.term_target = Some((term, offset));
+            self.adopt_term_if_caught_up();
+        }
+    }
+
+    /// A copy that was detached in the meantime took part if it had reached that offset.
+    fn adopt_term_if_caught_up(&mut self) {
+        let Some((info, _)) = self.info else { return };
+        let in_sync = copy_state(&info) == CopyState::Complete && self.loaded_offset.is_none();
+        if let Some((term, offset)) = self.term_target
+            && in_sync
+            && info.offset >= offset
+        {
+            self.term = self.term.max(Some(term));
+        }
+    }
+
+    /// The term of a new copy: a first one has none, a synced one has that of its master.
+    fn reset_term_for_new_copy(
+        &mut self,
+        before: Option<ReplicationInfo>,
+        info: &ReplicationInfo,
+        replid_changed: bool,
+    ) {
+        let previous_state = before.map(|before| copy_state(&before));
+        let replica = info.role == RedisRole::Replica;
+        let is_new_copy =
+            previous_state != Some(CopyState::Complete) || (replid_changed && replica);
+        if is_new_copy && copy_state(info) == CopyState::Complete {
+            self.term = match previous_state {
+                None => None,
+                Some(_) if replica => self.sync_origin.and_then(|origin| origin.term),
+                Some(_) => Some(Term::default()),
+            };
+        }
+    }
+
+    /// It does not answer, or refuses commands, but is alive: the last copy state remains valid.
+    pub(crate) fn record_unresponsive(&mut self, silent: bool, now: Time) {
+        self.responsive = false;
+        self.gone = false;
+        if silent {
+            self.silent_since.get_or_insert(now);
+        } else {
+            self.silent_since = None;
+        }
+    }
+
+    /// It has ended, and its data is gone.
+    pub(crate) fn record_gone(&mut self) {
+        *self = LocalRedis { gone: true, ..LocalRedis::default() };
+    }
+
+    /// The sync that begins now starts from the copy that this leader reports.
+    pub(crate) fn set_sync_origin(&mut self, origin: SyncOrigin) {
+        self.sync_origin = Some(origin);
+    }
+
+    /// The term of the leader's copy, which may arrive after the sync has begun.
+    pub(crate) fn fill_origin_term(&mut self, term: Option<Term>) {
+        if let Some(origin) = &mut self.sync_origin {
+            origin.term = origin.term.or(term);
+        }
+    }
+
+    /// Whether it loads a copy without knowing what its master had when the sync began.
+    pub(crate) fn is_loading_unknown_origin(&self) -> bool {
+        self.sync_origin.is_none() && self.info.is_some_and(|(info, _)| info.loading)
+    }
+
+    /// Its master reported this offset at this time (2.3).
+    pub(crate) fn record_master_offset(&mut self, offset: u64, at: Time) {
+        if self.sync_target_offset.is_none() && self.link_up_since.is_some_and(|since| at > since) {
+            self.sync_target_offset = Some(offset);
+        }
+    }
+
+    /// 2.4: sets a lineage that is certain.
+    pub(crate) fn set_lineage(&mut self, lineage: LineageId) {
+        (self.lineage, self.provisional_lineage) = (Some(lineage), false);
+    }
+
+    /// Its lineage, if that is certain.
+    pub(crate) fn certain_lineage(&self) -> Option<LineageId> {
+        self.lineage.filter(|_| !self.provisional_lineage)
+    }
+
+    /// Whether its lineage is still unknown.
+    pub(crate) fn is_lineage_uncertain(&self) -> bool {
+        self.info.is_some_and(|(info, _)| copy_state(&info) == CopyState::Complete)
+            && (self.lineage.is_none() || self.provisional_lineage)
+    }
+
+    /// 2.4: no node knows the lineage, so the replication id takes its place until one does.
+    pub(crate) fn assume_lineage(&mut self) {
+        if let (None, Some((info, _))) = (self.lineage, &self.info) {
+            (self.lineage, self.provisional_lineage) = (Some(info.replid), true);
+        }
+    }
+
+    /// The copy as it is reported to other nodes.
+    pub(crate) fn copy(&self) -> Option<DataCopy> {
+        let (info, _) = self.info?;
+        let state = copy_state(&info);
+        let (lineage, offset, term) = match (state, self.sync_origin) {
+            (CopyState::Empty, _) => (None, info.offset, None),
+            (CopyState::Loading, Some(origin)) => {
+                (Some(origin.lineage), origin.offset, origin.term)
+            }
+            (CopyState::Loading, None) => (self.lineage, 0, None),
+            (CopyState::Complete, _) => (self.lineage, info.offset, self.term),
+        };
+        let reached =
+            self.sync_target_offset.is_some_and(|target_offset| info.offset >= target_offset);
+        let in_sync = state == CopyState::Complete
+            && match info.role {
+                RedisRole::Master => self.is_hive_master,
+                RedisRole::Replica => info.link_up && reached && self.loaded_offset.is_none(),
+            };
+        let provisional_lineage = self.provisional_lineage;
+        Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term })
+    }
+
+    /// Whether it was read twice after this time with the same offset: everything that its master
+    /// had sent is in the copy.
+    pub(crate) fn drained_since(&self, at: Time) -> bool {
+        self.offset_unchanged_since.is_some_and(|before| before > at)
+    }
+
+    /// When a load last made progress. A load without progress is not waited for.
+    pub(crate) fn load_progress_at(&self) -> Time {
+        self.load_progress_at
+    }
+
+    /// The run id of this Redis.
+    pub(crate) fn run_id(&self) -> Option<RunId> {
+        self.info.map(|(info, _)| info.run_id)
+    }
+
+    /// Whether it replicates from this address.
+    pub(crate) fn is_replica_of(&self, master: RedisAddr) -> bool {
+        self.info.is_some_and(|(info, _)| {
+            info.role == RedisRole::Replica && info.upstream == Some(master)
+        })
+    }
+}
+
+/// Whether a replica continued its stream, so that it receives data at once. After loading a copy
+/// it does not.
+fn is_partial_resync(before: &ReplicationInfo, after: &ReplicationInfo) -> bool {
+    let same = before.replid == after.replid && before.replid2 == after.replid2;
+    let complete = copy_state(before) == CopyState::Complete && !before.syncing;
+    complete && before.offset <= after.offset && (same || before.replid == after.replid2)
+}
+
+impl MetadataCache {
+    /// The first text that was read in this run of a Redis. `Some(None)`: it has none.
+    pub(crate) fn get(&self, run_id: RunId) -> Option<Option<StoredMetadata>> {
+        self.first_read.get(&run_id).copied()
+    }
+
+    /// A text was read, or there is none.
+    pub(crate) fn record_read(&mut self, run_id: RunId, metadata: Option<StoredMetadata>) {
+        if self.first_read.len() >= MAX_CACHED_RUNS && !self.first_read.contains_key(&run_id) {
+            self.first_read.pop_first();
+        }
+        self.first_read.insert(run_id, metadata);
+    }
+
+    /// The text that is known to be in the local Redis now, and the run of that Redis.
+    pub(crate) fn local(&self) -> Option<(RunId, Option<StoredMetadata>)> {
+        self.local
+    }
+
+    /// The local Redis has this text.
+    pub(crate) fn set_local(&mut self, run_id: RunId, metadata: Option<StoredMetadata>) {
+        self.local = Some((run_id, metadata));
+    }
+
+    /// This text is to be stored. Returns `false` if the same one was sent last.
+    pub(crate) fn record_sent(
+        &mut self,
+        target: Target,
+        run_id: RunId,
+        metadata: StoredMetadata,
+    ) -> bool {
+        let [local, watched] = &mut self.sent;
+        let sent = match target {
+            Target::Local => local,
+            Target::Watched => watched,
+        };
+        sent.replace((run_id, metadata)) != Some((run_id, metadata))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{INFO, MASTER};
+    use crate::{Epoch, HexId};
+
+    fn replica(offset: u64, link_up: bool) -> ReplicationInfo {
+        let (role, upstream) = (RedisRole::Replica, Some(MASTER.addr));
+        ReplicationInfo { role, upstream, link_up, offset, ..INFO }
+    }
+
+    fn is_in_sync(local: &LocalRedis) -> bool {
+        local.copy().is_some_and(|copy| copy.in_sync)
+    }
+
+    #[test]
+    fn a_replica_is_in_sync_when_it_has_what_its_master_had_after_the_link_came_up() {
+        let mut local = LocalRedis::default();
+        local.record_info(replica(50, false), Time(1));
+        local.record_info(replica(50, true), Time(2));
+        local.record_master_offset(40, Time(2));
+        assert!(!is_in_sync(&local), "this was said before the link came up");
+        local.record_master_offset(60, Time(3));
+        local.record_info(replica(59, true), Time(4));
+        assert!(!is_in_sync(&local));
+        local.record_info(replica(60, true), Time(5));
+        assert!(is_in_sync(&local));
+    }
+
+    #[test]
+    fn a_restart_forgets_all_that_was_known_of_the_copy() {
+        let mut local = LocalRedis::default();
+        local.record_info(INFO, Time(1));
+        local.raise_term(Some(Term::from_number(3)));
+        local.set_deposed(true);
+        local.record_info(ReplicationInfo { run_id: HexId([7; 20]), ..INFO }, Time(2));
+        assert_eq!((local.term(), local.is_deposed()), (None, false));
+        local.record_gone();
+        assert!(local.is_gone() && local.copy().is_none() && !local.is_responsive());
+    }
+
+    const RUN: RunId = HexId([1; 20]);
+
+    #[test]
+    fn metadata_is_sent_once_to_each_redis() {
+        let metadata = StoredMetadata { epoch: Epoch(1), copy: None, next_copy: None, sync: None };
+        let mut cache = MetadataCache::default();
+        assert!(
+            cache.record_sent(Target::Local, RUN, metadata)
+                && !cache.record_sent(Target::Local, RUN, metadata)
+        );
+        assert!(cache.record_sent(Target::Watched, RUN, metadata));
+        assert!(cache.record_sent(
+            Target::Local,
+            RUN,
+            StoredMetadata { epoch: Epoch(2), ..metadata }
+        ));
+    }
+
+    #[test]
+    fn missing_metadata_differs_from_unread_metadata() {
+        let mut cache = MetadataCache::default();
+        assert_eq!(cache.get(RUN), None);
+        cache.record_read(RUN, None);
+        assert_eq!(cache.get(RUN), Some(None));
+    }
+}

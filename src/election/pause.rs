@@ -1,0 +1,345 @@
+//! Pause mode (ELECTION 6): no failovers and no other automatic changes of the master.
+//!
+//! The pause spreads with the heartbeats, so it lasts as long as one node keeps running. It ends
+//! when an operator resumes or its time is over.
+
+use alloc::format;
+use alloc::string::String;
+use core::time::Duration;
+
+use crate::events::EventKind;
+use crate::frame::{Heartbeat, Pause, SurvivingMaster};
+use crate::role::is_plausible;
+use crate::timers::MAX_PAUSE;
+use crate::{
+    Action, AdminResult, Election, Leadership, NodeId, RedisAddr, Time, WaitKind, WaitReason,
+    WallTime,
+};
+
+/// By how much the counter grows. If somebody prolongs a pause while it ends on other nodes, the request counts.
+const REQUEST_INCREMENT: u64 = 2;
+
+const EXPIRY_INCREMENT: u64 = 1;
+
+/// The newest change of pause mode that this node knows.
+#[derive(Debug, Default)]
+pub(crate) struct PauseState {
+    newest: Option<Pause>,
+    end: Option<PauseEnd>,
+    handed_over: bool,
+    reported: bool,
+}
+
+/// When a pause ends by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PauseEnd {
+    /// On the clock that runs through every sleep.
+    pub(crate) at: Time,
+    /// On the wall clock, for people.
+    pub(crate) wall_time: WallTime,
+}
+
+impl Election {
+    /// Whether pause mode is on.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pause.is_on()
+    }
+
+    /// Begins a pause, or changes its end.
+    pub(crate) fn handle_pause(&mut self, token: u64, duration: Option<Duration>) {
+        let duration = duration.map(|duration| duration.min(MAX_PAUSE));
+        let end = duration.map(|duration| self.pause_end_after(duration.as_millis() as u32));
+        let changed = self.pause.start(end, self.settings.me);
+        let message = match duration.map(|duration| duration.as_secs()) {
+            None if !changed => String::from("failovers were already paused"),
+            None => String::from("failovers are paused until `redis-hive resume`"),
+            Some(seconds) if seconds >= 60 && seconds % 60 == 0 => {
+                format!("failovers are paused for {} min", seconds / 60)
+            }
+            Some(seconds) => format!("failovers are paused for {seconds} s"),
+        };
+        self.actions.push(Action::AdminResponse { token, result: AdminResult::Done, message });
+    }
+
+    /// Ends a pause.
+    pub(crate) fn handle_resume(&mut self, token: u64) {
+        let message = match self.pause.resume(self.settings.me) {
+            true => "pause mode is off",
+            false => "failovers were not paused",
+        };
+        self.actions.push(Action::AdminResponse {
+            token,
+            result: AdminResult::Done,
+            message: String::from(message),
+        });
+    }
+
+    /// The time so many milliseconds from now.
+    pub(crate) fn pause_end_after(&self, ms: u32) -> PauseEnd {
+        let remaining_ms = u64::from(ms);
+        PauseEnd {
+            at: self.clock.boot() + Duration::from_millis(remaining_ms),
+            wall_time: WallTime(self.clock.wall().0.saturating_add(remaining_ms)),
+        }
+    }
+
+    /// Ends a pause whose time is over. Reports once that a pause began or ended, whichever node changed it.
+    pub(crate) fn refresh_pause(&mut self) {
+        self.pause.expire(self.clock.boot(), self.settings.me);
+        if let Some(on) = self.pause.take_change() {
+            self.heartbeats.request_send();
+            let text = if on { "pause mode is on" } else { "pause mode is off" };
+            self.report(EventKind::Paused { on }, self.epochs.highest(), text);
+            if !on {
+                self.report_wait_reason(WaitReason::default());
+            }
+        }
+    }
+
+    // --- Elections during a pause ---
+
+    /// Whether a candidate may request votes. During a pause, it may only lead with the master that there is. Reports
+    /// what would have happened otherwise.
+    pub(crate) fn check_pause_allows_candidacy(&mut self) -> bool {
+        if !self.is_paused() {
+            return true;
+        }
+        let allowed = !self.pause_blocks_own_candidacy();
+        if !allowed {
+            let text =
+                "failovers are paused: otherwise this node would take part in an election now";
+            self.report_wait_reason(WaitKind::Resume.with_text(text));
+        }
+        allowed
+    }
+
+    /// Whether the pause keeps this node from leading. Such a node does not refuse votes to one
+    /// that may lead. Otherwise no node would lead, although the master works.
+    pub(crate) fn pause_blocks_own_candidacy(&self) -> bool {
+        let allowed = |surviving: SurvivingMaster| {
+            self.pause_allows_master(&surviving, Some(self.settings.redis))
+        };
+        self.pause_blocks_new_master() && !self.surviving_master().is_some_and(allowed)
+    }
+
+    /// The same of another node, by what it says of itself.
+    pub(crate) fn pause_blocks_candidacy_of(&self, heartbeat: &Heartbeat) -> bool {
+        let allowed =
+            |surviving: SurvivingMaster| self.pause_allows_master(&surviving, heartbeat.redis);
+        self.pause_blocks_new_master() && !heartbeat.surviving_master.is_some_and(allowed)
+    }
+
+    /// Whether a node with this Redis may lead with this living master in a pause: nothing moves. Nodes of the first
+    /// release only allow it to the node beside the master, so the others do so too while there is one of them.
+    pub(crate) fn pause_allows_master(
+        &self,
+        surviving: &SurvivingMaster,
+        redis: Option<RedisAddr>,
+    ) -> bool {
+        // A leader of a later epoch may have moved the master before this node noticed.
+        let same_master = |last: Leadership| {
+            last.master.run_id == surviving.master.run_id || last.epoch < surviving.epoch
+        };
+        let same_master =
+            self.role.last_leadership().is_none_or(same_master) && self.ranks_by_term();
+        same_master || redis == Some(surviving.master.addr)
+    }
+
+    /// Whether the pause keeps nodes from electing a new master. If a switchover had begun, the old master is detached,
+    /// and the order to its successor may be lost: then an election completes it.
+    pub(crate) fn pause_blocks_new_master(&self) -> bool {
+        let leaderless = |node: NodeId| {
+            let heartbeat = self.peers.heartbeat(node, self.now());
+            node == self.settings.me || heartbeat.is_some_and(Election::is_leaderless)
+        };
+        let last = self.role.last_leadership().filter(|_| !self.pause.is_handed_over());
+        let mut step_downs = last.into_iter().flat_map(|last| self.step_downs.ending(last));
+        self.is_paused() && !step_downs.any(|it| it.successor.is_some_and(leaderless))
+    }
+
+    // --- The pause after another hive has taken over the data ---
+
+    /// Begins a pause if the master was handed over. It lasts until people end it. Only what was read in the present epoch
+    /// counts, because the last state of the next leader's Redis may be from before the end of the pause.
+    pub(crate) fn pause_if_handed_over(&mut self) {
+        let Some(master) = self.leadership().map(|leadership| leadership.master) else { return };
+        let since = self.role.update_epoch_since(self.now());
+        let own = self.local.info().zip(self.local.read_at());
+        let own = own.filter(|(own, _)| own.run_id == master.run_id);
+        let watched = self.remote_copies.watched_run(master.run_id).and_then(|it| it.info);
+        if own.into_iter().chain(watched).any(|(info, at)| at > since && info.is_handed_over()) {
+            self.pause.start(None, self.settings.me);
+        }
+    }
+
+    /// Remembers the handover until the pause ends. Nodes that restart learn of it from the others, like the pause.
+    pub(crate) fn refresh_handed_over(&mut self) {
+        let pause = self.pause.newest();
+        let mut others = self.peers.heartbeats(self.now());
+        let reported =
+            others.any(|(_, _, heartbeat)| heartbeat.handed_over && heartbeat.pause == pause);
+        let heard =
+            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let mut copies = heard.chain(self.local.copy());
+        let observed = copies.any(|copy| copy.info.is_handed_over());
+        self.pause.record_handover(observed || reported, self.leadership().is_some());
+    }
+
+    /// Refuses to end the pause, or to give it an end: the other hive accepts writes now, so this one must not do so by
+    /// mistake.
+    pub(crate) fn refuse_resume(&mut self, token: u64) {
+        let message = "another hive has taken over the data of this one, and serves the clients. If that hive has failed, run \
+                    `redis-hive resume --take-back`: this hive then continues with its data from before";
+        self.actions.push(Action::AdminResponse {
+            token,
+            result: AdminResult::Conflict,
+            message: message.into(),
+        });
+    }
+}
+
+impl PauseState {
+    /// Whether pause mode is on.
+    pub(crate) fn is_on(&self) -> bool {
+        self.newest.is_some_and(|pause| pause.paused)
+    }
+
+    /// Whether another hive has taken over the data of this one, and the pause since then lasts.
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.is_on() && self.handed_over
+    }
+
+    /// Some copy shows now whether another hive has taken over the data. That stays known when this copy is gone, until a
+    /// node leads again.
+    pub(crate) fn record_handover(&mut self, observed: bool, has_leader: bool) {
+        self.handed_over = self.is_on() && !has_leader && (self.handed_over || observed);
+    }
+
+    /// The newest change, as it is passed on.
+    pub(crate) fn newest(&self) -> Option<Pause> {
+        self.newest
+    }
+
+    /// When it ends by itself, for people.
+    pub(crate) fn ends_at(&self) -> Option<WallTime> {
+        self.end.map(|end| end.wall_time)
+    }
+
+    /// The time until then, as it is passed on: the clocks of the nodes differ.
+    pub(crate) fn left_ms(&self, boot: Time) -> Option<u32> {
+        let remaining_ms = self.end?.at.since(boot).as_millis();
+        Some(u32::try_from(remaining_ms).unwrap_or(u32::MAX))
+    }
+
+    /// A peer states what it knows: the higher counter, then the higher address, counts.
+    pub(crate) fn merge(&mut self, received: Option<Pause>, end: Option<PauseEnd>) {
+        // A later change must be able to count higher.
+        let known = self.newest.map_or(0, |pause| pause.counter);
+        let received = received.filter(|pause| is_plausible(pause.counter, known));
+        let key = |pause: Option<Pause>| pause.map(|pause| (pause.counter, pause.node));
+        if key(received) > key(self.newest) {
+            (self.newest, self.end, self.handed_over) = (received, end, false);
+        } else if received.is_some() && key(received) == key(self.newest) {
+            // A node of an older version passes a pause on without its end.
+            self.end = self.end.or(end);
+        }
+    }
+
+    /// This node begins it, or changes its end. Returns whether anything changed.
+    pub(crate) fn start(&mut self, end: Option<PauseEnd>, node: NodeId) -> bool {
+        let changed = !self.is_on() || end.is_some() || self.end.is_some();
+        if changed {
+            self.update(true, node, REQUEST_INCREMENT);
+            self.end = end;
+        }
+        changed
+    }
+
+    /// This node ends it. Returns whether it was on.
+    pub(crate) fn resume(&mut self, node: NodeId) -> bool {
+        let was_on = self.is_on();
+        if was_on {
+            self.update(false, node, REQUEST_INCREMENT);
+        }
+        was_on
+    }
+
+    /// Ends it if its time is over. Every node does that by itself, so it needs no leader.
+    pub(crate) fn expire(&mut self, boot: Time, node: NodeId) {
+        if self.is_on() && self.end.is_some_and(|end| boot >= end.at) {
+            self.update(false, node, EXPIRY_INCREMENT);
+        }
+    }
+
+    fn update(&mut self, paused: bool, node: NodeId, increment: u64) {
+        let counter = self.newest.map_or(0, |pause| pause.counter).saturating_add(increment);
+        (self.newest, self.end) = (Some(Pause { counter, node, paused }), None);
+    }
+
+    /// Whether it is on, if that was not reported yet.
+    pub(crate) fn take_change(&mut self) -> Option<bool> {
+        let paused = self.is_on();
+        let changed = paused != self.reported;
+        self.reported = paused;
+        changed.then_some(paused)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::NODE_1;
+
+    #[test]
+    fn the_newest_change_counts() {
+        let mut pause = PauseState::default();
+        assert!(pause.start(None, NODE_1) && !pause.start(None, NODE_1));
+        let old = pause.newest();
+        pause.merge(Some(Pause { counter: 3, node: NODE_1, paused: false }), None);
+        pause.merge(old, None);
+        assert!(!pause.is_on());
+        pause.merge(Some(Pause { counter: u64::MAX, node: NODE_1, paused: true }), None);
+        assert!(!pause.is_on(), "no later change could count higher");
+    }
+
+    #[test]
+    fn a_change_is_reported_once() {
+        let mut pause = PauseState::default();
+        assert_eq!(pause.take_change(), None);
+        pause.start(None, NODE_1);
+        assert_eq!((pause.take_change(), pause.take_change()), (Some(true), None));
+    }
+
+    fn at(ms: u64) -> Option<PauseEnd> {
+        Some(PauseEnd { at: Time(ms * 1000), wall_time: WallTime(ms) })
+    }
+
+    #[test]
+    fn a_pause_ends_by_itself_unless_somebody_prolongs_it() {
+        let (mut first, mut second) = (PauseState::default(), PauseState::default());
+        first.start(at(50), NODE_1);
+        second.merge(first.newest(), at(50));
+        first.expire(Time(49_000), NODE_1);
+        assert_eq!((first.is_on(), first.left_ms(Time(20_000))), (true, Some(30)));
+        // At the same moment it ends here and is prolonged there.
+        first.expire(Time(50_000), NODE_1);
+        assert!(!first.is_on() && first.ends_at().is_none());
+        second.start(at(90), NODE_1);
+        first.merge(second.newest(), at(90));
+        assert!(first.is_on());
+        second.start(None, NODE_1);
+        second.expire(Time(u64::MAX), NODE_1);
+        assert!(second.is_on(), "the last request named no end");
+    }
+
+    #[test]
+    fn the_end_of_a_pause_is_learned_later_too() {
+        let mut pause = PauseState::default();
+        let received = Some(Pause { counter: 2, node: NODE_1, paused: true });
+        pause.merge(received, None);
+        pause.merge(received, at(50));
+        pause.merge(received, at(70));
+        pause.expire(Time(50_000), NODE_1);
+        assert!(!pause.is_on());
+    }
+}

@@ -1,0 +1,260 @@
+//! Which nodes count for `--quorum`.
+//!
+//! With `--members`, nodes count by name (ELECTION 8.2). Without that list, or while a heard node
+//! has none, they count by address (8.1).
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::frame::Heartbeat;
+use crate::{DialResult, Election, Membership, MembershipStatus, NodeId, RedisState, Time};
+
+/// The own settings, and settings of other nodes that outvote them.
+#[derive(Debug)]
+pub(crate) struct MembershipState {
+    own: Arc<Membership>,
+    outvoted_by: Option<Arc<Membership>>,
+}
+
+impl MembershipState {
+    /// With these settings.
+    pub(crate) fn new(own: Membership) -> MembershipState {
+        MembershipState { own: Arc::new(own), outvoted_by: None }
+    }
+
+    /// The own settings.
+    pub(crate) fn own(&self) -> &Arc<Membership> {
+        &self.own
+    }
+
+    /// Settings that break the rule for changes, of nodes that can still elect a leader.
+    pub(crate) fn outvoted_by(&self) -> Option<&Arc<Membership>> {
+        self.outvoted_by.as_ref()
+    }
+
+    /// Replaces them.
+    pub(crate) fn set_outvoted_by(&mut self, theirs: Option<Arc<Membership>>) {
+        self.outvoted_by = theirs;
+    }
+}
+
+impl Election {
+    /// Whether leases are needed at all.
+    pub(crate) fn needs_quorum(&self) -> bool {
+        self.settings.quorum > 1
+    }
+
+    /// Whether these consents, and the own one, are enough.
+    pub(crate) fn is_quorum(&self, voters: impl Iterator<Item = NodeId>) -> bool {
+        let counted = self.counted_peers();
+        let votes = voters.filter(|node| counted.contains(node)).count() + self.own_vote_count();
+        votes >= self.settings.quorum as usize
+    }
+
+    /// The peers that are heard and count for a quorum. Without names, a stopping node does not: its replacement may count
+    /// already.
+    pub(crate) fn counted_peers(&self) -> BTreeSet<NodeId> {
+        let by_name = self.uses_member_list();
+        let heard = self.peers.heartbeats(self.now());
+        let heard = heard.filter(|(_, _, heartbeat)| by_name || !heartbeat.stopping);
+        let counted =
+            heard.filter(|(node, _, heartbeat)| !by_name || self.counts_by_name(*node, heartbeat));
+        counted.map(|(node, _, _)| node).collect()
+    }
+
+    /// 1 if this node counts itself, else 0.
+    pub(crate) fn own_vote_count(&self) -> usize {
+        let listed = || self.members.own().lists(&self.members.own().name) && !self.abstains();
+        let is_staying = || !self.needs_quorum() || !self.shutdown.is_requested();
+        usize::from(if self.uses_member_list() { listed() } else { is_staying() })
+    }
+
+    /// Why a claim has no chance now, if so; else nothing.
+    pub(crate) fn quorum_unreachable_reason(&self) -> Option<String> {
+        if let Some(reason) = self.quorum_too_small_reason() {
+            return Some(reason);
+        }
+        if !self.needs_quorum() {
+            return None;
+        }
+        let (now, counted) = (self.now(), self.counted_peers());
+        let others = self.peers.reachable(now).filter(|(node, _, _)| counted.contains(node));
+        let (reachable, quorum) =
+            (others.count() + self.own_vote_count(), self.settings.quorum as usize);
+        let unit = match self.uses_member_list() {
+            true => format!("of the {} --members", self.members.own().members.len()),
+            false => String::from("nodes"),
+        };
+        (reachable < quorum)
+            .then(|| format!("{reachable} {unit} are reachable, --quorum {quorum} are needed"))
+    }
+
+    // --- Counting addresses ---
+
+    /// 8: why no node may lead with this quorum, if so: it must be more than half of all nodes.
+    pub(crate) fn quorum_too_small_reason(&self) -> Option<String> {
+        // Members that are listed by name were counted when the flags were read.
+        if !self.needs_quorum() || self.uses_member_list() {
+            return None;
+        }
+        let (all, quorum) = (self.counted_node_count(), self.settings.quorum as usize);
+        (quorum * 2 <= all).then(|| {
+            format!("--quorum {quorum} is not more than half of the {all} nodes: no node can lead")
+        })
+    }
+
+    /// All nodes that count. An address counts until its node has announced that it stops, refuses
+    /// both ports, or has left DNS and is silent.
+    fn counted_node_count(&self) -> usize {
+        let now = self.now();
+        let mut all: BTreeSet<NodeId> = BTreeSet::new();
+        for (addr, address) in self.addresses.listed() {
+            // A node with two addresses counts once, even while it is silent.
+            let node = address.node.unwrap_or(addr);
+            let redis = self.redis_addr_of(addr);
+            let gone = self.probes.last_state(redis) == Some(RedisState::Gone);
+            let refused = self.addresses.last_dial(addr) == Some(DialResult::Refused);
+            if !(refused && gone) || self.peers.heard(node, now).is_some() {
+                all.insert(node);
+            }
+        }
+        all.extend(self.peers.heartbeats(now).map(|(node, _, _)| node));
+        let is_stopping = |node: &NodeId| {
+            let peer = self.peers.iter().find(|(other, _)| other == node).map(|(_, peer)| peer);
+            peer.and_then(|peer| peer.heartbeat.as_ref())
+                .is_some_and(|heartbeat| heartbeat.stopping)
+        };
+        all.retain(|node| *node != self.settings.me && !is_stopping(node));
+        all.len() + usize::from(!self.shutdown.is_requested())
+    }
+
+    // --- Counting members ---
+
+    /// Whether this node has a list and a quorum.
+    pub(crate) fn has_member_list(&self) -> bool {
+        self.needs_quorum() && !self.members.own().members.is_empty()
+    }
+
+    /// Whether members count instead of addresses: all nodes that are heard have a list too.
+    pub(crate) fn uses_member_list(&self) -> bool {
+        self.has_member_list() && self.peers_without_list().next().is_none()
+    }
+
+    fn peers_without_list(&self) -> impl Iterator<Item = NodeId> {
+        let heard =
+            self.peers.heartbeats(self.now()).filter(|(_, _, heartbeat)| !heartbeat.stopping);
+        heard
+            .filter(|(_, _, heartbeat)| heartbeat.membership.members.is_empty())
+            .map(|(node, _, _)| node)
+    }
+
+    /// Whether a peer is a member, the only one of its name, and has settings that overlap.
+    pub(crate) fn counts_by_name(&self, node: NodeId, heartbeat: &Heartbeat) -> bool {
+        let theirs = &heartbeat.membership;
+        self.members.own().lists(&theirs.name)
+            && self.members.own().overlaps(theirs)
+            && !heartbeat.abstains
+            && !self.is_name_taken(&theirs.name, node)
+    }
+
+    /// Whether this node must not count: another node has its name, or the nodes of its last leader
+    /// can still elect a leader without its own quorum noticing.
+    pub(crate) fn abstains(&self) -> bool {
+        self.has_member_list()
+            && (self.members.outvoted_by().is_some()
+                || self.is_name_taken(&self.members.own().name, self.settings.me))
+    }
+
+    /// Whether this node, or another one that is heard, has the same name as `node`.
+    fn is_name_taken(&self, name: &str, node: NodeId) -> bool {
+        let mut heard = self.peers.heartbeats(self.now());
+        (node != self.settings.me && name == self.members.own().name)
+            || heard.any(|(other, _, heartbeat)| other != node && heartbeat.membership.name == name)
+    }
+
+    /// Whether a peer's settings break the rule for changes.
+    pub(crate) fn has_conflicting_members(&self, heartbeat: &Heartbeat) -> bool {
+        let theirs = &heartbeat.membership;
+        self.has_member_list() && !theirs.members.is_empty() && !self.members.own().overlaps(theirs)
+    }
+
+    /// Records settings that break the rule for changes. The side of the last leader continues. The
+    /// other nodes vote again when so many members have changed their settings that the first side
+    /// can no longer elect a leader.
+    pub(crate) fn refresh_members(&mut self) {
+        if !self.has_member_list() || self.settings.ablation.no_members_rule {
+            return;
+        }
+        if let Some(leadership) = self.leadership() {
+            match self.peers.heartbeat(leadership.leader, self.now()) {
+                Some(heartbeat) if self.has_conflicting_members(heartbeat) => {
+                    self.members.set_outvoted_by(Some(heartbeat.membership.clone()));
+                }
+                Some(_) => self.members.set_outvoted_by(None),
+                None if leadership.leader == self.settings.me => self.members.set_outvoted_by(None),
+                None => {}
+            }
+        }
+        if self.members.outvoted_by().is_some_and(|theirs| !self.can_still_elect(theirs)) {
+            self.members.set_outvoted_by(None);
+        }
+    }
+
+    /// Whether enough members may still have these settings.
+    fn can_still_elect(&self, theirs: &Arc<Membership>) -> bool {
+        let own = self.members.own();
+        let changed = |name: &str| {
+            let mut heard = self.peers.heartbeats(self.now());
+            name == own.name
+                || heard.any(|(_, _, heartbeat)| {
+                    heartbeat.membership.name == name
+                        && !heartbeat.membership.members.is_empty()
+                        && own.overlaps(&heartbeat.membership)
+                })
+        };
+        let remaining = theirs.members.iter().filter(|member| !changed(&member.name));
+        remaining.count() >= theirs.quorum as usize
+    }
+
+    /// The members for `/status`; `None` without a list.
+    pub(crate) fn membership_status(&self) -> Option<MembershipStatus> {
+        if !self.has_member_list() {
+            return None;
+        }
+        let (own, now) = (self.members.own(), self.now());
+        let mut status = MembershipStatus {
+            in_force: self.uses_member_list(),
+            counted: self.counted_peers().len() + self.own_vote_count(),
+            without_list: self.peers_without_list().collect(),
+            ..MembershipStatus::default()
+        };
+        for (node, _, heartbeat) in
+            self.peers.heartbeats(now).filter(|(_, _, heartbeat)| !heartbeat.stopping)
+        {
+            let name = &heartbeat.membership.name;
+            if !name.is_empty() && !own.lists(name) {
+                status.unlisted.push((node, name.clone()));
+            }
+            if self.has_conflicting_members(heartbeat) {
+                status.conflicting.push(node);
+            }
+        }
+        // A node that was just replaced is still heard for a moment together with its successor.
+        let is_established = |at: Time| now.since(at) >= self.settings.peer_timeout;
+        let heard =
+            self.peers.heartbeats(now).filter(|(_, peer, _)| is_established(peer.first_heard_at));
+        let heard = heard.map(|(node, _, heartbeat)| (node, &heartbeat.membership.name));
+        let all: Vec<_> = heard
+            .chain(is_established(self.clock.started_at()).then_some((self.settings.me, &own.name)))
+            .collect();
+        let shared = all.iter().filter(|(node, name)| {
+            own.lists(name)
+                && all.iter().any(|(other, other_name)| other != node && other_name == name)
+        });
+        status.same_name = shared.map(|(node, name)| (*node, String::clone(name))).collect();
+        Some(status)
+    }
+}

@@ -1,0 +1,904 @@
+//! Which data is best (ELECTION 2.4, 2.6): the order of copies ([`CopyRanking`]), of candidates
+//! ([`compare_ranks`]) and of two leaders ([`rival_win_reason`]), and the lineages and terms on
+//! which these orders depend.
+//!
+//! A *lineage* identifies a data set since its first write. Offsets of different lineages cannot be
+//! compared, so the lineage with more data wins.
+//!
+//! The *term* of a copy is the latest epoch in which it was in sync with another copy. A master
+//! that is cut off may continue to accept writes that no other node has. Its offset is then higher
+//! than that of its successor, but its data is worth less. So the term counts before the offset.
+
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::cmp::{Ordering, Reverse};
+
+use crate::compat::compare_by_offset;
+use crate::frame::{Heartbeat, LeaderSummary};
+use crate::role::Role;
+use crate::timers::{LOAD_STALL_TIMEOUT, NEW_REPLICA_TIMEOUT, PROMOTION_FAILURE_RETENTION};
+use crate::{
+    Ablation, CopyState, DataCopy, Election, HexId, Leadership, LineageId, NodeId, NodeRole,
+    RedisAddr, RedisRole, ReplicationInfo, RunId, Term, Time, WallTime,
+};
+
+/// 2.2: the state of the copy that `INFO` shows.
+///
+/// A Redis that reports to be a master, without a backlog and without keys, was never promoted by
+/// redis-hive and never written to. Without the boot fence every new Redis looks like this, so it
+/// counts as empty.
+pub fn copy_state(info: &ReplicationInfo) -> CopyState {
+    // 2.11: the hive does not have this data yet.
+    if info.is_loading_from_sidecar() {
+        return CopyState::Empty;
+    }
+    if info.loading {
+        return CopyState::Loading;
+    }
+    let complete = match info.role {
+        RedisRole::Master => info.has_backlog || info.keys > 0,
+        RedisRole::Replica => info.has_backlog,
+    };
+    if complete { CopyState::Complete } else { CopyState::Empty }
+}
+
+/// The bytes that a copy has and a master lacks, which are lost if the copy follows that master.
+pub fn lost_bytes(copy: &ReplicationInfo, master: &ReplicationInfo) -> u64 {
+    let last_shared = |second_offset: u64| second_offset.saturating_sub(1);
+    let known = |id: HexId| !id.is_none();
+    let fork = if copy.replid == master.replid {
+        master.offset
+    } else if known(master.replid2) && copy.replid == master.replid2 {
+        last_shared(master.second_offset)
+    } else if known(copy.replid2) && copy.replid2 == master.replid {
+        master.offset.min(last_shared(copy.second_offset))
+    } else if known(copy.replid2) && copy.replid2 == master.replid2 {
+        last_shared(copy.second_offset.min(master.second_offset))
+    } else {
+        0
+    };
+    copy.offset.saturating_sub(fork)
+}
+
+/// Whether two copies belong to the same history: they have the same lineage, or a common
+/// replication id. A lineage that was assumed after a restart of all sidecars differs, although the
+/// history is the same (2.4).
+///
+/// A Redis that loads a copy still reports the replication id of the data that it replaces.
+pub(crate) fn directly_related(a: &DataCopy, b: &DataCopy) -> bool {
+    let has_own_replid = |copy: &DataCopy| copy.state != CopyState::Loading;
+    (a.lineage.is_some() && a.lineage == b.lineage)
+        || (has_own_replid(a) && has_own_replid(b) && a.info.shares_replid(&b.info))
+}
+
+/// All reachable copies, by which others are ranked.
+#[derive(Default)]
+pub(crate) struct CopyRanking {
+    /// The copies.
+    pub(crate) copies: Vec<DataCopy>,
+    /// Whether terms count; otherwise copies are ranked as in the first release.
+    ranks_by_term: bool,
+}
+
+impl CopyRanking {
+    /// Ranks among these copies.
+    pub(crate) fn new(copies: Vec<DataCopy>, ranks_by_term: bool) -> CopyRanking {
+        CopyRanking { copies, ranks_by_term }
+    }
+
+    /// All copies, with these ones replaced by what was just read.
+    fn with_updated(&self, updated: &[&DataCopy]) -> Vec<DataCopy> {
+        let is_not_updated =
+            |copy: &&DataCopy| updated.iter().all(|new| new.info.run_id != copy.info.run_id);
+        self.copies.iter().filter(is_not_updated).chain(updated.iter().copied()).copied().collect()
+    }
+
+    /// The term of a copy, which is at least that of every copy it contains. An unknown term may be
+    /// as new as any.
+    pub(crate) fn effective_term(&self, copy: &DataCopy) -> Term {
+        effective_term(&self.with_updated(&[copy]), copy)
+    }
+
+    /// 2.6 by data: the greater copy ranks first.
+    pub(crate) fn compare(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
+        if !self.ranks_by_term {
+            return compare_by_offset(&self.copies, a, b);
+        }
+        let copies = self.with_updated(&[a, b]);
+        // Copies of the same lineage have the same weight, so it is not needed.
+        let use_weight = !directly_related(a, b);
+        copy_rank(&copies, a, use_weight).cmp(&copy_rank(&copies, b, use_weight))
+    }
+
+    /// Whether two copies have the same lineage, as far as the reachable copies show.
+    pub(crate) fn same_lineage(&self, a: &DataCopy, b: &DataCopy) -> bool {
+        directly_related(a, b)
+            || lineage_members(&self.with_updated(&[a, b]), a)
+                .iter()
+                .any(|related| directly_related(related, b))
+    }
+
+    /// 2.8: whether `copy` must not be replaced by that of `master`: it is complete, has another
+    /// lineage, and ranks first.
+    pub(crate) fn is_protected_from(&self, copy: &DataCopy, master: &DataCopy) -> bool {
+        copy.state == CopyState::Complete
+            && !self.same_lineage(copy, master)
+            && self.compare(copy, master) == Ordering::Greater
+    }
+}
+
+/// 2.6: what decides between two copies, in this order. All rules that compare data use it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CopyRank {
+    class: CopyClass,
+    /// As in its [`Term`].
+    restores: u16,
+    /// The weight of its lineage.
+    weight: LineageWeight,
+    /// The nodes that hold the copy of a leader; known only where two leaders compare (5).
+    holders: u32,
+    /// The latest epoch in which it was in sync with another copy.
+    term: Term,
+    /// Its offset.
+    offset: u64,
+    /// A copy that is still loading ranks after an equal one.
+    complete: bool,
+}
+
+impl CopyRank {
+    /// For a known copy. Copies of the same lineage need no weight.
+    pub(crate) fn known(weight: LineageWeight, term: Term, holders: u32, offset: u64) -> CopyRank {
+        let (class, restores) = (CopyClass::Known, term.restores);
+        CopyRank { class, restores, weight, term, holders, offset, complete: true }
+    }
+
+    /// Compares two copies, and names the reason why the first one ranks higher.
+    pub(crate) fn compare_with_reason(&self, other: &CopyRank) -> (Ordering, &'static str) {
+        let reason = if self.restores != other.restores {
+            "its data was restored"
+        } else if self.weight != other.weight {
+            "its history has more data"
+        } else if self.holders != other.holders {
+            "more nodes have its copy"
+        } else if self.term != other.term {
+            "its copy is of a later epoch"
+        } else {
+            "its copy is further"
+        };
+        (self.cmp(other), reason)
+    }
+}
+
+/// How much is known of a copy, lowest rank first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum CopyClass {
+    #[default]
+    Empty,
+    /// It reads a file from its own disk. Afterwards it counts as empty, unless no node has a copy (2.13).
+    LoadingFromDisk,
+    Known,
+    /// It is loading, and its final content is unknown: elections wait for it.
+    LoadingUnknown,
+}
+
+fn copy_class(copy: &DataCopy) -> CopyClass {
+    match copy.state {
+        CopyState::Empty => CopyClass::Empty,
+        // While it loads the copy of a master, it cannot be detached.
+        CopyState::Loading if copy.info.is_detached() => CopyClass::LoadingFromDisk,
+        CopyState::Loading if copy.lineage.is_none() => CopyClass::LoadingUnknown,
+        CopyState::Loading | CopyState::Complete => CopyClass::Known,
+    }
+}
+
+fn copy_rank(copies: &[DataCopy], copy: &DataCopy, use_weight: bool) -> CopyRank {
+    let class = copy_class(copy);
+    if class != CopyClass::Known {
+        let (keys, offset) =
+            if class == CopyClass::Empty { disk_position(copies, copy) } else { (0, 0) };
+        return CopyRank { class, weight: (keys, 0), offset, ..CopyRank::default() };
+    }
+    let weight = if use_weight { lineage_weight(copies, copy) } else { LineageWeight::default() };
+    let complete = copy.state == CopyState::Complete;
+    CopyRank { complete, ..CopyRank::known(weight, effective_term(copies, copy), 0, copy.offset) }
+}
+
+/// What a Redis that counts as empty has loaded from its own disk: the number of keys in the newest of all files of its
+/// stream, and the offset of its own.
+fn disk_position(copies: &[DataCopy], copy: &DataCopy) -> (u64, u64) {
+    let is_from_disk =
+        |it: &&DataCopy| copy_class(it) == CopyClass::Empty && !it.info.is_loading_from_sidecar();
+    let same_stream = |it: &&DataCopy| it.info.replid == copy.info.replid;
+    let files = copies.iter().filter(is_from_disk).filter(same_stream);
+    let newest = files.map(|it| (it.offset, it.info.keys)).max();
+    let newest = newest.filter(|(_, keys)| *keys > 0 && is_from_disk(&copy));
+    newest.map_or((0, 0), |(_, keys)| (keys, copy.offset))
+}
+
+fn effective_term(copies: &[DataCopy], copy: &DataCopy) -> Term {
+    let contained = copies.iter().filter(|other| contains_copy(copy, other));
+    let known = contained.filter_map(|other| other.term).chain(copy.term).max();
+    known.or_else(|| copies.iter().filter_map(|copy| copy.term).max()).unwrap_or_default()
+}
+
+/// Whether one copy contains the other: it is further in the same stream, or in the stream that
+/// continued it.
+fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
+    let complete = |copy: &DataCopy| copy.state == CopyState::Complete;
+    let (ours, theirs) = (&copy.info, &other.info);
+    let same = ours.replid == theirs.replid;
+    let continued = ours.replid2 == theirs.replid && other.offset < ours.second_offset;
+    let known = complete(copy) && complete(other) && !theirs.replid.is_none();
+    known && (same || continued) && copy.offset >= other.offset
+}
+
+/// The weight of a lineage: keys times MiB of data, then keys. So neither a few test keys outweigh large documents, nor one
+/// large value many keys.
+pub(crate) type LineageWeight = (u64, u64);
+
+/// The weight of a copy with this many keys and bytes.
+pub(crate) fn data_weight(keys: u64, bytes: u64) -> LineageWeight {
+    (keys.saturating_add(1).saturating_mul((bytes >> 20).saturating_add(1)), keys)
+}
+
+/// The weight of a lineage, which is that of its first reachable copy. A loading Redis only reports
+/// the size of what it has loaded.
+fn lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
+    let weights = lineage_members(copies, copy).into_iter().map(|copy| {
+        let weight = data_weight(copy.info.keys, copy.info.dataset_bytes);
+        (copy_rank(copies, copy, false), weight)
+    });
+    weights
+        .max_by_key(|(rank, weight)| (rank.complete, *rank, *weight))
+        .map(|(_, weight)| weight)
+        .unwrap_or_default()
+}
+
+/// All copies of a lineage. Two copies that are related to the same third one are related too,
+/// otherwise the ranking could be circular.
+fn lineage_members<'a>(copies: &'a [DataCopy], copy: &'a DataCopy) -> Vec<&'a DataCopy> {
+    let mut rest: Vec<&DataCopy> =
+        copies.iter().filter(|it| copy_class(it) == CopyClass::Known).collect();
+    let (mut related, mut next) = (alloc::vec![copy], 0);
+    while let Some(current) = related.get(next).copied() {
+        let (found, others) = rest.into_iter().partition(|other| directly_related(current, other));
+        let found: Vec<&DataCopy> = found;
+        related.extend(found);
+        (rest, next) = (others, next + 1);
+    }
+    related
+}
+
+/// What a node offers in an election.
+#[derive(Clone, Debug)]
+pub(crate) struct Rank {
+    /// The node.
+    pub(crate) node: NodeId,
+    /// It has found a living master (4.3).
+    pub(crate) sees_surviving_master: bool,
+    /// It cannot promote its Redis now: it has failed recently, is a witness, or its Redis does not
+    /// answer.
+    pub(crate) cannot_promote: bool,
+    /// The node is stopping: it leads only if its copy is better, and then hands over.
+    pub(crate) stopping: bool,
+    /// Its copy.
+    pub(crate) copy: Option<DataCopy>,
+    /// `--priority`; 0 is the lowest.
+    pub(crate) priority: u32,
+    /// Election timestamp.
+    pub(crate) election_timestamp: WallTime,
+}
+
+/// 2.6 in full: the greater one ranks first.
+pub(crate) fn compare_ranks(
+    ranking: &CopyRanking,
+    a: &Rank,
+    b: &Rank,
+    ablation: &Ablation,
+) -> Ordering {
+    let version = |rank: &Rank| rank.copy.map(|copy| copy.info.version);
+    let priority = |rank: &Rank| if rank.priority == 0 { u32::MAX } else { rank.priority };
+    let by_data = || match (&a.copy, &b.copy) {
+        _ if ablation.ignore_data_in_rank => Ordering::Equal,
+        (Some(a), Some(b)) => ranking.compare(a, b),
+        (a, b) => {
+            let has_data =
+                |copy: &Option<DataCopy>| copy.is_some_and(|copy| copy.state != CopyState::Empty);
+            has_data(a).cmp(&has_data(b))
+        }
+    };
+    let has_data = |rank: &Rank| rank.copy.is_some_and(|copy| copy.state != CopyState::Empty);
+    a.sees_surviving_master
+        .cmp(&b.sees_surviving_master)
+        // A node that failed to promote its copy still ranks before nodes without one.
+        .then_with(|| {
+            if ablation.ignore_data_in_rank {
+                Ordering::Equal
+            } else {
+                has_data(a).cmp(&has_data(b))
+            }
+        })
+        .then_with(|| b.cannot_promote.cmp(&a.cannot_promote))
+        .then_with(by_data)
+        .then_with(|| b.stopping.cmp(&a.stopping))
+        .then_with(|| version(b).cmp(&version(a)))
+        .then_with(|| priority(b).cmp(&priority(a)))
+        .then_with(|| b.election_timestamp.cmp(&a.election_timestamp))
+        .then_with(|| {
+            if ablation.ips_as_text {
+                return b.node.to_string().cmp(&a.node.to_string());
+            }
+            b.node.cmp(&a.node)
+        })
+}
+
+/// What a peer brings into the election, by its state.
+fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> Rank {
+    Rank {
+        node,
+        sees_surviving_master: heartbeat.surviving_master.is_some(),
+        cannot_promote: heartbeat.failed_promotion
+            || heartbeat.witness
+            || !heartbeat.redis_responsive,
+        stopping: heartbeat.stopping,
+        copy: heartbeat.copy,
+        priority: heartbeat.priority,
+        election_timestamp: heartbeat.election_timestamp.unwrap_or_default(),
+    }
+}
+
+/// Why `theirs` wins over `mine`; `None`: it does not. Both sides reach the same verdict.
+pub(crate) fn rival_win_reason(
+    theirs: &LeaderSummary,
+    ours: &LeaderSummary,
+) -> Option<&'static str> {
+    let node = |summary: &LeaderSummary| -> NodeId { summary.leadership.leader };
+    let same_lineage = theirs.lineage == ours.lineage;
+    let ranks_by_term = theirs.term.is_some() && ours.term.is_some();
+    let rank = |summary: &LeaderSummary| {
+        // Where a released node takes part both judge as it does.
+        let weight = match ranks_by_term {
+            _ if same_lineage => (0, 0),
+            true => data_weight(summary.keys, summary.dataset_bytes),
+            false => (summary.dataset_bytes >> 20, summary.keys),
+        };
+        let term = summary.term.filter(|_| ranks_by_term).unwrap_or_default();
+        CopyRank::known(weight, term, summary.holders, summary.offset)
+    };
+    let criteria = [
+        rank(theirs).compare_with_reason(&rank(ours)),
+        (
+            Reverse(theirs.election_timestamp).cmp(&Reverse(ours.election_timestamp)),
+            "it was elected earlier",
+        ),
+        (Reverse(node(theirs)).cmp(&Reverse(node(ours))), "it has the lower address"),
+    ];
+    let (ordering, reason) =
+        criteria.into_iter().find(|(ordering, _)| *ordering != Ordering::Equal)?;
+    (ordering == Ordering::Greater).then_some(reason)
+}
+
+impl Election {
+    // --- Ranks ---
+
+    /// Everything in reach, for ranking copies.
+    pub(crate) fn ranking(&self) -> CopyRanking {
+        self.ranking_with(self.ranks_by_term())
+    }
+
+    /// All reachable copies, ranked by terms or not.
+    pub(crate) fn ranking_with(&self, ranks_by_term: bool) -> CopyRanking {
+        let others =
+            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        CopyRanking::new(others.chain(self.local.copy()).collect(), ranks_by_term)
+    }
+
+    /// The best complete copy by data among this node and all reachable ones. Copies of the stream `without` do not count.
+    pub(crate) fn best_copy(&self, excluded_replid: Option<HexId>) -> Option<DataCopy> {
+        let ranking = self.ranking();
+        let others =
+            self.peers.reachable(self.now()).filter(|(_, _, heartbeat)| heartbeat.redis_responsive);
+        let copies = others.filter_map(|(_, _, heartbeat)| heartbeat.copy).chain(self.local.copy());
+        let counts = |copy: &DataCopy| Some(copy.info.replid) != excluded_replid;
+        let complete = copies.filter(|copy| copy.state == CopyState::Complete);
+        complete.filter(counts).max_by(|a, b| ranking.compare(a, b))
+    }
+
+    /// What this node offers in the election.
+    pub(crate) fn own_rank(&self) -> Rank {
+        let election_timestamp = self
+            .role
+            .candidate()
+            .map_or(self.clock.wall(), |candidate| candidate.election_timestamp());
+        Rank {
+            node: self.settings.me,
+            sees_surviving_master: self.surviving_master().is_some(),
+            cannot_promote: self.should_avoid_promotion()
+                || self.settings.witness
+                || !self.local.is_responsive()
+                || self.is_local_load_stalled(),
+            stopping: self.shutdown.is_requested(),
+            copy: self.local.copy(),
+            priority: self.settings.priority,
+            election_timestamp,
+        }
+    }
+
+    /// The reachable nodes that can be elected.
+    pub(crate) fn peer_ranks(&self) -> impl Iterator<Item = Rank> {
+        let now = self.now();
+        self.peers.reachable(now).filter_map(|(node, _, heartbeat)| {
+            let has_data = heartbeat.copy.is_some_and(|copy| copy.state != CopyState::Empty);
+            let starting = heartbeat.role == NodeRole::Starting;
+            if !Election::is_leaderless(heartbeat)
+                || (starting && !has_data)
+                || self.pause_blocks_candidacy_of(heartbeat)
+            {
+                return None;
+            }
+            Some(peer_rank(node, heartbeat))
+        })
+    }
+
+    /// Whether its Redis should be no master while there is another one.
+    pub(crate) fn should_avoid_promotion(&self) -> bool {
+        self.promotion_failed_recently() || self.is_redis_unreachable()
+    }
+
+    /// Whether this node recently failed to promote its Redis (2.6).
+    pub(crate) fn promotion_failed_recently(&self) -> bool {
+        self.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, self.now())
+    }
+
+    fn is_local_load_stalled(&self) -> bool {
+        let loading = self.local.copy().is_some_and(|copy| copy.state == CopyState::Loading);
+        loading && self.now().since(self.local.load_progress_at()) >= LOAD_STALL_TIMEOUT
+    }
+
+    // --- Lineages ---
+
+    pub(crate) fn refresh_lineage(&mut self) {
+        let Some(info) = self.local.info() else { return };
+        if let Some(leadership) = self.leadership()
+            && self.local.is_replica_of(leadership.master.addr)
+            && info.link_up
+            && copy_state(&info) == CopyState::Complete
+        {
+            return self.local.set_lineage(leadership.master.lineage);
+        }
+        if !self.local.is_lineage_uncertain() {
+            return;
+        }
+        let last_matching = self.role.last_leadership().filter(|last| {
+            last.master.run_id == info.run_id
+                || last.master.replid == info.replid
+                || last.master.replid == info.replid2
+        });
+        let heartbeats = self.peers.heartbeats(self.now());
+        let lineages = heartbeats.flat_map(|(_, _, heartbeat)| {
+            let following = heartbeat.following.map(|following| following.leadership.master);
+            let shares_replid = |id| id == info.replid || id == info.replid2;
+            let copy = heartbeat
+                .copy
+                .filter(|copy| !copy.provisional_lineage && copy.info.shares_replid(&info));
+            let matching = following
+                .filter(|master| shares_replid(master.replid) || master.run_id == info.run_id);
+            matching.map(|master| master.lineage).or(copy.and_then(|copy| copy.lineage))
+        });
+        let heard = last_matching.map(|last| last.master.lineage).or(lineages.min());
+        match heard.or_else(|| self.stored_lineage(&info)) {
+            Some(lineage) => self.local.set_lineage(lineage),
+            None => self.local.assume_lineage(),
+        }
+    }
+
+    /// 2.4: the lineage of a probed copy: a node with the same history knows it, or the text that is stored there names
+    /// it. Otherwise it is the replication id.
+    pub(crate) fn lineage_of(&self, info: &ReplicationInfo) -> HexId {
+        if let Some(last) = self.role.last_leadership()
+            && last.master.run_id == info.run_id
+        {
+            return last.master.lineage;
+        }
+        let ranking = self.ranking();
+        let related = ranking.copies.iter().filter(|copy| copy.info.shares_replid(info));
+        let related = related.min_by_key(|copy| copy.provisional_lineage);
+        let certain =
+            related.filter(|copy| !copy.provisional_lineage).and_then(|copy| copy.lineage);
+        certain
+            .or_else(|| self.stored_lineage(info))
+            .or_else(|| related?.lineage)
+            .unwrap_or(info.replid)
+    }
+
+    /// The lineage of its copy that is stored in this Redis.
+    pub(crate) fn stored_lineage(&self, info: &ReplicationInfo) -> Option<LineageId> {
+        let metadata = self.metadata.get(info.run_id)??;
+        // While no sidecar ran, a replica may have followed its master through more streams than it remembers. All of them
+        // are of one lineage. Once there was a leader, the copy may be another one.
+        let fallback = || {
+            metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership().is_none())
+        };
+        let copy = metadata.copy_matching(info).or_else(fallback)?;
+        copy.lineage.filter(|_| !self.settings.ablation.forget_lineages)
+    }
+
+    /// 2.10 and 7: a Redis belongs to this hive if its run was known as a master, if a reachable
+    /// node reports it as its own, or if it continues a known history. An address alone proves
+    /// nothing.
+    pub(crate) fn belongs_to_hive(&self, addr: RedisAddr, info: &ReplicationInfo) -> bool {
+        if addr == self.settings.redis {
+            return true;
+        }
+        let was_master =
+            self.role.last_leadership().is_some_and(|last| last.master.run_id == info.run_id);
+        let shares_local_replid = self.local.info().is_some_and(|own| own.shares_replid(info));
+        was_master
+            || shares_local_replid
+            || self.peers.heartbeats(self.now()).any(|(_, _, heartbeat)| {
+                let copy = heartbeat.copy.map(|copy| copy.info);
+                let own =
+                    copy.is_some_and(|own| own.run_id == info.run_id || own.shares_replid(info));
+                let master = |id: HexId| id == info.run_id;
+                own || heartbeat
+                    .surviving_master
+                    .is_some_and(|surviving| master(surviving.master.run_id))
+                    || heartbeat
+                        .following
+                        .is_some_and(|following| master(following.leadership.master.run_id))
+            })
+    }
+
+    // --- Terms ---
+
+    /// Updates the term of the local copy. A master takes part in an epoch once a replica is in
+    /// sync under that leader, and the replica once it has what its master had at that time. So no
+    /// replica has a newer term than its master. An acting leader does this for its master.
+    pub(crate) fn refresh_term(&mut self, now: Time) {
+        if self.settings.ablation.no_terms {
+            self.local.set_term(None);
+            return;
+        }
+        if let Some(info) = self.local.info()
+            && self.local.term().is_none()
+            && copy_state(&info) == CopyState::Complete
+        {
+            self.local.set_term(self.stored_copy(&info).map(|copy| copy.term));
+        }
+        let Some(leadership) = self.leadership() else { return };
+        let master_term = self.term_of(leadership.master.run_id);
+        self.local.fill_origin_term(master_term);
+        let since = self.role.update_epoch_since(now);
+        let with_epoch =
+            |term: Option<Term>| Some(term.unwrap_or_default().with_epoch(leadership.epoch));
+        if self.has_in_sync_replica(&leadership, now) {
+            let read_in_epoch = self.local.read_at().is_some_and(|read_at| read_at > since);
+            if read_in_epoch && self.local.run_id() == Some(leadership.master.run_id) {
+                self.local.set_term(with_epoch(self.local.term()));
+            }
+            if let Some(leader) = self.role.leader_mut() {
+                leader.master_term = with_epoch(leader.master_term);
+            }
+        }
+        if self.local.is_replica_of(leadership.master.addr)
+            && let Some(term) = self.term_of(leadership.master.run_id)
+            && term.epoch == leadership.epoch
+            && let Some((offset, at)) = self.reported_master_offset()
+            && at > since
+        {
+            self.local.record_term_offset(term, offset, at);
+        }
+    }
+
+    /// The known term of the copy in this Redis: as its node reports it, else as a leader reports
+    /// it for its master, else the last one reported.
+    pub(crate) fn term_of(&self, run_id: RunId) -> Option<Term> {
+        if self.local.run_id() == Some(run_id) {
+            return self.local.term();
+        }
+        let mut heard = self.peers.heartbeats(self.now());
+        let reported = heard.find_map(|(_, _, heartbeat)| reported_term(heartbeat, run_id));
+        let as_leader = || match self.role.current() {
+            Role::Leading(leader) if leader.leadership.master.run_id == run_id => {
+                leader.master_term
+            }
+            _ => None,
+        };
+        let last_reported = || {
+            let heartbeats = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
+            heartbeats.filter_map(|heartbeat| reported_term(heartbeat, run_id)).max()
+        };
+        reported.or_else(as_leader).or_else(last_reported)
+    }
+
+    /// The term of the copy of the master that this node leads.
+    pub(crate) fn master_term(&self) -> Option<Term> {
+        let leader = self.role.leader()?;
+        self.term_of(leader.leadership.master.run_id)
+    }
+
+    /// Whether a replica is in sync under this leader.
+    fn has_in_sync_replica(&self, leadership: &Leadership, now: Time) -> bool {
+        let local = self.local.copy().filter(|_| self.local.is_responsive());
+        local.is_some_and(|copy| is_complete_replica(&copy, leadership) && copy.in_sync)
+            || self.peers.reachable(now).any(|(_, _, heartbeat)| {
+                // A node whose Redis does not answer still reports that it was in sync with an
+                // earlier master.
+                let in_sync =
+                    |copy: DataCopy| is_complete_replica(&copy, leadership) && copy.in_sync;
+                follows_leadership(heartbeat, leadership)
+                    && heartbeat.redis_responsive
+                    && heartbeat.copy.is_some_and(in_sync)
+            })
+    }
+
+    /// 4.8: whether a follower will soon take part in the epoch of this leader. Until then the copy
+    /// of the master has an older term, and is not compared with others.
+    pub(crate) fn is_awaiting_replica(&self) -> bool {
+        let Some(leader) = self.role.leader() else { return false };
+        let (now, leadership) = (self.now(), leader.leadership);
+        let fresh =
+            now.since(self.role.epoch_since()) < NEW_REPLICA_TIMEOUT && self.ranks_by_term();
+        fresh
+            && self.master_term().is_none_or(|term| term.epoch != leadership.epoch)
+            && self.peers.reachable(now).any(|(_, _, heartbeat)| {
+                let attached =
+                    |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
+                follows_leadership(heartbeat, &leadership) && heartbeat.copy.is_some_and(attached)
+            })
+    }
+
+    /// A node that took part in this epoch and is no longer heard. It may lead alone and accept
+    /// writes, so later writes here need a later epoch.
+    pub(crate) fn find_lost_replica(&mut self) -> Option<NodeId> {
+        let now = self.now();
+        let leader = self.role.leader()?;
+        let leadership = leader.leadership;
+        let replicas = self
+            .peers
+            .heartbeats(now)
+            .filter(|(_, _, heartbeat)| may_share_term(heartbeat, &leadership));
+        let replicas: Vec<NodeId> = replicas.map(|(node, _, _)| node).collect();
+        let lost =
+            leader.epoch_replicas.iter().copied().find(|node| self.is_unheard_by_all(*node, now));
+        if let Some(leader) = self.role.leader_mut() {
+            leader.epoch_replicas.extend(replicas);
+        }
+        lost
+    }
+
+    /// Whether no reachable node has heard this node for `--peer-timeout`. A sidecar that only
+    /// restarts is back earlier.
+    fn is_unheard_by_all(&self, node: NodeId, now: Time) -> bool {
+        let peer = self.peers.iter().find(|(other, _)| *other == node).map(|(_, peer)| peer);
+        let mut others = self.peers.reachable(now).filter(|(other, _, _)| *other != node);
+        peer.is_none_or(|peer| now.since(peer.heard_at) >= self.settings.peer_timeout)
+            && !others.any(|(_, _, heartbeat)| {
+                heartbeat.heard_peers.iter().any(|heard| heard.node == node)
+            })
+    }
+}
+
+/// The term that a node reports for the copy in this Redis: its own or its master's.
+fn reported_term(heartbeat: &Heartbeat, run_id: RunId) -> Option<Term> {
+    let own = heartbeat.copy.filter(|copy| copy.info.run_id == run_id);
+    let leading = heartbeat.following.filter(|_| heartbeat.role == NodeRole::Leader);
+    let as_leader = leading.filter(|following| following.leadership.master.run_id == run_id);
+    own.and_then(|copy| copy.term).or(as_leader.and(heartbeat.master_term))
+}
+
+/// Whether this is a complete copy that replicates from the master of this leader.
+fn is_complete_replica(copy: &DataCopy, leadership: &Leadership) -> bool {
+    copy.state == CopyState::Complete && copy.info.upstream == Some(leadership.master.addr)
+}
+
+/// Whether the copy of this node takes part in the epoch of this leader, or may do so before the next message.
+fn may_share_term(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
+    let may_share = |copy: DataCopy| {
+        copy.info.run_id != leadership.master.run_id
+            && (copy.has_term_epoch(leadership.epoch)
+                || copy.info.upstream == Some(leadership.master.addr))
+    };
+    follows_leadership(heartbeat, leadership) && heartbeat.copy.is_some_and(may_share)
+}
+
+fn follows_leadership(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
+    heartbeat.following.is_some_and(|following| {
+        following.leadership.leader == leadership.leader
+            && following.leadership.epoch == leadership.epoch
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Epoch;
+
+    /// Few values each, so that copies have much in common.
+    fn random_copy(seed: &mut u64, run: u8) -> DataCopy {
+        let mut below = |end: u64| {
+            *seed = seed
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
+            (*seed >> 33) % end
+        };
+        let mut id = || HexId([below(4) as u8; 20]);
+        let (replid, replid2, lineage) = (id(), id(), id());
+        let info = ReplicationInfo {
+            run_id: HexId([run; 20]),
+            version: Default::default(),
+            role: RedisRole::Replica,
+            loading: false,
+            loaded_bytes: 0,
+            has_backlog: true,
+            offset: 0,
+            keys: below(3),
+            dataset_bytes: below(3) << 20,
+            replid,
+            replid2,
+            second_offset: below(4),
+            upstream: (below(4) == 0).then_some(RedisAddr::DETACHED),
+            link_up: false,
+            syncing: false,
+            replicas: 0,
+        };
+        let states =
+            [CopyState::Empty, CopyState::Loading, CopyState::Complete, CopyState::Complete];
+        DataCopy {
+            info,
+            state: states[below(4) as usize],
+            lineage: (below(4) > 0).then_some(lineage),
+            provisional_lineage: false,
+            offset: below(4),
+            in_sync: false,
+            term: (below(4) > 0)
+                .then_some(Term { restores: below(2) as u16, epoch: Epoch(below(3)) }),
+        }
+    }
+
+    /// 2.6 is one order: any two copies compare, and no three go round in a circle, whatever their lineages.
+    #[test]
+    fn the_ranking_has_no_cycles() {
+        let seed = &mut 1;
+        for round in 0..20_000 {
+            let copies: Vec<DataCopy> =
+                (1..=3 + round % 3).map(|run| random_copy(seed, run as u8)).collect();
+            let ranking = CopyRanking::new(copies.clone(), true);
+            let rank = |a| copies.iter().map(|b| ranking.compare(a, b)).collect::<Vec<_>>();
+            let ranks: Vec<Vec<Ordering>> = copies.iter().map(rank).collect();
+            let all = 0..copies.len();
+            for (a, b) in all.clone().flat_map(|a| all.clone().map(move |b| (a, b))) {
+                let ab = ranks[a][b];
+                assert_eq!(ab, ranks[b][a].reverse(), "{:?}\n{:?}", copies[a], copies[b]);
+                for c in all.clone() {
+                    let (bc, ac) = (ranks[b][c], ranks[a][c]);
+                    // Equals rank alike, and what is not behind the second is not behind the third.
+                    let is_consistent = match (ab, bc) {
+                        (Ordering::Equal, _) => ac == bc,
+                        (Ordering::Greater, Ordering::Less) => true,
+                        (Ordering::Greater, _) => ac == Ordering::Greater,
+                        (Ordering::Less, _) => true,
+                    };
+                    assert!(is_consistent, "{:?}\n{:?}\n{:?}", copies[a], copies[b], copies[c]);
+                }
+            }
+        }
+    }
+
+    fn copy(run: u8, stream: u8, term: u64, offset: u64) -> DataCopy {
+        let empty = random_copy(&mut 1, run);
+        let info = ReplicationInfo {
+            replid: HexId([stream; 20]),
+            replid2: HexId::NONE,
+            second_offset: 0,
+            ..empty.info
+        };
+        let (state, lineage, term) =
+            (CopyState::Complete, Some(HexId([9; 20])), Some(Term::from_number(term)));
+        DataCopy { info, state, lineage, offset, term, ..empty }
+    }
+
+    #[test]
+    fn a_later_term_counts_before_a_longer_tail() {
+        let (cut_off, later) = (copy(1, 1, 1, 900), copy(2, 2, 2, 100));
+        let ranks_by_term = CopyRanking::new(alloc::vec![cut_off, later], true);
+        assert_eq!(ranks_by_term.compare(&later, &cut_off), Ordering::Greater);
+        let by_offset = CopyRanking::new(alloc::vec![cut_off, later], false);
+        assert_eq!(by_offset.compare(&later, &cut_off), Ordering::Less);
+    }
+
+    #[test]
+    fn keys_and_size_count_alike() {
+        let (documents, junk) = (data_weight(20, 3 << 30), data_weight(900, 1 << 20));
+        let (many, current) = (data_weight(1_000_000, 200 << 20), data_weight(1, 4 << 30));
+        assert!(documents > junk && many > current);
+        assert!(data_weight(9, 5) > data_weight(8, 5), "both below 1 MiB");
+        assert!(data_weight(u64::MAX, u64::MAX) > data_weight(0, 0));
+    }
+
+    /// 2.11: whatever the old data has in addition, and wherever it led meanwhile.
+    #[test]
+    fn restored_data_counts_before_all_that_was_there() {
+        let restored =
+            DataCopy { term: Some(Term { restores: 1, epoch: Epoch(2) }), ..copy(1, 1, 0, 5) };
+        let old = copy(2, 2, 99, 900);
+        let info = ReplicationInfo { keys: 200, ..old.info };
+        let foreign = DataCopy { info, lineage: Some(HexId([8; 20])), ..old };
+        for old in [old, foreign] {
+            let ranking = CopyRanking::new(alloc::vec![restored, old], true);
+            assert_eq!(ranking.compare(&restored, &old), Ordering::Greater);
+        }
+    }
+
+    /// A load from a master may bring the newest data. What a server reads from its own disk is old, and only better
+    /// than nothing.
+    #[test]
+    fn a_file_from_the_own_disk_is_waited_for_only_if_there_is_no_copy() {
+        let loads = |upstream| {
+            let copy = copy(1, 1, 0, 0);
+            let info = ReplicationInfo { loading: true, upstream, ..copy.info };
+            DataCopy { info, state: copy_state(&info), lineage: None, term: None, ..copy }
+        };
+        let master = RedisAddr::new([10, 0, 0, 1].into(), 6379);
+        let (own, synced) = (loads(Some(RedisAddr::DETACHED)), loads(Some(master)));
+        let complete = copy(2, 2, 1, 100);
+        let empty = DataCopy { state: CopyState::Empty, lineage: None, ..copy(3, 3, 0, 0) };
+        let ranked = [empty, own, complete, synced];
+        let ranking = CopyRanking::new(ranked.to_vec(), true);
+        for pair in ranked.windows(2) {
+            assert_eq!(ranking.compare(&pair[0], &pair[1]), Ordering::Less, "{pair:?}");
+        }
+    }
+
+    /// After a power cut: files of one stream show their age, others only their size.
+    #[test]
+    fn of_empty_copies_the_newest_data_from_a_disk_ranks_first() {
+        let file = |run, stream, offset, keys| {
+            let copy = copy(run, stream, 0, offset);
+            let info = ReplicationInfo { keys, ..copy.info };
+            DataCopy { info, state: CopyState::Empty, lineage: None, term: None, ..copy }
+        };
+        let (empty, other) = (file(1, 1, 0, 0), file(2, 2, 0, 0));
+        let (old, new) = (file(3, 3, 100, 900), file(4, 3, 200, 7));
+        let (small, large) = (file(5, 4, 0, 5), file(6, 5, 0, 8));
+        let from = Some(RedisAddr::new(RedisAddr::LOADER_IP, 1));
+        let partial = file(7, 6, 0, 999);
+        let partial =
+            DataCopy { info: ReplicationInfo { upstream: from, ..partial.info }, ..partial };
+        let ranked = [partial, empty, small, old, new, large];
+        let ranking = CopyRanking::new([&ranked[..], &[other]].concat(), true);
+        assert_eq!(ranking.compare(&partial, &empty), Ordering::Equal);
+        assert_eq!(ranking.compare(&empty, &other), Ordering::Equal, "other criteria decide");
+        for pair in ranked[1..].windows(2) {
+            assert_eq!(ranking.compare(&pair[0], &pair[1]), Ordering::Less, "{pair:?}");
+        }
+        let by_offset = CopyRanking::new(ranked.to_vec(), false);
+        assert_eq!(by_offset.compare(&small, &large), Ordering::Equal);
+    }
+
+    #[test]
+    fn a_copy_ranks_at_least_like_one_that_it_contains() {
+        // The replica has heard of the new term first; its master has all that it has.
+        let (master, replica) = (copy(1, 1, 1, 500), copy(2, 1, 2, 400));
+        let ranking = CopyRanking::new(alloc::vec![master, replica], true);
+        assert_eq!(ranking.compare(&master, &replica), Ordering::Greater);
+        assert_eq!(ranking.effective_term(&master), Term::from_number(2));
+    }
+
+    /// A replica that copies another history still has the old id: it joins the two to one otherwise,
+    /// and the larger one would not be guarded any longer.
+    #[test]
+    fn a_loading_copy_joins_no_lineages() {
+        let (large, small) = (copy(1, 1, 0, 900), copy(2, 2, 2, 100));
+        let large = DataCopy { lineage: Some(HexId([8; 20])), ..large };
+        let info = ReplicationInfo { keys: 200, ..large.info };
+        let large = DataCopy { info, ..large };
+        let loading =
+            DataCopy { state: CopyState::Loading, lineage: large.lineage, ..copy(3, 2, 0, 900) };
+        let ranking = CopyRanking::new(alloc::vec![large, small, loading], true);
+        assert!(!ranking.same_lineage(&large, &small));
+        assert!(
+            ranking.is_protected_from(&large, &small) && !ranking.is_protected_from(&small, &large)
+        );
+    }
+}

@@ -1,0 +1,590 @@
+//! Brings Redis to the state that the role of this node requires (ELECTION 2.8, 2.10, 7).
+//!
+//! At the end of every tick, the node compares what its Redis replicates with what it should
+//! replicate, and sends at most one order. A failed order needs no special handling: a later tick
+//! finds the same difference. The steps of a vote, a promotion, a step-down and a switchover send
+//! their own orders.
+
+use alloc::format;
+use core::cmp::Ordering;
+use core::time::Duration;
+
+use crate::events::EventKind;
+use crate::ranking::{copy_state, directly_related, lost_bytes};
+use crate::role::Role;
+use crate::timers::{ORDER_RETRY_DELAY, ORDER_TIMEOUT, REPLICA_COUNT_DELAY, RESCUE_TIMEOUT};
+use crate::{
+    Action, CopyState, DataCopy, Election, Master, OrderError, RedisOrder, RedisRole, RedisState,
+    ReplicationInfo, RunId, Target, Time,
+};
+
+/// The order to the own Redis that is out, and the results that later orders depend on.
+#[derive(Debug, Default)]
+pub(crate) struct OrderTracker {
+    last_id: u64,
+    pending: Option<SentOrder>,
+    /// The last order that was refused or failed, and when.
+    last_failure: Option<(RedisOrder, Time)>,
+    promotion_failed_at: Option<Time>,
+    writes_paused: bool,
+    /// The copy that was saved before it is overwritten: run and offset.
+    rescued: Option<(RunId, u64)>,
+    min_replicas: Option<(RunId, u32)>,
+}
+
+/// An order that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct SentOrder {
+    id: u64,
+    order: RedisOrder,
+    sent_at: Time,
+}
+
+impl Election {
+    /// Brings the own Redis and the watched connection to where the role wants them.
+    pub(crate) fn reconcile(&mut self) {
+        self.reconcile_watch();
+        self.reconcile_min_replicas();
+        let now = self.now();
+        self.orders.expire_pending(now);
+        if let Some(order) = self.desired_order()
+            && self.orders.may_send(order, now)
+        {
+            self.send_local_order(order);
+        }
+    }
+
+    /// Every node keeps an identified connection to the last known master, unless that is its own
+    /// Redis.
+    fn reconcile_watch(&mut self) {
+        let wanted = self
+            .role
+            .last_leadership()
+            .map(|last| last.master)
+            .filter(|master| master.addr != self.settings.redis);
+        if self.remote_copies.watch(wanted) {
+            self.actions.push(Action::Watch(wanted));
+        }
+    }
+
+    // --- The order that the local Redis needs ---
+
+    /// The order that the local Redis needs, if any.
+    fn desired_order(&self) -> Option<RedisOrder> {
+        let info = self.local.info().filter(|info| self.local.is_responsive() && !info.loading)?;
+        if let Some(order) = self.order_for_restore(&info) {
+            return order;
+        }
+        if self.switchover().is_some() {
+            return None;
+        }
+        // Paused writes are those of clients, and at a replica the stream of its master.
+        let is_master = self
+            .leadership()
+            .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
+        let is_replica = info.role == RedisRole::Replica && self.leadership().is_some();
+        if self.orders.are_writes_paused() && (is_master || is_replica) {
+            return Some(RedisOrder::ResumeWrites);
+        }
+        if self.should_detach_with_leader(&info) {
+            return Some(RedisOrder::Detach);
+        }
+        if self.is_paused() {
+            return self.desired_order_in_pause(&info);
+        }
+        match self.role.current() {
+            // 4.9: a starting node leaves its Redis as it is, unless that is about to copy a stranger.
+            Role::Starting => self.is_upstream_silent_or_foreign().then_some(RedisOrder::Detach),
+            Role::Candidate(candidate) => {
+                let own_candidacy = candidate.candidacy();
+                if own_candidacy.is_some_and(|candidacy| candidacy.may_have_fenced()) {
+                    return None;
+                }
+                let deposed = self.local.is_deposed() && info.role == RedisRole::Master;
+                (deposed || self.should_detach_without_leader(own_candidacy.is_some()))
+                    .then_some(RedisOrder::Detach)
+            }
+            Role::Leading(leader) => self.order_to_follow(&leader.leadership.master),
+            Role::Following(leadership) => self.order_to_follow(&leadership.master),
+        }
+    }
+
+    /// What the local Redis has to do for the file; the outer `None`: it receives none.
+    pub(crate) fn order_for_restore(&self, info: &ReplicationInfo) -> Option<Option<RedisOrder>> {
+        let restore = self.restore.as_ref()?;
+        Some(match restore.term {
+            Some(_) => (!info.is_detached()).then_some(RedisOrder::Detach),
+            None => {
+                let attached = self.local.is_replica_of(restore.from);
+                (!attached).then_some(RedisOrder::Follow(restore.from))
+            }
+        })
+    }
+
+    /// A pause changes no master, but copies are protected then too: a replica is detached when its
+    /// master does not answer, and attached again when the master is back, or has moved, if it only has to continue
+    /// its stream.
+    fn desired_order_in_pause(&self, info: &ReplicationInfo) -> Option<RedisOrder> {
+        let master = match self.role.current() {
+            Role::Candidate(candidate) if candidate.candidacy().is_some() => return None,
+            // 5: the master of the leader that stepped down for another one.
+            Role::Candidate(_) | Role::Following(_)
+                if self.local.is_deposed() && info.role == RedisRole::Master =>
+            {
+                return Some(RedisOrder::Detach);
+            }
+            Role::Starting | Role::Candidate(_) if self.is_upstream_silent_or_foreign() => {
+                return Some(RedisOrder::Detach);
+            }
+            Role::Candidate(_) => self.surviving_master()?.master,
+            Role::Following(leadership) => leadership.master,
+            Role::Leading(leader) => leader.leadership.master,
+            Role::Starting => return None,
+        };
+        // A switchover or an election that began before the pause may have made a new master.
+        let continues = |remote: ReplicationInfo| {
+            info.replid == remote.replid2 && info.offset < remote.second_offset
+        };
+        let can_resync_partially =
+            info.replid == master.replid || self.watched_info_of(&master).is_some_and(continues);
+        let complete = copy_state(info) == CopyState::Complete;
+        // An announcement may be older than a stranger that uses the address by now.
+        let verified = self.leadership().is_none() || self.is_master_verified(&master);
+        if !can_resync_partially || !complete || !verified || master.addr == self.settings.redis {
+            return None;
+        }
+        if info.is_detached() {
+            return Some(RedisOrder::Follow(master.addr));
+        }
+        // It still follows the master from before. What a person told it to follow in the pause stays.
+        let master_changed =
+            self.local.replaceable_by().is_some_and(|run_id| run_id != master.run_id);
+        (master_changed && !self.local.is_replica_of(master.addr)).then_some(RedisOrder::Detach)
+    }
+
+    /// The order that makes the own Redis replicate this master, unless it does, is it, or must not.
+    /// A complete copy is detached first: nothing is added to it then, and what is read of it counts.
+    fn order_to_follow(&self, master: &Master) -> Option<RedisOrder> {
+        let info = self.local.info()?;
+        if master.addr == self.settings.redis || info.run_id == master.run_id {
+            return None;
+        }
+        let complete = copy_state(&info) == CopyState::Complete;
+        if self.local.is_replica_of(master.addr) {
+            // It may have been pointed there when another Redis had that address, or another copy.
+            let compared = info.link_up || self.local.replaceable_by() == Some(master.run_id);
+            return (complete && !compared).then_some(RedisOrder::Detach);
+        }
+        if !self.is_master_verified(master) {
+            return None;
+        }
+        if complete && !info.is_detached() {
+            let lost = self.watched_info_of(master).map_or(0, |remote| lost_bytes(&info, &remote));
+            let rescued = self.orders.is_rescued(&info);
+            let rescue = self.settings.has_rescue_dir && !rescued && lost > 0;
+            return Some(if rescue { RedisOrder::Rescue } else { RedisOrder::Detach });
+        }
+        (!self.must_stay_detached(master)).then_some(RedisOrder::Follow(master.addr))
+    }
+
+    /// Whether the local copy ranks, or may rank, before that of the leader's master: then it stays
+    /// detached until the leader has stepped down for it (4.8).
+    fn must_stay_detached(&self, master: &Master) -> bool {
+        let own = self.local.copy().filter(|copy| copy.state == CopyState::Complete);
+        let (Some(own), Some(leadership)) = (own, self.leadership()) else { return false };
+        let yielded = self.step_downs.preferred_master() == Some(master.run_id);
+        if yielded || self.settings.ablation.discard_unread {
+            return false;
+        }
+        match self.copy_of_master(&leadership) {
+            Some(copy) if copy.info.role == RedisRole::Master => {
+                let same_lineage =
+                    own.lineage == Some(master.lineage) || directly_related(&own, &copy);
+                (same_lineage || !self.settings.ablation.no_lineage_guard)
+                    && self.ranking().compare(&own, &copy) == Ordering::Greater
+            }
+            // Not read since its promotion.
+            _ => true,
+        }
+    }
+
+    /// 2.10 for a node with a leader: its Redis replicates an address that belongs to no heard node, and cannot be attached
+    /// to the master now. It would copy whatever uses that address next.
+    fn should_detach_with_leader(&self, info: &ReplicationInfo) -> bool {
+        let Some(watched) = self.leadership().and(self.remote_copies.watched()) else {
+            return false;
+        };
+        let is_lost = if info.upstream == Some(watched.master.addr) {
+            // A first copy is not interrupted: the master may be silent because it forks for that copy.
+            copy_state(info) == CopyState::Complete
+                && watched.silent_since.is_some_and(|since| self.local.drained_since(since))
+        } else {
+            // In a pause a person may have chosen any master, so only the address of a former node counts.
+            let mut known = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
+            let is_former_node =
+                self.is_paused() && known.any(|heartbeat| heartbeat.redis == info.upstream);
+            is_former_node || watched.gone || watched.silent_since.is_some()
+        };
+        let mut heard = self.peers.heartbeats(self.now());
+        is_lost
+            && info.is_attached()
+            && heard.all(|(_, _, heartbeat)| heartbeat.redis != info.upstream)
+    }
+
+    /// 2.10: a replica is detached if its link is down or its master does not answer, and its leader
+    /// is not heard, because another program may use the master's address later. If one already
+    /// answers there, the link is dead and the replica has not noticed. It is detached as soon as it
+    /// has applied all received data, or `at_once`: when it notices, it would copy the data of the
+    /// stranger.
+    fn should_detach_without_leader(&self, immediately: bool) -> bool {
+        let Some(info) = self.local.info() else { return false };
+        let replaced = self.remote_copies.watched().is_some_and(|watched| {
+            info.upstream == Some(watched.master.addr)
+                && watched.replaced_at.is_some_and(|at| immediately || self.local.drained_since(at))
+        });
+        // Also a replica of a host name, which has no `upstream`.
+        info.role == RedisRole::Replica
+            && !info.is_detached()
+            // Detached, it would look like a copy of the hive (2.11).
+            && !info.is_loading_from_sidecar()
+            && (!info.link_up || replaced || self.is_upstream_silent_or_foreign())
+            && self.are_probes_done()
+            && self.surviving_master().is_none_or(|surviving| info.upstream != Some(surviving.master.addr))
+            // What follows the successor of a planned change will be fed by it in a moment.
+            && !self.hold.is_active()
+    }
+
+    /// 2.10 for a node without a leader: the master of its Redis does not answer, or something that
+    /// never belonged to this hive answers there. Redis itself may report a working link for up to a
+    /// minute.
+    fn is_upstream_silent_or_foreign(&self) -> bool {
+        let attached = self.local.info().filter(ReplicationInfo::is_attached);
+        let Some(upstream) = attached.and_then(|info| info.upstream) else { return false };
+        let (now, since) = match self.role.current() {
+            Role::Candidate(candidate) => (self.now(), candidate.started_at()),
+            _ => (self.now(), self.clock.woke_at()),
+        };
+        let probe = self.probes.fresh(upstream, now).filter(|probe| probe.sent_at >= since);
+        match probe.map(|probe| probe.state) {
+            Some(RedisState::Up(info)) => !self.belongs_to_hive(upstream, &info),
+            Some(RedisState::Busy) | None => false,
+            // One that hangs for a moment is waited for.
+            Some(RedisState::Silent | RedisState::Gone | RedisState::Unusable) => {
+                now.since(since) >= self.settings.peer_timeout
+            }
+        }
+    }
+
+    // --- Sending orders ---
+
+    /// Gives the own Redis an order.
+    pub(crate) fn send_local_order(&mut self, order: RedisOrder) {
+        let Some(run_id) = self.local.run_id() else { return };
+        let id = self.orders.record_sent(order, self.now());
+        if let RedisOrder::Follow(_) = order {
+            self.record_sync_origin();
+            self.step_downs.set_preferred_master(None);
+            self.local
+                .set_replaceable_by(self.leadership().map(|leadership| leadership.master.run_id));
+            // Its copy may be replaced.
+            self.store_metadata();
+        }
+        self.actions.push(Action::Redis { id, target: Target::Local, run_id, order });
+    }
+
+    pub(crate) fn record_order_done(
+        &mut self,
+        id: u64,
+        result: Result<ReplicationInfo, OrderError>,
+        now: Time,
+    ) {
+        if self.record_switchover_order_done(id, &result) {
+            return self.record_switchover_info(result, now);
+        }
+        let Some((order, sent_at)) = self.orders.complete(id, result.is_ok(), now) else { return };
+        if let Ok(info) = &result {
+            self.record_local_info(*info, now);
+        }
+        if order == RedisOrder::Rescue {
+            self.orders.set_rescued(self.local.info());
+        }
+        if let RedisOrder::Promote { .. } = order {
+            let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
+            // A master without a leader is detached by `steer`.
+            if result.is_ok() && !expected {
+                self.local.set_deposed(true);
+            }
+            if result.is_ok() {
+                let duration = now.since(sent_at);
+                self.report(EventKind::Promoted { duration }, self.epochs.joined(), "");
+            }
+            self.record_promotion(result);
+        }
+    }
+
+    // --- `min-replicas-to-write` of the master ---
+
+    /// Tells the master how many replicas a write needs now, when that changes.
+    pub(crate) fn reconcile_min_replicas(&mut self) {
+        // 8.3: Redis refuses a write that would not be confirmed.
+        let sync = if self.sync.is_enabled() { self.required_copies() } else { 0 };
+        let setting = self.orders.min_replicas().is_some_and(|(_, replicas)| replicas > 0);
+        if self.settings.min_replicas == 0 && sync == 0 && !setting {
+            return;
+        }
+        let Some(leadership) =
+            self.leadership().filter(|leadership| leadership.leader == self.settings.me)
+        else {
+            return self.reset_min_replicas();
+        };
+        let now = self.now();
+        let followers = self.peers.reachable(now).filter(|(_, peer, heartbeat)| {
+            let following = heartbeat
+                .following
+                .is_some_and(|following| following.leadership.leader == leadership.leader);
+            // A moment after a change of the master, a replica may still be in sync with the one before.
+            let is_in_sync =
+                |copy: DataCopy| copy.in_sync && is_attached_to(&copy, &leadership.master);
+            let counted =
+                heartbeat.redis_responsive && now.since(peer.healthy_since) >= REPLICA_COUNT_DELAY;
+            following && counted && heartbeat.copy.is_some_and(is_in_sync)
+        });
+        let own = leadership.master.addr != self.settings.redis
+            && self.local.is_responsive()
+            && now.since(self.local.responsive_since()) >= REPLICA_COUNT_DELAY
+            && self
+                .local
+                .copy()
+                .is_some_and(|copy| copy.in_sync && is_attached_to(&copy, &leadership.master));
+        let in_sync = followers.count() as u32 + u32::from(own);
+        // The replicas of a new master come in a moment. Until then its writes wait for them in the proxies.
+        let covers_master =
+            |(run, replicas): (RunId, u32)| run == leadership.master.run_id && replicas >= sync;
+        let already_set = self.orders.min_replicas().is_some_and(covers_master);
+        let leader_for = self.role.leader().map(|leader| now.since(leader.started_at));
+        let delay_elapsed = leader_for >= Some(REPLICA_COUNT_DELAY);
+        let sync = if delay_elapsed || already_set { sync } else { 0 };
+        let configured = self.settings.min_replicas;
+        let replicas = configured.min(in_sync).max(self.min_replicas_floor()).max(sync);
+        let setting = Some((leadership.master.run_id, replicas));
+        if self.orders.min_replicas() == setting {
+            return;
+        }
+        self.orders.set_min_replicas(setting);
+        if replicas < configured {
+            let text = format!(
+                "writes need only {replicas} replicas for now, not {configured}, because {in_sync} are in sync"
+            );
+            self.report(EventKind::Warning, leadership.epoch, text);
+        }
+        let target = if leadership.master.addr == self.settings.redis {
+            Target::Local
+        } else {
+            Target::Watched
+        };
+        self.actions.push(Action::SetMinReplicas {
+            target,
+            run_id: leadership.master.run_id,
+            replicas,
+        });
+    }
+
+    /// A master that has become a replica begins without the number when it is master again.
+    fn reset_min_replicas(&mut self) {
+        let own = self.local.info();
+        let is_own = |(run_id, _): &(RunId, u32)| own.is_some_and(|own| own.run_id == *run_id);
+        let Some((run_id, replicas)) = self.orders.min_replicas().filter(is_own) else {
+            self.orders.set_min_replicas(None);
+            return;
+        };
+        if own.is_some_and(|own| own.role == RedisRole::Replica) {
+            self.orders.set_min_replicas(None);
+            if replicas > 0 {
+                self.actions.push(Action::SetMinReplicas {
+                    target: Target::Local,
+                    run_id,
+                    replicas: 0,
+                });
+            }
+        }
+    }
+
+    /// The number of replicas that a write needs however few are there: with a quorum the others must be able to have it.
+    pub(crate) fn min_replicas_floor(&self) -> u32 {
+        self.settings.min_replicas.min(self.settings.quorum.saturating_sub(1))
+    }
+}
+
+impl OrderTracker {
+    /// The number of an order that is not for the own Redis, or that its sender keeps itself.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Notes an order to the own Redis, which replaces an earlier order. Returns its number.
+    pub(crate) fn record_sent(&mut self, order: RedisOrder, now: Time) -> u64 {
+        let id = self.next_id();
+        self.pending = Some(SentOrder { id, order, sent_at: now });
+        id
+    }
+
+    /// The order that is out.
+    pub(crate) fn pending(&self) -> Option<RedisOrder> {
+        self.pending.map(|pending| pending.order)
+    }
+
+    /// An order of a switchover went to the own Redis and replaced an earlier order.
+    pub(crate) fn record_switchover_order(&mut self, order: RedisOrder) {
+        self.pending = None;
+        match order {
+            RedisOrder::PauseWrites { .. } => self.writes_paused = true,
+            RedisOrder::ResumeWrites => self.writes_paused = false,
+            _ => {}
+        }
+    }
+
+    /// The own Redis is gone, and with it all that was ordered.
+    pub(crate) fn record_redis_gone(&mut self) {
+        (self.pending, self.writes_paused) = (None, false);
+    }
+
+    /// Abandons an order that has had no result for too long.
+    pub(crate) fn expire_pending(&mut self, now: Time) {
+        let timeout = |pending: &SentOrder| {
+            if pending.order == RedisOrder::Rescue { RESCUE_TIMEOUT } else { ORDER_TIMEOUT }
+        };
+        self.pending.take_if(|pending| now.since(pending.sent_at) >= timeout(pending));
+    }
+
+    /// The order with this number has ended. Returns it and when it was sent, or `None` if another one replaced it.
+    pub(crate) fn complete(
+        &mut self,
+        id: u64,
+        succeeded: bool,
+        now: Time,
+    ) -> Option<(RedisOrder, Time)> {
+        let SentOrder { order, sent_at, .. } = self.pending.take_if(|pending| pending.id == id)?;
+        if !succeeded {
+            self.last_failure = Some((order, now));
+        }
+        // One that is refused is not repeated for ever: the pause ends by itself.
+        if order == RedisOrder::ResumeWrites {
+            self.writes_paused = false;
+        }
+        Some((order, sent_at))
+    }
+
+    /// Whether this order may be given now. What is being saved is not to be disturbed.
+    pub(crate) fn may_send(&self, order: RedisOrder, now: Time) -> bool {
+        let pending = self.pending();
+        !self.failed_within(order, ORDER_RETRY_DELAY, now)
+            && pending != Some(RedisOrder::Rescue)
+            && pending != Some(order)
+    }
+
+    /// Whether this order was the last one that was refused or failed, within this time.
+    pub(crate) fn failed_within(&self, order: RedisOrder, window: Duration, now: Time) -> bool {
+        self.last_failure.is_some_and(|(failed, at)| failed == order && now.since(at) < window)
+    }
+
+    /// The own Redis could not be promoted, or must not be for a while.
+    pub(crate) fn record_promotion_failure(&mut self, now: Time) {
+        self.promotion_failed_at = Some(now);
+    }
+
+    /// Whether that was within this time.
+    pub(crate) fn promotion_failed_within(&self, window: Duration, now: Time) -> bool {
+        self.promotion_failed_at.is_some_and(|at| now.since(at) < window)
+    }
+
+    /// The writes of the own Redis are, or may be, paused (6, 8).
+    pub(crate) fn mark_writes_paused(&mut self) {
+        self.writes_paused = true;
+    }
+
+    /// Whether the writes of the own Redis may be paused.
+    pub(crate) fn are_writes_paused(&self) -> bool {
+        self.writes_paused
+    }
+
+    /// This copy was saved, or could not be.
+    pub(crate) fn set_rescued(&mut self, copy: Option<ReplicationInfo>) {
+        self.rescued = copy.map(|copy| (copy.run_id, copy.offset));
+    }
+
+    /// Whether exactly this copy was saved, or could not be.
+    pub(crate) fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
+        self.rescued == Some((copy.run_id, copy.offset))
+    }
+
+    /// The newest setting for the master: its run, and the number of replicas that a write needs.
+    pub(crate) fn min_replicas(&self) -> Option<(RunId, u32)> {
+        self.min_replicas
+    }
+
+    /// Notes that setting; `None`: this node does not lead.
+    pub(crate) fn set_min_replicas(&mut self, setting: Option<(RunId, u32)>) {
+        self.min_replicas = setting;
+    }
+}
+
+/// Whether the Redis with this copy is connected to this master as its replica.
+pub(crate) fn is_attached_to(copy: &DataCopy, master: &Master) -> bool {
+    copy.info.link_up && copy.info.upstream == Some(master.addr)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DETACH: RedisOrder = RedisOrder::Detach;
+
+    #[test]
+    fn only_the_newest_order_ends() {
+        let mut orders = OrderTracker::default();
+        let old = orders.record_sent(DETACH, Time(0));
+        let new = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
+        assert_eq!(orders.complete(old, true, Time(1)), None);
+        assert_eq!(orders.pending(), Some(RedisOrder::ResumeWrites));
+        assert_eq!(orders.complete(new, true, Time(1)), Some((RedisOrder::ResumeWrites, Time(0))));
+        assert_eq!(orders.pending(), None);
+    }
+
+    #[test]
+    fn a_refused_order_waits_before_it_is_repeated() {
+        let mut orders = OrderTracker::default();
+        assert!(orders.may_send(DETACH, Time(0)));
+        let id = orders.record_sent(DETACH, Time(0));
+        assert!(!orders.may_send(DETACH, Time(0)), "it is out");
+        orders.complete(id, false, Time(0));
+        assert!(!orders.may_send(DETACH, Time(0)));
+        assert!(orders.may_send(RedisOrder::ResumeWrites, Time(0)), "another one does not wait");
+        assert!(orders.may_send(DETACH, Time(0) + ORDER_RETRY_DELAY));
+    }
+
+    #[test]
+    fn nothing_disturbs_a_save_and_it_may_take_long() {
+        let mut orders = OrderTracker::default();
+        orders.record_sent(RedisOrder::Rescue, Time(0));
+        assert!(!orders.may_send(DETACH, Time(0)));
+        orders.expire_pending(Time(0) + ORDER_TIMEOUT);
+        assert_eq!(orders.pending(), Some(RedisOrder::Rescue));
+        orders.expire_pending(Time(0) + RESCUE_TIMEOUT);
+        assert_eq!(orders.pending(), None);
+    }
+
+    #[test]
+    fn a_pause_of_writes_ends_with_the_order_or_with_redis() {
+        let mut orders = OrderTracker::default();
+        orders.record_switchover_order(RedisOrder::PauseWrites { ms: 1 });
+        orders.record_switchover_order(DETACH);
+        assert!(orders.are_writes_paused());
+        let id = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
+        orders.complete(id, false, Time(0));
+        assert!(!orders.are_writes_paused(), "even if it was refused");
+        orders.mark_writes_paused();
+        orders.record_redis_gone();
+        assert!(!orders.are_writes_paused());
+    }
+}

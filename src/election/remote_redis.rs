@@ -1,0 +1,734 @@
+//! What this node reads from the Redis servers of other nodes, and the search for a surviving
+//! master (ELECTION 4.3).
+//!
+//! There are two sources. The last known master is *watched* over a permanent connection on which
+//! its run id was checked. Other servers are *probed* with a single `INFO`. If only the leader's
+//! sidecar has died, the probes find its Redis still running as master, and the election keeps that
+//! master instead of promoting a replica that may lack writes.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::time::Duration;
+
+use crate::frame::SurvivingMaster;
+use crate::ranking::copy_state;
+use crate::role::Role;
+use crate::timers::{MAX_PROBE_AGE, PROBE_TIMEOUT};
+use crate::{
+    Action, CopyState, DataCopy, Election, Epoch, HexId, Leadership, Master, NodeId, RedisAddr,
+    RedisRole, RedisState, ReplId, ReplicationInfo, RunId, Time, Version,
+};
+
+/// Number of Redis addresses that are probed at the same time. All are probed eventually: the most
+/// important ones first, the others in turn. The limit leaves room for single probes.
+const MAX_CONCURRENT_PROBES: usize = 56;
+
+/// The copies elsewhere.
+#[derive(Debug)]
+pub(crate) struct RemoteCopies {
+    watched: Option<WatchedMasterState>,
+    copy_seen_at: Time,
+    /// What each peer had of the own master's stream when it was last heard.
+    peer_offsets: BTreeMap<NodeId, (ReplId, u64)>,
+}
+
+/// The master that is watched over an identified connection.
+#[derive(Debug)]
+pub(crate) struct WatchedMasterState {
+    /// The run that is meant.
+    pub(crate) master: Master,
+    /// The newest copy state of that run, and when it arrived.
+    pub(crate) info: Option<(ReplicationInfo, Time)>,
+    /// When it last answered anything.
+    pub(crate) heard_at: Option<Time>,
+    /// Since when it does not answer.
+    pub(crate) silent_since: Option<Time>,
+    /// It is gone, restarted, or another one.
+    pub(crate) gone: bool,
+    /// Since when another run answers at its address.
+    pub(crate) replaced_at: Option<Time>,
+}
+
+/// All probes.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeCache {
+    slots: BTreeMap<RedisAddr, ProbeSlot>,
+}
+
+/// One address that was asked.
+#[derive(Debug, Default)]
+struct ProbeSlot {
+    /// The question that is out, and the best copy known when it was sent.
+    pending: Option<(Time, Option<DataCopy>)>,
+    /// The newest answer.
+    outcome: Option<ProbeOutcome>,
+}
+
+/// What was found at an address.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(crate) struct ProbeOutcome {
+    pub(crate) state: RedisState,
+    /// When the question was sent: everything in the answer is younger.
+    pub(crate) sent_at: Time,
+    /// The best copy known when the question was sent: a living master is not behind it.
+    pub(crate) best_copy: Option<DataCopy>,
+    received_at: Time,
+}
+
+/// Where a master might be.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeTargets {
+    /// Somebody says that the master is there.
+    pub(crate) likely_masters: BTreeSet<RedisAddr>,
+    /// These, and all other addresses at which a Redis of this hive may be.
+    pub(crate) all: BTreeSet<RedisAddr>,
+}
+
+impl Election {
+    // --- The master of a leadership ---
+
+    pub(crate) fn record_watched_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
+        if self.remote_copies.record_state(addr, state, now)
+            && let RedisState::Up(info) = state
+        {
+            self.sessions.record_poll(&info, now);
+        }
+    }
+
+    /// The copy of the master that this node leads or follows, as far as it is known.
+    pub(crate) fn master_copy(&self) -> Option<DataCopy> {
+        let leadership = self.leadership()?;
+        let own = self.local.copy();
+        match own.filter(|own| own.info.run_id == leadership.master.run_id) {
+            Some(own) => Some(own),
+            None => self.copy_of_master(&leadership),
+        }
+    }
+
+    /// The copy of the master of a leadership, from the watched connection, a probe, or its node.
+    /// The newest one counts, so one that was read after the promotion comes before others.
+    pub(crate) fn copy_of_master(&self, leadership: &Leadership) -> Option<DataCopy> {
+        let master = leadership.master;
+        let watched = self.remote_copies.watched_info();
+        let probed =
+            self.probes.fresh(master.addr, self.now()).and_then(|probe| match probe.state {
+                RedisState::Up(info) => Some(info),
+                _ => None,
+            });
+        let observed = watched.map(|(info, _)| info).into_iter().chain(probed);
+        let observed = observed.map(|info| self.copy_from_info(info, None));
+        let heartbeats = self.peers.heartbeats(self.now());
+        let reported = heartbeats.filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let of_run = observed.chain(reported).filter(|copy| copy.info.run_id == master.run_id);
+        let newest = of_run.max_by_key(|copy| (copy.info.role == RedisRole::Master, copy.offset));
+        let copy = newest?;
+        // If no node reports the term, the stored one counts.
+        let term = self.term_of(master.run_id).or(copy.term);
+        Some(DataCopy { lineage: Some(master.lineage), provisional_lineage: false, term, ..copy })
+    }
+
+    /// The copy state of the run that is master, as far as it is known.
+    pub(crate) fn master_info(&self, run_id: HexId) -> Option<ReplicationInfo> {
+        let own = self.local.info();
+        let watched = self.remote_copies.watched_info();
+        let reported =
+            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        own.into_iter()
+            .chain(watched.map(|(info, _)| info))
+            .chain(reported.map(|copy| copy.info))
+            .find(|info| info.run_id == run_id && info.role == RedisRole::Master)
+    }
+
+    /// What the watched connection shows of this master.
+    pub(crate) fn watched_info_of(&self, master: &Master) -> Option<ReplicationInfo> {
+        let watched = self.remote_copies.watched_run(master.run_id)?;
+        watched.info.map(|(info, _)| info)
+    }
+
+    fn watched_info_at(&self, addr: RedisAddr) -> Option<ReplicationInfo> {
+        let watched = self.remote_copies.watched().filter(|watched| watched.master.addr == addr)?;
+        watched.info.map(|(info, _)| info)
+    }
+
+    /// When the master's copy was last read.
+    pub(crate) fn master_read_at(&self) -> Option<Time> {
+        let leadership = self.leadership()?;
+        if leadership.master.addr == self.settings.redis {
+            return self.local.read_at();
+        }
+        self.remote_copies.watched_info().map(|(_, at)| at)
+    }
+
+    /// The newest reported offset of the master that this node follows, and when it arrived.
+    pub(crate) fn reported_master_offset(&self) -> Option<(u64, Time)> {
+        let leadership = self.leadership()?;
+        if let Some((info, at)) = self.remote_copies.watched_info()
+            && info.run_id == leadership.master.run_id
+        {
+            return Some((info.offset, at));
+        }
+        let peer = self.peers.heard(leadership.leader, self.now())?;
+        let copy = peer.heartbeat.as_ref().and_then(|heartbeat| heartbeat.copy)?;
+        (copy.info.run_id == leadership.master.run_id).then_some((copy.offset, peer.heartbeat_at))
+    }
+
+    /// Whether the master takes orders now.
+    pub(crate) fn is_master_responsive(&self) -> bool {
+        if !self.is_acting_leader() {
+            return self.local.is_responsive();
+        }
+        self.remote_copies.watched().is_some_and(|watched| {
+            let info_at = watched.info.map(|(_, at)| at);
+            !watched.gone && watched.silent_since.is_none() && info_at == watched.heard_at
+        })
+    }
+
+    /// 2.10: whether this run of Redis answers at the master's address. An announcement may be
+    /// older than a stranger that uses the address by now.
+    pub(crate) fn is_master_verified(&self, master: &Master) -> bool {
+        self.remote_copies.watched_run(master.run_id).is_some_and(|watched| {
+            watched.info.is_some() && !watched.gone && watched.silent_since.is_none()
+        })
+    }
+
+    // --- Probes ---
+
+    pub(crate) fn record_probe_result(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
+        if addr == self.settings.redis {
+            return self.reachability.record_probe(state);
+        }
+        self.probes.record(addr, state, now);
+        if let (RedisState::Up(info), Some(probe)) = (state, self.probes.fresh(addr, now)) {
+            self.sessions.record_reading(&info, probe.sent_at);
+        }
+    }
+
+    pub(crate) fn probed_state(&self, addr: RedisAddr) -> Option<RedisState> {
+        self.probes.fresh(addr, self.now()).map(|probe| probe.state)
+    }
+
+    /// 4.3: where a master might be: the last one known, what the own Redis replicates and so on up
+    /// the chain, what others see, and every listed address.
+    pub(crate) fn probe_targets(&self) -> ProbeTargets {
+        let now = self.now();
+        let mut likely_masters = BTreeSet::new();
+        likely_masters.extend(self.role.last_leadership().map(|last| last.master.addr));
+        likely_masters.extend(self.local.info().and_then(|info| info.upstream));
+        for (_, probe) in self.probes.all_fresh(now) {
+            if let RedisState::Up(info) = probe.state {
+                likely_masters.extend(info.upstream);
+            }
+        }
+        for (_, _, heartbeat) in self.peers.heartbeats(now) {
+            likely_masters
+                .extend(heartbeat.surviving_master.map(|surviving| surviving.master.addr));
+            likely_masters
+                .extend(heartbeat.following.map(|following| following.leadership.master.addr));
+        }
+        let is_remote_master =
+            |addr: &RedisAddr| addr.may_be_master() && *addr != self.settings.redis;
+        likely_masters.retain(is_remote_master);
+        let reported = self.peers.heartbeats(now).filter_map(|(_, _, heartbeat)| heartbeat.redis);
+        let listed = self.addresses.listed().map(|(addr, _)| self.redis_addr_of(addr));
+        // Collected at once: there may be hundreds, and every turn of an election asks several times.
+        let all = likely_masters
+            .iter()
+            .copied()
+            .chain(reported)
+            .chain(listed)
+            .filter(is_remote_master)
+            .collect();
+        ProbeTargets { likely_masters, all }
+    }
+
+    /// Asks every target that has no answer younger than `after`.
+    pub(crate) fn probe_all(&mut self, not_before: Time) {
+        self.probe_each(|_, _| not_before);
+    }
+
+    fn probe_each(&mut self, not_before: impl Fn(&Election, RedisAddr) -> Time) {
+        let (now, targets, best_copy) = (self.now(), self.probe_targets(), self.best_copy(None));
+        self.probes.retain(&targets);
+        let mut budget = MAX_CONCURRENT_PROBES.saturating_sub(self.probes.pending_count(now));
+        if budget == 0 {
+            return;
+        }
+        let mut addresses: Vec<RedisAddr> = targets.all.iter().copied().collect();
+        if addresses.len() > budget {
+            let rank = |addr: &RedisAddr| {
+                (!targets.likely_masters.contains(addr), self.probes.last_sent_at(*addr))
+            };
+            addresses.sort_by_cached_key(rank);
+        }
+        for addr in addresses {
+            if budget == 0 {
+                return;
+            }
+            let not_before = not_before(self, addr);
+            budget -= usize::from(self.probes.request(
+                addr,
+                not_before,
+                now,
+                best_copy,
+                &mut self.actions,
+            ));
+        }
+    }
+
+    /// Probes the addresses that were not probed since the election began. An earlier probe without
+    /// an answer also counts if the leader was already silent then, because waiting for silence
+    /// takes the whole election timeout.
+    pub(crate) fn probe_for_campaign(&mut self, started_at: Time) {
+        let refresh_before = self.now() - self.settings.heartbeat_interval * 2;
+        let not_before = |election: &Election, addr| {
+            if election.was_silent_before_campaign(addr, started_at) {
+                election.early_probe_start(started_at)
+            } else {
+                started_at
+            }
+            .max(refresh_before)
+        };
+        self.probe_each(not_before);
+    }
+
+    /// Whether the search of a campaign that began then has given what it can.
+    pub(crate) fn campaign_probes_done(&self, started_at: Time) -> bool {
+        let recent = started_at - self.settings.heartbeat_interval * 2;
+        let replicas: BTreeSet<RedisAddr> = self
+            .peers
+            .heartbeats(self.now())
+            .filter(|(_, peer, heartbeat)| {
+                let replica = |copy: DataCopy| copy.info.role == RedisRole::Replica;
+                peer.heartbeat_at >= recent && heartbeat.copy.is_some_and(replica)
+            })
+            .filter_map(|(_, _, heartbeat)| heartbeat.redis)
+            .collect();
+        // A replica whose node is heard is not a living master, so its answer is not waited for.
+        self.probe_targets().all.into_iter().all(|addr| {
+            self.probes.has_outcome_since(addr, started_at)
+                || self.was_silent_before_campaign(addr, started_at)
+                || replicas.contains(&addr)
+        })
+    }
+
+    fn early_probe_start(&self, started_at: Time) -> Time {
+        started_at - self.settings.election_timeout * 3
+    }
+
+    fn was_silent_before_campaign(&self, addr: RedisAddr, started_at: Time) -> bool {
+        let is_down = |state| matches!(state, RedisState::Silent | RedisState::Gone);
+        let early = self.early_probe_start(started_at);
+        self.probes.fresh(addr, self.now()).is_some_and(|a| a.sent_at >= early && is_down(a.state))
+    }
+
+    /// Whether all targets answered a probe that is at least as recent as `after`. With
+    /// `not_silent`, targets that did not answer the last time are not waited for.
+    pub(crate) fn all_probed_since(&self, not_before: Time, skip_silent: bool) -> bool {
+        self.probe_targets().all.into_iter().all(|addr| {
+            let silent = || {
+                self.probes.fresh(addr, self.now()).is_some_and(|a| a.state == RedisState::Silent)
+            };
+            self.probes.has_outcome_since(addr, not_before) || (skip_silent && silent())
+        })
+    }
+
+    /// Whether the search for a living master has given what it can.
+    pub(crate) fn are_probes_done(&self) -> bool {
+        match self.role.current() {
+            Role::Candidate(candidate) => candidate.probes_done(),
+            Role::Starting => {
+                self.all_probed_since(self.clock.woke_at(), false)
+                    || self.now().since(self.clock.woke_at()) >= self.settings.election_timeout
+            }
+            _ => true,
+        }
+    }
+
+    /// Answers to older questions say nothing about whether a master lives.
+    pub(crate) fn oldest_valid_probe(&self) -> Time {
+        match self.role.current() {
+            Role::Starting => {
+                self.clock.woke_at().max(self.now() - self.settings.heartbeat_interval * 3)
+            }
+            Role::Candidate(candidate) => candidate.started_at(),
+            Role::Following(_) | Role::Leading(_) => self.now() - MAX_PROBE_AGE,
+        }
+    }
+
+    // --- The surviving master ---
+
+    /// 4.3: the living master that this node sees: the one with the highest epoch, then by data.
+    pub(crate) fn surviving_master(&self) -> Option<SurvivingMaster> {
+        if self.settings.ablation.no_surviving_master {
+            return None;
+        }
+        let (now, since) = (self.now(), self.oldest_valid_probe());
+        let fresh = self.probes.all_fresh(now).filter(|(_, probe)| probe.sent_at >= since);
+        let found = fresh.filter_map(|(addr, probe)| {
+            let info = match probe.state {
+                RedisState::Up(info) => info,
+                RedisState::Busy => self.watched_info_at(addr)?,
+                _ => return None,
+            };
+            self.as_surviving_master(addr, &info, probe.best_copy)
+        });
+        let mut surviving: Vec<SurvivingMaster> =
+            found.chain(self.local_surviving_master()).collect();
+        if surviving.len() > 1 {
+            let ranking = self.ranking();
+            surviving.sort_by(|a, b| {
+                let by_data = || {
+                    ranking.compare(
+                        &self.copy_of_surviving_master(a),
+                        &self.copy_of_surviving_master(b),
+                    )
+                };
+                a.epoch.cmp(&b.epoch).then_with(by_data).then(a.master.addr.cmp(&b.master.addr))
+            });
+        }
+        surviving.pop()
+    }
+
+    fn local_surviving_master(&self) -> Option<SurvivingMaster> {
+        let info = self.local.info()?;
+        // A running order may still change the copy state.
+        let is_idle = self.orders.pending().is_none() && self.local.silent_since().is_none();
+        if self.local.is_deposed() || self.local.is_gone() || !is_idle {
+            return None;
+        }
+        // A copy of the stream that this master writes can only be behind, whatever the two readings show.
+        self.as_surviving_master(self.settings.redis, &info, self.best_copy(Some(info.replid)))
+    }
+
+    fn as_surviving_master(
+        &self,
+        addr: RedisAddr,
+        info: &ReplicationInfo,
+        best_copy: Option<DataCopy>,
+    ) -> Option<SurvivingMaster> {
+        let complete = copy_state(info) == CopyState::Complete;
+        if info.role != RedisRole::Master || !complete || !self.belongs_to_hive(addr, info) {
+            return None;
+        }
+        let lineage = self.lineage_of(info);
+        let copy = self.copy_from_info(*info, Some(lineage));
+        if best_copy
+            .is_some_and(|best_copy| self.ranking().compare(&best_copy, &copy) == Ordering::Greater)
+        {
+            return None;
+        }
+        Some(SurvivingMaster {
+            epoch: self.last_epoch_as_master(info.run_id),
+            master: Master { addr, run_id: info.run_id, replid: info.replid, lineage },
+            offset: info.offset,
+            dataset_bytes: info.dataset_bytes,
+            keys: info.keys,
+        })
+    }
+
+    /// The highest epoch in which this run was master, as far as reachable nodes know.
+    fn last_epoch_as_master(&self, run_id: HexId) -> Epoch {
+        let own = self
+            .role
+            .last_leadership()
+            .filter(|last| last.master.run_id == run_id)
+            .map(|last| last.epoch);
+        let others = self.peers.heartbeats(self.now()).flat_map(|(_, _, heartbeat)| {
+            let surviving =
+                heartbeat.surviving_master.map(|surviving| (surviving.master, surviving.epoch));
+            let following = heartbeat
+                .following
+                .map(|following| (following.leadership.master, following.leadership.epoch));
+            surviving.into_iter().chain(following)
+        });
+        let others = others.filter(|(master, _)| master.run_id == run_id).map(|(_, epoch)| epoch);
+        others.chain(own).max().unwrap_or_default()
+    }
+
+    /// The copy of a living master: as its node states it or this one read it, else as much as others state.
+    pub(crate) fn copy_of_surviving_master(&self, surviving: &SurvivingMaster) -> DataCopy {
+        let (now, run_id) = (self.now(), surviving.master.run_id);
+        let same = |copy: &DataCopy| copy.info.run_id == run_id;
+        let copies = self.peers.heartbeats(now).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        if let Some(reported) = copies.chain(self.local.copy()).find(same) {
+            return reported;
+        }
+        let read = self.probes.fresh(surviving.master.addr, now).map(|probe| probe.state);
+        if let Some(RedisState::Up(info)) = read
+            && info.run_id == run_id
+        {
+            return self.copy_from_info(info, Some(surviving.master.lineage));
+        }
+        let info = ReplicationInfo {
+            run_id,
+            version: Version::default(),
+            role: RedisRole::Master,
+            loading: false,
+            loaded_bytes: 0,
+            has_backlog: true,
+            offset: surviving.offset,
+            keys: surviving.keys,
+            dataset_bytes: surviving.dataset_bytes,
+            replid: surviving.master.replid,
+            replid2: HexId::NONE,
+            second_offset: 0,
+            upstream: None,
+            link_up: false,
+            syncing: false,
+            replicas: 0,
+        };
+        self.copy_from_info(info, Some(surviving.master.lineage))
+    }
+
+    /// The copy of a master that was asked, and not stated by its node.
+    pub(crate) fn copy_from_info(&self, info: ReplicationInfo, lineage: Option<HexId>) -> DataCopy {
+        let metadata = self.stored_copy(&info).map(|copy| copy.term);
+        DataCopy {
+            info,
+            state: copy_state(&info),
+            lineage,
+            provisional_lineage: false,
+            offset: info.offset,
+            in_sync: true,
+            term: self.term_of(info.run_id).max(metadata),
+        }
+    }
+}
+
+impl RemoteCopies {
+    /// A node that starts knows nothing, and waits as if there had been a copy until now.
+    pub(crate) fn new(now: Time) -> RemoteCopies {
+        RemoteCopies { watched: None, copy_seen_at: now, peer_offsets: BTreeMap::new() }
+    }
+
+    /// The master that is watched.
+    pub(crate) fn watched(&self) -> Option<&WatchedMasterState> {
+        self.watched.as_ref()
+    }
+
+    /// The same, if it is this run.
+    pub(crate) fn watched_run(&self, run_id: RunId) -> Option<&WatchedMasterState> {
+        self.watched().filter(|watched| watched.master.run_id == run_id)
+    }
+
+    /// The newest copy state of the watched master, and when it arrived.
+    pub(crate) fn watched_info(&self) -> Option<(ReplicationInfo, Time)> {
+        self.watched()?.info
+    }
+
+    /// Watches this master from now on. Returns `false` if it does already.
+    pub(crate) fn watch(&mut self, wanted: Option<Master>) -> bool {
+        let run = |master: Master| (master.addr, master.run_id);
+        if wanted.map(run) == self.watched().map(|watched| run(watched.master)) {
+            return false;
+        }
+        self.watched = wanted.map(|master| WatchedMasterState {
+            master,
+            info: None,
+            heard_at: None,
+            silent_since: None,
+            gone: false,
+            replaced_at: None,
+        });
+        true
+    }
+
+    /// What the connection to this address shows. Returns `true` if the watched run answered.
+    pub(crate) fn record_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) -> bool {
+        let Some(watched) = self.watched.as_mut().filter(|it| it.master.addr == addr) else {
+            return false;
+        };
+        match state {
+            RedisState::Up(info) if info.run_id == watched.master.run_id => {
+                (watched.info, watched.silent_since) = (Some((info, now)), None);
+                (watched.heard_at, watched.gone) = (Some(now), false);
+                watched.replaced_at = None;
+                return true;
+            }
+            RedisState::Busy => {
+                (watched.silent_since, watched.gone) = (None, false);
+                watched.heard_at = Some(now);
+            }
+            RedisState::Silent | RedisState::Unusable => {
+                watched.silent_since.get_or_insert(now);
+            }
+            RedisState::Up(_) => {
+                watched.gone = true;
+                watched.replaced_at.get_or_insert(now);
+            }
+            RedisState::Gone => watched.gone = true,
+        }
+        false
+    }
+
+    /// The copy state that an order left behind, if it went to the watched master.
+    pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
+        if let Some(watched) = &mut self.watched
+            && watched.master.run_id == info.run_id
+        {
+            (watched.info, watched.heard_at) = (Some((info, now)), Some(now));
+        }
+    }
+
+    /// Some node, or this one, holds a copy (2.7).
+    pub(crate) fn record_copy_seen(&mut self, now: Time) {
+        self.copy_seen_at = now;
+    }
+
+    /// When that was last so.
+    pub(crate) fn copy_seen_at(&self) -> Time {
+        self.copy_seen_at
+    }
+
+    /// Notes how much of the stream of the own master each peer has.
+    pub(crate) fn record_peer_offsets(
+        &mut self,
+        replid: ReplId,
+        peers: impl Iterator<Item = (NodeId, ReplicationInfo)>,
+    ) {
+        for (node, info) in peers.filter(|(_, info)| info.replid == replid) {
+            self.peer_offsets.insert(node, (replid, info.offset));
+        }
+        self.peer_offsets.retain(|_, (peer_replid, _)| *peer_replid == replid);
+    }
+
+    /// How much of this stream a peer had when it still followed it.
+    pub(crate) fn peer_offset(&self, node: NodeId, replid: ReplId) -> Option<u64> {
+        self.peer_offsets
+            .get(&node)
+            .filter(|(peer_replid, _)| *peer_replid == replid)
+            .map(|(_, offset)| *offset)
+    }
+}
+
+impl ProbeCache {
+    /// Asks this address, unless an answer to a question at least as young as `after` is there or out. Returns whether
+    /// it asked.
+    pub(crate) fn request(
+        &mut self,
+        addr: RedisAddr,
+        not_before: Time,
+        now: Time,
+        best_copy: Option<DataCopy>,
+        actions: &mut Vec<Action>,
+    ) -> bool {
+        let slot = self.slots.entry(addr).or_default();
+        let is_pending = slot.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT);
+        let answered = slot.outcome.is_some_and(|outcome| outcome.sent_at >= not_before);
+        if is_pending || answered {
+            return false;
+        }
+        slot.pending = Some((now, best_copy));
+        actions.push(Action::Probe(addr));
+        true
+    }
+
+    /// Questions that are out.
+    pub(crate) fn pending_count(&self, now: Time) -> usize {
+        let is_pending =
+            |slot: &&ProbeSlot| slot.pending.is_some_and(|(at, _)| now.since(at) < PROBE_TIMEOUT);
+        self.slots.values().filter(is_pending).count()
+    }
+
+    /// When the question was sent that this address answered last.
+    pub(crate) fn last_sent_at(&self, addr: RedisAddr) -> Option<Time> {
+        self.slots.get(&addr)?.outcome.map(|outcome| outcome.sent_at)
+    }
+
+    /// An answer came.
+    pub(crate) fn record(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
+        if let Some(slot) = self.slots.get_mut(&addr)
+            && let Some((sent_at, best_copy)) = slot.pending.take()
+        {
+            slot.outcome = Some(ProbeOutcome { state, sent_at, best_copy, received_at: now });
+        }
+    }
+
+    /// The newest answer, if it still says something.
+    pub(crate) fn fresh(&self, addr: RedisAddr, now: Time) -> Option<ProbeOutcome> {
+        let outcome = self.slots.get(&addr)?.outcome?;
+        (now.since(outcome.received_at) < MAX_PROBE_AGE).then_some(outcome)
+    }
+
+    /// The newest answer of at most this age.
+    pub(crate) fn state_within(
+        &self,
+        addr: RedisAddr,
+        now: Time,
+        max_age: Duration,
+    ) -> Option<RedisState> {
+        let outcome = self.slots.get(&addr)?.outcome?;
+        (now.since(outcome.received_at) < max_age).then_some(outcome.state)
+    }
+
+    /// The newest answer, however old.
+    pub(crate) fn last_state(&self, addr: RedisAddr) -> Option<RedisState> {
+        self.slots.get(&addr)?.outcome.map(|outcome| outcome.state)
+    }
+
+    /// Whether this address answered a question at least as young as `after`.
+    pub(crate) fn has_outcome_since(&self, addr: RedisAddr, not_before: Time) -> bool {
+        let outcome = self.slots.get(&addr).and_then(|slot| slot.outcome);
+        outcome.is_some_and(|outcome| outcome.sent_at >= not_before)
+    }
+
+    /// Keeps only these addresses.
+    pub(crate) fn retain(&mut self, targets: &ProbeTargets) {
+        self.slots.retain(|addr, _| targets.all.contains(addr));
+    }
+
+    pub(crate) fn all_fresh(&self, now: Time) -> impl Iterator<Item = (RedisAddr, ProbeOutcome)> {
+        self.slots.keys().filter_map(move |addr| Some((*addr, self.fresh(*addr, now)?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::MASTER;
+
+    #[test]
+    fn another_run_at_its_address_is_not_the_master() {
+        let mut copies = RemoteCopies::new(Time(0));
+        assert!(copies.watch(Some(MASTER)) && !copies.watch(Some(MASTER)));
+        copies.record_state(MASTER.addr, RedisState::Busy, Time(1));
+        assert_eq!(copies.watched().map(|it| (it.gone, it.heard_at)), Some((false, Some(Time(1)))));
+        copies.record_state(MASTER.addr, RedisState::Gone, Time(2));
+        assert!(copies.watched_run(MASTER.run_id).is_some_and(|it| it.gone));
+        assert!(copies.watched_run(HexId([2; 20])).is_none());
+        assert!(copies.watch(Some(Master { run_id: HexId([2; 20]), ..MASTER })));
+        assert!(copies.watched().is_some_and(|it| !it.gone && it.heard_at.is_none()));
+    }
+
+    #[test]
+    fn an_address_is_probed_once_until_it_answers() {
+        let (mut probes, mut actions) = (ProbeCache::default(), Vec::new());
+        assert!(probes.request(MASTER.addr, Time(0), Time(5), None, &mut actions));
+        assert!(
+            !probes.request(MASTER.addr, Time(5), Time(6), None, &mut actions),
+            "it is being asked"
+        );
+        probes.record(MASTER.addr, RedisState::Busy, Time(7));
+        assert!(
+            probes.has_outcome_since(MASTER.addr, Time(5))
+                && !probes.has_outcome_since(MASTER.addr, Time(6))
+        );
+        assert!(
+            !probes.request(MASTER.addr, Time(5), Time(8), None, &mut actions),
+            "the answer is new enough"
+        );
+        assert!(probes.request(MASTER.addr, Time(6), Time(8), None, &mut actions));
+        assert_eq!(actions, [Action::Probe(MASTER.addr), Action::Probe(MASTER.addr)]);
+    }
+
+    #[test]
+    fn an_old_outcome_is_not_fresh() {
+        let (mut probes, mut actions) = (ProbeCache::default(), Vec::new());
+        probes.request(MASTER.addr, Time(0), Time(0), None, &mut actions);
+        probes.record(MASTER.addr, RedisState::Gone, Time(0));
+        assert!(probes.fresh(MASTER.addr, Time(1)).is_some());
+        assert!(probes.fresh(MASTER.addr, Time(0) + MAX_PROBE_AGE).is_none());
+        assert_eq!(probes.last_state(MASTER.addr), Some(RedisState::Gone));
+    }
+}

@@ -1,0 +1,416 @@
+//! What people see of the election: the events for the journal, and the status. Nothing is decided
+//! here.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::candidate::CandidateState;
+use crate::events::{CopySummary, Event, EventKind, NewLeader, Phase};
+use crate::frame::VoteRefusalReason;
+use crate::peers::KnownPeer;
+use crate::ranking::lost_bytes;
+use crate::timers::{
+    LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
+};
+use crate::{
+    Cause, CopyState, DataCopy, Election, ElectionStatus, Epoch, Leadership, NodeId, NodeRole,
+    PeerState, RedisRole, ReplicationInfo, Time, Version, WaitReason,
+};
+
+/// The story of the present change.
+#[derive(Debug, Default)]
+pub(crate) struct EventLog {
+    events: Vec<Event>,
+    cause: Option<Cause>,
+    /// What the last master reported last, and how often data had been replaced on purpose by then.
+    last_master: Option<(ReplicationInfo, u16)>,
+    /// The bytes that the losing one of two leaders has alone, until there is another master. The inner `None`: unknown.
+    split_brain_loss: Option<Option<u64>>,
+    /// When the lack of a leader was last reported.
+    leaderless_reported_at: Option<Time>,
+    /// The last peer that reported an order to lead, and the epoch of that order.
+    transfer_target: Option<(NodeId, Epoch)>,
+}
+
+impl Election {
+    // --- Events ---
+
+    /// The events since the last call, oldest first. To be called after [`Election::handle`].
+    pub fn take_events(&mut self) -> Vec<Event> {
+        self.event_log.take()
+    }
+
+    /// Adds an event.
+    pub(crate) fn report(&mut self, kind: EventKind, epoch: Epoch, reason: impl Into<String>) {
+        self.event_log.push(Event { at: self.clock.wall(), epoch, kind, reason: reason.into() });
+    }
+
+    /// A phase of a change begins.
+    pub(crate) fn report_phase(&mut self, phase: Phase) {
+        self.report(EventKind::Phase(phase), self.epochs.highest(), "");
+    }
+
+    /// Warns once per reason.
+    pub(crate) fn report_wait_reason(&mut self, reason: WaitReason) {
+        let text = reason.text.clone();
+        if self.heartbeats.set_wait_reason(reason) && !text.is_empty() {
+            let is_waiting = self.leadership().is_none() && !self.shutdown.is_requested();
+            let kind = if is_waiting { EventKind::Waiting } else { EventKind::Warning };
+            self.report(kind, self.epochs.highest(), text);
+        }
+    }
+
+    /// Reports a new leadership, before the role changes. The last leadership may have ended unnoticed, while this
+    /// process was stopped.
+    pub(crate) fn report_new_leader(
+        &mut self,
+        kind: fn(NewLeader) -> EventKind,
+        leadership: Leadership,
+        cause: Option<Cause>,
+        reason: String,
+    ) {
+        let previous_master = self.role.last_leadership().map(|last| last.master);
+        let cause = cause.or(self.event_log.cause());
+        let planned = match self.role.candidate().and_then(CandidateState::successor) {
+            Some(successor) => successor == leadership.leader,
+            None if leadership.leader == self.settings.me => cause == Some(Cause::Planned),
+            // The request to hold clients was late, and the leader did not wait for this node.
+            None => self.event_log.was_transferred(&leadership),
+        };
+        let cause = match cause {
+            // Other nodes only heard that the leader stepped down.
+            _ if planned => Cause::Planned,
+            Some(cause) => cause,
+            None if previous_master.is_some() => Cause::Suspended,
+            None => Cause::Started,
+        };
+        let duration = self.role.leaderless_for(self.now());
+        let leader = NewLeader { leadership, previous_master, planned, cause, duration };
+        self.report(kind(leader), leadership.epoch, reason);
+        self.event_log.record_leader_found();
+    }
+
+    /// Reports the answer to a vote request.
+    pub(crate) fn report_vote_answer(
+        &mut self,
+        voter: NodeId,
+        candidate: NodeId,
+        epoch: Epoch,
+        refusal: Option<VoteRefusalReason>,
+        copy: Option<DataCopy>,
+    ) {
+        let priority = self.peers.heartbeat(voter, self.now());
+        let priority = priority.map_or(self.settings.priority, |heartbeat| heartbeat.priority);
+        let summary = copy.map(|copy| CopySummary::new(voter, Some(copy), priority));
+        let refusal = refusal.map(|reason| reason.to_string());
+        self.report(
+            EventKind::VoteAnswered { voter, candidate, refusal, copy: summary },
+            epoch,
+            "",
+        );
+    }
+
+    /// What all candidates bring into the election, this node first.
+    pub(crate) fn copy_summaries(&self) -> Vec<CopySummary> {
+        let own = CopySummary::new(self.settings.me, self.local.copy(), self.settings.priority);
+        let others = self.peers.reachable(self.now());
+        let others = others
+            .map(|(node, _, heartbeat)| CopySummary::new(node, heartbeat.copy, heartbeat.priority));
+        [own].into_iter().chain(others).collect()
+    }
+
+    /// Notes what the master reports about its data. If it is a new one, reports what it lacks.
+    pub(crate) fn report_lost_bytes(&mut self) {
+        let Some(last) = self.role.last_leadership() else { return };
+        let reported = self.peers.heartbeat(last.leader, self.now()).and_then(|leader| leader.copy);
+        let reported = reported.map(|copy| copy.info);
+        let watched = self.remote_copies.watched_info().map(|(info, _)| info);
+        let known = [self.local.info(), watched, reported].into_iter().flatten();
+        let restores = self.term_of(last.master.run_id).unwrap_or_default().restores;
+        for info in
+            known.filter(|info| info.run_id == last.master.run_id && info.role == RedisRole::Master)
+        {
+            if let Some(bytes) = self.event_log.record_master_info(info, restores) {
+                self.report(EventKind::BytesLost { bytes }, last.epoch, "");
+            }
+        }
+    }
+
+    /// Reports that there is no leader, if that lasts.
+    pub(crate) fn report_leaderless(&mut self) {
+        let (now, since) = (self.now(), self.role.leader_lost_at());
+        let is_starting = self.role.last_leadership().is_none();
+        if self.leadership().is_none()
+            && self.event_log.should_report_leaderless(since, is_starting, now)
+        {
+            let (since, reason) = (now.since(since), self.heartbeats.wait_reason().text.clone());
+            self.report(EventKind::Leaderless { duration: since }, self.epochs.highest(), reason);
+        }
+    }
+
+    /// What is to be said of the version of a master that is chosen; nothing where all are the same.
+    pub(crate) fn describe_version_risk(&self, chosen: NodeId) -> String {
+        let own = self.local.copy().map(|copy| (self.settings.me, copy));
+        let heartbeats = self.peers.heartbeats(self.now());
+        let reported = heartbeats.filter_map(|(node, _, heartbeat)| Some((node, heartbeat.copy?)));
+        let copies: Vec<_> = own.into_iter().chain(reported).collect();
+        let version = |node| {
+            let entry = copies.iter().find(|(other, _)| *other == node);
+            entry.map(|(_, copy)| copy.info.version)
+        };
+        let Some(version) = version(chosen) else { return String::new() };
+        let complete = copies.iter().filter(|(_, copy)| copy.state == CopyState::Complete);
+        let mut others = complete.map(|(_, copy)| copy.info.version);
+        match others.clone().min() {
+            Some(oldest) if oldest < version => {
+                format!("; Redis {oldest} may not be able to replicate from its {version}")
+            }
+            _ if others.any(|other| other > version) => {
+                format!("; its Redis {version} is the oldest, from which all can replicate")
+            }
+            _ => String::new(),
+        }
+    }
+
+    // --- Status ---
+
+    /// What is to be shown.
+    pub fn status(&self) -> ElectionStatus {
+        let now = self.now();
+        let listed = self.addresses.listed().map(|(addr, address)| {
+            (self.addresses.node_at(addr), (!address.fixed).then(|| now.since(address.added_at)))
+        });
+        let listed: BTreeMap<NodeId, Option<Duration>> = listed.collect();
+        let peer = |(node, peer): (NodeId, &KnownPeer)| {
+            let heartbeat = peer.heartbeat.as_ref()?;
+            Some(PeerState {
+                node,
+                role: heartbeat.role,
+                epoch: heartbeat.epoch,
+                silent_for: now.since(peer.heard_at),
+                copy: heartbeat.copy,
+                priority: heartbeat.priority,
+                reachable: self.peers.is_reachable(node, now),
+                heard: self.peers.heard(node, now).is_some(),
+                redis: heartbeat.redis.filter(|_| !heartbeat.witness),
+                redis_responsive: heartbeat.redis_responsive,
+                listed: listed.contains_key(&node),
+                in_dns_for: listed.get(&node).copied().flatten(),
+                witness: heartbeat.witness,
+                stopping: heartbeat.stopping,
+                version: (heartbeat.version != Version::default()).then_some(heartbeat.version),
+                clock_ahead_ms: self
+                    .clock
+                    .skew_ms(heartbeat.wall_time, now.since(peer.heartbeat_at)),
+                problems: heartbeat.problems,
+                membership: heartbeat.membership.clone(),
+                place: heartbeat.place.clone(),
+            })
+        };
+        let (role, epoch, leadership) = self.role_summary();
+        ElectionStatus {
+            role,
+            epoch,
+            leadership,
+            route: self.routing.current().clone(),
+            copy: self.local.copy(),
+            redis_responsive: self.local.is_responsive(),
+            peers: self.peers.iter().filter_map(peer).collect(),
+            unheard_addresses: self.unheard_addresses(),
+            stopping: self.shutdown.is_requested(),
+            wait_reason: self.heartbeats.wait_reason().clone(),
+            master_offset: self.master_copy().map(|copy| copy.info.offset),
+            election_timestamp: self.role.leaderless_since(),
+            paused: self.is_paused(),
+            handed_over: self.pause.is_handed_over(),
+            pause_ends_at: self.pause.ends_at(),
+            lease: self.lease_left().filter(|remaining| !remaining.is_zero()),
+            members: self.membership_status(),
+            sync: self.sync_status(),
+            activity: self.describe_activity(),
+            witness: self.settings.witness,
+            redis_unreachable: self.is_redis_unreachable(),
+            is_usable: self.is_usable(),
+            ranks_by_offset: !self.ranks_by_term(),
+        }
+    }
+
+    /// The role, the epoch and the leadership, as [`Election::status`] shows them.
+    pub fn role_summary(&self) -> (NodeRole, Epoch, Option<Leadership>) {
+        let leadership = self.leadership();
+        let epoch = leadership.map_or(self.epochs.highest(), |leadership| leadership.epoch);
+        (self.role.kind(), epoch, leadership)
+    }
+
+    fn unheard_addresses(&self) -> Vec<(NodeId, Duration)> {
+        let is_known = |addr| {
+            let node = self.addresses.node_at(addr);
+            self.peers.iter().any(|(other, _)| other == node)
+        };
+        let unheard = self.addresses.listed().filter(|(addr, _)| !is_known(*addr));
+        unheard.map(|(addr, address)| (addr, self.now().since(address.added_at))).collect()
+    }
+
+    /// The current step of a switchover, or why a stopping node does not stop.
+    fn describe_activity(&self) -> String {
+        match self.switchover() {
+            Some(switchover) => format!(
+                "the master moves to {}: {}",
+                switchover.successor,
+                switchover.describe_step()
+            ),
+            None if self.shutdown.is_requested() && !self.shutdown.may_exit() => {
+                String::from(self.shutdown.blocked_reason())
+            }
+            None => self.describe_acting_leader(),
+        }
+    }
+
+    /// Why this node leads with the Redis of another one, for people.
+    pub(crate) fn describe_acting_leader(&self) -> String {
+        match self.leadership() {
+            Some(leadership) if self.is_acting_leader() => {
+                format!("acting leader for {}", leadership.master.addr)
+            }
+            _ => String::new(),
+        }
+    }
+}
+
+impl EventLog {
+    /// Adds an event.
+    pub(crate) fn push(&mut self, event: Event) {
+        if let EventKind::LeaderLost { cause } | EventKind::SteppedDown { cause, .. } = event.kind {
+            self.cause = Some(cause);
+        }
+        self.events.push(event);
+    }
+
+    /// The events since the last call.
+    pub(crate) fn take(&mut self) -> Vec<Event> {
+        core::mem::take(&mut self.events)
+    }
+
+    /// Why the last leadership ended, until there is a leader again.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        self.cause
+    }
+
+    /// The last leader ordered this node to lead, whatever happened before.
+    pub(crate) fn record_own_transfer(&mut self) {
+        self.cause = Some(Cause::Planned);
+    }
+
+    /// A peer reports that it was ordered to lead in this epoch.
+    pub(crate) fn record_peer_transfer(&mut self, peer: NodeId, epoch: Epoch) {
+        self.transfer_target = Some((peer, epoch));
+    }
+
+    /// Whether the leader reported an order for this leadership.
+    pub(crate) fn was_transferred(&self, leadership: &Leadership) -> bool {
+        self.transfer_target == Some((leadership.leader, leadership.epoch))
+    }
+
+    /// There is a leader again.
+    pub(crate) fn record_leader_found(&mut self) {
+        (self.cause, self.leaderless_reported_at) = (None, None);
+    }
+
+    /// Two leaders have compared their data, and this one loses.
+    pub(crate) fn set_split_brain_loss(&mut self, bytes: Option<u64>) {
+        self.split_brain_loss = Some(bytes);
+    }
+
+    /// What this node loses, if it knows that.
+    pub(crate) fn split_brain_loss(&self) -> Option<u64> {
+        self.split_brain_loss.flatten()
+    }
+
+    /// The master reports this. If it is another one than before, returns how many bytes it lacks. `restores` counts how
+    /// often data was replaced on purpose (2.11): such data is not lost.
+    pub(crate) fn record_master_info(
+        &mut self,
+        master: ReplicationInfo,
+        restores: u16,
+    ) -> Option<u64> {
+        let before = self.last_master.filter(|(before, _)| before.run_id != master.run_id);
+        if before.is_some() || self.last_master.is_none_or(|(it, _)| it.offset <= master.offset) {
+            self.last_master = Some((master, restores));
+        }
+        let (before, previous_restores) = before?;
+        let lost = if restores > previous_restores { 0 } else { lost_bytes(&before, &master) };
+        self.split_brain_loss.take().unwrap_or(Some(lost))
+    }
+
+    /// Whether to report now that there is no leader `since` then: after a while, longer at a start, and then every minute.
+    pub(crate) fn should_report_leaderless(
+        &mut self,
+        since: Time,
+        is_starting: bool,
+        now: Time,
+    ) -> bool {
+        let delay =
+            if is_starting { LEADERLESS_REPORT_DELAY_AT_START } else { LEADERLESS_REPORT_DELAY };
+        let due = self
+            .leaderless_reported_at
+            .map_or(since + delay, |reported| reported + LEADERLESS_REPORT_INTERVAL);
+        if now >= due {
+            self.leaderless_reported_at = Some(now);
+        }
+        now >= due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::INFO;
+    use crate::{HexId, ReplId};
+
+    fn master(run: u8, offset: u64, continues: Option<(ReplId, u64)>) -> ReplicationInfo {
+        let (replid2, second_offset) = continues.unwrap_or_default();
+        let replid = HexId([run; 20]);
+        ReplicationInfo { run_id: replid, replid, replid2, second_offset, offset, ..INFO }
+    }
+
+    #[test]
+    fn a_new_master_is_compared_with_the_last_report_of_the_old_one() {
+        let mut log = EventLog::default();
+        assert_eq!(log.record_master_info(master(1, 1_000, None), 0), None);
+        assert_eq!(log.record_master_info(master(1, 900, None), 0), None, "old news");
+        let new = master(2, 905, Some((HexId([1; 20]), 901)));
+        assert_eq!(log.record_master_info(new, 0), Some(100));
+        assert_eq!(log.record_master_info(new, 0), None, "it is reported once");
+        assert_eq!(log.record_master_info(master(3, 7, None), 1), Some(0), "restored data");
+    }
+
+    #[test]
+    fn the_split_brain_loss_replaces_the_estimate() {
+        for loss in [Some(2_707), None] {
+            let mut log = EventLog::default();
+            log.record_master_info(master(1, 1_000, None), 0);
+            log.set_split_brain_loss(loss);
+            assert_eq!(log.split_brain_loss(), loss);
+            assert_eq!(log.record_master_info(master(2, 5, None), 0), loss);
+            assert_eq!(log.record_master_info(master(3, 5, None), 0), Some(5), "it counts once");
+        }
+    }
+
+    #[test]
+    fn the_lack_of_a_leader_is_reported_after_a_while_and_every_minute() {
+        let count_reports = |is_starting: bool, times: &[u64]| {
+            let mut log = EventLog::default();
+            let ms =
+                |ms: &&u64| log.should_report_leaderless(Time(0), is_starting, Time(**ms * 1_000));
+            times.iter().filter(ms).count()
+        };
+        assert_eq!(count_reports(true, &[0, 9_999]), 0, "a start takes a while");
+        assert_eq!(count_reports(true, &[0, 10_000, 10_100, 69_999]), 1);
+        assert_eq!(count_reports(true, &[0, 10_000, 70_000]), 2);
+        assert_eq!(count_reports(false, &[0, 999]), 0, "an election is no reason to worry");
+        assert_eq!(count_reports(false, &[0, 1_000, 1_100]), 1);
+    }
+}

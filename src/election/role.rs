@@ -1,0 +1,469 @@
+//! The role of this node with the table of its transitions, the epochs that it knows, and the
+//! invariants that hold after every tick.
+
+use alloc::boxed::Box;
+use core::time::Duration;
+
+use crate::candidate::{Candidacy, CandidateState};
+use crate::leader::LeaderState;
+use crate::peers::KnownPeer;
+use crate::voter::{OwnVote, VoteStep};
+use crate::{Election, Epoch, Leadership, NodeId, NodeRole, Route, Time, WallTime};
+
+/// The role of a node, with its timers: leaving the role drops them.
+#[derive(Debug)]
+pub(crate) enum Role {
+    /// 4.9. Since its start.
+    Starting,
+    /// Without a leader.
+    Candidate(Box<CandidateState>),
+    /// Has this leader.
+    Following(Leadership),
+    /// Leads.
+    Leading(Box<LeaderState>),
+}
+
+/// Why a node changes its role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransitionReason {
+    /// It has heard the other nodes since its start, or waited long enough.
+    StartupDone,
+    /// Its process was stopped for longer than `--peer-timeout`.
+    Suspended,
+    /// It hears a leader, or its own leader continues in another epoch.
+    LeaderHeard,
+    /// Its leader is silent, restarted, or has stepped down.
+    LeaderLost,
+    /// Its leader orders it to promote its copy.
+    PromotionOrdered,
+    /// Its leader hands over to it, and its Redis is the master already.
+    LeadershipTransferred,
+    /// It has all the votes that it needs, or has promoted its copy as ordered.
+    Elected,
+    /// It steps down.
+    SteppedDown,
+}
+
+/// Every change of the role that there is: from, to, why, and the rule in docs/election-rules.md.
+pub(crate) const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14] = {
+    use NodeRole::{Candidate, Follower, Leader, Starting};
+    [
+        (Starting, Candidate, TransitionReason::StartupDone, "4.9"),
+        (Starting, Candidate, TransitionReason::PromotionOrdered, "6.4"),
+        (Starting, Follower, TransitionReason::LeaderHeard, "4.7"),
+        (Starting, Leader, TransitionReason::LeadershipTransferred, "4.3"),
+        (Candidate, Starting, TransitionReason::Suspended, "3"),
+        (Candidate, Follower, TransitionReason::LeaderHeard, "4.7"),
+        (Candidate, Leader, TransitionReason::Elected, "4.6"),
+        (Candidate, Leader, TransitionReason::LeadershipTransferred, "4.3"),
+        (Follower, Starting, TransitionReason::Suspended, "3"),
+        (Follower, Candidate, TransitionReason::LeaderLost, "4.1"),
+        (Follower, Candidate, TransitionReason::PromotionOrdered, "6.4"),
+        (Follower, Follower, TransitionReason::LeaderHeard, "4.7"),
+        (Follower, Leader, TransitionReason::LeadershipTransferred, "4.3"),
+        (Leader, Candidate, TransitionReason::SteppedDown, "4.8"),
+    ]
+};
+
+/// The role, and what stays when it changes.
+#[derive(Debug)]
+pub(crate) struct RoleState {
+    role: Role,
+    last_leadership: Option<Leadership>,
+    vote: Option<OwnVote>,
+    leader_lost_at: Time,
+    leaderless_since: WallTime,
+    /// Since when the present leadership is known, and its epoch.
+    epoch_since: (Epoch, Time),
+}
+
+impl RoleState {
+    /// A node that starts now.
+    pub(crate) fn new(now: Time, wall: WallTime) -> RoleState {
+        let role = Role::Starting;
+        let epoch_since = (Epoch(0), now);
+        RoleState {
+            role,
+            last_leadership: None,
+            vote: None,
+            leader_lost_at: now,
+            leaderless_since: wall,
+            epoch_since,
+        }
+    }
+
+    /// The role with its timers.
+    pub(crate) fn current(&self) -> &Role {
+        &self.role
+    }
+
+    /// The role as it is stated to others.
+    pub(crate) fn kind(&self) -> NodeRole {
+        match self.role {
+            Role::Starting => NodeRole::Starting,
+            Role::Candidate(_) => NodeRole::Candidate,
+            Role::Following(_) => NodeRole::Follower,
+            Role::Leading(_) => NodeRole::Leader,
+        }
+    }
+
+    /// The only place where the role changes. A node that has a leader gives no vote, so entering these roles takes
+    /// a vote back.
+    pub(crate) fn transition(&mut self, to: Role, reason: TransitionReason, now: Time) {
+        let from = self.kind();
+        self.role = to;
+        let to = self.kind();
+        debug_assert!(
+            TRANSITIONS
+                .iter()
+                .any(|transition| (transition.0, transition.1, transition.2) == (from, to, reason)),
+            "INV-5: from {from:?} to {to:?} because of {reason:?}"
+        );
+        if let Role::Candidate(candidate) = &self.role {
+            self.leaderless_since = candidate.election_timestamp();
+        }
+        match self.leadership() {
+            Some(leadership) => (self.last_leadership, self.vote) = (Some(leadership), None),
+            None => self.leader_lost_at = now,
+        }
+    }
+
+    /// What a node without a leader remembers.
+    pub(crate) fn candidate(&self) -> Option<&CandidateState> {
+        match &self.role {
+            Role::Candidate(candidate) => Some(candidate),
+            _ => None,
+        }
+    }
+
+    /// The same, to change it.
+    pub(crate) fn candidate_mut(&mut self) -> Option<&mut CandidateState> {
+        match &mut self.role {
+            Role::Candidate(candidate) => Some(candidate),
+            _ => None,
+        }
+    }
+
+    /// The vote request that is out.
+    pub(crate) fn candidacy(&self) -> Option<&Candidacy> {
+        self.candidate()?.candidacy()
+    }
+
+    /// The same, to change it.
+    pub(crate) fn candidacy_mut(&mut self) -> Option<&mut Candidacy> {
+        self.candidate_mut()?.candidacy_mut()
+    }
+
+    /// What a leader remembers.
+    pub(crate) fn leader(&self) -> Option<&LeaderState> {
+        match &self.role {
+            Role::Leading(leader) => Some(leader),
+            _ => None,
+        }
+    }
+
+    /// The same, to change it.
+    pub(crate) fn leader_mut(&mut self) -> Option<&mut LeaderState> {
+        match &mut self.role {
+            Role::Leading(leader) => Some(leader),
+            _ => None,
+        }
+    }
+
+    /// Whether it leads.
+    pub(crate) fn is_leader(&self) -> bool {
+        matches!(self.role, Role::Leading(_))
+    }
+
+    /// Whether it follows a leader.
+    pub(crate) fn is_follower(&self) -> bool {
+        matches!(self.role, Role::Following(_))
+    }
+
+    /// The leadership that this node follows or leads.
+    pub(crate) fn leadership(&self) -> Option<Leadership> {
+        match &self.role {
+            Role::Following(leadership) => Some(*leadership),
+            Role::Leading(leader) => Some(leader.leadership),
+            Role::Starting | Role::Candidate(_) => None,
+        }
+    }
+
+    /// The leadership that it last followed or led, until now.
+    pub(crate) fn last_leadership(&self) -> Option<Leadership> {
+        self.last_leadership
+    }
+
+    /// This leader continues in a new epoch, or the stream of its master has another id.
+    pub(crate) fn update_leadership(&mut self, leadership: Leadership) {
+        if let Role::Leading(leader) = &mut self.role {
+            leader.leadership = leadership;
+            self.last_leadership = Some(leadership);
+        }
+    }
+
+    /// Notes since when the epoch of the present leadership is known, and returns that.
+    pub(crate) fn update_epoch_since(&mut self, now: Time) -> Time {
+        if let Some(leadership) = self.leadership()
+            && leadership.epoch != self.epoch_since.0
+        {
+            self.epoch_since = (leadership.epoch, now);
+        }
+        self.epoch_since.1
+    }
+
+    /// As [`RoleState::led_since`], as it was last noted.
+    pub(crate) fn epoch_since(&self) -> Time {
+        self.epoch_since.1
+    }
+
+    /// When this node last lost its leader, started, or woke.
+    pub(crate) fn leader_lost_at(&self) -> Time {
+        self.leader_lost_at
+    }
+
+    /// The same on the wall clock.
+    pub(crate) fn leaderless_since(&self) -> WallTime {
+        self.leaderless_since
+    }
+
+    /// How long it has had no leader; zero while it has one.
+    pub(crate) fn leaderless_for(&self, now: Time) -> Duration {
+        if self.leadership().is_some() { Duration::ZERO } else { now.since(self.leader_lost_at) }
+    }
+
+    /// The vote that it gives, or has given.
+    pub(crate) fn vote(&self) -> Option<&OwnVote> {
+        self.vote.as_ref()
+    }
+
+    /// Gives a vote, in place of an earlier one.
+    pub(crate) fn set_vote(&mut self, vote: OwnVote) {
+        self.vote = Some(vote);
+    }
+
+    /// The vote has come this far.
+    pub(crate) fn set_vote_step(&mut self, step: VoteStep) {
+        if let Some(vote) = &mut self.vote {
+            vote.step = step;
+        }
+    }
+
+    /// The vote binds this node no longer.
+    pub(crate) fn clear_vote(&mut self) {
+        self.vote = None;
+    }
+
+    /// INV-3: a node with a leader, or with a vote request of its own, has no vote out.
+    pub(crate) fn check_invariants(&self) {
+        let (requests_votes, has_voted) = (self.candidacy().is_some(), self.vote.is_some());
+        assert!(!(has_voted && self.leadership().is_some()), "INV-3: has a leader and a vote out");
+        assert!(!(has_voted && requests_votes), "INV-3: asks for votes with a vote out");
+    }
+}
+
+/// Nobody counts to the middle of the numbers: that is 25 elections a second for 178,000 years.
+const ALWAYS_PLAUSIBLE_BELOW: u64 = 1 << 47;
+
+/// Beyond it nodes that were apart differ by less than this.
+const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
+
+/// The epochs that this node knows.
+#[derive(Debug)]
+pub(crate) struct Epochs {
+    highest: Epoch,
+    joined: Epoch,
+    /// The epoch that is being prepared, and the node that will lead it (8.3).
+    prepared: Option<(Epoch, NodeId)>,
+    accepts_any: bool,
+}
+
+impl Epochs {
+    /// Before any frame. With `believes_all`, which only tests set, every epoch is believed.
+    pub(crate) fn new(accepts_any: bool) -> Epochs {
+        Epochs { highest: Epoch(0), joined: Epoch(0), prepared: None, accepts_any }
+    }
+
+    /// The highest epoch seen anywhere.
+    pub(crate) fn highest(&self) -> Epoch {
+        self.highest
+    }
+
+    /// The highest epoch in which this node voted, asked for votes, led or followed.
+    pub(crate) fn joined(&self) -> Epoch {
+        self.joined
+    }
+
+    /// Counts on from an epoch that was mentioned, if it is believable.
+    pub(crate) fn observe(&mut self, epoch: Epoch) {
+        if self.is_plausible(epoch) {
+            self.highest = self.highest.max(epoch);
+        }
+    }
+
+    /// Counts on from an epoch that this node prepares for a leader, and does not take part in yet (8.3).
+    pub(crate) fn prepare_for(&mut self, epoch: Epoch, leader: NodeId) {
+        self.prepared = Some((epoch, leader));
+        self.highest = self.highest.max(epoch.min(Epoch::MAX));
+    }
+
+    /// The epoch that is being prepared for this leader, unless another one came first.
+    pub(crate) fn prepared_for(&self, leader: NodeId) -> Option<Epoch> {
+        let (epoch, prepared_for) = self.prepared?;
+        (prepared_for == leader && epoch >= self.highest && epoch > self.joined).then_some(epoch)
+    }
+
+    /// No epoch is being prepared.
+    pub(crate) fn cancel_prepared(&mut self) {
+        self.prepared = None;
+    }
+
+    /// Counts on from the epoch of a leadership that there is, or that a node asks for.
+    pub(crate) fn join(&mut self, epoch: Epoch) {
+        self.joined = self.joined.max(epoch.min(Epoch::MAX));
+        self.highest = self.highest.max(self.joined);
+    }
+
+    /// Whether nodes can have counted to this epoch.
+    pub(crate) fn is_plausible(&self, epoch: Epoch) -> bool {
+        self.accepts_any || is_plausible(epoch.0, self.highest.0)
+    }
+
+    /// INV-1: no epoch led, followed or voted for is above the highest seen, nor above the limit.
+    pub(crate) fn check_invariants(&self) {
+        let Epochs { highest, joined, .. } = self;
+        assert!(joined <= highest, "INV-1: joined {joined}, above {highest}");
+        assert!(*highest <= Epoch::MAX, "INV-1: epoch {highest} above the limit");
+    }
+}
+
+/// Whether a number that was only mentioned is one that nodes can have counted to.
+pub(crate) fn is_plausible(observed: u64, known: u64) -> bool {
+    observed < known.max(ALWAYS_PLAUSIBLE_BELOW).saturating_add(MAX_PLAUSIBLE_JUMP)
+}
+
+impl Election {
+    /// 4.10: whether a peer may lead, or ask to, in this epoch: one that was heard only for a moment may not
+    /// lift the others to any height.
+    pub(crate) fn is_epoch_credible(&self, peer: &KnownPeer, epoch: Epoch) -> bool {
+        self.epochs.is_plausible(epoch)
+            || peer.heartbeat_at.since(peer.first_heard_at) >= self.settings.heartbeat_interval
+    }
+
+    /// Checks the invariants of one node.
+    pub(crate) fn check_invariants(&self) {
+        self.check_epoch_invariants();
+        self.check_route_invariant();
+        self.check_role_invariants();
+    }
+
+    /// INV-1: no epoch led, followed or granted is above the highest seen, nor above the limit.
+    fn check_epoch_invariants(&self) {
+        self.epochs.check_invariants();
+        if let Some(leadership) = self.leadership() {
+            assert!(leadership.epoch <= self.epochs.joined(), "INV-1: follows above the bound");
+        }
+    }
+
+    /// INV-2: an open route goes to the master of the leadership last known, in its epoch.
+    fn check_route_invariant(&self) {
+        if let Route::Forward { epoch, master, run_id } | Route::Held { epoch, master, run_id } =
+            self.routing.current()
+        {
+            let last = self.role.last_leadership();
+            let matches_last = last.is_some_and(|last| {
+                last.epoch == *epoch && last.master.addr == *master && last.master.run_id == *run_id
+            });
+            assert!(matches_last, "INV-2: forwards to {master} in {epoch}, last knew {last:?}");
+        }
+    }
+
+    /// INV-3: a node with a leader has no outstanding vote, and only a candidate requests votes.
+    /// INV-4: a leader leads under its own name.
+    fn check_role_invariants(&self) {
+        if let Some(leader) = self.role.leader() {
+            assert_eq!(leader.leadership.leader, self.settings.me, "INV-4: leads for another hive");
+            assert_eq!(leader.leadership.incarnation, self.settings.incarnation, "INV-4");
+        }
+        self.role.check_invariants();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{LEADERSHIP, NODE_1, NODE_2};
+
+    /// The table of the manual has the same rows.
+    #[test]
+    fn the_manual_lists_every_change() {
+        let manual = include_str!("../../docs/election-rules.md");
+        let rows = manual.lines().skip_while(|line| !line.starts_with("| from | to |")).skip(2);
+        let mut rows = rows.take_while(|line| line.starts_with('|'));
+        for (from, to, _, rule) in TRANSITIONS {
+            let row = rows.next().expect("docs/election-rules.md lists fewer changes of the role");
+            let cells: alloc::vec::Vec<&str> = row.split('|').map(str::trim).collect();
+            let role = |role| match role {
+                NodeRole::Starting => "starting",
+                NodeRole::Candidate => "candidate",
+                NodeRole::Follower => "follower",
+                NodeRole::Leader => "leader",
+            };
+            assert_eq!((cells[1], cells[2], cells[4]), (role(from), role(to), rule), "{row}");
+        }
+        assert_eq!(rows.next(), None, "the manual lists more changes of the role");
+    }
+
+    #[test]
+    fn a_leader_ends_the_vote_and_is_remembered() {
+        let mut role = RoleState::new(Time(5), WallTime(1));
+        let (epoch, to) = (LEADERSHIP.epoch, LEADERSHIP.leader);
+        role.set_vote(OwnVote { epoch, candidate: to, expires_at: Time(9), step: VoteStep::Sent });
+        role.transition(Role::Following(LEADERSHIP), TransitionReason::LeaderHeard, Time(7));
+        role.check_invariants();
+        assert!(role.vote().is_none() && role.last_leadership() == Some(LEADERSHIP));
+        assert_eq!(
+            (role.leader_lost_at(), role.leaderless_for(Time(9))),
+            (Time(5), Duration::ZERO)
+        );
+        role.transition(Role::Starting, TransitionReason::Suspended, Time(8));
+        assert_eq!((role.leadership(), role.last_leadership()), (None, Some(LEADERSHIP)));
+        assert_eq!(role.leaderless_for(Time(9)), Time(9).since(Time(8)));
+    }
+
+    #[test]
+    #[should_panic(expected = "INV-5")]
+    fn a_change_that_is_not_in_the_table_is_a_bug() {
+        RoleState::new(Time(0), WallTime(0)).transition(
+            Role::Starting,
+            TransitionReason::SteppedDown,
+            Time(0),
+        );
+    }
+
+    #[test]
+    fn an_observed_epoch_counts_only_if_plausible() {
+        let mut epochs = Epochs::new(false);
+        epochs.observe(Epoch(7));
+        epochs.observe(Epoch(3));
+        assert_eq!((epochs.highest(), epochs.joined()), (Epoch(7), Epoch(0)));
+        epochs.observe(Epoch::MAX);
+        assert_eq!(epochs.highest(), Epoch(7), "nobody counted to the last number");
+    }
+
+    #[test]
+    fn a_joined_epoch_counts_at_any_height() {
+        let mut epochs = Epochs::new(false);
+        epochs.prepare_for(Epoch(9), NODE_2);
+        assert_eq!((epochs.highest(), epochs.joined()), (Epoch(9), Epoch(0)));
+        assert_eq!(
+            (epochs.prepared_for(NODE_2), epochs.prepared_for(NODE_1)),
+            (Some(Epoch(9)), None)
+        );
+        epochs.join(Epoch(u64::MAX));
+        assert_eq!((epochs.highest(), epochs.joined()), (Epoch::MAX, Epoch::MAX));
+        epochs.join(Epoch(1));
+        epochs.check_invariants();
+        assert_eq!(epochs.joined(), Epoch::MAX, "they only grow");
+    }
+}

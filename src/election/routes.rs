@@ -1,0 +1,683 @@
+//! Where the proxies of this node send clients ([`RoutingState`]), when they hold them for a
+//! switchover ([`HoldState`]), and which sessions may move to the next master ([`SessionTracker`]).
+//!
+//! A session may move if the next master has all data that the session has seen (docs/endpoints.md,
+//! "Sessions"). That data was in the old master's stream when the session's last reply passed the
+//! proxy. So any offset that was requested from the old master after that reply is an upper bound,
+//! and the new master reports up to which offset it continues that stream.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::events::{EventKind, Phase};
+use crate::frame::{Held, Hold};
+use crate::ranking::lost_bytes;
+use crate::reconcile::is_attached_to;
+use crate::timers::{
+    ElectionClock, HELD_OFFSET_TIMEOUT, MAX_HOLD, READ_TIME_MARGIN, REPLICA_ATTACH_TIMEOUT,
+    SWITCHOVER_RETRY_DELAY,
+};
+use crate::{
+    Action, CopyState, DataCopy, Election, Epoch, Incarnation, Leadership, Master, Message,
+    MovePolicy, NodeId, RedisAddr, RedisRole, ReplicationInfo, Route, RunId, Time,
+};
+
+/// Offsets kept: the last ones may be beyond what a successor has.
+const MAX_READINGS: usize = 4;
+
+/// The route of the proxies, and how many of its changes all their threads have.
+#[derive(Debug)]
+pub(crate) struct RoutingState {
+    route: Route,
+    /// Grows with every route. 0: none was set yet.
+    id: u64,
+    confirmed_id: u64,
+    forwarded_epoch: Epoch,
+    clients: ClientFlow,
+    /// The newest master, and since when clients wait for its replicas; `None`: they do not, or no longer.
+    replica_wait: Option<(RunId, Option<Time>)>,
+}
+
+/// What the clients of this node experience.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClientFlow {
+    /// This node has just started, and they wait for the first master.
+    New,
+    Served,
+    /// Since then.
+    Held(Time),
+}
+
+/// The hold of this node's clients, and the wait after a switchover that failed.
+#[derive(Debug, Default)]
+pub(crate) struct HoldState {
+    active: Option<ActiveHold>,
+    retry_at: Option<Time>,
+}
+
+/// A hold at a leader's word.
+#[derive(Clone, Copy, Debug)]
+struct ActiveHold {
+    leader: NodeId,
+    incarnation: Incarnation,
+    epoch: Epoch,
+    until: Time,
+    /// The leader has not received the confirmation yet.
+    ack_pending: bool,
+}
+
+/// What the master of the present sessions has stated.
+#[derive(Debug, Default)]
+pub(crate) struct SessionTracker {
+    master: Option<RunId>,
+    readings: VecDeque<MasterReading>,
+    /// What it had when it was demoted for a planned change. Later it acknowledges nothing.
+    final_info: Option<ReplicationInfo>,
+    /// When the last answer came that was not asked for by the core.
+    last_polled_at: Option<Time>,
+    /// Since when no thread passes on requests, while the clients are held for a planned change.
+    held_since: Option<Time>,
+}
+
+#[derive(Debug)]
+struct MasterReading {
+    /// The question was sent after this.
+    requested_at: Time,
+    info: ReplicationInfo,
+}
+
+impl Election {
+    /// Forwards clients to the master of this leadership. Clients are never sent to a master of an
+    /// older epoch: if this node has already forwarded in a later epoch, the leader first continues
+    /// in a new one (5).
+    pub(crate) fn open_route(&mut self, leadership: Leadership) {
+        if !self.routing.try_advance_epoch(leadership.epoch) {
+            return self.set_route(Route::Hold);
+        }
+        let (epoch, Master { addr: master, run_id, .. }) = (leadership.epoch, leadership.master);
+        let should_hold = self.is_holding_for(&leadership) || self.is_holding_for_split_brain();
+        let route = if should_hold || self.should_wait_for_replicas(&leadership) {
+            Route::Held { epoch, master, run_id }
+        } else if self.switchover_may_have_demoted() {
+            Route::Hold
+        } else {
+            Route::Forward { epoch, master, run_id }
+        };
+        self.set_route(route);
+    }
+
+    /// Sets the route of all proxies, if it is another one.
+    pub(crate) fn set_route(&mut self, route: Route) {
+        if !self.routing.is_new(&route) {
+            return;
+        }
+        let master_changed = route.run_id() != self.routing.run_id();
+        let move_policy = self.move_policy_for(&route);
+        if self.routing.record_hold_start(&route, self.now()) {
+            self.report(EventKind::ClientsHeld, self.epochs.highest(), "");
+        }
+        let id = self.routing.set(route.clone());
+        if master_changed {
+            // The lease of one master is none for the clients of another: it begins when the last
+            // thread has this route.
+            self.require_route_for_lease(id);
+        }
+        self.publish_lease();
+        self.actions.push(Action::Route { id, route, move_policy });
+    }
+
+    pub(crate) fn record_route_confirmed(&mut self, id: u64, now: Time) {
+        let was_applied = self.routing.is_applied();
+        self.routing.confirm(id);
+        if let Route::Forward { epoch, master, .. } = *self.routing.current()
+            && !was_applied
+            && self.routing.is_applied()
+        {
+            let held_for = self.routing.record_served(now);
+            self.report(EventKind::ClientsServed { master, held_for }, epoch, "");
+        }
+    }
+
+    /// Whether clients wait because this master is new and would refuse their writes: replicas are about to connect to it.
+    pub(crate) fn should_wait_for_replicas(&mut self, leadership: &Leadership) -> bool {
+        let (now, needed, master) =
+            (self.now(), self.min_replicas_floor() as usize, leadership.master);
+        if needed == 0 {
+            return false;
+        }
+        let own = self.local.copy().filter(|_| self.local.is_responsive());
+        let others =
+            self.peers.heartbeats(now).filter(|(_, _, heartbeat)| heartbeat.redis_responsive);
+        let copies = others.filter_map(|(_, _, heartbeat)| heartbeat.copy).chain(own);
+        // An empty Redis has to load all data first, which may take long.
+        let complete = copies
+            .filter(|copy| copy.state == CopyState::Complete && copy.info.run_id != master.run_id);
+        let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) =
+            complete.partition(|copy| is_attached_to(copy, &master));
+        let are_missing = attached.len() < needed && needed <= attached.len() + detached.len();
+        self.routing.update_replica_wait(master.run_id, are_missing, now)
+    }
+
+    // --- Holding clients for a switchover ---
+
+    /// Does what leaders said about holding.
+    pub(crate) fn handle_holds(&mut self) {
+        let now = self.now();
+        for (from, hold) in self.inbox.take_holds() {
+            self.handle_hold(from, hold, now);
+        }
+        if let Some((leader, epoch)) = self.hold.pending_ack()
+            && self.routing.is_applied()
+            && self.poll_held_offset()
+        {
+            self.send(leader, Message::Held(Held { epoch }));
+            self.hold.mark_acked();
+        }
+        if self.hold.until().is_some_and(|until| now >= until) {
+            self.end_hold();
+        }
+        let waited = self.routing.replica_wait_deadline().is_some_and(|until| now >= until);
+        if waited && self.leadership().is_none() && self.routing.held_master().is_some() {
+            // There is no master any more that could open the route.
+            self.set_route(Route::Hold);
+        }
+    }
+
+    fn handle_hold(&mut self, from: NodeId, hold: Hold, now: Time) {
+        let leadership = self.leadership();
+        let Some(leadership) = leadership
+            .filter(|leadership| leadership.leader == from && leadership.epoch == hold.epoch)
+        else {
+            return;
+        };
+        if from == self.settings.me {
+            return;
+        }
+        if !hold.hold {
+            return self.end_hold();
+        }
+        self.hold.start(&leadership, now);
+        self.report_phase(Phase::Hold);
+        self.open_route(leadership);
+    }
+
+    /// Clients continue if the leadership is still the same. If it has ended, they wait.
+    fn end_hold(&mut self) {
+        if !self.hold.end() {
+            return;
+        }
+        match self.leadership() {
+            Some(leadership) => {
+                let held = self.routing.held_master().is_some();
+                self.open_route(leadership);
+                // If they still wait, the switchover was made, and they wait for the replicas of the new master.
+                if held && self.routing.held_master().is_none() {
+                    self.report(EventKind::SwitchoverRolledBack, leadership.epoch, "");
+                }
+            }
+            None if self.routing.held_master().is_some() => self.set_route(Route::Hold),
+            None => {}
+        }
+    }
+
+    /// Whether clients of this leadership are held.
+    pub(crate) fn is_holding_for(&self, leadership: &Leadership) -> bool {
+        let requested = self.hold.applies_to(leadership, self.now());
+        requested
+            || self
+                .switchover_hold_started_at()
+                .is_some_and(|started_at| self.now() < started_at + MAX_HOLD)
+    }
+
+    /// When a hold ends.
+    pub(crate) fn hold_deadline(&self) -> Option<Time> {
+        let own = self.switchover_hold_started_at().map(|started_at| started_at + MAX_HOLD);
+        let requested = self.hold.until();
+        let ack_deadline = self.hold.pending_ack().and_then(|_| self.held_offset_deadline());
+        own.into_iter().chain(requested).chain(ack_deadline).filter(|at| *at > self.now()).min()
+    }
+
+    // --- Which sessions move to the next master ---
+
+    /// Which of the present sessions live on under this route, which is about to be set.
+    pub(crate) fn move_policy_for(&mut self, route: &Route) -> MovePolicy {
+        let policy = match (route, route.run_id()) {
+            (Route::Refuse { .. }, _) => MovePolicy::None,
+            (_, None) => self.sessions.move_policy(None, &self.clock),
+            (_, next) if next == self.sessions.master() => {
+                MovePolicy::Switchover { replied_before: Time(u64::MAX) }
+            }
+            (_, Some(next)) => match self.master_info(next) {
+                Some(info) => self.sessions.move_policy(Some(&info), &self.clock),
+                None => MovePolicy::None,
+            },
+        };
+        self.sessions.record_route(route);
+        policy
+    }
+
+    /// All threads hold the clients: what the master states from now on is all they will have seen.
+    pub(crate) fn mark_sessions_held(&mut self) {
+        if self.routing.held_master().is_some() {
+            let now = self.now();
+            self.sessions.mark_held(now);
+        }
+    }
+
+    /// As [`Election::mark_sessions_held`], and asks the master; `true` when it has answered or had its time.
+    pub(crate) fn poll_held_offset(&mut self) -> bool {
+        self.mark_sessions_held();
+        let (Some(master), Some(held_since)) =
+            (self.routing.held_master(), self.sessions.held_since())
+        else {
+            return true;
+        };
+        let now = self.now();
+        self.probes.request(master, held_since, now, None, &mut self.actions);
+        self.probes.has_outcome_since(master, held_since)
+            || now.since(held_since) >= HELD_OFFSET_TIMEOUT
+    }
+
+    /// When the master is not waited for any longer.
+    pub(crate) fn held_offset_deadline(&self) -> Option<Time> {
+        self.sessions.held_since().map(|held_since| held_since + HELD_OFFSET_TIMEOUT)
+    }
+}
+
+impl RoutingState {
+    /// At the start clients are held.
+    pub(crate) fn new() -> RoutingState {
+        let clients = ClientFlow::New;
+        let (route, forwarded_epoch) = (Route::Hold, Epoch(0));
+        RoutingState { route, id: 0, confirmed_id: 0, forwarded_epoch, clients, replica_wait: None }
+    }
+
+    /// The newest route.
+    pub(crate) fn current(&self) -> &Route {
+        &self.route
+    }
+
+    /// The master whose clients are held where they are, if the newest route says so.
+    pub(crate) fn held_master(&self) -> Option<RedisAddr> {
+        match self.route {
+            Route::Held { master, .. } => Some(master),
+            _ => None,
+        }
+    }
+
+    /// The master to which the newest route leads.
+    pub(crate) fn run_id(&self) -> Option<RunId> {
+        self.route.run_id()
+    }
+
+    /// Whether the proxies do not have this route yet.
+    pub(crate) fn is_new(&self, route: &Route) -> bool {
+        self.route != *route || self.id == 0
+    }
+
+    /// Whether clients that were served wait as soon as this route is set.
+    pub(crate) fn record_hold_start(&mut self, route: &Route, now: Time) -> bool {
+        let starts = self.clients == ClientFlow::Served && !matches!(route, Route::Forward { .. });
+        if starts {
+            self.clients = ClientFlow::Held(now);
+        }
+        starts
+    }
+
+    /// Sets a route, and returns its number.
+    pub(crate) fn set(&mut self, route: Route) -> u64 {
+        self.route = route;
+        self.id += 1;
+        self.id
+    }
+
+    /// Every thread has the route with this number, and so none older.
+    pub(crate) fn confirm(&mut self, id: u64) {
+        self.confirmed_id = self.confirmed_id.max(id);
+    }
+
+    /// Clients are served from now on. Returns how long they were held.
+    pub(crate) fn record_served(&mut self, now: Time) -> Option<Duration> {
+        match core::mem::replace(&mut self.clients, ClientFlow::Served) {
+            ClientFlow::Held(since) => Some(now.since(since)),
+            ClientFlow::New | ClientFlow::Served => None,
+        }
+    }
+
+    /// Whether every thread has the route with this number.
+    pub(crate) fn is_confirmed(&self, id: u64) -> bool {
+        self.confirmed_id >= id
+    }
+
+    /// Whether every thread has the newest route.
+    pub(crate) fn is_applied(&self) -> bool {
+        self.is_confirmed(self.id)
+    }
+
+    /// Whether clients still wait for replicas of this master. They do so only once for each: a route that was open
+    /// stays open.
+    pub(crate) fn update_replica_wait(
+        &mut self,
+        run_id: RunId,
+        are_missing: bool,
+        now: Time,
+    ) -> bool {
+        let known = self.replica_wait.filter(|(master, _)| *master == run_id);
+        let since = known.map_or(Some(now), |(_, since)| since);
+        let since = since.filter(|since| are_missing && now.since(*since) < REPLICA_ATTACH_TIMEOUT);
+        self.replica_wait = Some((run_id, since));
+        since.is_some()
+    }
+
+    /// When they have waited for long enough.
+    pub(crate) fn replica_wait_deadline(&self) -> Option<Time> {
+        self.replica_wait.and_then(|(_, since)| since).map(|since| since + REPLICA_ATTACH_TIMEOUT)
+    }
+
+    /// Whether clients may be sent on in this epoch. From then on they may not be in an older one.
+    pub(crate) fn try_advance_epoch(&mut self, epoch: Epoch) -> bool {
+        let allowed = epoch >= self.forwarded_epoch;
+        self.forwarded_epoch = self.forwarded_epoch.max(epoch);
+        allowed
+    }
+}
+
+impl HoldState {
+    /// The leader asks for a hold, and for an answer.
+    pub(crate) fn start(&mut self, leadership: &Leadership, now: Time) {
+        self.active = Some(ActiveHold::new(leadership, now + MAX_HOLD, true));
+    }
+
+    /// The switchover of this node was ordered: its own hold, which began then, ends like any other.
+    pub(crate) fn continue_after_transfer(&mut self, leadership: &Leadership, since: Time) {
+        self.active = Some(ActiveHold::new(leadership, since + MAX_HOLD, false));
+    }
+
+    /// Ends the hold. Returns `false` if there is none.
+    pub(crate) fn end(&mut self) -> bool {
+        self.active.take().is_some()
+    }
+
+    /// Whether there is a hold, over or not.
+    pub(crate) fn is_active(&self) -> bool {
+        self.active.is_some()
+    }
+
+    /// When the hold ends by itself.
+    pub(crate) fn until(&self) -> Option<Time> {
+        self.active.map(|hold| hold.until)
+    }
+
+    /// Whether clients of this leadership are held.
+    pub(crate) fn applies_to(&self, leadership: &Leadership, now: Time) -> bool {
+        self.active.is_some_and(|hold| {
+            hold.leader == leadership.leader
+                && hold.incarnation == leadership.incarnation
+                && hold.epoch == leadership.epoch
+                && now < hold.until
+        })
+    }
+
+    /// The leader that waits for an answer, and its epoch.
+    pub(crate) fn pending_ack(&self) -> Option<(NodeId, Epoch)> {
+        self.active.filter(|hold| hold.ack_pending).map(|hold| (hold.leader, hold.epoch))
+    }
+
+    /// The leader has its answer.
+    pub(crate) fn mark_acked(&mut self) {
+        if let Some(hold) = &mut self.active {
+            hold.ack_pending = false;
+        }
+    }
+
+    /// A switchover was undone, or could not begin.
+    pub(crate) fn record_failure(&mut self, now: Time) {
+        self.retry_at = Some(now + SWITCHOVER_RETRY_DELAY);
+    }
+
+    /// Until when no switchover begins by itself.
+    pub(crate) fn retry_at(&self) -> Option<Time> {
+        self.retry_at
+    }
+
+    /// This node begins to lead: nothing of the last leadership is left.
+    pub(crate) fn reset(&mut self) {
+        *self = HoldState::default();
+    }
+}
+
+impl ActiveHold {
+    fn new(leadership: &Leadership, until: Time, ack_pending: bool) -> ActiveHold {
+        let Leadership { leader, incarnation, epoch, .. } = *leadership;
+        ActiveHold { leader, incarnation, epoch, until, ack_pending }
+    }
+}
+
+impl SessionTracker {
+    /// A route was set. Where it leads nowhere the sessions of the last master are still there.
+    pub(crate) fn record_route(&mut self, route: &Route) {
+        match route.run_id() {
+            Some(run_id) if self.master != Some(run_id) => {
+                *self = SessionTracker { master: Some(run_id), ..SessionTracker::default() };
+            }
+            Some(_) if !matches!(route, Route::Held { .. }) => {
+                (self.held_since, self.final_info) = (None, None);
+            }
+            _ => {}
+        }
+    }
+
+    /// An answer to a question sent after this moment.
+    pub(crate) fn record_reading(&mut self, info: &ReplicationInfo, requested_at: Time) {
+        self.record_if_demoted(info);
+        let newer = self.readings.back().is_none_or(|last| requested_at > last.requested_at);
+        // Once it was demoted it may show the copy of another master.
+        let is_master = info.role == RedisRole::Master && !info.loading;
+        if self.master == Some(info.run_id) && is_master && newer {
+            if self.readings.len() == MAX_READINGS {
+                self.readings.pop_front();
+            }
+            self.readings.push_back(MasterReading { requested_at, info: *info });
+        }
+    }
+
+    /// The copy state of a Redis. If it is the master of these sessions, and was demoted while they are held, this is
+    /// all that they will have seen: a new stream begins before it accepts writes again.
+    pub(crate) fn record_if_demoted(&mut self, info: &ReplicationInfo) {
+        let is_same_stream = self.readings.back().is_some_and(|before| {
+            before.info.replid == info.replid && before.info.offset <= info.offset
+        });
+        let was_demoted =
+            self.master == Some(info.run_id) && info.role == RedisRole::Replica && !info.loading;
+        if was_demoted && is_same_stream && self.held_since.is_some() {
+            self.final_info = Some(*info);
+        }
+    }
+
+    /// An answer that came by itself.
+    pub(crate) fn record_poll(&mut self, info: &ReplicationInfo, now: Time) {
+        if self.master == Some(info.run_id)
+            && let Some(before) = self.last_polled_at.replace(now)
+        {
+            self.record_reading(info, before - READ_TIME_MARGIN);
+        }
+    }
+
+    /// The sessions that may continue on a master with this copy state, or on any master if it is
+    /// not known.
+    pub(crate) fn move_policy(
+        &self,
+        next: Option<&ReplicationInfo>,
+        clock: &ElectionClock,
+    ) -> MovePolicy {
+        let next_contains = |observed: &ReplicationInfo| {
+            next.is_none_or(|next| observed.shares_replid(next) && lost_bytes(observed, next) == 0)
+        };
+        if self.final_info.as_ref().is_some_and(next_contains) {
+            return MovePolicy::Lossless;
+        }
+        let reading = self.readings.iter().rev().find(|reading| next_contains(&reading.info));
+        let Some(reading) = reading else { return MovePolicy::None };
+        let replied_before = clock.to_raw(reading.requested_at);
+        match self.held_since {
+            Some(held_since) if reading.requested_at >= held_since => {
+                MovePolicy::Switchover { replied_before }
+            }
+            _ => MovePolicy::Failover { replied_before },
+        }
+    }
+
+    /// The master whose sessions these are.
+    pub(crate) fn master(&self) -> Option<RunId> {
+        self.master
+    }
+
+    /// No thread passes on requests any more, while the clients are held for a planned change.
+    pub(crate) fn mark_held(&mut self, now: Time) {
+        self.held_since.get_or_insert(now);
+    }
+
+    /// Since when that is so.
+    pub(crate) fn held_since(&self) -> Option<Time> {
+        self.held_since
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{INFO, LEADERSHIP, MASTER, NODE_1};
+    use crate::{Clocks, HexId, WallTime};
+
+    #[test]
+    fn the_first_route_is_new_even_if_it_holds() {
+        let mut route = RoutingState::new();
+        assert!(route.is_new(&Route::Hold));
+        route.set(Route::Hold);
+        assert!(!route.is_new(&Route::Hold));
+    }
+
+    #[test]
+    fn a_late_confirmation_is_ignored() {
+        let mut route = RoutingState::new();
+        let (first, second) = (route.set(Route::Hold), route.set(Route::Hold));
+        route.confirm(first);
+        assert!(!route.is_applied());
+        route.confirm(second);
+        route.confirm(first);
+        assert!(route.is_applied() && route.is_confirmed(second));
+    }
+
+    #[test]
+    fn clients_are_held_until_a_route_forwards_them_again() {
+        let mut route = RoutingState::new();
+        let (master, run_id) = (RedisAddr::DETACHED, RunId::NONE);
+        let forward = Route::Forward { epoch: Epoch(1), master, run_id };
+        assert!(!route.record_hold_start(&Route::Hold, Time(1)), "the first master is awaited");
+        assert_eq!(route.record_served(Time(2)), None);
+        assert!(!route.record_hold_start(&forward, Time(3)));
+        assert!(route.record_hold_start(&Route::Hold, Time(4)));
+        assert!(!route.record_hold_start(&Route::Hold, Time(5)), "they wait already");
+        assert_eq!(route.record_served(Time(7)), Some(Duration::from_micros(3)));
+    }
+
+    #[test]
+    fn clients_wait_for_the_replicas_of_each_master_once_and_not_for_long() {
+        let mut route = RoutingState::new();
+        let (one, two) = (HexId([1; 20]), HexId([2; 20]));
+        assert!(route.update_replica_wait(one, true, Time(5)));
+        assert_eq!(route.replica_wait_deadline(), Some(Time(5) + REPLICA_ATTACH_TIMEOUT));
+        assert!(!route.update_replica_wait(one, false, Time(6)));
+        assert!(!route.update_replica_wait(one, true, Time(7)), "the route was open");
+        assert_eq!(route.replica_wait_deadline(), None);
+        assert!(route.update_replica_wait(two, true, Time(8)));
+        assert!(!route.update_replica_wait(two, true, Time(8) + REPLICA_ATTACH_TIMEOUT));
+    }
+
+    #[test]
+    fn clients_never_go_back_to_an_older_epoch() {
+        let mut route = RoutingState::new();
+        assert!(route.try_advance_epoch(Epoch(4)) && route.try_advance_epoch(Epoch(4)));
+        assert!(!route.try_advance_epoch(Epoch(3)));
+        assert!(route.try_advance_epoch(Epoch(5)) && !route.try_advance_epoch(Epoch(4)));
+    }
+
+    #[test]
+    fn a_hold_is_for_one_leadership_and_ends_by_itself() {
+        let mut state = HoldState::default();
+        state.start(&LEADERSHIP, Time(0));
+        assert_eq!(state.pending_ack(), Some((NODE_1, LEADERSHIP.epoch)));
+        state.mark_acked();
+        assert_eq!(state.pending_ack(), None);
+        assert!(
+            state.applies_to(&LEADERSHIP, Time(0))
+                && !state.applies_to(&LEADERSHIP, Time(0) + MAX_HOLD)
+        );
+        assert!(
+            !state
+                .applies_to(&Leadership { epoch: LEADERSHIP.epoch.next(), ..LEADERSHIP }, Time(0))
+        );
+        assert!(state.end() && !state.end());
+    }
+
+    #[test]
+    fn a_new_leader_may_begin_a_switchover_at_once() {
+        let mut state = HoldState::default();
+        state.record_failure(Time(0));
+        assert_eq!(state.retry_at(), Some(Time(0) + SWITCHOVER_RETRY_DELAY));
+        state.reset();
+        assert_eq!(state.retry_at(), None);
+    }
+
+    /// The next master continues the stream of the old one from this offset.
+    fn next_master(offset: u64) -> ReplicationInfo {
+        let (replid, replid2) = (HexId([8; 20]), MASTER.replid);
+        let run_id = HexId([9; 20]);
+        ReplicationInfo { run_id, replid, replid2, second_offset: offset + 1, offset, ..INFO }
+    }
+
+    #[test]
+    fn sessions_move_if_the_next_master_has_all_that_they_saw() {
+        let clock =
+            ElectionClock::new(Clocks { now: Time(0), boot: Time(0), wall: WallTime(0) }, true, 1);
+        let route =
+            Route::Forward { epoch: LEADERSHIP.epoch, master: MASTER.addr, run_id: MASTER.run_id };
+        let mut sessions = SessionTracker::default();
+        sessions.record_route(&route);
+        sessions.record_reading(&INFO, Time(10));
+        sessions.record_reading(&ReplicationInfo { offset: 200, ..INFO }, Time(20));
+        assert_eq!(sessions.move_policy(Some(&next_master(99)), &clock), MovePolicy::None);
+        assert_eq!(
+            sessions.move_policy(Some(&next_master(100)), &clock),
+            MovePolicy::Failover { replied_before: Time(10) }
+        );
+        assert_eq!(
+            sessions.move_policy(Some(&next_master(200)), &clock),
+            MovePolicy::Failover { replied_before: Time(20) }
+        );
+        sessions.mark_held(Time(15));
+        assert_eq!(
+            sessions.move_policy(Some(&next_master(200)), &clock),
+            MovePolicy::Switchover { replied_before: Time(20) }
+        );
+        let demoted = ReplicationInfo { offset: 210, role: RedisRole::Replica, ..INFO };
+        sessions.record_if_demoted(&ReplicationInfo { replid: HexId([7; 20]), ..demoted });
+        sessions.record_if_demoted(&ReplicationInfo { run_id: HexId([7; 20]), ..demoted });
+        assert_eq!(
+            sessions.move_policy(Some(&next_master(210)), &clock),
+            MovePolicy::Switchover { replied_before: Time(20) }
+        );
+        sessions.record_if_demoted(&demoted);
+        assert_eq!(sessions.move_policy(Some(&next_master(210)), &clock), MovePolicy::Lossless);
+        assert_eq!(
+            sessions.move_policy(Some(&next_master(209)), &clock),
+            MovePolicy::Switchover { replied_before: Time(20) }
+        );
+        sessions.record_route(&route);
+        assert_eq!(
+            sessions.move_policy(Some(&next_master(210)), &clock),
+            MovePolicy::Failover { replied_before: Time(20) }
+        );
+    }
+}

@@ -1,0 +1,290 @@
+//! When a node that received a stop signal may exit (ELECTION 6).
+//!
+//! A leader hands over first. A node with the only copy of the data stays until another node has a
+//! copy in sync, or until `--last-copy-timeout` has passed without progress.
+
+use alloc::format;
+use alloc::string::String;
+use core::cmp::Ordering;
+
+use crate::events::EventKind;
+use crate::switchover::SwitchoverInitiator;
+use crate::timers::COPY_RETIRE_TIMEOUT;
+use crate::{Action, CopyState, DataCopy, Election, NodeRole, Time};
+
+/// How far a shutdown is, and why it waits.
+#[derive(Debug, Default)]
+pub(crate) struct StopState {
+    requested: bool,
+    /// When the first turn after that was, in time awake.
+    started_at: Option<Time>,
+    /// Since when there has been a reason to stay.
+    needed_since: Option<Time>,
+    /// When a copy on another node last made progress, and what all of them amounted to then.
+    progress_at: Option<Time>,
+    transferred_bytes: u64,
+    /// Why it stays.
+    blocked_reason: String,
+    may_exit: bool,
+    /// Since when it has only waited for the last confirmation.
+    exit_requested_at: Option<Time>,
+}
+
+impl Election {
+    /// Whether the process may end now, after [`Action::Exit`]. To be asked when its clients are gone, and again until it
+    /// may: a node with another copy has to be heard once more, because it may have died together with the last clients.
+    pub fn confirm_exit(&mut self) -> bool {
+        let now = self.now();
+        let since = self.shutdown.request_exit(now);
+        self.shutdown.may_exit()
+            && (self.copy_needed_reason(since).is_none() || !self.is_within_last_copy_timeout(now))
+    }
+
+    /// One turn of a stopping node.
+    pub(crate) fn tick_shutdown(&mut self) {
+        let now = self.now();
+        if self.shutdown.start(now) {
+            self.heartbeats.request_send();
+            self.report(EventKind::SwitchoverStep, self.epochs.highest(), "is stopping");
+        }
+        self.record_copy_progress(now);
+        if self.role.is_leader()
+            && !self.is_auto_switchover_blocked()
+            && let Err((_, message)) = self.start_switchover(None, SwitchoverInitiator::Automatic)
+        {
+            self.shutdown.set_blocked_reason(message);
+            self.hold.record_failure(now);
+        }
+        // 8.3: clients would wait for this copy until the others know that it no longer counts.
+        let started_at = self.shutdown.started_at().unwrap_or(now);
+        if !self.shutdown.may_exit()
+            && self.must_announce_retired_copy()
+            && now.since(started_at) < COPY_RETIRE_TIMEOUT
+        {
+            return;
+        }
+        // Judged in every turn until the process has ended: the node that had another copy may die before that.
+        let reason = self.exit_block_reason();
+        self.shutdown.set_needed(reason.is_some(), now);
+        match reason {
+            Some(message) if self.is_within_last_copy_timeout(now) => self.block_exit(message),
+            reason => self.allow_exit(reason.unwrap_or_default()),
+        }
+    }
+
+    /// The process must not end now.
+    fn block_exit(&mut self, reason: String) {
+        self.shutdown.set_blocked_reason(reason);
+        if self.shutdown.set_may_exit(false) {
+            self.actions.push(Action::CancelExit);
+        }
+    }
+
+    /// The process may end as soon as its clients are gone, unless this node is needed again before that.
+    fn allow_exit(&mut self, reason: String) {
+        if !self.shutdown.set_may_exit(true) {
+            return;
+        }
+        self.heartbeats.request_send();
+        if !reason.is_empty() {
+            let text = format!("stopping without a successor: {reason}");
+            self.report(EventKind::Warning, self.epochs.highest(), text);
+        }
+        self.actions.push(Action::Exit);
+    }
+
+    /// Why this node has to stay, if it has to.
+    fn exit_block_reason(&self) -> Option<String> {
+        if self.switchover().is_some() {
+            return Some(String::new());
+        }
+        let since = self.shutdown.started_at()?;
+        // If a switchover was undone, it is tried again first, as long as another node may take over.
+        let may_switch_over =
+            self.role.is_leader() && !self.is_paused() && self.has_other_in_sync_copy(since);
+        self.copy_needed_reason(since)
+            .or_else(|| may_switch_over.then(|| String::from(self.shutdown.blocked_reason())))
+    }
+
+    /// Why the other nodes need the copy of this one, if they do, by what was heard after this time.
+    fn copy_needed_reason(&self, since: Time) -> Option<String> {
+        let own = self.local.copy()?;
+        let is_loading = is_loading_from_master(&own);
+        if own.state != CopyState::Complete && !is_loading {
+            return None;
+        }
+        // The last copy state does not include writes of the last moment. A hung Redis keeps its
+        // copy.
+        let read_at = self.local.read_at();
+        if self.local.is_responsive() && read_at <= Some(since) {
+            return Some(String::new());
+        }
+        if self.local.is_responsive() && own.info.keys == 0 && !is_loading {
+            return None;
+        }
+        let following = self.leadership().filter(|_| !self.role.is_leader());
+        let master = following.map(|leadership| leadership.master.run_id);
+        if master == Some(own.info.run_id) {
+            return Some(String::from("the Redis here is still the master of another leader"));
+        }
+        if self.has_other_in_sync_copy(since) {
+            return None;
+        }
+        Some(String::from(match is_loading {
+            true => "the Redis here still loads the only copy: this node keeps running",
+            false => "no other node has a copy in sync yet: this one keeps running",
+        }))
+    }
+
+    /// Whether another reachable node holds a copy in sync. If several nodes stop at the same time, the leader stays: for
+    /// it, only nodes count that are not stopping.
+    fn has_other_in_sync_copy(&self, since: Time) -> bool {
+        let is_leader = self.role.is_leader();
+        // Without a leader, a node that was suspended may still say that its old copy is in sync.
+        let own = self.local.copy().filter(|_| self.leadership().is_none());
+        let ranking = own.map(|own| (self.ranking(), own));
+        let has_all = |copy: &DataCopy| {
+            ranking
+                .as_ref()
+                .is_none_or(|(ranking, own)| ranking.compare(copy, own) != Ordering::Less)
+        };
+        self.peers.reachable(self.now()).any(|(_, peer, heartbeat)| {
+            // A node that has been silent since then, or while this process slept, may be gone.
+            let heard = peer.heartbeat_at > since && self.is_heard_since_wake(peer);
+            let in_sync = heartbeat.copy.is_some_and(|copy| copy.in_sync && has_all(&copy));
+            let is_staying =
+                !heartbeat.stopping || (!is_leader && heartbeat.role == NodeRole::Leader);
+            heard && in_sync && is_staying && heartbeat.redis_responsive
+        })
+    }
+
+    /// Whether to keep waiting: a copy may start, or is making progress.
+    fn is_within_last_copy_timeout(&self, now: Time) -> bool {
+        let waiting_since = self.shutdown.waiting_since().unwrap_or(now);
+        now.since(waiting_since) < self.settings.last_copy_timeout
+    }
+
+    fn record_copy_progress(&mut self, now: Time) {
+        let others = self.peers.heartbeats(now).filter_map(|(_, _, heartbeat)| {
+            let copy = heartbeat.copy.filter(|copy| !copy.in_sync && !heartbeat.stopping)?;
+            (copy.info.syncing || copy.info.loading).then_some(copy)
+        });
+        // This node may stay because of a copy that its own Redis loads.
+        let loading = others.chain(self.local.copy().filter(is_loading_from_master));
+        let sizes = loading.map(|copy| copy.info.loaded_bytes.max(1));
+        let bytes = sizes.fold(0u64, u64::saturating_add);
+        self.shutdown.record_transferred_bytes(bytes, now);
+    }
+}
+
+impl StopState {
+    /// The process received a stop signal.
+    pub(crate) fn request(&mut self) {
+        self.requested = true;
+    }
+
+    /// Whether it received a stop signal.
+    pub(crate) fn is_requested(&self) -> bool {
+        self.requested
+    }
+
+    /// Begins the shutdown. Returns `false` if it has begun already.
+    pub(crate) fn start(&mut self, now: Time) -> bool {
+        let first = self.started_at.is_none();
+        self.started_at.get_or_insert(now);
+        first
+    }
+
+    /// When it began.
+    pub(crate) fn started_at(&self) -> Option<Time> {
+        self.started_at
+    }
+
+    /// The copies that other nodes receive now amount to this.
+    pub(crate) fn record_transferred_bytes(&mut self, bytes: u64, now: Time) {
+        if bytes != self.transferred_bytes {
+            self.transferred_bytes = bytes;
+            if bytes > 0 {
+                self.progress_at = Some(now);
+            }
+        }
+    }
+
+    /// Whether there is a reason to stay now.
+    pub(crate) fn set_needed(&mut self, needed: bool, now: Time) {
+        self.needed_since = self.needed_since.or(Some(now)).filter(|_| needed);
+    }
+
+    /// Since when it has waited in vain: when the reason to stay appeared, or a copy on another node last made
+    /// progress.
+    pub(crate) fn waiting_since(&self) -> Option<Time> {
+        self.needed_since
+            .map(|needed| self.progress_at.map_or(needed, |progress_at| progress_at.max(needed)))
+    }
+
+    /// Notes why the process stays, if it does.
+    pub(crate) fn set_blocked_reason(&mut self, reason: String) {
+        self.blocked_reason = reason;
+    }
+
+    /// Why it stays, for people.
+    pub(crate) fn blocked_reason(&self) -> &str {
+        &self.blocked_reason
+    }
+
+    /// The process may end as soon as its clients are gone, or not. Returns whether that is new.
+    pub(crate) fn set_may_exit(&mut self, may_exit: bool) -> bool {
+        let changed = self.may_exit != may_exit;
+        if changed {
+            (self.may_exit, self.exit_requested_at) = (may_exit, None);
+        }
+        changed
+    }
+
+    /// The clients are gone. Returns when this was first said.
+    pub(crate) fn request_exit(&mut self, now: Time) -> Time {
+        *self.exit_requested_at.get_or_insert(now)
+    }
+
+    /// Whether the process may end.
+    pub(crate) fn may_exit(&self) -> bool {
+        self.may_exit
+    }
+}
+
+/// 2.2: whether Redis loads a copy of its master, which it has received completely. A file from its own disk is no copy.
+fn is_loading_from_master(copy: &DataCopy) -> bool {
+    copy.state == CopyState::Loading && !copy.info.is_detached()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_grows_gives_it_more_time() {
+        let mut stopping = StopState::default();
+        assert!(stopping.start(Time(3)) && !stopping.start(Time(4)));
+        stopping.set_needed(true, Time(3));
+        stopping.record_transferred_bytes(0, Time(5));
+        assert_eq!(stopping.waiting_since(), Some(Time(3)));
+        stopping.record_transferred_bytes(9, Time(6));
+        stopping.record_transferred_bytes(9, Time(7));
+        assert_eq!(stopping.waiting_since(), Some(Time(6)));
+        stopping.record_transferred_bytes(0, Time(8));
+        assert_eq!(stopping.waiting_since(), Some(Time(6)), "it ended, or began anew");
+    }
+
+    #[test]
+    fn the_wait_begins_when_the_node_is_needed_again() {
+        let mut stopping = StopState::default();
+        stopping.set_needed(true, Time(1));
+        stopping.set_needed(true, Time(2));
+        assert_eq!(stopping.waiting_since(), Some(Time(1)));
+        stopping.record_transferred_bytes(9, Time(3));
+        stopping.set_needed(false, Time(3));
+        assert_eq!(stopping.waiting_since(), None);
+        stopping.set_needed(true, Time(90));
+        assert_eq!(stopping.waiting_since(), Some(Time(90)));
+    }
+}

@@ -1,0 +1,425 @@
+//! Two leaders meet after a partition and decide which of them stays (ELECTION 5).
+//!
+//! Each freezes a [`LeaderSummary`] of its data and sends it to the other. Both compare the same
+//! two summaries, so they reach the same result although writes continue. Only the loser acts: it
+//! steps down and detaches its Redis.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+use core::time::Duration;
+
+use crate::events::EventKind;
+use crate::frame::{LeaderSummary, StepDown};
+use crate::ranking::{lost_bytes, rival_win_reason};
+use crate::timers::MAX_SPLIT_BRAIN_HOLD;
+use crate::{
+    Cause, CopyState, DataCopy, Election, Epoch, Incarnation, Leadership, NodeId, RedisState,
+    ReplicationInfo, Time,
+};
+
+/// The other leaders that this one has met.
+#[derive(Debug, Default)]
+pub(crate) struct RivalLeaders {
+    first_seen: Vec<((NodeId, Incarnation), Time)>,
+    /// The own facts for each of them, frozen when they were first asked for.
+    summaries: Vec<LeaderSummary>,
+    /// The ones that stepped down in favour of this leader, and to which it has answered with a new epoch.
+    handled_step_downs: Vec<StepDown>,
+    /// The ones that do not hear this leader.
+    one_way_since: Vec<(NodeId, Time)>,
+}
+
+impl Election {
+    /// Looks for other leaders, and settles with them.
+    pub(crate) fn resolve_split_brain(&mut self) {
+        self.record_peer_offsets();
+        self.report_split_brain_loss();
+        let rivals = self.rival_leaders();
+        self.renew_epoch_if_needed(rivals.is_empty());
+        let Some(leader) = self.role.leader() else { return };
+        let ours = leader.leadership;
+        if let Some(winner) = self.find_one_way_rival(&rivals) {
+            let message =
+                format!("{} leads in a later epoch and does not hear this node", winner.leader);
+            return self.step_down_for_rival(&winner, message);
+        }
+        for rival in &rivals {
+            if rival.master.run_id == ours.master.run_id {
+                // The same master: nothing is to be settled but the epoch.
+                if rival.precedence(&ours) == Ordering::Greater {
+                    let message =
+                        format!("{} leads the same master in a later epoch", rival.leader);
+                    return self.step_down(Cause::SplitBrain, message, Some(rival.leader), false);
+                }
+                continue;
+            }
+            let Some(summary) = self.own_summary_for(rival) else { continue };
+            let Some(theirs) = self.rival_summary(rival) else { continue };
+            if let Some(reason) = rival_win_reason(&theirs, &summary) {
+                let (bytes, winner) = (self.bytes_lost_to(rival), rival.leader);
+                let lost = match bytes {
+                    Some(bytes) => format!("{bytes} bytes of writes of this side are discarded"),
+                    None => String::from("the writes of this side are discarded"),
+                };
+                let message = format!("two leaders: {winner} wins ({reason}); {lost}");
+                self.event_log.set_split_brain_loss(bytes);
+                return self.step_down_for_rival(rival, message);
+            }
+        }
+        self.hold_while_comparing(&rivals);
+    }
+
+    /// Other leaders, heard directly or through a peer, by news younger than the own promotion.
+    fn rival_leaders(&self) -> Vec<Leadership> {
+        let Some(leader) = self.role.leader() else { return Vec::new() };
+        let now = self.now();
+        let (me, started_at) = (self.settings.me, leader.started_at);
+        let direct = self.peers.all_heard(now).filter_map(|(node, peer)| {
+            peer.own_leadership(node).filter(|_| peer.heartbeat_at > started_at)
+        });
+        let indirect = self.peers.heartbeats(now).flat_map(|(_, peer, heartbeat)| {
+            heartbeat.leaders.iter().filter(move |known| {
+                let at = peer.heartbeat_at - Duration::from_millis(u64::from(known.age_ms) + 1);
+                let recent = now.since(at) < self.settings.peer_timeout;
+                at > started_at && recent
+            })
+        });
+        let indirect = indirect
+            .map(|known| known.leadership)
+            .filter(|indirect| self.peers.heard(indirect.leader, now).is_none());
+        let mut rivals: Vec<Leadership> = Vec::new();
+        for rival in direct.chain(indirect) {
+            let live = rival.leader != me
+                && !self.step_downs.has_ended(&rival)
+                && !self.peers.is_stale_incarnation(rival.leader, rival.incarnation);
+            if live && !rivals.iter().any(|known| known.leader == rival.leader) {
+                rivals.push(rival);
+            }
+        }
+        rivals
+    }
+
+    /// A leader that for a peer timeout hears a leader of a higher epoch which does not hear it
+    /// resigns in its favour.
+    fn find_one_way_rival(&mut self, rivals: &[Leadership]) -> Option<Leadership> {
+        let now = self.now();
+        let one_way: Vec<Leadership> = rivals
+            .iter()
+            .filter(|rival| {
+                let heard = self.peers.heard(rival.leader, now).is_some();
+                heard && !self.peers.is_reachable(rival.leader, now)
+            })
+            .copied()
+            .collect();
+        let leader = self.role.leader_mut()?;
+        let epoch = leader.leadership.epoch;
+        leader.rivals.find_one_way_winner(self.settings.peer_timeout, &one_way, epoch, now)
+    }
+
+    /// The own facts for this pair: frozen when it is first asked for.
+    fn own_summary_for(&mut self, rival: &Leadership) -> Option<LeaderSummary> {
+        let now = self.now();
+        let leader = self.role.leader()?;
+        let known = leader.rivals.summary_for(rival, leader.leadership.epoch);
+        if known.is_some() {
+            return known;
+        }
+        let (ours, election_timestamp) = (leader.leadership, leader.election_timestamp);
+        let copy = self.fresh_master_copy(rival)?;
+        let followers = self.peers.reachable(now).filter(|(_, _, heartbeat)| {
+            let following = heartbeat
+                .following
+                .is_some_and(|following| following.leadership.leader == self.settings.me);
+            following && heartbeat.copy.is_some_and(|copy| copy.state == CopyState::Complete)
+        });
+        let own = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
+        let holders = followers.count() as u32 + u32::from(own);
+        let term = self.ranks_by_term().then(|| self.ranking().effective_term(&copy));
+        // The newer leadership began with every acknowledged write, and the older one has confirmed none
+        // since (8.3).
+        let (holders, term) = if self.sync.is_enabled() {
+            (0, Some(term.unwrap_or_default().with_epoch(ours.epoch)))
+        } else {
+            (holders, term)
+        };
+        let (dataset_bytes, keys) = (copy.info.dataset_bytes, copy.info.keys);
+        let summary = LeaderSummary {
+            leadership: ours,
+            rival: rival.leader,
+            rival_incarnation: rival.incarnation,
+            rival_epoch: rival.epoch,
+            lineage: ours.master.lineage,
+            dataset_bytes,
+            keys,
+            holders,
+            offset: copy.offset,
+            election_timestamp,
+            term,
+        };
+        if let Some(leader) = self.role.leader_mut() {
+            leader.rivals.store_summary(summary);
+        }
+        Some(summary)
+    }
+
+    /// The copy of this leader's master, read after the other leader was found and requests were
+    /// held. An earlier one may lack writes that were acknowledged since. There is a limit for the
+    /// wait.
+    fn fresh_master_copy(&mut self, rival: &Leadership) -> Option<DataCopy> {
+        let (now, timeout) = (self.now(), self.settings.election_timeout / 2);
+        let leader = self.role.leader_mut()?;
+        let master = leader.leadership.master;
+        let seen_at = leader.rivals.record(rival, now);
+        let read = if master.addr == self.settings.redis {
+            self.request_local_info_since(seen_at).map(RedisState::Up)
+        } else {
+            self.probes.request(master.addr, seen_at, now, None, &mut self.actions);
+            let probe =
+                self.probes.fresh(master.addr, now).filter(|probe| probe.sent_at >= seen_at);
+            probe.map(|probe| probe.state)
+        };
+        let copy = self.master_copy()?;
+        match read {
+            Some(RedisState::Up(info)) if info.run_id == master.run_id => {
+                // The size in a single answer may be wrong.
+                let dataset_bytes = copy.info.dataset_bytes;
+                let info = ReplicationInfo { dataset_bytes, ..info };
+                Some(DataCopy { info, offset: info.offset, ..copy })
+            }
+            None if now.since(seen_at) < timeout => None,
+            _ => Some(copy),
+        }
+    }
+
+    /// The rival's facts for this pair, from itself or passed on.
+    fn rival_summary(&self, rival: &Leadership) -> Option<LeaderSummary> {
+        let leader = self.role.leader()?;
+        let ours = leader.leadership;
+        let all = self
+            .peers
+            .heartbeats(self.now())
+            .flat_map(|(_, _, heartbeat)| heartbeat.summaries.iter());
+        let mut matching = all.filter(|summary| {
+            summary.leadership.leader == rival.leader
+                && summary.leadership.incarnation == rival.incarnation
+                && summary.leadership.epoch == rival.epoch
+                && is_summary_for(summary, &ours)
+        });
+        matching.next().copied()
+    }
+
+    fn step_down_for_rival(&mut self, winner: &Leadership, reason: String) {
+        let same_master = self
+            .leadership()
+            .is_some_and(|leadership| leadership.master.run_id == winner.master.run_id);
+        if same_master {
+            self.step_down(Cause::SplitBrain, reason, Some(winner.leader), false);
+        } else {
+            self.step_down_and_detach(Cause::SplitBrain, reason, winner.leader);
+        }
+        // A winner that only other nodes hear has not reported its master to this one.
+        self.step_downs.set_preferred_master(Some(winner.master.run_id));
+    }
+
+    /// Requests are held while two leaders compare, but not for longer than [`MAX_SPLIT_BRAIN_HOLD`].
+    fn hold_while_comparing(&mut self, rivals: &[Leadership]) {
+        let Some(leader) = self.role.leader_mut() else { return };
+        leader.rivals.retain(rivals);
+        let leadership = leader.leadership;
+        self.open_route(leadership);
+    }
+
+    /// Whether this leader compares itself with another one, and holds its clients for that.
+    /// Sessions stay: those of the winner continue, and those of the loser are closed when it steps
+    /// down.
+    pub(crate) fn is_holding_for_split_brain(&self) -> bool {
+        self.role.leader().is_some_and(|leader| leader.rivals.should_hold_clients(self.now()))
+    }
+
+    /// When this leader has something to do about another one next.
+    pub(crate) fn split_brain_deadline(&self) -> Option<Time> {
+        self.role.leader()?.rivals.deadline(self.settings.peer_timeout, self.now())
+    }
+
+    // --- Counting the lost bytes ---
+
+    /// Notes how much of the own master's stream each peer has.
+    fn record_peer_offsets(&mut self) {
+        let Some(replid) = self.master_copy().map(|copy| copy.info.replid) else { return };
+        let heartbeats = self.peers.heartbeats(self.now());
+        let copies =
+            heartbeats.filter_map(|(node, _, heartbeat)| Some((node, heartbeat.copy?.info)));
+        self.remote_copies.record_peer_offsets(replid, copies);
+    }
+
+    /// The bytes that this leader's master has and the other one lacks; `None` if that is unknown.
+    fn bytes_lost_to(&self, rival: &Leadership) -> Option<u64> {
+        let ours = self.master_copy()?.info;
+        let theirs = self.copy_of_master(rival).map(|copy| copy.info);
+        if let Some(theirs) = theirs.filter(|theirs| ours.shares_replid(theirs)) {
+            return Some(lost_bytes(&ours, &theirs));
+        }
+        // A Redis only remembers one stream before its own. If the master on the other side has
+        // changed twice, only the last report of the other leader about this stream shows where the
+        // histories separated.
+        let shared_offset = self.remote_copies.peer_offset(rival.leader, ours.replid)?;
+        Some(ours.offset.saturating_sub(shared_offset))
+    }
+
+    /// Reports once the writes that only the losing leader had. After a switchover there are none.
+    fn report_split_brain_loss(&mut self) {
+        let Some(step_down) = self.step_downs.take_unreported(self.settings.me) else { return };
+        if let Some(bytes @ 1..) = self.bytes_lost_by(step_down.leader) {
+            self.report(EventKind::BytesLost { bytes }, self.epochs.highest(), "");
+        }
+    }
+
+    /// The same for the winner: what the losing node had in addition to this leader's master.
+    fn bytes_lost_by(&self, loser: NodeId) -> Option<u64> {
+        let ours = self.master_copy()?.info;
+        let heartbeat = self.peers.heartbeat(loser, self.now())?;
+        let theirs = heartbeat.copy.map(|copy| copy.info)?;
+        theirs.shares_replid(&ours).then(|| lost_bytes(&theirs, &ours))
+    }
+}
+
+impl RivalLeaders {
+    /// When this leader first heard of another one.
+    pub(crate) fn record(&mut self, rival: &Leadership, now: Time) -> Time {
+        let key = (rival.leader, rival.incarnation);
+        if let Some((_, seen_at)) = self.first_seen.iter().find(|(known, _)| *known == key) {
+            return *seen_at;
+        }
+        self.first_seen.retain(|((node, _), _)| *node != rival.leader);
+        self.first_seen.push((key, now));
+        now
+    }
+
+    /// Whether there is another leader now.
+    pub(crate) fn any(&self) -> bool {
+        !self.first_seen.is_empty()
+    }
+
+    /// The own facts for this pair, if they were frozen in this epoch.
+    pub(crate) fn summary_for(&self, rival: &Leadership, epoch: Epoch) -> Option<LeaderSummary> {
+        let mut summaries = self.summaries.iter();
+        summaries.find(|it| is_summary_for(it, rival) && it.leadership.epoch == epoch).copied()
+    }
+
+    /// Freezes the own facts for one pair.
+    pub(crate) fn store_summary(&mut self, summary: LeaderSummary) {
+        self.summaries.retain(|known| known.rival != summary.rival);
+        self.summaries.push(summary);
+    }
+
+    /// The own facts, as they are sent.
+    pub(crate) fn summaries(&self) -> &[LeaderSummary] {
+        &self.summaries
+    }
+
+    /// Only these are left.
+    pub(crate) fn retain(&mut self, rivals: &[Leadership]) {
+        let is_rival = |node: NodeId| rivals.iter().any(|rival| rival.leader == node);
+        self.summaries.retain(|summary| is_rival(summary.rival));
+        self.first_seen.retain(|((node, _), _)| is_rival(*node));
+    }
+
+    /// Whether clients are held because one of them was met a moment ago.
+    pub(crate) fn should_hold_clients(&self, now: Time) -> bool {
+        self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < MAX_SPLIT_BRAIN_HOLD)
+    }
+
+    /// Whether this resignation was answered with a new epoch.
+    pub(crate) fn is_handled(&self, step_down: &StepDown) -> bool {
+        self.handled_step_downs.contains(step_down)
+    }
+
+    /// The new epoch answers this resignation.
+    pub(crate) fn mark_handled(&mut self, step_down: StepDown) {
+        self.handled_step_downs.push(step_down);
+    }
+
+    /// `deaf` are the leaders that do not hear this one now. Returns the first of them that has not heard it for `span`
+    /// and leads in a later epoch than `epoch`.
+    pub(crate) fn find_one_way_winner(
+        &mut self,
+        timeout: Duration,
+        one_way: &[Leadership],
+        epoch: Epoch,
+        now: Time,
+    ) -> Option<Leadership> {
+        self.one_way_since.retain(|(node, _)| one_way.iter().any(|rival| rival.leader == *node));
+        for rival in one_way.iter().filter(|rival| rival.epoch > epoch) {
+            let since = self.one_way_since.iter().find(|(node, _)| *node == rival.leader);
+            match since.map(|(_, since)| *since) {
+                Some(since) if now.since(since) >= timeout => return Some(*rival),
+                Some(_) => {}
+                None => self.one_way_since.push((rival.leader, now)),
+            }
+        }
+        None
+    }
+
+    /// When clients are released, or one of them has been deaf for `span`.
+    pub(crate) fn deadline(&self, timeout: Duration, now: Time) -> Option<Time> {
+        let hold_ends = self.first_seen.iter().map(|(_, seen_at)| *seen_at + MAX_SPLIT_BRAIN_HOLD);
+        let one_way = self.one_way_since.iter().map(|(_, since)| *since + timeout);
+        hold_ends.chain(one_way).filter(|at| *at > now).min()
+    }
+}
+
+/// Whether these are facts for a comparison with this leadership.
+pub(crate) fn is_summary_for(summary: &LeaderSummary, leadership: &Leadership) -> bool {
+    summary.rival == leadership.leader
+        && summary.rival_incarnation == leadership.incarnation
+        && summary.rival_epoch == leadership.epoch
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::examples::{LEADERSHIP, NODE_2};
+
+    #[test]
+    fn clients_are_held_for_a_moment_when_a_leader_is_met() {
+        let mut rivals = RivalLeaders::default();
+        assert_eq!(
+            (rivals.record(&LEADERSHIP, Time(5)), rivals.record(&LEADERSHIP, Time(9))),
+            (Time(5), Time(5))
+        );
+        assert!(
+            rivals.should_hold_clients(Time(5))
+                && !rivals.should_hold_clients(Time(5) + MAX_SPLIT_BRAIN_HOLD)
+        );
+        let restarted = Leadership { incarnation: Incarnation(9), ..LEADERSHIP };
+        assert_eq!(rivals.record(&restarted, Time(9)), Time(9), "it may have other data");
+        rivals.retain(&[]);
+        assert_eq!(rivals.deadline(MAX_SPLIT_BRAIN_HOLD, Time(0)), None);
+    }
+
+    #[test]
+    fn only_a_later_leader_that_keeps_not_hearing_this_one_wins() {
+        let (timeout, mut rivals) = (Duration::from_secs(1), RivalLeaders::default());
+        let other = Leadership { leader: NODE_2, epoch: Epoch(9), ..LEADERSHIP };
+        assert_eq!(
+            rivals.find_one_way_winner(timeout, &[LEADERSHIP, other], Epoch(5), Time(0)),
+            None
+        );
+        assert_eq!(
+            rivals.find_one_way_winner(timeout, &[], Epoch(5), Time(1)),
+            None,
+            "it hears again"
+        );
+        assert_eq!(
+            rivals.find_one_way_winner(timeout, &[LEADERSHIP, other], Epoch(5), Time(2)),
+            None
+        );
+        let later = Time(2) + timeout;
+        assert_eq!(
+            rivals.find_one_way_winner(timeout, &[LEADERSHIP, other], Epoch(5), later),
+            Some(other)
+        );
+    }
+}

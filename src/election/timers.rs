@@ -1,0 +1,518 @@
+//! Time in the election: the table of all deadlines, the clock, and every duration that is not a
+//! setting.
+//!
+//! No timer has a callback. A deadline only makes the driver call the tick, which checks all
+//! conditions again, so a timer that is no longer relevant cannot cause an action.
+
+use alloc::collections::VecDeque;
+use core::time::Duration;
+
+use crate::{Clocks, Election, NodeRole, Time, WallTime};
+
+impl Election {
+    /// When a tick is wanted next, in time awake.
+    pub(crate) fn next_deadline(&self) -> Time {
+        let now = self.now();
+        if self.clock.is_tick_requested() {
+            return now;
+        }
+        let heartbeat = self.heartbeats.deadline(self.settings.heartbeat_interval);
+        let candidate = self.candidate_deadline();
+        let vote_expiry = self.role.vote().map(|vote| vote.expires_at);
+        let silence = self.peers.silence_deadline(now);
+        let starting = (self.role.kind() == NodeRole::Starting)
+            .then_some(self.clock.woke_at() + self.settings.peer_timeout);
+        let vote_request = self.inbox.vote_request_deadline(self.settings.election_timeout / 2);
+        let early_probe = self.early_probe_deadline();
+        let all = [
+            candidate,
+            vote_expiry,
+            silence,
+            starting,
+            vote_request,
+            early_probe,
+            self.split_brain_deadline(),
+            self.switchover_deadline(),
+            self.hold_deadline(),
+            self.pending_switchovers.deadline(),
+            self.lease_deadline(),
+            self.sidecar_check_deadline(),
+            self.reach_deadline(),
+            self.hold.retry_at(),
+            self.routing.replica_wait_deadline(),
+        ];
+        let next = all.into_iter().flatten().filter(|at| *at > now).min();
+        next.unwrap_or(heartbeat).min(heartbeat).max(now)
+    }
+}
+
+/// Gaps that are remembered.
+const MAX_GAPS: usize = 8;
+
+/// The clock of this node: the raw time without gaps.
+#[derive(Debug)]
+pub(crate) struct ElectionClock {
+    raw: Time,
+    /// The sum of all gaps.
+    skipped: Duration,
+    /// The last gaps: when they were, in time awake, and the sum of those before.
+    gaps: VecDeque<(Time, Duration)>,
+    /// When the driver was asked to come back.
+    deadline: Option<Time>,
+    /// Gaps since the last tick.
+    pending_gap: Duration,
+    wall: WallTime,
+    boot: Time,
+    counts_gaps: bool,
+    started_at: Time,
+    woke_at: Time,
+    /// A turn is wanted at once.
+    tick_requested: bool,
+    rng_state: u64,
+}
+
+impl ElectionClock {
+    /// The clock of a node that starts now. `seed` is for the random waits.
+    pub(crate) fn new(clocks: Clocks, counts_gaps: bool, seed: u64) -> ElectionClock {
+        ElectionClock {
+            raw: clocks.now,
+            skipped: Duration::ZERO,
+            gaps: VecDeque::new(),
+            deadline: None,
+            pending_gap: Duration::ZERO,
+            wall: clocks.wall,
+            boot: clocks.boot,
+            counts_gaps,
+            started_at: clocks.now,
+            woke_at: clocks.now,
+            tick_requested: true,
+            rng_state: seed | 1,
+        }
+    }
+
+    /// Moves on. What the turn is late by more than [`MAX_LATENESS`] is taken out before anything is judged.
+    pub(crate) fn advance(&mut self, clocks: Clocks) {
+        // The driver's clock stands still while the machine sleeps.
+        let slept = clocks.boot.since(self.boot).saturating_sub(clocks.now.since(self.raw));
+        if slept > MAX_LATENESS && self.counts_gaps {
+            self.pending_gap += slept;
+        }
+        self.raw = self.raw.max(clocks.now);
+        self.wall = clocks.wall;
+        self.boot = self.boot.max(clocks.boot);
+        if let Some(deadline) = self.deadline.take() {
+            let lateness = self.raw.since(deadline);
+            if lateness > MAX_LATENESS && self.counts_gaps {
+                let gap = lateness - MAX_LATENESS;
+                if self.gaps.len() == MAX_GAPS {
+                    self.gaps.pop_front();
+                }
+                self.gaps.push_back((deadline + MAX_LATENESS - self.skipped, self.skipped));
+                self.skipped += gap;
+                self.pending_gap += gap;
+            }
+        }
+    }
+
+    /// The time during which this process was running. All timers of the election use it, except
+    /// for leases.
+    pub(crate) fn awake(&self) -> Time {
+        self.raw - self.skipped
+    }
+
+    /// The wall clock.
+    pub(crate) fn wall(&self) -> WallTime {
+        self.wall
+    }
+
+    /// The clock that runs through every sleep.
+    pub(crate) fn boot(&self) -> Time {
+        self.boot
+    }
+
+    /// When this node started.
+    pub(crate) fn started_at(&self) -> Time {
+        self.started_at
+    }
+
+    /// The end of the last long sleep, or the start.
+    pub(crate) fn woke_at(&self) -> Time {
+        self.woke_at
+    }
+
+    /// Whether it slept for long since its start.
+    pub(crate) fn has_slept(&self) -> bool {
+        self.woke_at > self.started_at
+    }
+
+    /// A long sleep ends now.
+    pub(crate) fn wake(&mut self) {
+        self.woke_at = self.awake();
+    }
+
+    /// An input came, or this turn leaves something to do: the next turn follows at once.
+    pub(crate) fn request_tick(&mut self) {
+        self.tick_requested = true;
+    }
+
+    /// A turn begins.
+    pub(crate) fn begin_tick(&mut self) {
+        self.tick_requested = false;
+    }
+
+    /// Whether the next turn is to follow at once.
+    pub(crate) fn is_tick_requested(&self) -> bool {
+        self.tick_requested
+    }
+
+    /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again and again.
+    pub(crate) fn random_backoff(&mut self) -> Duration {
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        Duration::from_millis(5 + self.rng_state % 36)
+    }
+
+    /// How far another clock is ahead of this one, in milliseconds. It showed `clock` at the time
+    /// `ago` before now. `None` if the node does not report its clock.
+    pub(crate) fn skew_ms(&self, clock: WallTime, ago: Duration) -> Option<i64> {
+        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        let local_ms = i64::try_from(self.wall.0.saturating_sub(ago)).ok()?;
+        let remote_ms = i64::try_from(clock.0).ok().filter(|remote_ms| *remote_ms > 0)?;
+        Some(remote_ms.saturating_sub(local_ms))
+    }
+
+    /// Converts a time to the clock of the event loop, or to an earlier time if the gaps since then
+    /// are no longer known.
+    pub(crate) fn to_raw(&self, awake: Time) -> Time {
+        let later = self.gaps.iter().position(|(at, _)| *at > awake);
+        match later {
+            None => awake + self.skipped,
+            Some(0) if self.gaps.len() == MAX_GAPS => awake,
+            Some(first) => awake + self.gaps.get(first).map_or(Duration::ZERO, |(_, sum)| *sum),
+        }
+    }
+
+    /// The gaps since this was last asked.
+    pub(crate) fn take_gap(&mut self) -> Duration {
+        core::mem::take(&mut self.pending_gap)
+    }
+
+    /// When the driver was asked to come back, on its own clock.
+    pub(crate) fn deadline(&self) -> Time {
+        self.deadline.unwrap_or(self.raw)
+    }
+
+    /// Notes when the driver shall come back, given in awake time, and gives it in the driver's own.
+    pub(crate) fn set_deadline(&mut self, awake: Time) -> Time {
+        let raw = (awake + self.skipped).max(self.raw);
+        self.deadline = Some(raw);
+        raw
+    }
+}
+
+// Time and silence (3, 4.1)
+
+/// If this process does something later than this, it was stopped: the excess is not counted as silence of other nodes, and
+/// what it is about to send to a Redis may be outdated.
+pub const MAX_LATENESS: Duration = Duration::from_millis(100);
+/// A node that was silent for this long, and is no longer listed, leaves the record.
+pub(crate) const PEER_RETENTION: Duration = Duration::from_secs(30);
+
+// The local Redis and its copy (2)
+
+/// A replica that has loaded a copy receives data only after its next acknowledgement, and it sends
+/// one a second.
+pub(crate) const FIRST_DATA_DELAY: Duration = Duration::from_millis(1_200);
+/// How long to wait for a new replica, which receives data after at most 1.2 s (2.3).
+/// It is longer than [`FIRST_DATA_DELAY`].
+pub(crate) const NEW_REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
+/// A load without progress for this long is not waited for (2.2).
+pub(crate) const LOAD_STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A replica that was silent for long is back for the master when its next acknowledgement has come, at the
+/// latest after a second, and the master has counted again, which it does once a second.
+pub(crate) const REPLICA_COUNT_DELAY: Duration = Duration::from_millis(2_500);
+/// Longest wait of clients for the replicas of a new master, which refuses writes until they are connected. That takes
+/// milliseconds; a replica that fails tries again after a second.
+pub(crate) const REPLICA_ATTACH_TIMEOUT: Duration = Duration::from_secs(1);
+
+// Addresses (4.9)
+
+/// Minimum interval between two updates of the list of nodes.
+pub(crate) const ADDRESS_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
+/// A name for which DNS has returned no address for this long does not exist. A cache may do that
+/// for half a minute after the name was created.
+pub(crate) const DNS_EMPTY_TIMEOUT: Duration = Duration::from_secs(60);
+
+// Probes of Redis servers (4.3, 4.11)
+
+/// An answer older than this says nothing about now.
+pub(crate) const MAX_PROBE_AGE: Duration = Duration::from_millis(1500);
+/// A question that the driver never answered is asked again after this.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A Redis that others could use counts as unusable only after this time, so that a short network
+/// fault or a restarting node does not take a healthy one out of service.
+pub(crate) const UNREACHABLE_GRACE: Duration = Duration::from_secs(10);
+/// The interval of probes while the last one failed.
+pub(crate) const SELF_PROBE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of probes after a success.
+pub(crate) const SELF_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the Redis of a peer is tried.
+pub(crate) const PEER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// An answer counts for this much longer than it takes to try all.
+pub(crate) const PEER_PROBE_VALIDITY: Duration = Duration::from_secs(3);
+/// How long a follower must be ahead before the leader hands over.
+pub(crate) const REACH_SWITCHOVER_DELAY: Duration = Duration::from_secs(5);
+/// Minimum interval between two hand-overs for this reason, if the follower receives data.
+pub(crate) const REACH_SWITCHOVER_COOLDOWN: Duration = Duration::from_secs(60);
+/// A follower receives data if its copy has grown within this time. It is longer than the age of what its
+/// node says of it.
+pub(crate) const RECEIVING_WINDOW: Duration = Duration::from_secs(3);
+/// A follower that was in sync within this time may take over.
+pub(crate) const IN_SYNC_WINDOW: Duration = Duration::from_secs(10);
+
+// Elections (4.4 to 4.8)
+
+/// After a failed promotion a node does not request votes again before this time, even if no other
+/// node can lead.
+pub(crate) const PROMOTION_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// How long a failed promotion is remembered (2.6).
+/// It is longer than [`PROMOTION_RETRY_DELAY`].
+pub(crate) const PROMOTION_FAILURE_RETENTION: Duration = Duration::from_secs(30);
+/// How long a resignation is passed on.
+pub(crate) const STEP_DOWN_GOSSIP_DURATION: Duration = Duration::from_secs(5);
+/// How long a resignation is remembered: long after all nodes have heard of it.
+/// It is longer than [`STEP_DOWN_GOSSIP_DURATION`], so that none returns.
+pub(crate) const STEP_DOWN_RETENTION: Duration = Duration::from_secs(60);
+/// A leader may step down for a better copy, and lead again because that node could not win. It
+/// steps down again after this time, which doubles after each failure.
+pub(crate) const STEP_DOWN_BACKOFF: Duration = Duration::from_secs(5);
+
+// What people hear
+
+/// A node that had a leader reports its absence after this time, which an election rarely takes.
+pub(crate) const LEADERLESS_REPORT_DELAY: Duration = Duration::from_secs(1);
+/// The same for a node that has just started, because a start takes a while.
+/// It is longer than [`LEADERLESS_REPORT_DELAY`].
+pub(crate) const LEADERLESS_REPORT_DELAY_AT_START: Duration = Duration::from_secs(10);
+/// How often that is repeated.
+/// It is longer than [`LEADERLESS_REPORT_DELAY_AT_START`].
+pub(crate) const LEADERLESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+// Two leaders (5)
+
+/// How long clients are held at most while two leaders compare their data.
+pub(crate) const MAX_SPLIT_BRAIN_HOLD: Duration = Duration::from_millis(250);
+
+// An acting leader (4.3)
+
+/// Interval between questions to the master about its sidecar.
+pub(crate) const SIDECAR_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A sidecar that is dead for this long is not waited for.
+pub(crate) const SIDECAR_DEAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// Deaths are counted within this time.
+pub(crate) const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
+
+// Switchover (6)
+
+/// Maximum time until the successor's first answer. No clients are held yet. On a busy machine
+/// several questions may be needed.
+pub(crate) const SUCCESSOR_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Longest wait for its copy to be in sync: a master may feed a new replica a second late.
+pub(crate) const SUCCESSOR_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between these questions. A dead successor can be detected at once.
+pub(crate) const SUCCESSOR_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest wait for the others to hold.
+pub(crate) const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(150);
+/// How much longer a leader waits for the answer of the master than for the nodes that hold their
+/// clients.
+pub(crate) const HELD_OFFSET_TIMEOUT: Duration = Duration::from_millis(50);
+/// Tolerance for answers whose time was recorded late. An answer without a known question counts as
+/// requested after the previous answer.
+pub(crate) const READ_TIME_MARGIN: Duration = Duration::from_millis(20);
+/// Longest wait for the successor to have what the master has.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
+/// The whole change since others hold; a hold ends by itself after a second.
+pub(crate) const SWITCHOVER_TIMEOUT: Duration = Duration::from_millis(900);
+/// A hold ends by itself after this.
+/// It is longer than [`SWITCHOVER_TIMEOUT`].
+pub(crate) const MAX_HOLD: Duration = Duration::from_secs(1);
+/// Maximum duration of the pause of the master's writes. It ends by itself.
+/// It is longer than [`MAX_HOLD`].
+pub(crate) const SWITCHOVER_PAUSE_MS: u32 = 2_000;
+/// Between two tries of one step of the way back.
+pub(crate) const ROLLBACK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the leader tries to undo the switchover before it steps down.
+pub(crate) const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a switchover that was undone or could not begin, none begins by itself for this long.
+pub(crate) const SWITCHOVER_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+// Requests of people and stopping (6)
+
+/// A pause with an end lasts a week at most: the end is forgotten when the whole hive restarts, and nobody
+/// plans a longer one to the minute. It fits into the milliseconds of a state message.
+pub const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// A request without a result after this time has failed.
+/// People are promised an answer within ten seconds.
+pub(crate) const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a stopping node waits until its Redis has stored that its copy no longer counts.
+pub(crate) const COPY_RETIRE_TIMEOUT: Duration = Duration::from_secs(2);
+
+// Orders to a Redis (7)
+
+/// An order that was refused or failed is not repeated before this.
+pub(crate) const ORDER_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// An order without a result is abandoned after this time.
+pub(crate) const ORDER_TIMEOUT: Duration = Duration::from_secs(15);
+/// A save may take as long as it makes progress, which the connection to Redis checks.
+pub(crate) const RESCUE_TIMEOUT: Duration = Duration::from_secs(3600);
+
+// Leases (8)
+
+/// After the end of a lease, the writes of the master are paused for this long. The pause ends by
+/// itself.
+pub(crate) const LEASE_PAUSE_MS: u32 = 2_000;
+/// The last frame of a leader matters for its lease until then; every lease is much shorter.
+pub(crate) const LEADER_LEASE_RETENTION: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Clocks {
+        Clocks { now: Time(ms * 1000), boot: Time(0), wall: WallTime(0) }
+    }
+
+    /// A sleep of three seconds adds 100 ms to everybody's silence, whoever calls first after it.
+    #[test]
+    fn a_gap_adds_at_most_100_ms() {
+        let mut clock = ElectionClock::new(at(0), true, 1);
+        clock.set_deadline(Time(200_000));
+        clock.advance(at(3200));
+        assert_eq!(clock.awake(), Time(300_000));
+        assert_eq!(clock.take_gap(), Duration::from_millis(2900));
+        assert_eq!(clock.take_gap(), Duration::ZERO);
+    }
+
+    /// What proxies have noted on the driver's clock is compared with what was noted awake.
+    #[test]
+    fn time_awake_converts_to_the_drivers_clock() {
+        let mut clock = ElectionClock::new(at(0), true, 1);
+        clock.set_deadline(Time(200_000));
+        clock.advance(at(3200));
+        assert_eq!(clock.to_raw(Time(250_000)), Time(250_000), "before the gap");
+        assert_eq!(clock.to_raw(clock.awake()), Time(3_200_000), "after it");
+        for _ in 0..MAX_GAPS {
+            let next = clock.awake() + MAX_LATENESS;
+            let raw = clock.set_deadline(next);
+            clock.advance(at(raw.0 / 1000 + 1000));
+        }
+        assert_eq!(clock.to_raw(Time(250_000)), Time(250_000));
+        assert_eq!(clock.to_raw(Time(310_000)), Time(310_000), "not known any more: earlier");
+    }
+
+    /// What was said some time ago is compared with what this clock said then.
+    #[test]
+    fn another_clock_is_ahead_or_behind() {
+        let clock = ElectionClock::new(Clocks { wall: WallTime(10_000), ..at(0) }, true, 1);
+        let ago = Duration::from_millis(200);
+        assert_eq!(clock.skew_ms(WallTime(9_800), ago), Some(0));
+        assert_eq!(clock.skew_ms(WallTime(12_000), ago), Some(2_200));
+        assert_eq!(clock.skew_ms(WallTime(1), ago), Some(-9_799));
+        assert_eq!(clock.skew_ms(WallTime(9_800), Duration::MAX), Some(9_800));
+        assert_eq!(clock.skew_ms(WallTime(0), ago), None, "it does not say it");
+        assert_eq!(clock.skew_ms(WallTime(u64::MAX), ago), None, "nor is this a time");
+    }
+
+    /// All other nodes went on meanwhile.
+    #[test]
+    fn a_sleep_of_the_machine_is_a_gap_and_no_time_awake() {
+        let mut clock = ElectionClock::new(at(0), true, 1);
+        clock.set_deadline(Time(200_000));
+        clock.advance(Clocks { boot: Time(5_200_000), ..at(200) });
+        assert_eq!(clock.awake(), Time(200_000));
+        assert_eq!(clock.take_gap(), Duration::from_secs(5));
+        clock.advance(Clocks { boot: Time(5_300_000), ..at(300) });
+        assert_eq!(clock.take_gap(), Duration::ZERO);
+    }
+
+    /// Waking by an input before the deadline is no gap, and small lateness is real time.
+    #[test]
+    fn time_awake_counts_in_full() {
+        let mut clock = ElectionClock::new(at(0), true, 1);
+        clock.set_deadline(Time(200_000));
+        clock.advance(at(150));
+        assert_eq!(clock.awake(), Time(150_000));
+        clock.set_deadline(Time(200_000));
+        clock.advance(at(299));
+        assert_eq!(clock.awake(), Time(299_000));
+    }
+
+    /// Two nodes with different seeds do not wait alike.
+    #[test]
+    fn random_waits_are_short_and_differ() {
+        let waits = |seed| {
+            let mut clock = ElectionClock::new(at(0), true, seed);
+            [(); 8].map(|()| clock.random_backoff())
+        };
+        assert_ne!(waits(2), waits(4));
+        let limits = Duration::from_millis(5)..=Duration::from_millis(40);
+        assert!(waits(2).iter().all(|wait| limits.contains(wait)));
+    }
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Redis acknowledges and counts once a second.
+    #[test]
+    fn timeouts_cover_the_one_second_cycle_of_redis() {
+        assert!(SECOND < FIRST_DATA_DELAY && FIRST_DATA_DELAY < NEW_REPLICA_TIMEOUT);
+        assert!(FIRST_DATA_DELAY < SUCCESSOR_SYNC_TIMEOUT, "a new replica can be the successor");
+        assert!(SECOND * 2 < REPLICA_COUNT_DELAY);
+    }
+
+    /// Clients are held for a second at most, and the pause of writes covers all of it.
+    #[test]
+    fn a_switchover_fits_into_the_hold_of_clients() {
+        assert!(
+            HELD_OFFSET_TIMEOUT < HOLD_ACK_TIMEOUT,
+            "the master answers before the nodes are missed"
+        );
+        assert!(HOLD_ACK_TIMEOUT + CATCH_UP_TIMEOUT * 2 < SWITCHOVER_TIMEOUT);
+        assert!(SWITCHOVER_TIMEOUT < MAX_HOLD);
+        assert!(MAX_HOLD < Duration::from_millis(SWITCHOVER_PAUSE_MS.into()));
+        assert!(
+            SUCCESSOR_PROBE_INTERVAL < SUCCESSOR_PROBE_TIMEOUT
+                && ROLLBACK_RETRY_INTERVAL < ROLLBACK_TIMEOUT
+        );
+        assert!(MAX_SPLIT_BRAIN_HOLD < MAX_HOLD && REPLICA_ATTACH_TIMEOUT <= MAX_HOLD);
+    }
+
+    #[test]
+    fn timeouts_outlast_their_intervals() {
+        assert!(STEP_DOWN_GOSSIP_DURATION < STEP_DOWN_RETENTION);
+        assert!(PROMOTION_RETRY_DELAY < PROMOTION_FAILURE_RETENTION);
+        assert!(
+            SIDECAR_CHECK_INTERVAL < SIDECAR_DEAD_TIMEOUT
+                && SIDECAR_DEAD_TIMEOUT < CRASH_LOOP_WINDOW
+        );
+        assert!(
+            PEER_PROBE_INTERVAL < PEER_PROBE_VALIDITY
+                && REACH_SWITCHOVER_DELAY < REACH_SWITCHOVER_COOLDOWN
+        );
+        assert!(
+            LEADERLESS_REPORT_DELAY < LEADERLESS_REPORT_DELAY_AT_START
+                && LEADERLESS_REPORT_DELAY_AT_START < LEADERLESS_REPORT_INTERVAL
+        );
+        assert!(MAX_PROBE_AGE < PROBE_TIMEOUT);
+        assert!(ORDER_RETRY_DELAY < ORDER_TIMEOUT && ORDER_TIMEOUT < RESCUE_TIMEOUT);
+    }
+
+    /// A person waits for ten seconds at most, also for a switchover that has to be undone.
+    #[test]
+    fn admin_requests_are_answered_in_time() {
+        assert!(
+            SUCCESSOR_SYNC_TIMEOUT + SWITCHOVER_TIMEOUT + ROLLBACK_TIMEOUT < ADMIN_REQUEST_TIMEOUT
+        );
+        assert!(ADMIN_REQUEST_TIMEOUT < SECOND * 10);
+    }
+}

@@ -1,0 +1,385 @@
+//! Answering vote requests (ELECTION 4.5).
+//!
+//! A node votes once per epoch. Unless the old master has survived, it first *freezes* its copy: it
+//! stops forwarding clients and detaches its Redis. The copy that it reports with the vote can then
+//! no longer grow, so the candidate can tell for certain which copy is best.
+
+use alloc::format;
+use core::cmp::Ordering;
+
+use crate::events::{EventKind, Phase};
+use crate::frame::{
+    SurvivingMaster, TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest,
+    VoteRequestWithdrawal, VotedFor,
+};
+use crate::ranking::{Rank, compare_ranks};
+use crate::{
+    CopyState, DataCopy, Election, Epoch, Leadership, Message, NodeId, NodeRole, RedisOrder,
+    ReplicationInfo, Route, Time,
+};
+
+/// A vote request, its sender, and when it came.
+pub(crate) type QueuedVoteRequest = (NodeId, VoteRequest, Time);
+
+/// An order to lead, its sender, and the own frame that the sender had heard when it wrote the order.
+pub(crate) type QueuedTransfer = (NodeId, TransferLeadership, Option<u64>);
+
+/// A vote. It is given once an epoch, with the own copy frozen first (4.5).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OwnVote {
+    /// For leading in this epoch.
+    pub(crate) epoch: Epoch,
+    /// The node that asked for it.
+    pub(crate) candidate: NodeId,
+    /// It ends by itself then.
+    pub(crate) expires_at: Time,
+    /// How far it is.
+    pub(crate) step: VoteStep,
+}
+
+impl OwnVote {
+    /// Whether it is the vote for this node in this epoch.
+    pub(crate) fn is_for(&self, node: NodeId, epoch: Epoch) -> bool {
+        self.candidate == node && self.epoch == epoch
+    }
+}
+
+/// Cut, park, store, answer: in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VoteStep {
+    /// The route is being closed.
+    ClosingRoute,
+    /// The own Redis is being detached.
+    Detaching,
+    /// 8.3: its Redis stores the epoch first.
+    StoringEpoch,
+    /// The other node has the answer.
+    Sent,
+}
+
+impl Election {
+    // --- Deciding on a vote request ---
+
+    /// Answers vote requests that can be judged now.
+    pub(crate) fn handle_vote_requests(&mut self) {
+        let now = self.now();
+        for (from, request, received_at) in self.inbox.take_vote_requests() {
+            if now.since(received_at) >= self.settings.vote_timeout() {
+                continue;
+            }
+            let probing = !self.are_probes_done()
+                && now.since(received_at) < self.settings.election_timeout / 2;
+            if probing && self.leadership().is_none() {
+                self.inbox.requeue_vote_request((from, request, received_at));
+                continue;
+            }
+            match self.validate_vote_request(from, &request) {
+                Ok(()) => self.start_vote(from, &request),
+                Err(reason) => {
+                    // While there is a leader, no election is under way.
+                    if self.leadership().is_none() {
+                        self.report_vote_answer(
+                            self.settings.me,
+                            from,
+                            request.epoch,
+                            Some(reason),
+                            None,
+                        );
+                    }
+                    let refusal = VoteRefusal { epoch: request.epoch, reason };
+                    self.send(from, Message::VoteRefusal(refusal));
+                }
+            }
+        }
+    }
+
+    /// 4.5: what stands against a claim.
+    fn validate_vote_request(
+        &self,
+        from: NodeId,
+        request: &VoteRequest,
+    ) -> Result<(), VoteRefusalReason> {
+        let now = self.now();
+        if let Some(leadership) = self.leadership() {
+            return Err(VoteRefusalReason::HasLeader(leadership));
+        }
+        let heard = self.followable_leaders().into_iter().filter(|heard| heard.leader != from);
+        if let Some(leadership) = heard.max_by(Leadership::precedence) {
+            return Err(VoteRefusalReason::HasLeader(leadership));
+        }
+        let peer =
+            self.peers.heard(from, now).filter(|peer| self.is_epoch_credible(peer, request.epoch));
+        let Some(heartbeat) = peer.and_then(|peer| peer.heartbeat.as_ref()) else {
+            return Err(VoteRefusalReason::NotReady);
+        };
+        if let Some(successor) = self.awaited_successor(now).filter(|node| *node != from) {
+            return Err(VoteRefusalReason::BetterCandidate(successor));
+        }
+        // 8: another node may still lead with the vote of this one.
+        if self.vote_blocked_until(from).is_some() {
+            return Err(VoteRefusalReason::NotReady);
+        }
+        let keeps_master = request
+            .surviving_master
+            .is_some_and(|surviving| self.pause_allows_master(&surviving, heartbeat.redis));
+        if self.pause_blocks_new_master() && !keeps_master {
+            return Err(VoteRefusalReason::NotReady);
+        }
+        if let Some(vote) = self.role.vote()
+            && !self.settings.ablation.vote_twice
+        {
+            if vote.candidate == from && vote.epoch == request.epoch {
+                return Ok(());
+            }
+            if vote.candidate != from {
+                return Err(VoteRefusalReason::AlreadyVoted(VotedFor {
+                    epoch: vote.epoch,
+                    candidate: vote.candidate,
+                }));
+            }
+        }
+        if request.epoch <= self.epochs.joined() && !self.settings.ablation.vote_twice {
+            let own = self.own_vote_request().is_some_and(|own| own.epoch == request.epoch);
+            if !own {
+                return Err(VoteRefusalReason::StaleEpoch(self.epochs.highest()));
+            }
+        }
+        if let Some(surviving) = self.surviving_master()
+            && request.surviving_master.is_none_or(|proposed| proposed.epoch < surviving.epoch)
+        {
+            return Err(VoteRefusalReason::SurvivingMaster(surviving));
+        }
+        let ranks_by_term = request.ranks_by_term && !self.settings.ablation.no_terms;
+        if request
+            .surviving_master
+            .is_some_and(|proposed| self.outranks_surviving_master(&proposed, ranks_by_term))
+        {
+            return Err(VoteRefusalReason::BetterCandidate(self.settings.me));
+        }
+        let candidate = Rank {
+            node: from,
+            sees_surviving_master: request.surviving_master.is_some(),
+            cannot_promote: heartbeat.failed_promotion,
+            stopping: heartbeat.stopping,
+            copy: request.copy,
+            priority: heartbeat.priority,
+            election_timestamp: request.election_timestamp,
+        };
+        self.validate_candidate_rank(&candidate, ranks_by_term)
+    }
+
+    /// 4.3: whether the own complete copy ranks before that of a living master.
+    fn outranks_surviving_master(&self, proposed: &SurvivingMaster, ranks_by_term: bool) -> bool {
+        let Some(own) = self.local.copy().filter(|own| own.state == CopyState::Complete) else {
+            return false;
+        };
+        // What its replica has it has too: the claimer only looked earlier.
+        if own.info.replid == proposed.master.replid {
+            return false;
+        }
+        let (ranking, master) =
+            (self.ranking_with(ranks_by_term), self.copy_of_surviving_master(proposed));
+        let comparable =
+            ranking.same_lineage(&own, &master) || !self.settings.ablation.no_lineage_guard;
+        comparable && ranking.compare(&own, &master) == Ordering::Greater
+    }
+
+    /// A node that ranks itself higher requests votes itself. A starting one only compares data.
+    /// Both use the ranking of the claim.
+    fn validate_candidate_rank(
+        &self,
+        candidate: &Rank,
+        ranks_by_term: bool,
+    ) -> Result<(), VoteRefusalReason> {
+        let own = self.own_rank();
+        let ranking = self.ranking_with(ranks_by_term);
+        let better = match self.role.kind() {
+            NodeRole::Candidate => {
+                compare_ranks(&ranking, &own, candidate, &self.settings.ablation)
+                    == Ordering::Greater
+            }
+            _ => match (&own.copy, &candidate.copy) {
+                _ if own.cannot_promote
+                    || candidate.sees_surviving_master
+                    || self.settings.ablation.ignore_data_in_rank =>
+                {
+                    false
+                }
+                (Some(own), Some(other)) => ranking.compare(own, other) == Ordering::Greater,
+                (Some(own), None) => own.state != CopyState::Empty,
+                (None, _) => false,
+            },
+        };
+        let can_lead = own.sees_surviving_master
+            || own
+                .copy
+                .is_some_and(|copy| copy.state == CopyState::Complete && !own.cannot_promote);
+        let loading =
+            own.copy.is_some_and(|copy| copy.state == CopyState::Loading) && !own.cannot_promote;
+        let is_empty =
+            |copy: Option<DataCopy>| copy.is_none_or(|copy| copy.state == CopyState::Empty);
+        let both_empty = is_empty(own.copy)
+            && is_empty(candidate.copy)
+            && !candidate.sees_surviving_master
+            && !own.cannot_promote;
+        if better && (can_lead || loading || both_empty) && !self.pause_blocks_own_candidacy() {
+            return Err(VoteRefusalReason::BetterCandidate(self.settings.me));
+        }
+        Ok(())
+    }
+
+    // --- Giving the vote ---
+
+    /// Grants a vote: withdraws its own request, closes the route, detaches Redis, and then
+    /// answers.
+    fn start_vote(&mut self, candidate: NodeId, request: &VoteRequest) {
+        if let Some(vote) = self.role.vote().filter(|vote| vote.is_for(candidate, request.epoch)) {
+            if vote.step == VoteStep::Sent {
+                self.send_vote();
+            }
+            return;
+        }
+        self.withdraw_vote_request(Some(candidate));
+        let keeps_master = request.surviving_master.is_some();
+        self.epochs.join(request.epoch);
+        self.sync.set_lost_until(request.epoch);
+        let freeze = !keeps_master && !self.settings.ablation.no_detach_before_vote;
+        self.role.set_vote(OwnVote {
+            epoch: request.epoch,
+            candidate,
+            expires_at: self.now() + self.settings.vote_timeout(),
+            step: if freeze { VoteStep::ClosingRoute } else { VoteStep::Sent },
+        });
+        self.report_phase(Phase::Vote);
+        let copies = self.copy_summaries();
+        self.report(
+            EventKind::VoteGranted { copies },
+            request.epoch,
+            format!("votes for {candidate}"),
+        );
+        if freeze {
+            self.set_route(Route::Hold);
+        } else {
+            self.send_vote();
+        }
+    }
+
+    /// Moves a consent on, and ends it when its time has come.
+    pub(crate) fn advance_vote(&mut self) {
+        let now = self.now();
+        let Some(vote) = self.role.vote() else { return };
+        let expired = now >= vote.expires_at && !self.settings.ablation.no_vote_expiry;
+        if expired || self.leadership().is_some() {
+            self.role.clear_vote();
+            // The election continues: this node asks again.
+            self.heartbeats.request_send();
+            return;
+        }
+        match vote.step {
+            VoteStep::ClosingRoute if self.routing.is_applied() => self.detach_for_vote(),
+            VoteStep::Detaching if self.orders.pending().is_none() => self.send_vote_if_detached(),
+            VoteStep::StoringEpoch => self.send_vote(),
+            VoteStep::ClosingRoute | VoteStep::Detaching | VoteStep::Sent => {}
+        }
+    }
+
+    /// A Redis that is loading, hung or missing is detached when it answers, by `steer`.
+    fn detach_for_vote(&mut self) {
+        // What is being saved keeps its content, because its writes are paused.
+        let rescuing = self.orders.pending() == Some(RedisOrder::Rescue);
+        let needs_detach = |info: &ReplicationInfo| {
+            !info.is_detached() && !info.loading && !info.is_loading_from_sidecar()
+        };
+        let can_detach = self.local.is_responsive()
+            && !rescuing
+            && self.local.info().is_some_and(|info| needs_detach(&info));
+        if can_detach {
+            self.report_phase(Phase::Freeze);
+            self.send_local_order(RedisOrder::Detach);
+            self.role.set_vote_step(VoteStep::Detaching);
+        } else {
+            self.send_vote();
+        }
+    }
+
+    fn send_vote_if_detached(&mut self) {
+        let detached = self.local.info().is_some_and(|info| info.is_detached());
+        let timeout = self.settings.election_timeout;
+        let refused = self.orders.failed_within(RedisOrder::Detach, timeout, self.now());
+        if detached || refused || !self.local.is_responsive() {
+            self.send_vote();
+        } else {
+            self.detach_for_vote();
+        }
+    }
+
+    fn send_vote(&mut self) {
+        let Some(vote) = self.role.vote() else { return };
+        let (epoch, candidate) = (vote.epoch, vote.candidate);
+        if !self.has_stored_epoch(epoch) {
+            return self.role.set_vote_step(VoteStep::StoringEpoch);
+        }
+        self.role.set_vote_step(VoteStep::Sent);
+        self.record_vote_lease(candidate, epoch);
+        let copy = self.local.copy().filter(|_| self.local.is_responsive());
+        self.report_vote_answer(self.settings.me, candidate, epoch, None, copy);
+        self.send(candidate, Message::Vote(Vote { epoch, copy, term: None }));
+    }
+
+    /// A withdrawal releases the vote. The node that it names may request votes at once.
+    pub(crate) fn record_vote_withdrawal(
+        &mut self,
+        from: NodeId,
+        withdrawal: VoteRequestWithdrawal,
+    ) {
+        self.inbox.remove_vote_request(from, withdrawal.epoch);
+        self.release_vote_lease(from, withdrawal.epoch);
+        if self.role.vote().is_some_and(|vote| vote.is_for(from, withdrawal.epoch)) {
+            self.role.clear_vote();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+    use core::time::Duration;
+
+    use super::*;
+    use crate::Inbox;
+    use crate::examples::{NODE_1, NODE_2};
+
+    fn vote_request(epoch: u64) -> VoteRequest {
+        let election_timestamp = Default::default();
+        VoteRequest {
+            epoch: Epoch(epoch),
+            election_timestamp,
+            copy: None,
+            surviving_master: None,
+            ranks_by_term: false,
+            term: None,
+        }
+    }
+
+    #[test]
+    fn a_node_has_one_vote_request_at_a_time() {
+        let mut inbox = Inbox::default();
+        inbox.push_vote_request(NODE_1, vote_request(1), Time(1));
+        inbox.push_vote_request(NODE_2, vote_request(1), Time(2));
+        inbox.push_vote_request(NODE_1, vote_request(2), Time(3));
+        inbox.remove_vote_request(NODE_1, Epoch(1));
+        let remaining: Vec<_> =
+            inbox.take_vote_requests().iter().map(|(node, it, _)| (*node, it.epoch)).collect();
+        assert_eq!(remaining, [(NODE_2, Epoch(1)), (NODE_1, Epoch(2))]);
+        assert!(inbox.take_vote_requests().is_empty());
+    }
+
+    #[test]
+    fn the_oldest_vote_request_waits_longest() {
+        let mut inbox = Inbox::default();
+        assert_eq!(inbox.vote_request_deadline(Duration::ZERO), None);
+        inbox.requeue_vote_request((NODE_1, vote_request(1), Time(5)));
+        inbox.push_vote_request(NODE_2, vote_request(1), Time(9));
+        assert_eq!(inbox.vote_request_deadline(Duration::from_micros(2)), Some(Time(7)));
+    }
+}
