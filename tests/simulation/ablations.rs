@@ -1,17 +1,19 @@
-//! The simulator can fail: each rule switched off, and each planted bug, is caught by the faults that isolate it.
-//!
-//! A test first shows that the same seeds pass with the rule in place, or lose far less.
+//! Tests that the simulator notices a broken election. Each test switches off one rule or plants
+//! one bug, and expects a failure from the faults or the execution that need the rule. The intact
+//! election must pass the same seeds.
 
 use hive_election::{Ablation, NodeRole};
+use hive_simulation::faults::FaultMix;
+use hive_simulation::network::PathState;
+use hive_simulation::scenario::{default_config, try_scenario, try_scenario_in};
+use hive_simulation::seeded_run::{FaultPlan, SweepStats, run_catching_panics, sweep};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
 
-use crate::executions_sync as sync;
-use crate::executions_time::{addresses_8_to_10, nine_before_ten};
-use crate::mix::FaultMix;
-use crate::network::PathState;
-use crate::plans::FaultPlan;
-use crate::random::{SweepStats, run_catching_panics, sweep};
-use crate::scenario::{default_config, try_scenario};
-use crate::world::{MS, SEC, SimConfig, World};
+use crate::executions::failover::{addresses_8_to_10, nine_before_ten};
+use crate::executions::{
+    empty_nodes, members, one_sync_replica, partitions, preferred_sync_mode, quorum, sync_replicas,
+    terms, unreadable_copies,
+};
 
 const NO_FAULTS: FaultMix = FaultMix::NONE;
 
@@ -85,7 +87,7 @@ fn run_ablated(
     let mut config = SimConfig::new(seed);
     configure(&mut config);
     ablate(&mut config);
-    crate::scenario::try_scenario_in(World::new(config, hosts), body)
+    try_scenario_in(World::new(config, hosts), body)
 }
 
 fn default_plan(_: &mut FaultPlan) {}
@@ -118,25 +120,25 @@ fn ablation_sync_any_epoch() {
 #[test]
 fn ablation_sync_counts_at_once() {
     let ablate = |c: &mut SimConfig| c.ablation.sync_counts_at_once = true;
-    assert_caught_by_scenario(3, sync::preferred_sync_mode, ablate, sync::lost_copy_comes_back);
+    assert_caught_by_scenario(3, preferred_sync_mode, ablate, sync_replicas::lost_copy_comes_back);
 }
 
 #[test]
 fn ablation_sync_confirms_always() {
     let ablate = |c: &mut SimConfig| c.ablation.sync_confirms_always = true;
-    assert_caught_by_scenario(3, sync::one_sync_replica, ablate, sync::late_marker);
+    assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::late_marker);
 }
 
 #[test]
 fn ablation_sync_raises_at_once() {
     let ablate = |c: &mut SimConfig| c.ablation.sync_raises_at_once = true;
-    assert_caught_by_scenario(3, sync::one_sync_replica, ablate, sync::one_copy_lags);
+    assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::one_copy_lags);
 }
 
 #[test]
 fn ablation_sync_forgets() {
     let ablate = |c: &mut SimConfig| c.ablation.sync_forgets = true;
-    assert_caught_by_scenario(3, sync::one_sync_replica, ablate, sync::nothing_is_stored);
+    assert_caught_by_scenario(3, one_sync_replica, ablate, sync_replicas::nothing_is_stored);
 }
 
 fn frequent_faults(plan: &mut FaultPlan) {
@@ -192,7 +194,7 @@ fn ablation_no_gap_counting() {
 #[test]
 fn ablation_no_one_way_deference() {
     let ablate = |c: &mut SimConfig| c.ablation.no_one_way_deference = true;
-    assert_caught_by_scenario(2, default_config, ablate, crate::executions_net::one_way_link);
+    assert_caught_by_scenario(2, default_config, ablate, partitions::one_way_link);
 }
 
 #[test]
@@ -227,12 +229,7 @@ fn ablation_leave_heard_leader() {
 #[test]
 fn ablation_no_step_down_for_better_copy() {
     let ablate = |c: &mut SimConfig| c.ablation.no_step_down_for_better_copy = true;
-    assert_caught_by_scenario(
-        4,
-        default_config,
-        ablate,
-        crate::executions_net::isolated_higher_epoch,
-    );
+    assert_caught_by_scenario(4, default_config, ablate, partitions::isolated_higher_epoch);
 }
 
 #[test]
@@ -242,40 +239,35 @@ fn ablation_no_lineage_guard() {
         3,
         default_config,
         ablate,
-        crate::executions_net::empty_leader_is_known_through_a_peer,
+        empty_nodes::empty_leader_is_known_through_a_peer,
     );
 }
 
 #[test]
 fn ablation_discard_unread() {
     let ablate = |c: &mut SimConfig| c.ablation.discard_unread = true;
-    assert_caught_by_scenario(
-        3,
-        default_config,
-        ablate,
-        crate::executions_copies::newest_copy_is_busy,
-    );
+    assert_caught_by_scenario(3, default_config, ablate, unreadable_copies::newest_copy_is_busy);
 }
 
 #[test]
 fn ablation_no_terms() {
     let ablate = |c: &mut SimConfig| c.ablation.no_terms = true;
-    let slow = crate::executions_terms::slow_transfers;
-    assert_caught_by_scenario(3, slow, ablate, crate::executions_terms::confirmed_writes);
+    let slow = terms::slow_transfers;
+    assert_caught_by_scenario(3, slow, ablate, terms::confirmed_writes);
 }
 
 #[test]
 fn ablation_forget_terms() {
     let ablate = |c: &mut SimConfig| c.ablation.forget_terms = true;
-    let slow = crate::executions_terms::slow_transfers;
-    assert_caught_by_scenario(3, slow, ablate, crate::executions_terms::restarted_sidecars);
+    let slow = terms::slow_transfers;
+    assert_caught_by_scenario(3, slow, ablate, terms::restarted_sidecars);
 }
 
 #[test]
 fn ablation_forget_lineages() {
     let ablate = |c: &mut SimConfig| c.ablation.forget_lineages = true;
-    let slow = crate::executions_terms::slow_transfers;
-    assert_caught_by_scenario(3, slow, ablate, crate::executions_terms::old_copy_with_more_keys);
+    let slow = terms::slow_transfers;
+    assert_caught_by_scenario(3, slow, ablate, terms::old_copy_with_more_keys);
 }
 
 #[test]
@@ -296,7 +288,7 @@ fn ablation_no_transfer_epoch_check() {
         w.crash_sidecar(0);
         w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
         w.start_sidecar(0);
-        let follower = Some(hive_election::NodeRole::Follower);
+        let follower = Some(NodeRole::Follower);
         w.expect(3 * SEC, "A follows it", |w| w.role(0) == follower && w.leader_count() == 1);
         let acting_leader = if w.role(1) == follower { 2 } else { 1 };
         w.send_stale_transfer(acting_leader, 0);
@@ -318,7 +310,7 @@ fn ablation_no_lease() {
         c.write_interval = 8 * MS;
     };
     let ablate = |c: &mut SimConfig| c.ablation.no_lease = true;
-    assert_caught_by_scenario(3, configure, ablate, crate::executions_quorum::isolated_leader);
+    assert_caught_by_scenario(3, configure, ablate, quorum::isolated_leader);
 }
 
 #[test]
@@ -328,22 +320,25 @@ fn ablation_no_lease_of_a_frozen_leader() {
         c.write_interval = 8 * MS;
     };
     let ablate = |c: &mut SimConfig| c.ablation.no_lease = true;
-    assert_caught_by_scenario(5, configure, ablate, crate::executions_quorum::frozen_leader);
+    assert_caught_by_scenario(5, configure, ablate, quorum::frozen_leader);
 }
 
 #[test]
 fn ablation_addresses_count_instead_of_members() {
-    use crate::executions_members as them;
     let ablate = |c: &mut SimConfig| c.members = 0;
-    assert_caught_by_scenario(3, them::three_members, ablate, them::new_pods_beside_a_minority);
-    assert_caught_by_scenario(3, them::three_members, ablate, them::dead_address_stays);
+    assert_caught_by_scenario(
+        3,
+        members::three_members,
+        ablate,
+        members::new_pods_beside_a_minority,
+    );
+    assert_caught_by_scenario(3, members::three_members, ablate, members::dead_address_stays);
 }
 
 #[test]
 fn ablation_no_members_rule() {
-    use crate::executions_members as them;
     let ablate = |c: &mut SimConfig| c.ablation.no_members_rule = true;
-    assert_caught_by_scenario(3, them::three_members, ablate, them::members_change_at_once);
+    assert_caught_by_scenario(3, members::three_members, ablate, members::members_change_at_once);
 }
 
 #[test]
@@ -400,16 +395,5 @@ fn planted_empty_bootstraps_at_once() {
         w.isolate(2, true, true);
         w.start_node(2);
         w.assert_always(6 * SEC, "an empty one alone waits", |w| !w.is_master(2));
-    });
-}
-
-/// The checks themselves: a hive that settled passes its audit.
-#[test]
-fn a_run_without_faults_violates_nothing() {
-    crate::scenario::run_scenario(3, default_config, |w| {
-        w.start_hive();
-        w.start_writers();
-        w.run_for(5 * SEC);
-        w.assert_converges_without_loss(2 * SEC);
     });
 }

@@ -1,0 +1,202 @@
+//! The sidecar beside the master dies or is cut off, while the master keeps running. Another node
+//! then leads with the same master, because a failover would lose writes (ELECTION 4.3).
+
+use std::net::Ipv4Addr;
+
+use hive_election::{NodeRole, RedisAddr, RedisOrder};
+use hive_simulation::network::DnsMode;
+use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::quorum_of_two;
+
+#[test]
+fn x8_sidecars_die_one_after_another_and_the_master_stays() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        let syncs = w.invariants.full_syncs;
+        for victim in [A, B, C] {
+            let routes: Vec<u32> = (A..=C).map(|h| w.running_sidecar(h).route_no).collect();
+            w.crash_sidecar(victim);
+            // Dead for longer, and the regent moves the master.
+            let duration = w.rng.between(50, 1_800) * MS;
+            w.run_for(duration);
+            for other in (A..=C).filter(|h| *h != victim) {
+                assert_eq!(
+                    w.running_sidecar(other).route_no,
+                    routes[other],
+                    "a client of another was cut"
+                );
+                assert!(w.routes_to(other, A), "a route left the living master");
+            }
+            w.start_sidecar(victim);
+            w.expect(5 * SEC, "the leadership is back beside the master", |w| {
+                w.agreed_leader() == Some(A)
+            });
+            w.run_up_to(SEC);
+        }
+        w.assert_converges_without_loss(3 * SEC);
+        assert_eq!((w.invariants.full_syncs, w.masters_announced()), (syncs, 1));
+    });
+}
+
+#[test]
+fn x13_peer_port_cut_for_one_node_only() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        let syncs = w.invariants.full_syncs;
+        w.isolate(C, true, false);
+        w.assert_always(10 * SEC, "the master stays", |w| {
+            w.is_master(A) && !w.is_master(B) && !w.is_master(C)
+        });
+        w.heal_network();
+        w.assert_converges_without_loss(6 * SEC);
+        assert_eq!((w.invariants.full_syncs, w.masters_announced()), (syncs, 1));
+        assert!(w.leaderships_started() <= 6, "{} leaderships: it flaps", w.leaderships_started());
+    });
+}
+
+#[test]
+fn x21_sidecars_restart_while_others_request_votes() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        let syncs = w.invariants.full_syncs;
+        w.crash_sidecar(A);
+        let pause = w.rng.between(1, 120) * MS;
+        w.run_for(pause);
+        w.start_sidecar(A);
+        w.run_up_to(100 * MS);
+        w.crash_sidecar(C);
+        w.dns.set_mode(C, DnsMode::Failing);
+        w.run_up_to(200 * MS);
+        w.start_sidecar(C);
+        w.run_for(2 * SEC);
+        w.dns.set_mode(C, DnsMode::Live);
+        w.expect(6 * SEC, "one leader, the old master", |w| w.agreed_master() == Some(A));
+        w.assert_converges_without_loss(3 * SEC);
+        assert_eq!((w.invariants.full_syncs, w.masters_announced()), (syncs, 1));
+    });
+}
+
+#[test]
+fn x31_a_master_without_a_sidecar_is_found_up_the_chain() {
+    run_scenario(4, default_config, |w| {
+        w.start_hive_on(&[A, B, C]);
+        w.start_writers();
+        w.run_up_to(SEC);
+        w.stop_writers();
+        w.run_for(SEC);
+        (A..=C).for_each(|h| w.crash_sidecar(h));
+        let through = RedisAddr::new(w.hosts[B].host_ip, 6379);
+        w.send_external_order(C, RedisOrder::Follow(through));
+        w.expect(5 * SEC, "the chain replicates", |w| w.is_caught_up(C, A));
+        let expected = w.data(A);
+        w.hosts[A].listed = w.rng.chance(1, 2);
+        w.update_dns();
+        w.start_sidecar(C);
+        w.expect(8 * SEC, "C finds it", |w| w.routes_to(C, A));
+        assert!(w.is_master(A) && !w.is_master(B) && !w.is_master(C));
+        w.run_up_to(3 * SEC);
+        w.start_sidecar(B);
+        // The hive beside the master stays dead: the regent moves the master to its own Redis.
+        w.expect(8 * SEC, "it moves", |w| w.agreed_master().is_some_and(|at| at != A));
+        w.hosts[A].listed = true;
+        w.update_dns();
+        w.start_sidecar(A);
+        w.assert_converges_to(6 * SEC, expected);
+        assert!(!w.hosts[D].redis.alive);
+    });
+}
+
+/// A replica's node led for a moment, because the sidecar of the master restarted, and gave the leadership back. Then it
+/// is cut off, and the master restarts empty at the same address.
+#[test]
+fn x92_an_acting_leader_does_not_give_its_copy_to_an_empty_master() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.hosts[C].witness = true;
+        w.start_hive_at_once();
+        w.write_some(A, 30);
+        w.crash_sidecar(A);
+        w.expect(5 * SEC, "B leads for A", |w| w.role(B) == Some(NodeRole::Leader));
+        w.start_sidecar(A);
+        w.expect(8 * SEC, "A leads again", |w| w.agreed_leader() == Some(A) && w.copies_equal());
+        let expected = w.data(B);
+        w.isolate(B, true, true);
+        w.crash_node(A);
+        w.start_node(A);
+        w.expect(25 * SEC, "A leads without data", |w| w.role(A) == Some(NodeRole::Leader));
+        w.run_up_to(2 * SEC);
+        w.heal_network();
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+/// Addresses of our nodes come after those that DNS lists without anybody there.
+fn high_addresses(config: &mut SimConfig) {
+    config.first_ip = 200;
+}
+
+/// DNS lists this many addresses that nobody answers at: pods of nodes that lost their power.
+fn list_dead_addresses(w: &mut World, addresses: usize) {
+    let before_ours = |number| Ipv4Addr::from(0x0900_0000 + number as u32).into();
+    w.dns_extra = (0..addresses).map(before_ours).collect();
+    w.update_dns();
+}
+
+#[test]
+fn x40_the_surviving_master_is_found_among_many_addresses() {
+    run_scenario(3, high_addresses, |w| {
+        w.start_hive();
+        w.start_writers();
+        list_dead_addresses(w, 120);
+        w.run_for(3 * SEC);
+        w.crash_sidecar(A);
+        w.expect(4 * SEC, "another node leads", |w| {
+            [B, C].into_iter().any(|host| w.role(host) == Some(NodeRole::Leader))
+        });
+        assert_eq!(w.masters_announced(), 1, "the living master was replaced");
+        w.run_up_to(SEC);
+        w.start_sidecar(A);
+        w.expect(8 * SEC, "A leads again", |w| w.agreed_leader() == Some(A));
+        assert_eq!(w.masters_announced(), 1);
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}
+
+/// A node that restarted knows no master but the one that its Redis copies.
+#[test]
+fn x40_also_by_a_node_that_has_just_started() {
+    run_scenario(3, high_addresses, |w| {
+        w.start_hive();
+        list_dead_addresses(w, 120);
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        w.run_up_to(300 * MS);
+        w.start_sidecar(B);
+        w.expect(12 * SEC, "B leads with the master there is", |w| w.routes_to(B, A));
+        assert_eq!(w.masters_announced(), 1);
+        w.start_sidecar(A);
+        w.start_sidecar(C);
+        w.expect(12 * SEC, "all agree", |w| w.agreed_leader().is_some());
+        assert_eq!(w.masters_announced(), 1);
+    });
+}
+
+/// More addresses than are dialled. All sidecars start anew: each finds the master through its own Redis.
+#[test]
+fn x40_nodes_find_each_other_among_too_many_addresses() {
+    run_scenario(3, high_addresses, |w| {
+        w.start_hive();
+        list_dead_addresses(w, 300);
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        w.run_up_to(300 * MS);
+        (A..=C).for_each(|host| w.start_sidecar(host));
+        w.expect(20 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+        assert_eq!(w.masters_announced(), 1);
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}

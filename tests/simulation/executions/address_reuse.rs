@@ -1,0 +1,204 @@
+//! The address of a dead pod goes to another pod, or to a foreign Redis. A replica that reconnects
+//! to that address would replace its copy with whatever it finds there (ELECTION 2.10).
+
+use hive_election::AdminRequest;
+use hive_simulation::hosts::{ForeignRedis, host_ip};
+use hive_simulation::network::DnsMode;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC};
+
+#[test]
+fn x5_the_address_of_the_dead_master_goes_to_a_foreign_redis() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let expected = w.data(B);
+        let addr = w.hosts[A].host_ip;
+        w.power_off(A);
+        if w.rng.chance(1, 2) {
+            w.hosts[A].listed = false;
+            w.update_dns();
+        }
+        w.run_for(1_500 * MS);
+        let kind = if w.rng.chance(2, 3) { ForeignRedis::Accepts } else { ForeignRedis::Rejects };
+        w.hosts[A].host_ip = host_ip(100, A);
+        w.add_foreign_redis(addr, kind);
+        w.run_for(5 * SEC);
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// The node that could say so has just started, and nobody tells it anything: no DNS, no peer.
+#[test]
+fn x5_also_while_the_other_node_starts() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        w.dns.set_all_modes(DnsMode::Failing);
+        if w.rng.chance(1, 2) {
+            w.power_off(A);
+            w.run_up_to(SEC);
+            w.crash_sidecar(B);
+        } else {
+            w.crash_sidecar(B);
+            w.power_off(A);
+        }
+        w.run_up_to(SEC);
+        w.start_sidecar(B);
+        let wait = w.rng.between(2_000, 5_000) * MS;
+        w.run_for(wait);
+        w.hosts[A].host_ip = host_ip(100, A);
+        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        w.assert_always(10 * SEC, "B keeps its copy", |w| w.data(B) == expected);
+        w.dns.set_all_modes(DnsMode::Live);
+        w.assert_converges_to(20 * SEC, expected);
+    });
+}
+
+/// Nobody fails over in a pause, and nobody copies a stranger.
+#[test]
+fn x5_also_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.admin_request(B, AdminRequest::Pause { duration: None });
+        w.run_for(SEC);
+        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        w.power_off(A);
+        let wait = w.rng.between(3_000, 5_000) * MS;
+        w.run_for(wait);
+        w.hosts[A].host_ip = host_ip(100, A);
+        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        w.assert_always(6 * SEC, "the copies stay", |w| {
+            w.data(B) == expected && w.data(C) == expected
+        });
+        w.admin_request(C, AdminRequest::Resume);
+        w.assert_converges_to(8 * SEC, expected);
+    });
+}
+
+/// C misses the vote, for which it would have detached its Redis.
+#[test]
+fn x119_also_while_a_follower_cannot_reach_the_new_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        w.partition(B, C, false, true);
+        w.power_off(A);
+        w.run_for(700 * MS);
+        w.freeze_sidecar(C, 900 * MS);
+        w.expect(2 * SEC, "C follows B", |w| w.routes_to(C, B));
+        w.run_for(2 * SEC);
+        w.hosts[A].host_ip = host_ip(100, A);
+        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        w.run_for(5 * SEC);
+        w.heal_network();
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// An acting leader waits for a silent master for `--redis-timeout`, and so do its followers.
+#[test]
+fn x120_also_while_an_acting_leader_waits_for_the_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let (expected, addr) = (w.data(B), w.hosts[A].host_ip);
+        let paused = w.rng.chance(1, 2);
+        w.crash_sidecar(A);
+        w.expect(SEC, "an acting leader", |w| w.leader_count() == 1);
+        if paused {
+            w.admin_request(B, AdminRequest::Pause { duration: None });
+        }
+        w.run_up_to(200 * MS);
+        w.power_off(A);
+        // Just before the replicas acknowledge their offset, and so notice that the connection is dead.
+        w.run_for(4 * SEC - w.now % SEC - 10 * MS);
+        w.hosts[A].host_ip = host_ip(100, A);
+        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        w.assert_always(3 * SEC, "both keep their copies", |w| {
+            w.data(B) == expected && w.data(C) == expected
+        });
+        w.admin_request(B, AdminRequest::Resume);
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// The replicas that were detached for it continue its stream.
+#[test]
+fn x120_a_master_without_a_sidecar_hangs_and_returns() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.crash_sidecar(A);
+        w.expect(SEC, "an acting leader", |w| w.leader_count() == 1);
+        if w.rng.chance(1, 2) {
+            w.admin_request(B, AdminRequest::Pause { duration: None });
+        }
+        let (expected, full_syncs) = (w.data(B), w.invariants.full_syncs);
+        w.freeze_redis(A, 4 * SEC);
+        w.run_for(4 * SEC);
+        w.expect(SEC, "both replicate", |w| w.is_caught_up(B, A) && w.is_caught_up(C, A));
+        assert_eq!(w.invariants.full_syncs, full_syncs);
+        w.admin_request(B, AdminRequest::Resume);
+        w.start_sidecar(A);
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// C's sidecar misses a switchover, so its Redis still replicates the old master when the pause begins.
+#[test]
+fn x120_also_in_a_pause_behind_an_old_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let (expected, addr) = (w.data(C), w.hosts[A].host_ip);
+        w.crash_sidecar(C);
+        w.admin_request(A, AdminRequest::Switchover { to: Some(w.hosts[B].host_ip) });
+        w.expect(3 * SEC, "B leads", |w| w.routes_to(A, B) && w.is_caught_up(A, B));
+        w.admin_request(B, AdminRequest::Pause { duration: None });
+        w.start_sidecar(C);
+        w.run_for(2 * SEC);
+        w.power_off(A);
+        w.run_for(3 * SEC);
+        w.hosts[A].host_ip = host_ip(100, A);
+        w.add_foreign_redis(addr, ForeignRedis::Accepts);
+        w.assert_always(3 * SEC, "C keeps its copy", |w| w.data(C) == expected);
+        assert!(w.is_caught_up(C, B));
+    });
+}
+
+#[test]
+fn x22_an_empty_pod_takes_the_address_of_the_leader() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let (expected, before) = (w.data(B), w.leaderships_started());
+        w.power_off(A);
+        w.run_up_to(100 * MS);
+        w.power_on(A);
+        w.start_node(A);
+        w.expect(800 * MS, "no silence was waited for", |w| w.leaderships_started() > before);
+        w.assert_converges_to(6 * SEC, expected);
+    });
+}
+
+/// Two machines restart, and their pods get the addresses of each other.
+#[test]
+fn x108_two_pods_exchange_their_addresses() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        let expected = w.data(B);
+        let (one, other) = if w.rng.chance(1, 2) { (A, C) } else { (C, A) };
+        w.power_off(one);
+        w.run_up_to(2 * SEC);
+        w.power_off(other);
+        w.run_up_to(3 * SEC);
+        let ip = w.hosts[one].host_ip;
+        w.hosts[one].host_ip = w.hosts[other].host_ip;
+        w.hosts[other].host_ip = ip;
+        w.update_dns();
+        for host in [one, other] {
+            w.power_on(host);
+            w.start_node(host);
+            w.run_up_to(2 * SEC);
+        }
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}

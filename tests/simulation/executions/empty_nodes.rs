@@ -1,0 +1,245 @@
+//! Nodes without data start beside nodes that have data, or may have some. An empty master would
+//! wipe every copy that replicates from it (ELECTION 2.7).
+
+use hive_election::NodeRole;
+use hive_simulation::history::Dataset;
+use hive_simulation::network::DnsMode;
+use hive_simulation::redis::ReplicaLink;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+#[test]
+fn x1_data_behind_a_partition_win_over_an_empty_bootstrap() {
+    run_scenario(3, default_config, |w| alone_behind_a_partition(w, false));
+}
+
+#[test]
+fn x1_also_when_their_holder_comes_without_a_leader() {
+    run_scenario(3, default_config, |w| alone_behind_a_partition(w, true));
+}
+
+#[test]
+fn x1_also_when_the_other_leader_does_not_hear_it() {
+    run_scenario(3, default_config, empty_leader_is_known_through_a_peer);
+}
+
+fn alone_behind_a_partition(w: &mut World, leaderless: bool) {
+    let expected = create_two_lineages(w, leaderless);
+    w.heal_network();
+    w.assert_converges_to(10 * SEC, expected);
+}
+
+/// The leader of the empty side hears nothing of C; C hears of it through the third node.
+pub fn empty_leader_is_known_through_a_peer(w: &mut World) {
+    let expected = create_two_lineages(w, true);
+    let leader = if w.role(A) == Some(NodeRole::Leader) { A } else { B };
+    w.heal_network();
+    w.partition(leader, C, true, false);
+    w.assert_always(4 * SEC, "C keeps its copy", |w| w.data(C) == expected);
+    w.heal_network();
+    w.assert_converges_to(10 * SEC, expected);
+}
+
+/// C holds the data behind a partition, with or without a leader; A and B began anew. What C holds.
+fn create_two_lineages(w: &mut World, leaderless: bool) -> Dataset {
+    w.start_node(C);
+    w.expect(15 * SEC, "the holder leads", |w| w.agreed_leader() == Some(C));
+    w.write_some(C, 200);
+    w.isolate(C, true, true);
+    w.start_node(A);
+    w.start_node(B);
+    let empty_leads =
+        |w: &World| w.role(A) == Some(NodeRole::Leader) || w.role(B) == Some(NodeRole::Leader);
+    w.expect(25 * SEC, "the empty side bootstraps", empty_leads);
+    w.run_for(SEC);
+    w.write_some(A, 10);
+    w.run_up_to(SEC);
+    if leaderless {
+        w.crash_sidecar(C);
+        w.run_up_to(200 * MS);
+        w.start_sidecar(C);
+        w.run_up_to(200 * MS);
+    }
+    w.data(C)
+}
+
+#[test]
+fn x2_the_sidecar_of_the_only_copy_dies_and_returns() {
+    run_scenario(
+        3,
+        |c| c.transfer_time = (8 * SEC, 8 * SEC),
+        |w| {
+            w.start_node(A);
+            w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
+            w.write_some(A, 20);
+            (B..=C).for_each(|h| w.start_node(h));
+            let syncing =
+                |w: &World, h: usize| matches!(w.hosts[h].redis.link, ReplicaLink::Transfer(_));
+            w.expect(5 * SEC, "B and C sync", |w| syncing(w, B) && syncing(w, C));
+            w.run_up_to(2 * SEC);
+            let expected = w.data(A);
+            w.crash_sidecar(A);
+            w.assert_always(3 * SEC, "no blank master", |w| !w.is_master(B) && !w.is_master(C));
+            w.start_sidecar(A);
+            w.assert_always(4 * SEC, "no blank master", |w| !w.is_master(B) && !w.is_master(C));
+            w.assert_converges_to(20 * SEC, expected);
+            assert_eq!(w.masters_announced(), 1);
+        },
+    );
+}
+
+#[test]
+fn x3_master_dies_while_the_only_copy_loads() {
+    let configure = |c: &mut SimConfig| {
+        c.transfer_time = (300 * MS, 320 * MS);
+        c.load_time = (2 * SEC, 2 * SEC);
+    };
+    run_scenario(3, configure, |w| {
+        w.start_node(A);
+        w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
+        w.write_some(A, 20);
+        w.start_node(B);
+        w.expect(3 * SEC, "B loads", |w| w.hosts[B].redis.is_loading());
+        w.start_node(C);
+        let syncs = |w: &World| matches!(w.hosts[C].redis.link, ReplicaLink::Transfer(_));
+        w.expect(SEC, "C syncs while B loads", |w| syncs(w) && w.hosts[B].redis.is_loading());
+        let ReplicaLink::Loading(sync) = w.hosts[B].redis.link else { unreachable!("B loads") };
+        w.crash_node(A);
+        w.assert_always(SEC, "C waits", |w| !w.is_master(C) && !w.is_master(B));
+        w.expect(6 * SEC, "B leads", |w| w.agreed_leader() == Some(B));
+        w.assert_converges_to(6 * SEC, sync.data);
+    });
+}
+
+#[test]
+fn x6_no_dns_no_leader() {
+    run_scenario(3, default_config, |w| {
+        w.dns.set_all_modes(DnsMode::Failing);
+        (A..=C).for_each(|h| w.start_node(h));
+        let starting = |w: &World| (A..=C).all(|h| w.role(h) == Some(NodeRole::Starting));
+        w.assert_always(25 * SEC, "all are starting", starting);
+        w.dns.set_all_modes(DnsMode::Live);
+        w.expect(5 * SEC, "one leader", |w| w.agreed_leader().is_some());
+        w.assert_converges_without_loss(5 * SEC);
+        assert_eq!(w.masters_announced(), 1);
+    });
+}
+
+/// `--peer` is given, too, and says enough.
+#[test]
+fn x6_a_service_that_does_not_exist_holds_up_no_fixed_peers() {
+    run_scenario(
+        3,
+        |config| config.fixed_peers = true,
+        |w| {
+            w.dns.set_all_modes(DnsMode::NxDomain);
+            w.start_hive();
+            (A..=C).for_each(|host| w.crash_sidecar(host));
+            w.run_up_to(SEC);
+            (A..=C).for_each(|host| w.start_sidecar(host));
+            w.expect(12 * SEC, "all agree again", |w| {
+                w.agreed_leader().is_some() && w.copies_equal()
+            });
+            assert_eq!(w.masters_announced(), 1);
+        },
+    );
+}
+
+#[test]
+fn x7_dns_shows_each_only_itself_at_first() {
+    run_scenario(2, default_config, |w| {
+        w.dns.set_all_modes(DnsMode::OnlySelf);
+        w.start_node(A);
+        w.run_up_to(50 * MS);
+        w.start_node(B);
+        w.run_for(300 * MS);
+        w.dns.set_all_modes(DnsMode::Live);
+        w.expect(8 * SEC, "one leader", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.assert_always(2 * SEC, "it stays", |w| w.leader_count() == 1);
+    });
+}
+
+#[test]
+fn x33_the_holder_of_the_only_copy_pauses() {
+    run_scenario(
+        2,
+        |c| c.transfer_time = (6 * SEC, 6 * SEC),
+        |w| {
+            w.start_node(A);
+            w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
+            w.write_some(A, 50);
+            w.start_node(B);
+            let syncs = |w: &World| matches!(w.hosts[B].redis.link, ReplicaLink::Transfer(_));
+            w.expect(5 * SEC, "B syncs", syncs);
+            w.run_up_to(SEC);
+            let expected = w.data(A);
+            let duration = [1_500, 1_500, 4_000][w.rng.below(3)] * MS;
+            match w.rng.below(3) {
+                0 => {
+                    w.freeze_sidecar(A, duration);
+                    w.freeze_redis(A, duration);
+                }
+                1 => w.freeze_sidecar(A, duration),
+                _ => w.freeze_redis(A, duration),
+            }
+            w.assert_always(12 * SEC, "B is never master", |w| !w.is_master(B));
+            w.assert_converges_to(15 * SEC, expected);
+        },
+    );
+}
+
+/// All servers return after a power cut, seconds apart, with files of different age. The newest has the fewest keys.
+#[test]
+fn x104_the_newest_file_wins_when_all_servers_return() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        let old = w.hosts[A].redis.clone();
+        w.expire_keys(A, 20);
+        w.write_some(A, 5);
+        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        let new = w.hosts[B].redis.clone();
+        (A..=C).for_each(|host| w.crash_node(host));
+        w.run_up_to(SEC);
+        for (host, file) in [(C, &old), (A, &old), (B, &new)] {
+            w.run_up_to(4 * SEC);
+            w.start_from_file(host, file);
+        }
+        w.assert_converges_to(15 * SEC, new.data);
+    });
+}
+
+/// Some servers have lost their disk, and rank first otherwise.
+#[test]
+fn x104_a_file_wins_over_none() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        let expected = w.hosts[B].redis.clone();
+        (A..=C).for_each(|host| w.crash_node(host));
+        w.run_up_to(SEC);
+        w.start_node(A);
+        w.start_from_file(B, &expected);
+        w.start_node(C);
+        w.assert_converges_to(15 * SEC, expected.data);
+    });
+}
+
+/// The last reading of its sidecar shows an empty Redis.
+#[test]
+fn x118_a_replica_hangs_as_soon_as_it_has_its_first_copy() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        let expected = w.data(A);
+        w.crash_redis(B);
+        w.start_redis(B);
+        w.expect(5 * SEC, "B has the data", |w| w.data(B) == expected && w.is_caught_up(B, A));
+        w.run_slow_script(B, 4 * SEC);
+        w.crash_node(A);
+        w.run_up_to(SEC);
+        w.start_node(A);
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}

@@ -1,0 +1,253 @@
+//! The master is lost, and the remaining nodes elect a new one (ELECTION 4).
+
+use hive_election::{MovePolicy, RedisAddr, RedisOrder};
+use hive_simulation::network::NetworkConditions;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::{
+    add_site_latency, frequent_writes, leader_first, move_policy, one_sync_replica,
+    take_master_changes,
+};
+
+#[test]
+fn x4_the_winner_restarts_empty_before_it_is_promoted() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let expected = w.data(C);
+        w.crash_node(A);
+        (B..=C).for_each(|h| w.hosts[h].order_delay = 8 * MS);
+        let promotes = |w: &World, h: usize| {
+            let promotes = |order: &RedisOrder| matches!(order, RedisOrder::Promote { .. });
+            w.hosts[h].sidecar.as_ref().is_some_and(|sidecar| sidecar.has_pending_order(promotes))
+        };
+        let waits = |w: &World| (B..=C).find(|h| promotes(w, *h) && !w.is_master(*h));
+        w.expect(3 * SEC, "one is to be promoted", |w| waits(w).is_some());
+        let winner = waits(w).expect("just seen");
+        w.crash_redis(winner);
+        w.start_redis(winner);
+        w.assert_converges_to(8 * SEC, expected);
+        assert!(w.is_master(B + C - winner), "the one that kept its copy is master");
+    });
+}
+
+#[test]
+fn x9_the_copy_that_is_ahead_wins() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.partition(A, C, false, true);
+        w.partition(B, C, false, true);
+        while w.hosts[B].redis.offset < w.hosts[C].redis.offset + 53_000 {
+            w.write_some(A, 1);
+        }
+        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        w.hosts[C].clock_skew_ms = -5_000;
+        w.power_off(A);
+        w.heal_network();
+        let expected = w.data(B);
+        w.assert_converges_to(5 * SEC, expected);
+        assert!(w.is_master(B) && !w.is_master(C));
+        w.power_on(A);
+        w.start_node(A);
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+#[test]
+fn x15_somebody_demotes_the_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        let epoch = w.highest_epoch();
+        let to = if w.rng.chance(1, 2) { RedisAddr::DETACHED } else { w.redis_addr(B) };
+        w.send_external_order(A, RedisOrder::Follow(to));
+        w.expect(3 * SEC, "a new leadership", |w| w.highest_epoch() > epoch);
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+#[test]
+fn x23_the_leader_vanishes_at_any_phase() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let (expected, before) = (w.data(B), w.leaderships_started());
+        w.run_up_to(200 * MS);
+        w.power_off(A);
+        let limit = 1_300 * MS;
+        w.expect(limit, "elected within peer-timeout + 300 ms", |w| {
+            w.leaderships_started() > before
+        });
+        w.assert_converges_to(3 * SEC, expected);
+    });
+}
+
+#[test]
+fn x26_one_node_never_votes_and_one_never_requests_votes() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
+        if w.rng.chance(1, 2) {
+            let silent = if w.rng.chance(1, 2) { B } else { C };
+            w.hosts[silent].drops_votes = true;
+        } else {
+            w.hosts[B].drops_vote_requests = true;
+        }
+        w.crash_node(A);
+        w.expect(SEC, "elected within 1 s", |w| w.leaderships_started() > before);
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+#[test]
+fn x26_vote_requests_split_the_vote() {
+    run_scenario(5, default_config, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
+        // Equal copies, equal timestamps for who hears it in the same millisecond.
+        w.crash_node(A);
+        w.expect(SEC, "elected within 1 s", |w| w.leaderships_started() > before);
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+#[test]
+fn x27_a_vote_for_a_candidate_that_never_leads() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        for b in [B, C] {
+            w.partition(A, b, true, true);
+        }
+        w.expect(6 * SEC, "one grants", |w| {
+            w.invariants.votes_sent_by(B) + w.invariants.votes_sent_by(C) > 0
+        });
+        let candidate = if w.invariants.votes_sent_by(B) > 0 { C } else { B };
+        w.crash_node(candidate);
+        w.heal_network();
+        let voter = B + C - candidate;
+        w.expect(3 * SEC, "it follows again", |w| {
+            w.agreed_leader() == Some(A) && w.routes_to(voter, A)
+        });
+        w.start_node(candidate);
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}
+
+#[test]
+fn x29_nine_comes_before_ten() {
+    run_scenario(3, addresses_8_to_10, nine_before_ten);
+}
+
+/// Addresses .8, .9 and .10, and wall clocks that stand still: timestamps are equal.
+pub fn addresses_8_to_10(config: &mut SimConfig) {
+    config.first_ip = 8;
+    config.clock_frozen = true;
+}
+
+/// .8 dies; the copies and timestamps of .9 and .10 are equal.
+pub fn nine_before_ten(w: &mut World) {
+    w.start_hive();
+    w.crash_node(A);
+    w.expect(5 * SEC, "one leader", |w| w.agreed_leader().is_some());
+    assert_eq!(w.agreed_leader(), Some(B), ".9 wins");
+}
+
+/// One command needs too much memory: it kills the master, and a replica a moment later. Both restart at once, and empty.
+#[test]
+fn x110_a_command_kills_two_servers() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        w.expect(SEC, "all have all", World::copies_equal);
+        let expected = w.data(C);
+        for host in [A, B] {
+            w.crash_redis(host);
+            w.run_up_to(100 * MS);
+            w.start_redis(host);
+        }
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}
+
+/// As X110, and the next master gets the command again when its clients repeat it.
+#[test]
+fn x110_and_clients_repeat_it() {
+    run_scenario(4, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        w.expect(SEC, "all have all", World::copies_equal);
+        let expected = w.data(C);
+        for _ in 0..2 {
+            w.expect(5 * SEC, "a master", |w| w.agreed_leader().is_some());
+            let master = w.agreed_master().expect("they agree");
+            w.crash_redis(master);
+            w.run_up_to(100 * MS);
+            w.start_redis(master);
+        }
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}
+
+#[test]
+fn x111_the_master_dies_between_distant_sites() {
+    run_scenario(3, frequent_writes, |w| {
+        w.start_hive();
+        add_site_latency(w);
+        match w.rng.chance(1, 2) {
+            true => w.crash_node(A),
+            false => w.power_off(A),
+        }
+        w.expect(2 * SEC, "another node leads", |w| w.agreed_leader().is_some_and(|at| at != A));
+        let before = w.highest_epoch();
+        w.run_for(20 * SEC);
+        assert_eq!(w.highest_epoch(), before, "and stays");
+    });
+}
+
+/// Orders and messages take up to a quarter of a second, so votes arrive late.
+#[test]
+fn x113_busy_machines_elect_a_leader() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, ..] = leader_first(w, [A, B, C]);
+        let slow = 250 * MS;
+        w.hosts.iter_mut().for_each(|host| host.order_delay = slow);
+        w.net.conditions =
+            NetworkConditions { delayed: 700, max_delay: slow, ..NetworkConditions::PERFECT };
+        w.crash_node(leader);
+        w.run_up_to(SEC);
+        w.start_node(leader);
+        w.expect(12 * SEC, "another one leads", |w| w.agreed_leader().is_some());
+    });
+}
+
+/// Sessions that were idle for two heartbeats when the master died live on, others do not.
+#[test]
+fn idle_sessions_survive_a_crash() {
+    run_scenario(3, frequent_writes, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_for(2 * SEC);
+        let dead = w.now;
+        w.crash_node(A);
+        w.expect(3 * SEC, "another one leads", |w| matches!(w.agreed_leader(), Some(B | C)));
+        for host in [B, C] {
+            let clock = w.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.clock_offset);
+            let MovePolicy::Failover { replied_before: before } = move_policy(w, host) else {
+                panic!("at {host}: {:?}", move_policy(w, host));
+            };
+            let idle = (dead + clock).saturating_sub(before.0) / MS;
+            assert!((0..=1_000).contains(&idle), "idle for {idle} ms at {host}");
+        }
+    });
+}
+
+#[test]
+fn no_node_reports_a_failover_as_planned() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.crash_node(A);
+        w.expect(3 * SEC, "another one leads", |w| w.agreed_leader().is_some_and(|host| host != A));
+        assert_eq!(take_master_changes(w), [(B, false), (C, false)]);
+    });
+}

@@ -1,0 +1,116 @@
+//! Processes freeze, hang in a script or get little CPU time. A short stall must not cause a
+//! failover, and a long one must not leave two masters (ELECTION 3, 7).
+
+use hive_election::Input;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC};
+
+#[test]
+fn x12_a_follower_sleeps_and_wakes() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        let before = w.leaderships_started();
+        w.freeze_sidecar(C, 1_200 * MS);
+        if w.rng.chance(1, 2) {
+            w.freeze_redis(C, 1_200 * MS);
+        }
+        w.run_for(5 * SEC);
+        assert_eq!(w.leaderships_started(), before, "no election");
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+#[test]
+fn x14_a_hung_master_wakes_as_no_master() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
+        w.freeze_redis(A, 12 * SEC);
+        w.expect(11 * SEC, "another leads", |w| {
+            w.leaderships_started() > before && w.leader_count() == 1
+        });
+        w.run_for(SEC);
+        w.thaw_redis(A);
+        w.expect(500 * MS, "A's Redis is none", |w| !w.is_master(A));
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+#[test]
+fn x14_a_script_runs_while_its_sidecar_steps_down() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.run_slow_script(A, 9 * SEC);
+        w.run_up_to(2 * SEC);
+        w.stop_sidecar(A);
+        w.run_for(10 * SEC);
+        w.start_sidecar(A);
+        w.assert_converges_without_loss(8 * SEC);
+        let masters = (A..=C).filter(|h| w.is_master(*h)).count();
+        assert_eq!(masters, 1, "no second master");
+    });
+}
+
+#[test]
+fn x29_connections_are_killed() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
+        for host in A..=C {
+            w.kill_connections(host);
+        }
+        w.run_for(5 * SEC);
+        assert_eq!(w.leaderships_started(), before, "no failover");
+        w.assert_converges_without_loss(SEC);
+    });
+}
+
+#[test]
+fn x29_a_script_of_seven_seconds() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
+        w.run_slow_script(A, 7 * SEC);
+        w.run_for(10 * SEC);
+        assert_eq!(w.leaderships_started(), before, "no failover");
+        w.assert_converges_without_loss(SEC);
+    });
+}
+
+#[test]
+fn x34_every_loop_is_late_and_the_leader_vanishes() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        for host in A..=C {
+            w.hosts[host].throttled = true;
+            w.rearm_timer(host);
+        }
+        let before = w.leaderships_started();
+        w.run_for(8 * SEC);
+        assert_eq!(w.leaderships_started(), before, "lateness alone moves nothing");
+        w.run_up_to(400 * MS);
+        w.power_off(A);
+        // About 2 s; the tail of ten late turns in a row is longer.
+        w.expect(2_400 * MS, "elected within 2.4 s", |w| w.leaderships_started() > before);
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// The read endpoint would take the copy for one that is in sync.
+#[test]
+fn an_answer_from_before_a_suspension_is_not_taken_for_a_new_one() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let waiting = Input::LocalRedis(w.probe(B, w.redis_addr(B)));
+        w.freeze_sidecar(B, 3 * SEC);
+        w.freeze_redis(B, 4 * SEC);
+        w.schedule_input(SEC, B, w.running_sidecar(B).generation, waiting);
+        w.run_for(3 * SEC + 100 * MS);
+        assert_eq!(w.running_sidecar(B).election.redis_answered_at(), None);
+        w.expect(3 * SEC, "its Redis answers", |w| {
+            w.running_sidecar(B).election.redis_answered_at().is_some()
+        });
+    });
+}

@@ -1,0 +1,346 @@
+//! A replica follows a source server outside of the hive, whose data replaces that of the hive at
+//! the cutover (ELECTION 2.12). Or another hive takes over the data of this hive (ELECTION 2.14).
+
+use std::time::Duration;
+
+use hive_election::{AdminRequest, AdminResult, RedisAddr, RedisOrder};
+use hive_simulation::history::Dataset;
+use hive_simulation::hosts::REDIS_PORT;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::{one_sync_replica, quorum_of_two, two_sync_replicas};
+
+const IMPORT_SOURCE: RedisAddr = RedisAddr { ip: RedisAddr::LOADER_IP, port: REDIS_PORT };
+
+/// Clients write to the old server.
+fn write_to_source(w: &mut World, old: usize, writes: usize) -> Dataset {
+    for _ in 0..writes {
+        let redis = &mut w.hosts[old].redis;
+        w.history.write(&mut redis.data);
+        redis.advance_offset(100);
+    }
+    w.send_stream_to_all(old);
+    w.hosts[old].redis.data
+}
+
+/// The Redis of this host follows a server with ten keys. Returns the host of that server, and the token.
+fn start_import(w: &mut World, host: usize) -> (usize, u64) {
+    let (old, _) = w.add_file_source(10);
+    w.expect_in_sync(host);
+    let token = w.admin_request(host, AdminRequest::Import { from: IMPORT_SOURCE });
+    (old, token)
+}
+
+fn expect_imported(w: &mut World, host: usize, data: Dataset) {
+    w.expect(5 * SEC, "it has all data of the old server", |w| {
+        w.hosts[host].redis.data == data && !w.hosts[host].redis.is_loading()
+    });
+}
+
+fn request_cutover(w: &mut World, host: usize) -> u64 {
+    let replid = w.hosts[host].redis.replid;
+    w.admin_request(host, AdminRequest::Cutover { replid, dry_run: false })
+}
+
+fn cut_over(w: &mut World, host: usize) -> Option<AdminResult> {
+    let token = request_cutover(w, host);
+    w.expect(SEC, "it is answered", |w| w.admin_result(token).is_some());
+    w.admin_result(token)
+}
+
+/// The copy has no rank while it changes, whatever happens in the hive, and the highest one after the cutover.
+#[test]
+fn x66_a_replica_follows_an_old_server_until_the_cutover() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        let (old, token) = start_import(w, B);
+        let data = write_to_source(w, old, 200);
+        expect_imported(w, B, data);
+        w.write_some(A, 5);
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        assert_eq!(w.admin_result(token), None);
+        let data = write_to_source(w, old, 20);
+        expect_imported(w, B, data);
+        w.run_for(300 * MS);
+        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
+        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_restored(data);
+        assert!(w.is_master(B));
+        w.assert_converges_to(5 * SEC, data);
+    });
+}
+
+/// The old server may be lost by then, so its data stays, also if no leader takes it before the request has failed.
+#[test]
+fn imported_data_is_not_discarded() {
+    let quorum = |config: &mut SimConfig| config.quorum = 2;
+    run_scenario(3, quorum, |w| {
+        w.start_hive_at_once();
+        let (old, token) = start_import(w, B);
+        let data = write_to_source(w, old, 200);
+        expect_imported(w, B, data);
+        w.run_for(300 * MS);
+        [A, C].into_iter().for_each(|host| w.partition(host, B, true, true));
+        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
+        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.run_up_to(3 * SEC);
+        w.admin_request(B, AdminRequest::EndRestore);
+        w.run_up_to(SEC);
+        w.heal_network();
+        w.expect_restored(data);
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
+/// With `--sync-replicas` the other replica confirms the writes meanwhile, and the cutover needs no other setting.
+#[test]
+fn x90_an_import_with_sync_replicas() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let old = w.agreed_master().expect("a master");
+        let (importer, other) = ((old + 1) % 3, (old + 2) % 3);
+        w.write_some(old, 30);
+        let (server, token) = start_import(w, importer);
+        let data = write_to_source(w, server, 200);
+        expect_imported(w, importer, data);
+        w.run_for(SEC);
+        let before = w.history.acknowledged();
+        w.start_writer(old);
+        w.run_for(SEC);
+        assert!(w.history.acknowledged() > before + 20, "the hive works");
+        w.run_up_to(300 * MS);
+        assert_eq!(cut_over(w, importer), Some(AdminResult::Done));
+        w.expect(SEC, "the copy counts", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect(3 * SEC, "its node leads", |w| w.is_master(importer));
+        w.run_up_to(SEC);
+        w.crash_node(other);
+        w.run_up_to(SEC);
+        w.start_node(other);
+        w.expect_restored(data);
+        w.assert_no_loss_in_lineage(10 * SEC);
+    });
+}
+
+/// The writes of the hive need both replicas, so none of them can follow another server.
+#[test]
+fn an_import_does_not_stop_writes() {
+    run_scenario(3, two_sync_replicas, |w| {
+        w.start_sync_hive();
+        let old = w.agreed_master().expect("a master");
+        w.write_some(old, 30);
+        let (_, token) = start_import(w, (old + 1) % 3);
+        w.expect(SEC, "it is refused", |w| w.admin_result(token) == Some(AdminResult::Ineligible));
+        w.invariants.restored_lineage = None;
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// The master dies while a replica follows the old server: the hive goes on with its own data, and can still take over.
+#[test]
+fn x67_the_master_dies_during_an_import() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        let expected = w.data(A);
+        let (old, _) = start_import(w, B);
+        let data = write_to_source(w, old, 200);
+        expect_imported(w, B, data);
+        w.run_up_to(SEC);
+        w.crash_node(A);
+        w.expect(10 * SEC, "C leads with the data of the hive", |w| w.is_master(C));
+        assert!(w.history.is_prefix(expected, w.data(C)));
+        w.start_node(A);
+        w.run_for(5 * SEC);
+        assert!(w.is_master(C) && w.hosts[B].redis.data == data, "B still follows the old server");
+        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// The import ends without a cutover, after the old server has died or because somebody wants that.
+#[test]
+fn x68_an_import_that_ends_early_changes_nothing() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 30);
+        let expected = w.data(A);
+        let (old, token) = start_import(w, B);
+        let data = write_to_source(w, old, 200);
+        expect_imported(w, B, data);
+        w.invariants.restored_lineage = None;
+        w.run_up_to(SEC);
+        w.crash_redis(old);
+        w.run_up_to(SEC);
+        w.admin_request(B, AdminRequest::EndRestore);
+        w.expect(SEC, "it is answered", |w| w.admin_result(token) == Some(AdminResult::Failed));
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        w.assert_converges_to(5 * SEC, expected);
+        assert_eq!(cut_over(w, B), Some(AdminResult::Conflict));
+    });
+}
+
+/// With two nodes the other one has the only copy of the old data. If it is lost, an empty Redis does not replace what
+/// the hive is about to import.
+#[test]
+fn x69_two_nodes_and_the_master_dies_during_an_import() {
+    run_scenario(2, default_config, |w| {
+        w.start_hive();
+        let (old, _) = start_import(w, B);
+        let data = write_to_source(w, old, 200);
+        expect_imported(w, B, data);
+        w.run_up_to(SEC);
+        w.crash_node(A);
+        w.run_for(2 * SEC);
+        assert_eq!(cut_over(w, B), Some(AdminResult::Done));
+        w.expect(10 * SEC, "B leads", |w| w.is_master(B));
+        w.start_node(A);
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// Three nodes, and B has all data of the old server.
+fn prepare_cutover(w: &mut World) -> Dataset {
+    w.start_hive_at_once();
+    w.write_some(A, 30);
+    let (old, _) = start_import(w, B);
+    let data = write_to_source(w, old, 200);
+    expect_imported(w, B, data);
+    w.run_for(SEC);
+    data
+}
+
+/// Writers of the old server wait for this, so it takes no election.
+#[test]
+fn x80_the_cutover_takes_milliseconds() {
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            let data = prepare_cutover(w);
+            let vote_requests = w.invariants.vote_requests;
+            request_cutover(w, B);
+            w.expect(60 * MS, "B is the master", |w| w.is_master(B));
+            assert_eq!(w.invariants.vote_requests, vote_requests, "nobody requests votes");
+            w.expect_restored(data);
+            w.assert_converges_to(5 * SEC, data);
+        });
+    }
+}
+
+/// The node with the only copy of the old data dies at any moment of the cutover: the hive has one data set afterwards.
+#[test]
+fn x81_the_importing_node_dies_in_the_cutover() {
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            prepare_cutover(w);
+            request_cutover(w, B);
+            w.run_up_to(60 * MS);
+            w.crash_node(B);
+            w.expect(10 * SEC, "another node leads", |w| w.is_master(A) || w.is_master(C));
+            w.start_node(B);
+            w.expect(10 * SEC, "all have the same data", |w| {
+                w.agreed_leader().is_some() && w.copies_equal()
+            });
+        });
+    }
+}
+
+/// The master dies, or is cut off from the importing node, at any moment of the cutover.
+#[test]
+fn x82_the_master_is_lost_in_the_cutover() {
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            let data = prepare_cutover(w);
+            request_cutover(w, B);
+            w.run_up_to(40 * MS);
+            w.crash_node(A);
+            w.expect(10 * SEC, "B leads", |w| w.is_master(B));
+            w.start_node(A);
+            w.expect_restored(data);
+            w.assert_converges_to(10 * SEC, data);
+        });
+        run_scenario(3, configure, |w| {
+            let data = prepare_cutover(w);
+            request_cutover(w, B);
+            w.run_up_to(40 * MS);
+            w.partition(A, B, true, true);
+            w.run_for(3 * SEC);
+            w.heal_network();
+            w.expect_restored(data);
+            w.assert_converges_to(15 * SEC, data);
+        });
+    }
+}
+
+/// Another hive takes over the data of this one (2.14). No node becomes master then, whatever dies, until people end the pause.
+/// The hive takes its data back while a node is away. That one returns in a later pause, and still knows the handover.
+#[test]
+fn a_handover_of_an_earlier_pause_is_forgotten() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive_at_once();
+        w.write_some(A, 30);
+        w.run_for(SEC);
+        w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
+        w.run_for(3 * SEC);
+        w.isolate(C, true, true);
+        w.run_for(3 * SEC);
+        w.admin_request(B, AdminRequest::ForceResume);
+        w.expect(10 * SEC, "a node leads", |w| [A, B].iter().any(|at| w.is_master(*at)));
+        w.run_for(SEC);
+        w.admin_request(B, AdminRequest::Pause { duration: None });
+        w.run_for(SEC);
+        w.heal_network();
+        w.run_for(3 * SEC);
+        let knows_import = |host: usize| {
+            let sidecar = w.hosts[host].sidecar.as_ref().expect("it runs");
+            (sidecar.election.status().paused, sidecar.election.status().handed_over)
+        };
+        assert_eq!([A, B, C].map(knows_import), [(true, false); 3]);
+    });
+}
+
+#[test]
+fn x85_a_hive_whose_data_is_taken_over_elects_no_master() {
+    for configure in [default_config, quorum_of_two] {
+        run_scenario(3, configure, |w| {
+            w.start_hive_at_once();
+            w.write_some(A, 30);
+            w.run_for(SEC);
+            let expected = w.data(A);
+            w.send_external_order(A, RedisOrder::Follow(RedisAddr::HANDED_OVER));
+            w.run_up_to(SEC);
+            w.crash_sidecar(C);
+            w.run_for(100 * MS);
+            w.assert_always(5 * SEC, "nobody is master", |w| {
+                ![A, B, C].iter().any(|at| w.is_master(*at))
+            });
+            w.start_sidecar(C);
+            w.run_for(5 * SEC);
+            // The Redis that shows it may be away, and then others restart.
+            w.crash_node(A);
+            w.run_for(3 * SEC);
+            w.crash_sidecar(C);
+            w.start_sidecar(C);
+            w.run_for(3 * SEC);
+            for request in [
+                AdminRequest::Resume,
+                AdminRequest::Pause { duration: Some(Duration::from_secs(1)) },
+            ] {
+                let token = w.admin_request(C, request);
+                w.expect(SEC, "refused", |w| w.admin_result(token) == Some(AdminResult::Conflict));
+            }
+            w.admin_request(B, AdminRequest::ForceResume);
+            w.expect(10 * SEC, "a node leads with the data", |w| {
+                [A, B, C].iter().any(|at| w.is_master(*at) && w.data(*at) == expected)
+            });
+            w.assert_always(3 * SEC, "the pause does not return", |w| {
+                !w.hosts
+                    .iter()
+                    .filter_map(|it| it.sidecar.as_ref())
+                    .any(|it| it.election.status().paused)
+            });
+        });
+    }
+}

@@ -1,0 +1,251 @@
+//! With `--members`, the quorum counts names instead of addresses, so that new pods and stale DNS
+//! records can neither form a second quorum nor block the first (ELECTION 8.2).
+
+use hive_election::{MembershipStatus, NodeRole};
+use hive_simulation::hosts::Host;
+use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+pub fn three_members(config: &mut SimConfig) {
+    config.quorum = 2;
+    config.members = 3;
+    config.write_interval = 8 * MS;
+}
+
+fn no_members_yet(config: &mut SimConfig) {
+    three_members(config);
+    config.members = 0;
+}
+
+/// Hosts that lead and still hold a lease.
+fn leased_leaders(w: &World) -> usize {
+    let leads = |host: &&Host| {
+        let sidecar = host.sidecar.as_ref().filter(|sidecar| sidecar.has_lease(w.now));
+        sidecar.is_some_and(|sidecar| sidecar.observed.role == NodeRole::Leader)
+    };
+    w.hosts.iter().filter(leads).count()
+}
+
+fn members_seen_by(w: &World, host: usize) -> MembershipStatus {
+    w.running_sidecar(host).election.status().members.unwrap_or_default()
+}
+
+fn expect_five_members(w: &mut World) {
+    w.expect(3 * SEC, "five count everywhere", |w| {
+        (A..=E).all(|host| {
+            let status = members_seen_by(w, host);
+            status.in_force && status.counted == 5 && status.conflicting.is_empty()
+        })
+    });
+}
+
+/// A and B are cut off and leave DNS. Two new pods start beside C.
+pub fn new_pods_beside_a_minority(w: &mut World) {
+    w.start_hive_at_once();
+    w.start_writers();
+    w.run_up_to(SEC);
+    w.partition_groups(&[A, B], &[C]);
+    w.run_for(2 * SEC);
+    (w.hosts[A].listed, w.hosts[B].listed) = (false, false);
+    w.update_dns();
+    for _ in 0..2 {
+        let new = w.new_pod().expect("the world has room");
+        w.partition_groups(&[A, B], &[new]);
+    }
+    w.assert_always(15 * SEC, "C and the new pods elect nobody", |w| {
+        (C..w.hosts.len()).all(|host| w.role(host) != Some(NodeRole::Leader))
+    });
+    assert_eq!(leased_leaders(w), 1, "A or B leads");
+    w.heal_network();
+    (w.hosts[A].listed, w.hosts[B].listed) = (true, true);
+    w.update_dns();
+    w.assert_converges_without_loss(15 * SEC);
+}
+
+#[test]
+fn x60_two_new_pods_beside_a_minority_lead_nothing() {
+    run_scenario(3, three_members, new_pods_beside_a_minority);
+}
+
+/// A dies silently and stays in DNS, and its replacement starts beside it.
+pub fn dead_address_stays(w: &mut World) {
+    w.start_hive_at_once();
+    w.write_some(A, 20);
+    w.run_up_to(SEC);
+    w.power_off(A);
+    w.run_up_to(3 * SEC);
+    // A StatefulSet's pod has the name of the one before it, a Deployment's has its own.
+    let new = match w.rng.chance(1, 2) {
+        true => w.new_pod_named(A),
+        false => w.new_pod().expect("the world has room"),
+    };
+    w.expect(8 * SEC, "another one leads", |w| w.agreed_leader().is_some() && w.copies_equal());
+    w.run_for(2 * SEC);
+    let leader = w.agreed_leader().expect("it still leads");
+    w.write_some(leader, 20);
+    if w.hosts[new].name_index == A {
+        w.crash_sidecar(leader);
+        w.expect(5 * SEC, "the replacement counts", |w| w.agreed_leader().is_some());
+        w.start_sidecar(leader);
+    }
+    w.assert_converges_without_loss(10 * SEC);
+}
+
+#[test]
+fn x61_a_dead_node_stays_listed_beside_its_replacement() {
+    run_scenario(3, three_members, dead_address_stays);
+}
+
+/// Its sidecar restarts with a changed flag, while another member is down. It has the only copy, so it stays for a while.
+#[test]
+fn the_last_data_node_serves_until_it_ends() {
+    run_scenario(3, three_members, |w| {
+        w.hosts[C].witness = true;
+        w.start_hive_at_once();
+        w.crash_node(B);
+        w.expect(5 * SEC, "A leads alone", |w| w.agreed_leader() == Some(A));
+        w.start_writers();
+        w.run_for(2 * SEC);
+        w.clients.longest_gap = 0;
+        w.stop_sidecar(A);
+        w.assert_always(20 * SEC, "A leads", |w| w.role(A) == Some(NodeRole::Leader));
+        let longest_gap = w.clients.longest_gap / MS;
+        assert!(longest_gap < 500, "no write for {longest_gap} ms");
+        w.start_node(B);
+        w.assert_converges_without_loss(60 * SEC);
+    });
+}
+
+#[test]
+fn x62_two_nodes_with_one_name_count_for_nobody() {
+    run_scenario(3, three_members, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        let twin = w.new_pod_named(C);
+        w.expect(5 * SEC, "both report it", |w| {
+            [C, twin].into_iter().all(|host| members_seen_by(w, host).same_name.len() == 2)
+        });
+        w.assert_always(2 * SEC, "A and B are enough", |w| w.agreed_leader() == Some(A));
+        w.crash_node(B);
+        w.run_for(2 * SEC);
+        w.assert_always(5 * SEC, "A is alone", |w| leased_leaders(w) == 0);
+        w.delete_pod(twin);
+        w.expect(10 * SEC, "C counts again", |w| leased_leaders(w) == 1);
+        w.start_node(B);
+        w.run_until(30 * SEC, |w| w.hosts[twin].sidecar.is_none());
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+#[test]
+fn x62_a_new_incarnation_takes_the_place_of_the_old_one() {
+    run_scenario(3, three_members, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        w.power_off(C);
+        let new = w.new_pod_named(C);
+        w.assert_always(4 * SEC, "nobody is called a twin", |w| {
+            [A, new].into_iter().all(|host| members_seen_by(w, host).same_name.is_empty())
+        });
+        w.crash_node(B);
+        w.expect(4 * SEC, "A and the new C are enough", |w| leased_leaders(w) == 1);
+        w.start_node(B);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// One member at a time, under writers, with a partition at any moment.
+#[test]
+fn x63_from_three_to_five_members() {
+    run_scenario(3, three_members, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        for members in [4, 5] {
+            let new = w.new_pod().expect("the world has room");
+            w.crash_sidecar(new);
+            w.restart_with(new, 3, members);
+            w.start_writer(new);
+            for host in (0..new).rev() {
+                w.expect(10 * SEC, "all follow", |w| {
+                    w.agreed_leader().is_some() && w.copies_equal()
+                });
+                w.restart_with(host, 3, members);
+                if w.rng.chance(1, 4) {
+                    let alone = w.rng.below(members);
+                    w.isolate(alone, true, true);
+                    w.run_up_to(3 * SEC);
+                    w.heal_network();
+                }
+            }
+            w.expect(10 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+        }
+        expect_five_members(w);
+        // A leader that was cut off has acknowledged writes for 0.6 s: those may be gone.
+        w.stop_writers();
+        w.expect(5 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+    });
+}
+
+/// From three to five at once: two quorums without a common member would be possible.
+pub fn members_change_at_once(w: &mut World) {
+    w.start_hive_at_once();
+    w.start_writers();
+    for host in [D, E] {
+        let new = w.new_pod().expect("the world has room");
+        assert_eq!(new, host);
+        w.crash_sidecar(new);
+        w.restart_with(new, 3, 5);
+    }
+    w.restart_with(C, 3, 5);
+    w.expect(10 * SEC, "all follow", |w| w.agreed_leader().is_some());
+    w.run_for(SEC);
+    assert!(w.role(A) == Some(NodeRole::Leader) || w.role(B) == Some(NodeRole::Leader));
+    assert_eq!(members_seen_by(w, A).conflicting, [C, D, E].map(|host| w.node_id(host)));
+    w.partition_groups(&[A, B], &[C, D, E]);
+    w.assert_always(10 * SEC, "one side leads", |w| leased_leaders(w) <= 1);
+    w.heal_network();
+    w.expect(10 * SEC, "all follow", |w| w.agreed_leader().is_some());
+    // The rollout goes on, and ends in a hive that works.
+    w.restart_with(B, 3, 5);
+    w.expect(15 * SEC, "the new settings elect a leader", |w| w.agreed_leader().is_some());
+    w.restart_with(A, 3, 5);
+    w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+    expect_five_members(w);
+    w.assert_converges_without_loss(5 * SEC);
+}
+
+#[test]
+fn x63_from_three_to_five_at_once() {
+    run_scenario(3, three_members, members_change_at_once);
+}
+
+/// The list comes to a running hive, node by node, and goes again. Some nodes are of a version without it.
+#[test]
+fn x64_the_list_is_switched_on_and_off() {
+    run_scenario(3, no_members_yet, |w| {
+        let older = w.rng.chance(1, 2);
+        w.hosts.iter_mut().for_each(|host| host.old_version = older);
+        w.start_hive_at_once();
+        w.start_writers();
+        for members in [3, 0] {
+            for host in [C, B, A] {
+                w.hosts[host].old_version = older && members == 0;
+                w.restart_with(host, 2, members);
+                w.expect(10 * SEC, "all follow", |w| {
+                    w.agreed_leader().is_some() && w.copies_equal()
+                });
+                let listed: Vec<usize> = (A..=C).filter(|at| w.hosts[*at].members > 0).collect();
+                let in_force = listed.len() == 3;
+                w.expect(3 * SEC, "it is in force once all have it", |w| {
+                    listed.iter().all(|at| {
+                        let status = members_seen_by(w, *at);
+                        let all_have_it = status.without_list.is_empty();
+                        (status.in_force, all_have_it, status.counted) == (in_force, in_force, 3)
+                    })
+                });
+                w.run_up_to(SEC);
+            }
+        }
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}

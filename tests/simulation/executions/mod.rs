@@ -1,0 +1,84 @@
+//! Scripted runs, by subject. A test whose name begins with a number, such as `x9_`, is the
+//! execution X9 in section 9 of `docs/election-rules.md`.
+//!
+//! Unless a test says otherwise, A leads, its Redis is the master, and the other nodes follow. Each
+//! test runs with several seeds, which vary the timing, and fails on any violated invariant.
+//!
+//! This file holds the settings and steps that several subjects share.
+
+pub mod acting_leader;
+pub mod address_reuse;
+pub mod empty_nodes;
+pub mod failover;
+pub mod freezes;
+pub mod import;
+pub mod large_epochs;
+pub mod members;
+pub mod partitions;
+pub mod pause;
+pub mod quorum;
+pub mod reach;
+pub mod restore;
+pub mod stopping;
+pub mod switchover;
+pub mod sync_replicas;
+pub mod terms;
+pub mod unreadable_copies;
+
+use hive_election::MovePolicy;
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+pub fn quorum_of_two(config: &mut SimConfig) {
+    config.quorum = 2;
+}
+
+/// Writes of a few milliseconds apart show the shortest pause.
+pub fn frequent_writes(config: &mut SimConfig) {
+    config.write_interval = 4 * MS;
+}
+
+/// Three members, and a write needs one copy besides the master's.
+pub fn one_sync_replica(config: &mut SimConfig) {
+    config.quorum = 2;
+    config.members = 3;
+    config.sync_replicas = 1;
+    config.write_interval = 8 * MS;
+}
+
+pub fn two_sync_replicas(config: &mut SimConfig) {
+    one_sync_replica(config);
+    config.sync_replicas = 2;
+}
+
+pub fn preferred_sync_mode(config: &mut SimConfig) {
+    one_sync_replica(config);
+    config.sync_preferred = true;
+}
+
+/// All nodes are at sites of their own, with round trips of 80 ms between them.
+pub fn add_site_latency(w: &mut World) {
+    w.net.extra_latency = 40 * MS;
+    w.start_writers();
+    w.run_for(3 * SEC);
+    w.run_up_to(SEC);
+}
+
+/// The reports since the last call, sorted by host.
+pub fn take_master_changes(w: &mut World) -> Vec<(usize, bool)> {
+    let mut changes = std::mem::take(&mut w.invariants.master_changes);
+    changes.sort_unstable();
+    changes
+}
+
+/// One of these leads; the others follow in this order.
+pub fn leader_first(w: &mut World, hosts: [usize; 3]) -> [usize; 3] {
+    let leader = w.agreed_leader().expect("the test waited for that");
+    let mut order = hosts.to_vec();
+    order.retain(|host| *host != leader);
+    [leader, order[0], order[1]]
+}
+
+/// What the last change of master left of the sessions of a hive.
+pub fn move_policy(w: &World, host: usize) -> MovePolicy {
+    w.hosts[host].sidecar.as_ref().map_or(MovePolicy::None, |sidecar| sidecar.sessions.move_policy)
+}

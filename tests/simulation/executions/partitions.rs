@@ -1,0 +1,208 @@
+//! Partitions and broken links, and how two leaders resolve a split brain (ELECTION 5).
+
+use hive_election::NodeRole;
+use hive_simulation::network::PathState;
+use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+#[test]
+fn x10_writes_before_the_first_replica_count() {
+    run_scenario(2, default_config, |w| {
+        w.start_node(A);
+        w.expect(15 * SEC, "A leads", |w| w.agreed_leader() == Some(A));
+        w.write_some(A, 1_000);
+        assert!(w.hosts[A].redis.offset > 40_000, "the offset does not know these writes");
+        w.start_node(B);
+        w.expect(5 * SEC, "B follows", |w| w.agreed_leader() == Some(A) && w.copies_equal());
+        w.run_for(2 * SEC);
+        w.isolate(A, true, true);
+        w.expect(5 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.write_some(B, 10);
+        w.write_some(A, 100);
+        let expected = w.data(A);
+        w.heal_network();
+        w.assert_converges_to(8 * SEC, expected);
+    });
+}
+
+#[test]
+fn x11_two_copies_beat_an_isolated_higher_epoch() {
+    run_scenario(4, default_config, isolated_higher_epoch);
+}
+
+/// C led alone, A led B and D in an earlier epoch and had more: A dies as C returns.
+pub fn isolated_higher_epoch(w: &mut World) {
+    w.start_hive();
+    w.isolate(C, true, true);
+    w.expect(6 * SEC, "C leads alone", |w| w.role(C) == Some(NodeRole::Leader));
+    w.write_some(C, 3);
+    w.write_some(A, 60);
+    w.expect(SEC, "B and D have all", |w| w.is_caught_up(B, A) && w.is_caught_up(D, A));
+    let expected = w.data(B);
+    w.power_off(A);
+    w.run_up_to(300 * MS);
+    w.heal_network();
+    w.assert_converges_to(12 * SEC, expected);
+}
+
+#[test]
+fn x19_two_leaders_whose_summaries_change() {
+    run_scenario(4, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        for (a, b) in [(A, C), (A, D), (B, C), (B, D)] {
+            w.partition(a, b, true, true);
+        }
+        w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.run_up_to(2 * SEC);
+        w.heal_network();
+        w.expect(6 * SEC, "one remains", |w| w.agreed_leader().is_some());
+        assert_highest_epoch_leads(w);
+    });
+}
+
+#[test]
+fn x19_two_leaders_that_only_a_third_node_hears() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.isolate(C, true, true);
+        w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.write_some(A, 5);
+        // B hears both; A and C never hear each other.
+        w.set_path(B, C, true, true, PathState::Open);
+        w.set_path(C, B, true, true, PathState::Open);
+        w.set_path(A, C, false, true, PathState::Open);
+        w.set_path(C, A, false, true, PathState::Open);
+        w.expect(8 * SEC, "one remains", |w| w.agreed_leader().is_some());
+        w.assert_always(3 * SEC, "and stays", |w| w.leader_count() == 1);
+        assert_highest_epoch_leads(w);
+    });
+}
+
+/// Only the loser's clients are cut: the others wait, and their sessions go on.
+#[test]
+fn x19_the_winner_keeps_its_clients() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.isolate(C, true, true);
+        w.expect(6 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.run_up_to(2 * SEC);
+        let routes = [A, B].map(|host| w.running_sidecar(host).route_no);
+        w.heal_network();
+        w.expect(6 * SEC, "A remains", |w| w.agreed_leader() == Some(A));
+        assert_eq!([A, B].map(|host| w.running_sidecar(host).route_no), routes, "clients were cut");
+        w.stop_writers();
+        w.expect(4 * SEC, "all are equal", |w| w.agreed_leader().is_some() && w.copies_equal());
+    });
+}
+
+/// Clients wait for the comparison, which needs what both masters have at that moment. Regular readings come every 200 ms.
+#[test]
+fn x19_two_leaders_compare_their_data_at_once() {
+    let busy = |config: &mut SimConfig| config.write_interval = 2 * MS;
+    run_scenario(2, busy, |w| {
+        w.start_hive();
+        w.isolate(B, true, true);
+        w.expect(6 * SEC, "both lead", |w| w.leader_count() == 2);
+        w.start_writers();
+        w.run_for(2 * SEC);
+        w.run_up_to(SEC);
+        w.clients.longest_gap = 0;
+        w.heal_network();
+        w.expect(5 * SEC, "one remains", |w| w.agreed_leader().is_some());
+        let longest_gap = w.clients.longest_gap / MS;
+        assert!(longest_gap < 100, "no write for {longest_gap} ms");
+        w.stop_writers();
+        w.expect(10 * SEC, "all copies are equal", World::copies_equal);
+    });
+}
+
+fn assert_highest_epoch_leads(w: &mut World) {
+    let leader = w.agreed_leader().expect("they agree");
+    let leadership = w.running_sidecar(leader).observed.leadership.expect("a leader leads");
+    assert_eq!(leadership.epoch, w.highest_epoch(), "its epoch is the highest");
+    w.stop_writers();
+    w.expect(4 * SEC, "all are equal", |w| w.agreed_leader().is_some() && w.copies_equal());
+}
+
+#[test]
+fn x20_a_link_that_works_one_way() {
+    run_scenario(2, default_config, one_way_link);
+}
+
+/// A hears B, B hears nothing.
+pub fn one_way_link(w: &mut World) {
+    w.start_hive();
+    w.set_path(A, B, true, false, PathState::Dropped);
+    w.run_for(6 * SEC);
+    w.assert_always(5 * SEC, "one leader", |w| w.leader_count() == 1);
+    assert_eq!(w.masters_announced(), 1);
+    w.heal_network();
+    w.assert_converges_without_loss(6 * SEC);
+}
+
+#[test]
+fn x24_a_broken_link_moves_nothing_for_an_hour() {
+    run_scenario(
+        3,
+        |c| c.write_interval = 2 * SEC,
+        |w| {
+            w.start_hive();
+            w.start_writers();
+            let (before, held) = (w.leaderships_started(), w.clients.held);
+            w.partition(B, C, true, false);
+            let hour = if w.config.seed == 0 { 3_600 } else { 60 };
+            w.run_for(hour * SEC);
+            assert_eq!((w.leaderships_started(), w.clients.held), (before, held));
+            w.heal_network();
+            w.assert_converges_without_loss(5 * SEC);
+            assert_eq!(w.leaderships_started(), before);
+        },
+    );
+}
+
+/// The figure that people read, from both sides: what the loser wrote alone, and no more. Also where the
+/// other side has changed its master twice, and no Redis there remembers the loser's stream.
+fn assert_lost_bytes_reported(w: &mut World, twice: bool) {
+    w.start_hive();
+    w.write_some(A, 300);
+    w.run_for(SEC);
+    let before = w.hosts[A].redis.offset;
+    w.isolate(A, true, true);
+    let leads = |w: &World| [B, C, D].into_iter().find(|it| w.role(*it) == Some(NodeRole::Leader));
+    w.expect(6 * SEC, "two leaders", |w| leads(w).is_some());
+    let mut winner = leads(w).expect("it was just seen");
+    if twice {
+        w.write_some(winner, 5);
+        let first = winner;
+        w.crash_node(first);
+        w.expect(6 * SEC, "the next one", |w| leads(w).is_some_and(|it| it != first));
+        winner = leads(w).expect("it was just seen");
+    }
+    w.write_some(A, 3);
+    w.write_some(winner, 60);
+    w.run_for(SEC);
+    w.heal_network();
+    w.expect(6 * SEC, "A gives way", |w| w.running_sidecar(A).reported_lost_bytes.is_some());
+    let alone = w.hosts[A].redis.offset - before;
+    let lost = w.running_sidecar(A).reported_lost_bytes.expect("a figure");
+    assert!(lost > 0 && lost <= alone + 200, "{lost} bytes; alone it wrote {alone}");
+    if !twice {
+        w.expect(SEC, "the winner tells it too", |w| {
+            w.running_sidecar(winner)
+                .reported_lost_bytes
+                .is_some_and(|reported| reported.abs_diff(lost) <= 200)
+        });
+    }
+}
+
+#[test]
+fn two_leaders_report_the_lost_bytes() {
+    run_scenario(4, default_config, |w| assert_lost_bytes_reported(w, false));
+}
+
+#[test]
+fn lost_bytes_are_reported_after_a_second_change_of_master() {
+    run_scenario(4, default_config, |w| assert_lost_bytes_reported(w, true));
+}

@@ -1,0 +1,344 @@
+//! Pause mode: no node fails over, and writes continue as long as the master runs (ELECTION 6).
+
+use std::time::Duration;
+
+use hive_election::{AdminRequest, AdminResult, NodeRole};
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World, host_name};
+
+use crate::executions::quorum_of_two;
+
+/// Somebody pauses the hive, at any node, and all know it.
+fn pause_via_random_node(w: &mut World) {
+    let target = w.rng.below(w.hosts.len());
+    let token = w.admin_request(target, AdminRequest::Pause { duration: None });
+    w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.run_for(SEC);
+}
+
+fn all_route_to(w: &World, master: usize) -> bool {
+    (0..w.hosts.len()).all(|host| w.routes_to(host, master))
+}
+
+/// The sidecar beside the master restarts while the hive is paused: it has to lead again, and every
+/// node has to take writes, within this time of its start.
+fn restart_leader_paused(w: &mut World, timeout: u64) {
+    pause_via_random_node(w);
+    w.crash_sidecar(A);
+    w.run_up_to(3 * SEC);
+    w.start_sidecar(A);
+    w.expect(timeout, "A leads again", |w| w.agreed_leader() == Some(A) && all_route_to(w, A));
+    let started = w.now;
+    let served = |w: &World, host: usize| w.clients.last_ack_by_host[host] >= started;
+    for host in [A, B, C] {
+        // With a quorum a write waits until the new lease has reached this node.
+        let mut tries = 0..10;
+        while !served(w, host) {
+            assert!(tries.next().is_some(), "no write through {}", host_name(host));
+            w.try_write(host);
+            w.run_until(20 * MS, |w| served(w, host));
+        }
+    }
+    assert_eq!(w.masters_announced(), 1);
+}
+
+/// The copies of an idle hive are equal: nothing but the right to lead tells the nodes apart.
+#[test]
+fn x37_an_idle_hives_leader_restarts_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        restart_leader_paused(w, 800 * MS);
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}
+
+/// Without a lease nobody may write, so the time until the restarted node leads is an outage: what the
+/// old lease takes to end, and no more.
+#[test]
+fn x37_the_same_with_a_quorum() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.start_hive_at_once();
+        if w.rng.chance(1, 2) {
+            w.start_writers();
+        }
+        restart_leader_paused(w, 1_800 * MS);
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}
+
+/// Several sidecars restart at once, as a rollout of a new image does it, and the last one that knew of
+/// the pause is gone: no other Redis may become master all the same.
+fn several_sidecars_restart(w: &mut World) {
+    pause_via_random_node(w);
+    let expected = w.data(A);
+    for host in [A, B, C] {
+        if host == A || w.rng.chance(2, 3) {
+            w.crash_sidecar(host);
+            w.run_up_to(200 * MS);
+        }
+    }
+    w.run_up_to(2 * SEC);
+    for host in [B, C, A] {
+        w.start_sidecar(host);
+        w.run_up_to(300 * MS);
+    }
+    w.expect(4 * SEC, "A leads again", |w| w.agreed_leader() == Some(A) && all_route_to(w, A));
+    assert_eq!(w.masters_announced(), 1);
+    w.assert_converges_to(4 * SEC, expected);
+}
+
+#[test]
+fn x37_several_sidecars_restart_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        several_sidecars_restart(w);
+    });
+}
+
+#[test]
+fn x37_several_sidecars_restart_with_a_quorum() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.start_hive_at_once();
+        several_sidecars_restart(w);
+    });
+}
+
+/// Another node leads for the master when the pause begins: its sidecar restarts, or the master's returns.
+#[test]
+fn x37_an_acting_leader_restarts_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.crash_sidecar(A);
+        w.expect(3 * SEC, "an acting leader", |w| w.leader_count() == 1);
+        let acting = if w.role(B) == Some(NodeRole::Leader) { B } else { C };
+        let token = w.admin_request(acting, AdminRequest::Pause { duration: None });
+        w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.run_for(400 * MS);
+        w.crash_sidecar(acting);
+        w.run_up_to(SEC);
+        w.start_sidecar(A);
+        w.run_up_to(SEC);
+        w.start_sidecar(acting);
+        w.expect(4 * SEC, "A leads again", |w| w.agreed_leader() == Some(A) && all_route_to(w, A));
+        assert_eq!(w.masters_announced(), 1);
+        w.assert_converges_without_loss(4 * SEC);
+    });
+}
+
+#[test]
+fn x37_the_leaders_sidecar_restarts_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        let target = w.rng.below(3);
+        let token = w.admin_request(target, AdminRequest::Pause { duration: None });
+        w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.run_for(SEC);
+        w.crash_sidecar(A);
+        let duration = w.rng.between(50 * MS, 6 * SEC);
+        w.assert_always(duration, "writes go on", |w| w.routes_to(B, A) && w.routes_to(C, A));
+        w.start_sidecar(A);
+        w.assert_always(4 * SEC, "writes go on", |w| w.routes_to(B, A) && w.routes_to(C, A));
+        assert!(w.routes_to(A, A), "A's own clients are served again");
+        assert_eq!(w.masters_announced(), 1);
+        let token = w.admin_request(C, AdminRequest::Resume);
+        w.expect(SEC, "resumed", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}
+
+#[test]
+fn x37_nobody_fails_over_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let expected = w.data(B);
+        w.admin_request(B, AdminRequest::Pause { duration: None });
+        w.run_for(SEC);
+        w.crash_redis(A);
+        w.assert_always(8 * SEC, "no other master", |w| !w.is_master(B) && !w.is_master(C));
+        w.start_redis(A);
+        w.assert_always(3 * SEC, "no empty master", |w| (A..=C).all(|host| !w.is_master(host)));
+        w.admin_request(C, AdminRequest::Resume);
+        w.assert_converges_to(8 * SEC, expected);
+    });
+}
+
+/// The node that was asked and the leader may die: every node ends the pause by itself, and then one of them
+/// replaces the master that was lost.
+#[test]
+fn x37_a_pause_with_an_end_needs_nobody_to_end_it() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let duration = Some(Duration::from_secs(5));
+        let target = w.rng.below(3);
+        let token = w.admin_request(target, AdminRequest::Pause { duration });
+        w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.run_for(SEC);
+        w.crash_node(A);
+        w.assert_always(3 * SEC, "no other master", |w| !w.is_master(B) && !w.is_master(C));
+        w.expect(4 * SEC, "another node leads", |w| matches!(w.agreed_leader(), Some(B | C)));
+        let paused = |w: &World, host: usize| w.running_sidecar(host).election.status().paused;
+        assert!(!paused(w, B) && !paused(w, C));
+    });
+}
+
+/// A and C lead, each on its side, when the hive is paused; or C has forgotten the pause, because its sidecar restarted while it
+/// was cut off. When they meet, one of them remains.
+#[test]
+fn x96_two_leaders_meet_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let forgets = w.rng.chance(1, 2);
+        if forgets {
+            pause_via_random_node(w);
+        }
+        w.isolate(C, true, true);
+        if forgets {
+            w.crash_sidecar(C);
+            w.run_up_to(SEC);
+            w.start_sidecar(C);
+        }
+        w.expect(12 * SEC, "C leads alone", |w| w.role(C) == Some(NodeRole::Leader));
+        if !forgets {
+            let token = w.admin_request(A, AdminRequest::Pause { duration: None });
+            w.expect(SEC, "paused", |w| w.admin_result(token) == Some(AdminResult::Done));
+        }
+        w.write_some(C, 20);
+        w.write_some(A, 60);
+        w.expect(SEC, "B has all", |w| w.is_caught_up(B, A));
+        let expected = w.data(A);
+        w.heal_network();
+        w.expect(3 * SEC, "one of them remains", |w| w.leader_count() == 1 && all_route_to(w, A));
+        w.expect(SEC, "one master", |w| !w.is_master(C));
+        // The proxies of A may learn only now that they hold their clients for the comparison.
+        w.run_for(20 * MS);
+        w.assert_always(5 * SEC, "it stays", |w| all_route_to(w, A) && !w.is_master(C));
+        w.admin_request(C, AdminRequest::Resume);
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+/// The leader hears of the pause before it has ordered the successor to lead: nothing moves.
+#[test]
+fn x100_a_pause_undoes_a_switchover() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        let switchover_token = w.admin_request(A, AdminRequest::Switchover { to: None });
+        let changes = |w: &World| !w.running_sidecar(A).election.status().activity.is_empty();
+        w.expect(SEC, "it begins", changes);
+        w.run_up_to(3 * MS);
+        if !changes(w) {
+            return;
+        }
+        let token = w.admin_request(A, AdminRequest::Pause { duration: None });
+        w.expect(SEC, "it is undone", |w| {
+            w.admin_result(switchover_token).is_some_and(|it| it != AdminResult::Done)
+        });
+        assert_eq!(w.admin_result(token), Some(AdminResult::Done));
+        w.expect(SEC, "A leads", |w| w.agreed_leader() == Some(A));
+        assert_eq!(w.masters_announced(), 1);
+        w.assert_converges_without_loss(SEC);
+    });
+}
+
+/// Another node hears of it first, at any moment of the switchover.
+#[test]
+fn x100_a_pause_begins_during_a_switchover() {
+    let configure = |config: &mut SimConfig| (config.quorum, config.min_replicas) = (2, 2);
+    run_scenario(3, configure, |w| {
+        w.start_hive_at_once();
+        let leader = w.agreed_leader().expect("they agree");
+        w.start_writers();
+        w.admin_request(leader, AdminRequest::Switchover { to: None });
+        w.run_up_to(12 * MS);
+        let target = w.rng.below(3);
+        w.admin_request(target, AdminRequest::Pause { duration: None });
+        w.expect(3 * SEC, "all replicate from one master", |w| w.agreed_leader().is_some());
+        w.assert_converges_without_loss(SEC);
+    });
+}
+
+/// The same while the others elect a new master: there is none until the end of the pause, or it has its replica.
+#[test]
+fn x100_a_pause_begins_during_a_failover() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.crash_node(A);
+        w.run_up_to(30 * MS);
+        let target = w.rng.between(B as u64, C as u64 + 1) as usize;
+        let token = w.admin_request(target, AdminRequest::Pause { duration: None });
+        w.run_for(3 * SEC);
+        let masters = (A..=C).filter(|host| w.is_master(*host)).count();
+        assert!(masters == 0 || w.agreed_leader().is_some(), "a master without its replica");
+        assert_eq!(w.admin_result(token), Some(AdminResult::Done));
+        w.admin_request(target, AdminRequest::Resume);
+        w.assert_converges_without_loss(6 * SEC);
+    });
+}
+
+/// Two data sets that never were one meet in a pause that outlasts everything that the nodes remember of each other.
+/// Meanwhile most keys of the winner expire.
+#[test]
+fn x101_a_split_brain_resolution_outlives_a_long_pause() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 60);
+        w.isolate(C, true, true);
+        w.crash_node(C);
+        w.run_for(SEC);
+        w.start_node(C);
+        w.expect(20 * SEC, "C begins anew", |w| w.role(C) == Some(NodeRole::Leader));
+        w.write_some(C, 20);
+        w.admin_request(A, AdminRequest::Pause { duration: None });
+        w.run_for(SEC);
+        w.heal_network();
+        w.expect(3 * SEC, "A wins", |w| w.leader_count() == 1 && all_route_to(w, A));
+        w.expect(SEC, "one master", |w| !w.is_master(C));
+        w.expire_keys(A, 55);
+        let pause = w.rng.between(30, 200) * SEC;
+        w.run_for(pause);
+        let expected = w.data(A);
+        let target = w.rng.below(3);
+        w.admin_request(target, AdminRequest::Resume);
+        w.assert_always(5 * SEC, "A stays master", |w| w.is_master(A));
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}
+
+/// The sidecar beside the master does not come back for a while: another node leads for it, with the same master.
+fn leader_is_lost_in_pause(w: &mut World) {
+    pause_via_random_node(w);
+    w.crash_sidecar(A);
+    w.expect(3 * SEC, "another node leads", |w| w.leader_count() == 1);
+    for host in [B, C] {
+        let started = w.now;
+        w.write_some(host, 20);
+        assert!(
+            w.clients.last_ack_by_host[host] >= started,
+            "no write through {}",
+            host_name(host)
+        );
+    }
+    w.assert_always(5 * SEC, "A stays master", |w| w.routes_to(B, A) && w.routes_to(C, A));
+    w.start_sidecar(A);
+    w.expect(3 * SEC, "A leads again", |w| w.agreed_leader() == Some(A) && all_route_to(w, A));
+    assert_eq!(w.masters_announced(), 1);
+    w.assert_converges_without_loss(SEC);
+}
+
+#[test]
+fn x102_the_leaders_sidecar_is_lost_in_pause_mode() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        leader_is_lost_in_pause(w);
+    });
+}
+
+#[test]
+fn x102_the_same_with_a_quorum() {
+    run_scenario(3, quorum_of_two, |w| {
+        w.start_hive_at_once();
+        leader_is_lost_in_pause(w);
+    });
+}

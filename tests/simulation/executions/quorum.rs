@@ -1,0 +1,292 @@
+//! With `--quorum`, an old master must not acknowledge a write once a newer master accepts clients
+//! (ELECTION 8).
+
+use std::time::Duration;
+
+use hive_election::{AdminRequest, NodeRole};
+use hive_simulation::scenario::{A, B, C, D, E, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::add_site_latency;
+
+fn busy_quorum_of_two(config: &mut SimConfig) {
+    config.quorum = 2;
+    config.write_interval = 8 * MS;
+}
+
+fn busy_quorum_of_three(config: &mut SimConfig) {
+    config.quorum = 3;
+    config.write_interval = 8 * MS;
+}
+
+/// Some commands take long on every host.
+fn slow_down_commands(w: &mut World) {
+    let slow = w.rng.between(0, 400) * MS;
+    w.hosts.iter_mut().for_each(|host| host.command_delay = slow);
+}
+
+#[test]
+fn a_healthy_quorum_holds_nobody() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        let held = w.clients.held;
+        w.run_for(20 * SEC);
+        assert_eq!(w.clients.held, held, "clients were held without need");
+        w.assert_converges_without_loss(2 * SEC);
+    });
+}
+
+#[test]
+fn at_any_phase_of_the_heartbeats_a_quorum_holds_nobody() {
+    run_scenario(5, busy_quorum_of_three, |w| {
+        (0..5).for_each(|host| {
+            w.start_node(host);
+            w.run_up_to(400 * MS);
+        });
+        w.expect(30 * SEC, "one leads", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.start_writers();
+        for _ in 0..8 {
+            // A hive that starts anew has another phase.
+            let again = w.rng.below(5);
+            if w.role(again) != Some(NodeRole::Leader) {
+                w.crash_sidecar(again);
+                w.run_up_to(400 * MS);
+                w.start_sidecar(again);
+            }
+            w.expect(5 * SEC, "all follow", |w| w.agreed_leader().is_some());
+            w.run_for(1_500 * MS);
+            let held = w.clients.held;
+            w.run_for(2 * SEC);
+            assert_eq!(w.clients.held, held, "clients were held without need");
+        }
+        w.assert_converges_without_loss(2 * SEC);
+    });
+}
+
+#[test]
+fn a_switchover_with_a_quorum_loses_nothing() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        slow_down_commands(w);
+        w.run_up_to(SEC);
+        for _ in 0..3 {
+            let at = w.rng.below(3);
+            w.admin_request(at, AdminRequest::Switchover { to: None });
+            w.run_up_to(3 * SEC);
+        }
+        w.assert_converges_without_loss(4 * SEC);
+    });
+}
+
+#[test]
+fn x17_the_leader_is_isolated_at_any_phase() {
+    run_scenario(3, busy_quorum_of_two, isolated_leader);
+}
+
+/// A is cut off at a random moment; B and C go on without it.
+pub fn isolated_leader(w: &mut World) {
+    w.start_hive_at_once();
+    w.start_writers();
+    slow_down_commands(w);
+    w.run_up_to(SEC);
+    w.isolate(A, true, true);
+    let cut = w.now;
+    w.expect(5 * SEC, "another one leads", |w| {
+        w.role(B) == Some(NodeRole::Leader) || w.role(C) == Some(NodeRole::Leader)
+    });
+    w.run_up_to(2 * SEC);
+    let last = w.clients.last_ack_by_host[A];
+    assert!(last < cut + SEC, "A acknowledged a write {} ms later", (last - cut) / MS);
+    w.heal_network();
+    w.stop_writers();
+    w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+}
+
+/// `--peer-timeout` is lowered node by node, and the leader is cut off before its turn.
+#[test]
+fn x17_the_isolated_leader_has_a_longer_timeout() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        w.hosts.iter_mut().for_each(|host| host.peer_timeout = Duration::from_secs(5));
+        w.start_hive_at_once();
+        w.start_writers();
+        for host in [B, C] {
+            w.hosts[host].peer_timeout = Duration::from_secs(1);
+            w.crash_sidecar(host);
+            w.start_sidecar(host);
+            w.run_for(6 * SEC);
+        }
+        assert_eq!(w.agreed_leader(), Some(A));
+        w.isolate(A, true, true);
+        w.expect(9 * SEC, "another one leads", |w| {
+            w.role(B) == Some(NodeRole::Leader) || w.role(C) == Some(NodeRole::Leader)
+        });
+        w.run_up_to(2 * SEC);
+        w.heal_network();
+        w.stop_writers();
+        w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+    });
+}
+
+#[test]
+fn x17_two_of_five_are_cut_off_and_their_leader_sleeps() {
+    run_scenario(5, busy_quorum_of_three, frozen_leader);
+}
+
+/// {A, C} are cut off, and hive A sleeps for a while: what it and C held back must not pass later.
+pub fn frozen_leader(w: &mut World) {
+    w.start_hive_at_once();
+    w.start_writers();
+    slow_down_commands(w);
+    w.run_up_to(SEC);
+    for a in [A, C] {
+        [B, D, E].into_iter().for_each(|b| w.partition(a, b, true, true));
+    }
+    w.run_up_to(300 * MS);
+    let duration = w.rng.between(100 * MS, 4 * SEC);
+    w.freeze_sidecar(A, duration);
+    w.expect(6 * SEC, "another one leads", |w| {
+        [B, D, E].into_iter().any(|host| w.role(host) == Some(NodeRole::Leader))
+    });
+    w.run_for(4 * SEC);
+    w.heal_network();
+    w.stop_writers();
+    w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+}
+
+#[test]
+fn x17_everything_of_the_leader_sleeps() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.start_writers();
+        slow_down_commands(w);
+        w.run_up_to(SEC);
+        let duration = w.rng.between(400 * MS, 4 * SEC);
+        w.freeze_sidecar(A, duration);
+        w.freeze_redis(A, duration);
+        w.run_for(duration + 3 * SEC);
+        w.stop_writers();
+        w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+    });
+}
+
+#[test]
+fn x18_a_witness_that_restarts_does_not_vote_twice() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        const WITNESS: usize = C;
+        w.hosts[WITNESS].witness = true;
+        w.start_hive_at_once();
+        w.start_writers();
+        slow_down_commands(w);
+        w.run_up_to(SEC);
+        w.partition(A, B, true, true);
+        w.run_up_to(2 * SEC);
+        w.crash_sidecar(WITNESS);
+        w.run_up_to(400 * MS);
+        w.start_sidecar(WITNESS);
+        w.run_for(5 * SEC);
+        w.assert_always(2 * SEC, "one leader", |w| w.leader_count() <= 1);
+        w.heal_network();
+        w.stop_writers();
+        w.expect(10 * SEC, "all agree", |w| w.agreed_leader().is_some() && w.copies_equal());
+    });
+}
+
+#[test]
+fn x18_the_order_comes_late_or_never() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        const WITNESS: usize = C;
+        w.hosts[WITNESS].witness = true;
+        w.start_hive_at_once();
+        w.start_writers();
+        w.run_up_to(SEC);
+        let orders = w.invariants.transfers.len();
+        w.admin_request(A, AdminRequest::Switchover { to: None });
+        w.expect(2 * SEC, "an order to lead", |w| w.invariants.transfers.len() > orders);
+        w.run_up_to(500);
+        if w.rng.chance(1, 2) {
+            let duration = w.rng.between(100 * MS, 3 * SEC);
+            w.freeze_sidecar(B, duration);
+            w.run_for(duration);
+        } else {
+            w.partition(A, B, true, true);
+            w.run_up_to(4 * SEC);
+        }
+        w.heal_network();
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// A new master refuses writes until replicas are connected. Clients wait for these instead.
+#[test]
+fn x91_no_write_is_refused_while_replicas_connect_to_a_new_master() {
+    let with_quorum = |config: &mut SimConfig| {
+        busy_quorum_of_two(config);
+        config.min_replicas = 1;
+    };
+    run_scenario(3, with_quorum, repeated_master_changes);
+    let without =
+        |config: &mut SimConfig| (config.min_replicas, config.write_interval) = (1, 4 * MS);
+    run_scenario(3, without, repeated_master_changes);
+}
+
+fn repeated_master_changes(w: &mut World) {
+    w.start_hive_at_once();
+    w.start_writers();
+    for round in 0..4 {
+        w.expect(8 * SEC, "a write needs a replica", |w| {
+            w.agreed_leader().is_some_and(|at| w.hosts[at].redis.min_replicas == 1)
+        });
+        w.run_up_to(300 * MS);
+        let master = w.agreed_leader().expect("they agree");
+        if round < 3 {
+            let target = w.rng.below(3);
+            w.admin_request(target, AdminRequest::Switchover { to: None });
+        } else {
+            w.crash_node(master);
+        }
+        w.expect(5 * SEC, "another master", |w| w.agreed_leader().is_some_and(|at| at != master));
+    }
+    w.run_for(4 * SEC);
+    assert_eq!(w.clients.refused, 0, "writes were refused");
+}
+
+/// No node has detached the Redis of A: it still answers as master, and each vote request of the other node is newer than
+/// the last reading of it.
+#[test]
+fn x117_a_master_that_returns_after_its_successor_died_votes_for_the_better_copy() {
+    run_scenario(3, busy_quorum_of_two, |w| {
+        w.start_hive_at_once();
+        w.isolate(A, true, true);
+        w.write_some(A, 3);
+        let successor =
+            |w: &World| [B, C].into_iter().find(|it| w.role(*it) == Some(NodeRole::Leader));
+        w.expect(5 * SEC, "another node leads", |w| successor(w).is_some());
+        let (dies, stays) = if successor(w) == Some(B) { (B, C) } else { (C, B) };
+        w.run_for(SEC);
+        w.write_some(dies, 1);
+        w.expect(SEC, "the replica has it", |w| w.data(stays) == w.data(dies));
+        let expected = w.data(stays);
+        w.crash_node(dies);
+        w.run_for(SEC);
+        w.heal_network();
+        w.run_up_to(SEC);
+        w.expect(3 * SEC, "the better copy leads", |w| w.agreed_leader() == Some(stays));
+        w.start_node(dies);
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}
+
+#[test]
+fn x111_a_quorum_over_distant_sites_holds_nobody() {
+    let configure = |config: &mut SimConfig| config.quorum = 2;
+    run_scenario(3, configure, |w| {
+        w.start_hive_at_once();
+        add_site_latency(w);
+        let (held, epoch) = (w.clients.held, w.highest_epoch());
+        w.run_for(20 * SEC);
+        assert_eq!((w.clients.held, w.highest_epoch()), (held, epoch));
+        w.assert_converges_without_loss(2 * SEC);
+    });
+}

@@ -1,0 +1,390 @@
+//! A file replaces the data of the hive. Either all nodes take its data and no election brings the
+//! old data back, or the restore fails and changes nothing (ELECTION 2.11, 2.13).
+
+use hive_election::{AdminRequest, AdminResult, InitialData};
+use hive_simulation::history::Dataset;
+use hive_simulation::scenario::{A, B, C, D, E, FILE_SOURCE, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::one_sync_replica;
+
+fn request_restore(w: &mut World, host: usize, file: usize) -> u64 {
+    w.expect_in_sync(host);
+    let replid = w.hosts[file].redis.replid;
+    w.admin_request(host, AdminRequest::Restore { from: FILE_SOURCE, replid })
+}
+
+/// A replica loads a file with this content. Returns at any moment of it.
+fn start_restore(w: &mut World) -> Dataset {
+    w.start_hive();
+    let (file, data) = w.add_file_source(10);
+    request_restore(w, B, file);
+    w.run_up_to(1_500 * MS);
+    data
+}
+
+/// A replica has loaded a file, and no other node reaches it.
+fn restore_on_isolated_replica(w: &mut World) {
+    w.start_hive_at_once();
+    let (file, _) = w.add_file_source(500);
+    let token = request_restore(w, B, file);
+    w.expect(2 * SEC, "it loads", |w| w.hosts[B].redis.is_loading());
+    [A, C].into_iter().for_each(|host| w.partition(host, B, true, true));
+    w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
+}
+
+/// Clients write to the data that the hive has, which may be this by now. Returns the master and its data.
+fn write_during_restore(w: &mut World, data: Dataset) -> (usize, Dataset) {
+    let master = [A, B, C].into_iter().find(|at| w.routes_to(C, *at)).expect("a master");
+    w.write_some(C, 20);
+    let expected = w.data(master);
+    if !w.history.is_prefix(data, expected) {
+        w.invariants.restored_lineage = None;
+    }
+    (master, expected)
+}
+
+fn slow_restores(config: &mut SimConfig) {
+    config.transfer_time = (300 * MS, 600 * MS);
+    config.load_time = (300 * MS, 600 * MS);
+}
+
+#[test]
+fn x56_every_node_takes_the_data_of_the_file_while_clients_write() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.write_some(A, 100);
+        let (file, data) = w.add_file_source(10);
+        let token = request_restore(w, B, file);
+        w.write_some(A, 20);
+        w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect_restored(data);
+        assert!(w.is_master(B));
+        w.write_some(C, 5);
+        w.assert_always(3 * SEC, "nothing changes any more", |w| w.is_master(B));
+        w.assert_converges_to(5 * SEC, data);
+    });
+}
+
+/// Two nodes were cut off, elected a leader of their own, and wrote more than the others ever had.
+#[test]
+fn x57_nodes_that_were_away_take_it_too() {
+    run_scenario(5, default_config, |w| {
+        w.start_hive();
+        for host in [A, B, C] {
+            w.partition(host, D, true, true);
+            w.partition(host, E, true, true);
+        }
+        w.expect(10 * SEC, "two leaders", |w| w.leader_count() == 2);
+        w.write_some(D, 200);
+        w.run_for(2 * SEC);
+        // Their leader is replaced, so that they know later epochs too.
+        let (old, other) = if w.is_master(D) { (D, E) } else { (E, D) };
+        w.crash_sidecar(old);
+        w.expect(5 * SEC, "the other one leads", |w| {
+            w.role(other).is_some() && w.leader_count() == 2
+        });
+        w.start_sidecar(old);
+        w.run_for(2 * SEC);
+        let (file, data) = w.add_file_source(3);
+        request_restore(w, B, file);
+        w.expect(10 * SEC, "it is loaded", |w| w.is_master(B));
+        w.run_up_to(2 * SEC);
+        w.heal_network();
+        w.expect_restored(data);
+        w.assert_converges_to(15 * SEC, data);
+    });
+}
+
+/// The master dies at any moment of it: the file goes in nevertheless.
+#[test]
+fn x58_the_master_dies_while_a_replica_loads_the_file() {
+    run_scenario(3, slow_restores, |w| {
+        let data = start_restore(w);
+        w.crash_node(A);
+        w.expect(20 * SEC, "the others have it", |w| w.copies_equal() && w.is_master(B));
+        w.start_node(A);
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// The file breaks off before its end: the hive keeps its data.
+#[test]
+fn x59_a_file_that_breaks_off_changes_nothing() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive();
+        w.write_some(A, 20);
+        let expected = w.data(A);
+        let (file, _) = w.add_file_source(10);
+        let token = request_restore(w, B, file);
+        w.run_up_to(250 * MS);
+        w.crash_redis(file);
+        w.admin_request(B, AdminRequest::EndRestore);
+        w.expect(SEC, "it is answered", |w| w.admin_result(token) == Some(AdminResult::Failed));
+        assert!(w.is_master(A));
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// A sidecar that restarts does not know that its Redis loads a file: what is there of it never wins.
+#[test]
+fn x65_the_sidecar_of_the_loading_redis_restarts() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive();
+        w.write_some(A, 5);
+        let expected = w.data(A);
+        let (file, _) = w.add_file_source(500);
+        request_restore(w, B, file);
+        w.expect(2 * SEC, "it loads", |w| w.hosts[B].redis.is_loading());
+        w.crash_sidecar(B);
+        w.crash_redis(file);
+        w.run_up_to(SEC);
+        w.start_sidecar(B);
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(A));
+        w.invariants.restored_lineage = None;
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}
+
+/// A pause begins at any moment of it. The data of the file is that of the hive by then, or never replaces it.
+#[test]
+fn x97_a_pause_begins_while_a_file_is_loaded() {
+    run_scenario(3, slow_restores, |w| {
+        w.start_hive();
+        let (file, _) = w.add_file_source(10);
+        let token = request_restore(w, B, file);
+        w.run_up_to(1_500 * MS);
+        let target = w.rng.below(3);
+        w.admin_request(target, AdminRequest::Pause { duration: None });
+        w.run_for(3 * SEC);
+        assert!(w.admin_result(token).is_some(), "it is answered");
+        let taken = w.is_master(B);
+        let master = if taken { B } else { A };
+        w.write_some(master, 20);
+        let expected = w.data(master);
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(master));
+        if !taken {
+            w.invariants.restored_lineage = None;
+        }
+        w.admin_request(target, AdminRequest::Resume);
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+fn slow_restores_with_quorum(config: &mut SimConfig) {
+    slow_restores(config);
+    config.quorum = 2;
+}
+
+/// The restored copy is cut off from the others until its request has failed. What they wrote meanwhile stays.
+#[test]
+fn x98_no_leader_takes_the_restored_data_in_time() {
+    run_scenario(3, slow_restores_with_quorum, |w| {
+        restore_on_isolated_replica(w);
+        w.write_some(A, 20);
+        let expected = w.data(A);
+        w.run_up_to(3 * SEC);
+        w.admin_request(B, AdminRequest::EndRestore);
+        w.run_up_to(SEC);
+        w.invariants.restored_lineage = None;
+        w.heal_network();
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+fn slow_restores_with_sync(config: &mut SimConfig) {
+    one_sync_replica(config);
+    slow_restores(config);
+}
+
+/// With `--sync-replicas` the file goes in too, and what is acknowledged afterwards is in enough copies.
+#[test]
+fn x88_a_file_is_restored_with_sync_replicas() {
+    run_scenario(3, slow_restores_with_sync, |w| {
+        w.start_sync_hive();
+        let old = w.agreed_master().expect("a master");
+        w.start_writers();
+        w.run_for(500 * MS);
+        let (file, data) = w.add_file_source(10);
+        let token = request_restore(w, (old + 1) % 3, file);
+        w.expect(5 * SEC, "it is loaded", |w| w.admin_result(token) == Some(AdminResult::Done));
+        w.expect(5 * SEC, "its node leads", |w| w.is_master((old + 1) % 3));
+        let before = w.history.acknowledged();
+        w.expect(5 * SEC, "writes are acknowledged", |w| w.history.acknowledged() > before + 20);
+        w.run_up_to(SEC);
+        w.crash_node((old + 1) % 3);
+        w.run_up_to(2 * SEC);
+        w.start_node((old + 1) % 3);
+        w.stop_writers();
+        w.expect_restored(data);
+        w.assert_no_loss_in_lineage(15 * SEC);
+    });
+}
+
+/// One node after the other dies at any moment of it. Then the hive has the old data or that of the file, and nothing of it that
+/// was acknowledged is missing.
+#[test]
+fn x89_nodes_die_while_a_file_is_restored_with_sync_replicas() {
+    run_scenario(3, slow_restores_with_sync, |w| {
+        w.start_sync_hive();
+        let old = w.agreed_master().expect("a master");
+        w.start_writers();
+        let (file, _) = w.add_file_source(10);
+        request_restore(w, (old + 1) % 3, file);
+        for host in [old + 1, old, old + 2] {
+            w.run_up_to(2 * SEC);
+            w.crash_node(host % 3);
+            w.run_up_to(SEC);
+            w.start_node(host % 3);
+            w.expect(20 * SEC, "all agree and are equal", |w| {
+                w.agreed_leader().is_some() && w.copies_equal()
+            });
+        }
+        w.assert_no_loss_in_lineage(15 * SEC);
+    });
+}
+
+fn from_backup(config: &mut SimConfig) {
+    config.restores = true;
+    slow_restores(config);
+}
+
+/// The sidecar of this host begins to load a backup into the empty hive.
+fn request_initial_restore(w: &mut World, host: usize, file: usize) -> u64 {
+    let replid = w.hosts[file].redis.replid;
+    w.admin_request(
+        host,
+        AdminRequest::Bootstrap(InitialData::Backup { from: FILE_SOURCE, replid }),
+    )
+}
+
+/// No empty node leads before the backups were compared. The node that loads one may die at any moment of it.
+#[test]
+fn x83_an_empty_hive_begins_with_a_backup() {
+    run_scenario(3, from_backup, |w| {
+        (0..3).for_each(|host| w.start_node(host));
+        w.assert_always(12 * SEC, "nobody leads without data", |w| w.leader_count() == 0);
+        let (file, data) = w.add_file_source(50);
+        request_initial_restore(w, B, file);
+        w.run_up_to(1_500 * MS);
+        w.crash_node(B);
+        w.run_up_to(SEC);
+        w.start_node(B);
+        w.run_for(3 * SEC);
+        if w.agreed_leader().is_none() {
+            w.assert_always(3 * SEC, "nobody leads without data", |w| w.leader_count() == 0);
+            request_initial_restore(w, B, file);
+        }
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// All servers have restarted, and one has loaded its data from its disk. The nodes before it in the ranking are empty.
+#[test]
+fn an_empty_hive_begins_with_data_from_a_disk() {
+    run_scenario(3, from_backup, |w| {
+        (0..3).for_each(|host| w.start_node(host));
+        w.run_for(3 * SEC);
+        let (_, data) = w.add_file_source(50);
+        w.hosts[C].redis.data = data;
+        w.assert_always(3 * SEC, "nobody leads without a decision", |w| w.leader_count() == 0);
+        w.admin_request(C, AdminRequest::Bootstrap(InitialData::Disk));
+        w.expect_restored(data);
+        w.assert_converges_to(10 * SEC, data);
+    });
+}
+
+/// The hive waits for a node that cannot be reached, without a limit, and says what ends that.
+#[test]
+fn an_empty_hive_names_the_node_whose_backups_it_waits_for() {
+    run_scenario(3, from_backup, |w| {
+        [A, B].into_iter().for_each(|host| w.partition(host, C, true, true));
+        [A, B].into_iter().for_each(|host| w.start_node(host));
+        w.run_for(15 * SEC);
+        let sidecar = w.hosts[A].sidecar.as_ref().expect("it runs");
+        let text = sidecar.election.status().wait_reason.text;
+        assert!(text.contains("is silent") && text.contains("remove its address"), "{text}");
+    });
+}
+
+/// A node with data was cut off and forgotten by DNS. It returns while a backup is loaded, or a moment later: its data stays.
+#[test]
+fn a_backup_does_not_replace_data() {
+    run_scenario(3, from_backup, |w| {
+        (0..3).for_each(|host| w.start_node(host));
+        w.run_for(3 * SEC);
+        (0..3).for_each(|host| {
+            _ = w.admin_request(host, AdminRequest::Bootstrap(InitialData::Empty))
+        });
+        w.expect(10 * SEC, "they begin without data", |w| {
+            w.agreed_leader().is_some() && w.copies_equal()
+        });
+        let old = w.agreed_master().expect("a master");
+        w.write_some(old, 100);
+        let expected = w.data(old);
+        w.hosts[old].listed = false;
+        let others = [A, B, C].into_iter().filter(|host| *host != old);
+        for host in others.clone() {
+            w.partition(old, host, true, true);
+            w.crash_node(host);
+        }
+        w.run_for(2 * SEC);
+        others.clone().for_each(|host| w.start_node(host));
+        w.run_for(5 * SEC);
+        let (file, _) = w.add_file_source(10);
+        w.invariants.restored_lineage = None;
+        request_initial_restore(w, others.clone().next_back().expect("a node"), file);
+        w.run_up_to(2 * SEC);
+        w.hosts[old].listed = true;
+        w.heal_network();
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+/// Clients write to the data that the hive has. The node that was to replace it wakes later.
+#[test]
+fn x114_the_node_that_loads_a_file_is_suspended() {
+    run_scenario(3, slow_restores, |w| {
+        let data = start_restore(w);
+        w.freeze_sidecar(B, 30 * SEC);
+        w.run_for(5 * SEC);
+        let (master, expected) = write_during_restore(w, data);
+        w.run_for(25 * SEC);
+        w.assert_always(3 * SEC, "the master stays", |w| w.is_master(master));
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+/// The sidecar ends before a leader has taken the restored copy. It returns when clients have written to the present data.
+#[test]
+fn x115_the_sidecar_beside_the_restored_copy_restarts() {
+    run_scenario(3, slow_restores_with_quorum, |w| {
+        restore_on_isolated_replica(w);
+        w.run_up_to(SEC);
+        w.crash_sidecar(B);
+        w.write_some(A, 20);
+        let expected = w.data(A);
+        w.invariants.restored_lineage = None;
+        w.heal_network();
+        w.run_up_to(3 * SEC);
+        w.start_sidecar(B);
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}
+
+/// The same at any moment of the restore: the hive keeps the data to which clients wrote while the sidecar was away.
+#[test]
+fn x115_the_restoring_sidecar_restarts_at_any_moment() {
+    run_scenario(3, slow_restores, |w| {
+        let data = start_restore(w);
+        w.crash_sidecar(B);
+        w.run_for(3 * SEC);
+        let (_, expected) = write_during_restore(w, data);
+        w.start_sidecar(B);
+        w.run_for(3 * SEC);
+        w.assert_converges_to(15 * SEC, expected);
+    });
+}

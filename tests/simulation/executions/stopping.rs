@@ -1,0 +1,263 @@
+//! Pods are stopped and replaced. A stopping leader hands over, and the pod with the last copy
+//! stays until another pod has the data (ELECTION 6).
+
+use hive_election::NodeRole;
+use hive_simulation::scenario::{A, B, C, default_config, run_scenario};
+use hive_simulation::world::{MS, SEC, SimConfig, World};
+
+use crate::executions::frequent_writes;
+
+#[test]
+fn a_leader_that_stops_hands_over() {
+    run_scenario(3, frequent_writes, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        let syncs = w.invariants.full_syncs;
+        w.clients.longest_gap = 0;
+        w.delete_pod(A);
+        w.expect(5 * SEC, "A is gone", |w| w.hosts[A].deleted);
+        w.expect(2 * SEC, "another one leads", |w| w.agreed_leader().is_some());
+        let longest_gap = w.clients.longest_gap / MS;
+        assert!(longest_gap <= 60, "a pause of {longest_gap} ms");
+        assert_eq!(w.invariants.full_syncs, syncs, "every resync is partial");
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+#[test]
+fn x30_the_last_copy_stays_through_a_first_sync_of_a_minute() {
+    let configure = |c: &mut SimConfig| c.transfer_time = (60 * SEC, 60 * SEC);
+    run_scenario(1, configure, |w| {
+        w.start_hive_on(&[A]);
+        w.write_some(A, 30);
+        w.start_writers();
+        let wait = w.rng.between(0, 3 * SEC);
+        let new = w.replace_pod(A, wait).expect("there is room");
+        let copied = |w: &World| w.hosts[new].redis.is_complete();
+        w.assert_always(70 * SEC, "the last copy stays", |w| copied(w) || w.is_master(A));
+        assert!(copied(w), "it was copied");
+        w.expect(15 * SEC, "the new one leads", |w| {
+            w.agreed_leader() == Some(new) && w.hosts[A].deleted
+        });
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+#[test]
+fn x30_all_pods_are_replaced_one_after_another() {
+    let configure = |c: &mut SimConfig| {
+        c.transfer_time = (20 * MS, 4 * SEC);
+        c.load_time = (20 * MS, 2 * SEC);
+    };
+    run_scenario(3, configure, |w| {
+        w.start_hive();
+        w.start_writers();
+        for old in [A, B, C] {
+            let wait = if w.rng.chance(1, 2) { 0 } else { w.rng.between(0, 8 * SEC) };
+            w.replace_pod(old, wait).expect("there is room");
+            w.run_up_to(2 * SEC);
+        }
+        w.expect(30 * SEC, "the old ones are gone", |w| (A..=C).all(|old| w.hosts[old].deleted));
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+#[test]
+fn x30_new_pods_of_another_name_do_not_lead_beside_the_last_copy() {
+    run_scenario(1, default_config, |w| {
+        w.start_hive_on(&[A]);
+        w.write_some(A, 30);
+        let new = w.new_pod_of_other_hive();
+        w.run_up_to(3 * SEC);
+        let expected = w.data(A);
+        w.delete_pod(A);
+        w.assert_always(58 * SEC, "the last copy stays, nothing blank leads", |w| {
+            w.hosts[A].redis.alive && !w.is_master(new)
+        });
+        assert_eq!(w.data(A), expected);
+    });
+}
+
+/// Clients have left after this time, as in a real pod.
+fn realistic_drain(config: &mut SimConfig) {
+    config.drain_time = (5 * SEC, 15 * SEC);
+}
+
+/// Two pods: one is being deleted and may end, because the other one has the data. Then the other one dies.
+fn draining_pod_becomes_last_copy(
+    w: &mut World,
+    deleted: usize,
+    inject_fault: impl FnOnce(&mut World),
+) {
+    w.start_hive();
+    w.start_writers();
+    w.run_up_to(SEC);
+    w.delete_pod(deleted);
+    w.expect(2 * SEC, "it may end", |w| w.is_draining(deleted));
+    inject_fault(w);
+    w.run_up_to(3 * SEC);
+    w.power_off(A + B - deleted);
+    w.expect(25 * SEC, "it leads", |w| w.agreed_leader() == Some(deleted));
+    w.write_some(deleted, 10);
+    let expected = w.data(deleted);
+    w.assert_always(30 * SEC, "it stays", |w| w.is_master(deleted));
+    let new = w.new_pod().expect("there is room");
+    w.expect(25 * SEC, "the new one leads", |w| {
+        w.agreed_leader() == Some(new) && w.hosts[deleted].deleted
+    });
+    w.assert_converges_to(3 * SEC, expected);
+}
+
+#[test]
+fn x99_the_master_dies_while_its_replica_is_about_to_end() {
+    run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, B, |_| {}));
+}
+
+#[test]
+fn x99_the_new_master_dies_while_the_old_one_is_about_to_end() {
+    run_scenario(2, realistic_drain, |w| draining_pod_becomes_last_copy(w, A, |_| {}));
+}
+
+/// What the sidecar knew before it slept says nothing about now.
+#[test]
+fn x99_the_sidecar_sleeps_until_it_is_about_to_end() {
+    run_scenario(2, realistic_drain, |w| {
+        draining_pod_becomes_last_copy(w, B, |w| w.freeze_sidecar(B, 16 * SEC))
+    });
+}
+
+/// The old master slept meanwhile. When it wakes, it still says that its copy is in sync, and the quorum has to wait before it
+/// elects a leader.
+#[test]
+fn x105_the_only_other_copy_is_that_of_a_master_that_slept() {
+    let configure = |c: &mut SimConfig| {
+        c.quorum = 2;
+        c.drain_time = (0, 300 * MS);
+    };
+    run_scenario(3, configure, |w| {
+        (A..=C).for_each(|host| w.start_node(host));
+        w.expect(20 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+        let old = w.agreed_leader().expect("they agree");
+        let freeze_time = w.rng.between(4 * SEC, 8 * SEC);
+        w.freeze_sidecar(old, freeze_time);
+        w.freeze_redis(old, freeze_time);
+        let mut rest: Vec<usize> = (A..=C).filter(|host| *host != old).collect();
+        w.expect(5 * SEC, "another one leads", |w| rest.iter().any(|host| w.is_master(*host)));
+        rest.sort_by_key(|host| !w.is_master(*host));
+        let (master, other) = (rest[0], rest[1]);
+        w.write_some(master, 30);
+        w.expect(SEC, "the other one has all", |w| w.is_caught_up(other, master));
+        let expected = w.data(master);
+        w.delete_pod(other);
+        w.crash_node(master);
+        w.expect(freeze_time, "the old master wakes", |w| w.role(old) == Some(NodeRole::Starting));
+        w.run_up_to(SEC);
+        w.start_node(master);
+        w.expect(40 * SEC, "the pod ends", |w| {
+            w.agreed_leader().is_some() && w.hosts[other].deleted
+        });
+        w.assert_converges_to(3 * SEC, expected);
+    });
+}
+
+/// B has received the whole file when the master's Redis dies, and loads for longer than `--last-copy-timeout`. Because it is
+/// not ready, somebody deletes its pod.
+#[test]
+fn x103_the_pod_with_the_only_copy_is_deleted_while_it_loads() {
+    let configure = |c: &mut SimConfig| {
+        realistic_drain(c);
+        c.load_time = (70 * SEC, 70 * SEC);
+    };
+    run_scenario(2, configure, |w| {
+        w.start_hive_on(&[A]);
+        w.write_some(A, 30);
+        let expected = w.data(A);
+        w.start_node(B);
+        w.expect(5 * SEC, "B loads", |w| w.hosts[B].redis.is_loading());
+        w.run_up_to(SEC);
+        w.crash_redis(A);
+        w.run_up_to(SEC);
+        w.start_redis(A);
+        w.run_up_to(5 * SEC);
+        w.delete_pod(B);
+        w.expect(75 * SEC, "B leads when it has loaded", |w| w.is_master(B));
+        w.expect(95 * SEC, "A takes over", |w| w.agreed_leader() == Some(A) && w.hosts[B].deleted);
+        w.assert_converges_to(3 * SEC, expected);
+    });
+}
+
+/// Clients leave as slowly as in a real pod, and first syncs take seconds.
+fn realistic_pods(config: &mut SimConfig) {
+    config.drain_time = (5 * SEC, 15 * SEC);
+    config.transfer_time = (20 * MS, 4 * SEC);
+    config.load_time = (20 * MS, 2 * SEC);
+}
+
+/// `kubectl delete pod --all`, or a new template with the strategy `Recreate`.
+#[test]
+fn x106_all_pods_are_deleted_at_once() {
+    run_scenario(3, realistic_pods, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(2 * SEC);
+        for old in [B, A, C] {
+            w.delete_pod(old);
+            w.run_up_to(300 * MS);
+        }
+        w.run_up_to(10 * SEC);
+        for _ in 0..3 {
+            w.new_pod().expect("there is room");
+            w.run_up_to(2 * SEC);
+        }
+        w.expect(60 * SEC, "the old ones end", |w| (A..=C).all(|old| w.hosts[old].deleted));
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// Two of three machines are reclaimed. Their pods have a few seconds to stop.
+#[test]
+fn x107_two_machines_are_reclaimed() {
+    run_scenario(3, realistic_pods, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(2 * SEC);
+        for old in [A, B] {
+            w.delete_pod(old);
+            w.run_up_to(300 * MS);
+        }
+        w.run_for(2 * SEC);
+        for old in [A, B] {
+            w.hosts[old].has_writer = false;
+            w.power_off(old);
+            w.hosts[old].deleted = true;
+        }
+        w.update_dns();
+        w.assert_converges_without_loss(10 * SEC);
+        assert!(w.is_master(C));
+    });
+}
+
+/// A machine with the master is cut off, and its pod is replaced. When it is back, that pod is told to stop at once. It has
+/// accepted more bytes than the others.
+#[test]
+fn x109_a_replaced_master_returns_and_is_deleted() {
+    run_scenario(3, realistic_pods, |w| {
+        w.start_hive();
+        w.isolate(A, true, true);
+        w.expect(5 * SEC, "another node leads", |w| w.is_master(B) || w.is_master(C));
+        w.hosts[A].listed = false;
+        let new = w.new_pod().expect("there is room");
+        w.partition(A, new, true, true);
+        w.write_some(A, 60);
+        let next = if w.is_master(B) { B } else { C };
+        w.write_some(next, 20);
+        w.expect(15 * SEC, "the new pod has a copy", |w| w.is_caught_up(new, next));
+        let expected = w.data(next);
+        w.heal_network();
+        w.run_up_to(500 * MS);
+        w.delete_pod(A);
+        w.expect(60 * SEC, "it ends", |w| w.hosts[A].deleted);
+        w.assert_converges_to(5 * SEC, expected);
+    });
+}

@@ -1,0 +1,420 @@
+//! Planned changes of the master, which must lose no write and pause clients briefly (ELECTION 6).
+
+use std::ops::RangeInclusive;
+
+use hive_election::{AdminRequest, AdminResult, MovePolicy, NodeRole, RedisOrder, Route};
+use hive_simulation::hosts::host_ip;
+use hive_simulation::network::PathState;
+use hive_simulation::scenario::{A, B, C, D, default_config, run_scenario};
+use hive_simulation::world::{MS, Micros, SEC, SimConfig, World};
+
+use crate::executions::{frequent_writes, move_policy, take_master_changes};
+
+fn request_switchover(w: &mut World, at: usize, to: Option<usize>) -> u64 {
+    let to = to.map(|to| w.hosts[to].host_ip);
+    w.admin_request(at, AdminRequest::Switchover { to })
+}
+
+/// Whether some hive holds its clients for a planned change.
+fn any_holds_clients(w: &World) -> bool {
+    w.hosts.iter().any(|machine| {
+        machine.sidecar.as_ref().is_some_and(|sidecar| matches!(sidecar.route, Route::Held { .. }))
+    })
+}
+
+/// A planned change from A is under way: its order to lead was just sent.
+fn run_until_transfer_sent(w: &mut World) {
+    w.start_hive();
+    w.start_writers();
+    w.run_up_to(SEC);
+    let orders = w.invariants.transfers.len();
+    request_switchover(w, A, None);
+    w.expect(2 * SEC, "an order to lead", |w| w.invariants.transfers.len() > orders);
+}
+
+fn successor(w: &World) -> usize {
+    w.invariants.transfers.last().expect("an order was sent").to
+}
+
+#[test]
+fn a_switchover_loses_nothing_and_pauses_for_milliseconds() {
+    run_scenario(3, frequent_writes, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_for(SEC);
+        let (errors, syncs) = (w.clients.errors, w.invariants.full_syncs);
+        w.clients.longest_gap = 0;
+        let target = w.rng.below(3);
+        let (token, started) = (request_switchover(w, target, Some(C)), w.now);
+        w.expect(3 * SEC, "C leads", |w| w.agreed_leader() == Some(C));
+        w.expect(SEC, "the answer", |w| w.admin_result(token) == Some(AdminResult::Done));
+        let late = w.now - started;
+        assert!(late <= 60 * MS, "agreed after {} ms", late / MS);
+        let (longest_gap, errors) = (w.clients.longest_gap / MS, w.clients.errors - errors);
+        assert!(longest_gap <= 60, "a pause of {longest_gap} ms");
+        assert!(errors == 0, "{errors} clients saw an error");
+        assert_eq!(w.invariants.full_syncs, syncs, "every resync is partial");
+        for host in [A, B, C] {
+            let move_policy = move_policy(w, host);
+            assert_eq!(move_policy, MovePolicy::Lossless, "all sessions move at {host}");
+        }
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+/// All nodes are at sites of their own, with round trips of 80 ms between them.
+#[test]
+fn x112_a_switchover_between_distant_sites() {
+    run_scenario(3, frequent_writes, |w| {
+        w.start_hive();
+        w.net.extra_latency = 40 * MS;
+        w.start_writers();
+        w.run_for(3 * SEC);
+        w.run_up_to(2 * SEC);
+        w.clients.longest_gap = 0;
+        let target = w.rng.below(3);
+        let token = request_switchover(w, target, Some(C));
+        w.expect(3 * SEC, "the answer", |w| w.admin_result(token).is_some());
+        assert_eq!(
+            w.admin_result(token),
+            Some(AdminResult::Done),
+            "{}",
+            w.invariants.admin_requests[0].text
+        );
+        w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
+        let longest_gap = w.clients.longest_gap / MS;
+        assert!(longest_gap <= 600, "a pause of {longest_gap} ms");
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+/// A master begins to feed a new replica up to a second after that one says that its link is up.
+#[test]
+fn x41_a_switchover_right_after_the_start_is_not_undone() {
+    run_scenario(3, frequent_writes, |w| {
+        (A..=C).for_each(|host| w.start_node(host));
+        w.expect(15 * SEC, "one leads, all follow", |w| w.agreed_leader().is_some());
+        let master = w.agreed_leader().expect("they agree");
+        w.start_writers();
+        // The leader has to hear of their copies.
+        w.run_for(200 * MS);
+        w.run_up_to(300 * MS);
+        w.clients.longest_gap = 0;
+        let target = w.rng.below(3);
+        let token = request_switchover(w, target, None);
+        w.expect(4 * SEC, "the answer", |w| w.admin_result(token).is_some());
+        assert_eq!(
+            w.admin_result(token),
+            Some(AdminResult::Done),
+            "{}",
+            w.invariants.admin_requests[0].text
+        );
+        w.expect(SEC, "another node leads", |w| w.agreed_leader().is_some_and(|at| at != master));
+        let longest_gap = w.clients.longest_gap / MS;
+        assert!(longest_gap <= 60, "a pause of {longest_gap} ms");
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+/// The master counts a replica for `--min-replicas-to-write` a while after that one is back.
+#[test]
+fn x41_no_write_is_refused_when_a_replica_comes_back() {
+    let configure = |config: &mut SimConfig| config.min_replicas = 1;
+    run_scenario(2, configure, |w| {
+        w.start_hive();
+        w.run_for(4 * SEC);
+        assert_eq!(w.hosts[A].redis.min_replicas, 1);
+        w.start_writer(A);
+        let duration = w.rng.between(11, 16) * SEC;
+        w.freeze_redis(B, duration);
+        if w.rng.chance(1, 2) {
+            w.freeze_sidecar(B, duration);
+        }
+        w.run_for(duration + 2 * SEC);
+        assert_eq!(w.clients.errors, 0, "writes were refused");
+        w.expect(8 * SEC, "a write needs it again", |w| w.hosts[A].redis.min_replicas == 1);
+        w.run_for(2 * SEC);
+        assert_eq!(w.clients.errors, 0, "writes were refused");
+    });
+}
+
+/// The news that the leader resigned comes through another hive, before the order itself.
+#[test]
+fn a_successor_waits_for_its_order() {
+    run_scenario(3, frequent_writes, |w| {
+        w.start_hive();
+        w.run_for(SEC);
+        let (token, vote_requests) =
+            (request_switchover(w, A, Some(C)), w.invariants.vote_requests);
+        w.expect(SEC, "C holds", |w| {
+            w.hosts[C].sidecar.as_ref().is_some_and(|it| matches!(it.route, Route::Held { .. }))
+        });
+        // C's word that it holds is on its way; what A says to C from now on comes late.
+        w.delay_frames(A, C, 25 * MS);
+        w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
+        w.expect(SEC, "the answer", |w| w.admin_result(token) == Some(AdminResult::Done));
+        assert_eq!(w.invariants.vote_requests, vote_requests, "nobody had to ask for it");
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+/// Nobody is held while it is asked, so an answer that comes late is worth another question.
+#[test]
+fn a_successor_that_is_slow_at_first_is_asked_again() {
+    run_scenario(3, default_config, |w| successor_is_silent_at_first(w, PathState::Dropped, 2..=3));
+}
+
+/// That nobody is there is known at once, and is no reason to ask without a pause.
+#[test]
+fn a_successor_without_a_route_is_asked_again_after_a_while() {
+    run_scenario(3, default_config, |w| successor_is_silent_at_first(w, PathState::NoRoute, 3..=6));
+}
+
+/// `questions`: what the leader asks the successor in 400 ms, with the look at its port that comes
+/// every other second.
+fn successor_is_silent_at_first(
+    w: &mut World,
+    path: PathState,
+    expected_probes: RangeInclusive<u64>,
+) {
+    w.start_hive();
+    w.block_redis_port(A, C, path);
+    let probes =
+        |w: &World| w.invariants.probes.get(&(A, w.redis_addr(C))).copied().unwrap_or_default();
+    let before = probes(w);
+    let token = request_switchover(w, A, Some(C));
+    w.run_for(400 * MS);
+    assert!(!any_holds_clients(w), "nobody waits for it");
+    let probes = probes(w) - before;
+    assert!(expected_probes.contains(&probes), "{probes} questions");
+    w.block_redis_port(A, C, PathState::Open);
+    w.expect(SEC, "the answer", |w| w.admin_result(token) == Some(AdminResult::Done));
+    w.expect(SEC, "C leads", |w| w.agreed_leader() == Some(C));
+    w.assert_converges_without_loss(3 * SEC);
+}
+
+/// Everybody can replicate from the oldest version: it takes over, and the log says why.
+#[test]
+fn the_oldest_version_takes_over() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        for host in [A, B] {
+            w.hosts[host].redis.version.minor = 4;
+        }
+        w.run_for(2 * SEC);
+        request_switchover(w, A, None);
+        let mut reason = String::new();
+        w.expect(3 * SEC, "C leads", |w| {
+            let reported = w.running_sidecar(A).reported_reason.as_str();
+            if reported.contains("moves to") {
+                reported.clone_into(&mut reason);
+            }
+            w.agreed_leader() == Some(C)
+        });
+        assert!(reason.contains("7.0.15 is the oldest"), "{reason}");
+    });
+}
+
+#[test]
+fn a_switchover_that_cannot_be_is_refused() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        let before = w.leaderships_started();
+        let unknown = w.admin_request(B, AdminRequest::Switchover { to: Some(host_ip(240, 0)) });
+        w.expect(10 * SEC, "unknown", |w| w.admin_result(unknown) == Some(AdminResult::Ineligible));
+        w.stop_sidecar(C);
+        w.run_for(10 * MS);
+        let stops = request_switchover(w, A, Some(C));
+        w.expect(10 * SEC, "it stops", |w| w.admin_result(stops) == Some(AdminResult::Ineligible));
+        assert_eq!(w.leaderships_started(), before, "nothing moved");
+        w.run_for(3 * SEC);
+        w.start_node(C);
+        w.expect(10 * SEC, "C is back", |w| w.agreed_leader() == Some(A) && w.copies_equal());
+        w.run_for(2 * SEC);
+        let pause = w.admin_request(C, AdminRequest::Pause { duration: None });
+        w.expect(10 * SEC, "paused", |w| w.admin_result(pause) == Some(AdminResult::Done));
+        w.run_for(SEC);
+        let paused = request_switchover(w, B, None);
+        w.expect(10 * SEC, "paused", |w| w.admin_result(paused) == Some(AdminResult::Conflict));
+        let resume = w.admin_request(B, AdminRequest::Resume);
+        w.expect(10 * SEC, "resumed", |w| w.admin_result(resume) == Some(AdminResult::Done));
+        w.run_for(SEC);
+        let first = request_switchover(w, A, Some(B));
+        let second = request_switchover(w, A, Some(C));
+        w.expect(10 * SEC, "both answers", |w| {
+            w.admin_result(first) == Some(AdminResult::Done)
+                && w.admin_result(second) == Some(AdminResult::Conflict)
+        });
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+#[test]
+fn x16_the_link_breaks_right_after_the_order() {
+    run_scenario(3, default_config, |w| {
+        run_until_transfer_sent(w);
+        let (to, expected) = (successor(w), w.data(A));
+        w.stop_writers();
+        w.run_up_to(600);
+        if w.rng.chance(1, 2) {
+            w.partition(A, to, true, false);
+        } else {
+            w.isolate(to, true, true);
+        }
+        w.run_up_to(4 * SEC);
+        w.heal_network();
+        w.assert_converges_to(10 * SEC, expected);
+    });
+}
+
+#[test]
+fn x16_the_successor_sleeps_and_reads_the_order_late() {
+    run_scenario(3, default_config, |w| {
+        run_until_transfer_sent(w);
+        let to = successor(w);
+        let duration = w.rng.between(50 * MS, 3 * SEC);
+        w.freeze_sidecar(to, duration);
+        if w.rng.chance(1, 2) {
+            w.freeze_redis(to, duration);
+        }
+        w.run_for(duration + SEC);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+#[test]
+fn x16_the_holder_dies_while_it_holds() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        request_switchover(w, A, None);
+        w.expect(2 * SEC, "clients are held", |w| any_holds_clients(w));
+        w.run_up_to(8 * MS);
+        let expected = w.data(B);
+        let sidecar_only = w.rng.chance(1, 2);
+        if sidecar_only {
+            w.crash_sidecar(A);
+        } else {
+            w.crash_node(A);
+        }
+        w.run_for(1_500 * MS);
+        assert!(!any_holds_clients(w), "a hold outlives its holder");
+        w.expect(6 * SEC, "another one leads", |w| w.agreed_leader().is_some());
+        if sidecar_only {
+            w.assert_converges_without_loss(6 * SEC);
+        } else {
+            w.assert_converges_to(6 * SEC, expected);
+        }
+    });
+}
+
+#[test]
+fn x28_a_low_priority_node_leads_while_no_other_can() {
+    run_scenario(3, default_config, |w| {
+        w.hosts[A].priority = 0;
+        w.hosts[B].cannot_promote = true;
+        w.start_hive_on(&[A]);
+        w.start_node(B);
+        w.start_writers();
+        w.run_for(25 * SEC);
+        let tried = w.invariants.transfers.len();
+        assert!(tried <= 2, "B was ordered to lead {tried} times");
+        w.expect(2 * SEC, "the caretaker leads", |w| w.agreed_master() == Some(A));
+        w.start_node(C);
+        w.expect(12 * SEC, "C takes over", |w| w.agreed_master() == Some(C));
+        w.assert_converges_without_loss(3 * SEC);
+    });
+}
+
+#[test]
+fn x32_the_acting_leaders_switchover_is_interrupted_at_every_step() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        w.crash_sidecar(A);
+        w.expect(3 * SEC, "a regent leads", |w| w.leader_count() == 1);
+        let acting_leader = if w.role(B) == Some(NodeRole::Leader) { B } else { C };
+        match w.rng.below(4) {
+            0 => w.expect(8 * SEC, "clients are held", |w| any_holds_clients(w)),
+            1 => w.expect(8 * SEC, "writes wait", |w| w.hosts[A].redis.paused_until > w.now),
+            2 => w.expect(8 * SEC, "the old master follows", |w| !w.is_master(A)),
+            _ => w.expect(8 * SEC, "the new master", |w| w.is_master(B) || w.is_master(C)),
+        }
+        w.run_up_to(3 * MS);
+        match w.rng.below(5) {
+            0 => w.start_sidecar(A),
+            1 => w.crash_sidecar(acting_leader),
+            2 => w.freeze_sidecar(acting_leader, 1_500 * MS),
+            3 => w.partition(A, acting_leader, true, true),
+            _ => {
+                w.start_sidecar(A);
+                w.freeze_sidecar(acting_leader, 400 * MS);
+            }
+        }
+        w.run_up_to(3 * SEC);
+        w.heal_network();
+        w.start_sidecar(A);
+        w.start_sidecar(acting_leader);
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+/// Whoever demotes and promotes goes through the same model: an old master that becomes its
+/// replica's replica, and back.
+#[test]
+fn a_circle_of_replicas_moves_nothing() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        let (expected, offset) = (w.data(A), w.hosts[A].redis.offset);
+        let syncs = w.invariants.full_syncs;
+        let to = w.redis_addr(B);
+        w.send_external_order(A, RedisOrder::Follow(to));
+        w.run_for(SEC);
+        assert!(
+            (A..=C).all(|host| w.data(host) == expected && w.hosts[host].redis.offset == offset)
+        );
+        w.send_external_order(B, RedisOrder::Promote { was_empty: false });
+        w.run_for(2 * SEC);
+        assert!(w.is_caught_up(A, B) && w.is_caught_up(C, A));
+        assert_eq!(w.invariants.full_syncs, syncs, "every resync is partial");
+    });
+}
+
+/// Switchovers one after the other. In each, the messages on one way are late by up to `late`, from a random moment on.
+fn switchovers_with_late_frames(w: &mut World, max_delay: Micros) {
+    w.start_hive();
+    w.start_writers();
+    let paths = (A..=D).flat_map(|from| (A..=D).map(move |to| (from, to)));
+    for (from, to) in paths.filter(|(from, to)| from != to) {
+        w.run_for(2 * SEC);
+        let (before, target) = (w.agreed_leader(), w.rng.below(4));
+        let token = w.admin_request(target, AdminRequest::Switchover { to: None });
+        w.run_up_to(15 * MS);
+        let duration = w.rng.between(0, max_delay);
+        w.delay_frames(from, to, duration);
+        w.expect(3 * SEC, "the answer", |w| w.admin_result(token).is_some());
+        assert_eq!(w.admin_result(token), Some(AdminResult::Done));
+        w.expect(SEC, "another one leads", |w| {
+            w.agreed_leader().is_some() && w.agreed_leader() != before
+        });
+        assert_eq!(
+            take_master_changes(w),
+            [A, B, C, D].map(|host| (host, true)),
+            "late: {from} to {to}"
+        );
+    }
+}
+
+#[test]
+fn every_node_reports_a_switchover_as_planned() {
+    run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 0));
+}
+
+#[test]
+fn every_node_reports_it_as_planned_when_frames_are_late() {
+    run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 30 * MS));
+    run_scenario(4, frequent_writes, |w| switchovers_with_late_frames(w, 300 * MS));
+}

@@ -1,0 +1,381 @@
+//! With `--sync-replicas`, an acknowledged write is in enough copies, and no election may lose it
+//! (ELECTION 8.3).
+
+use hive_election::frame::MarkerAck;
+use hive_election::{AdminRequest, Epoch, Frame, Input, Marker, Message, NodeRole};
+use hive_simulation::scenario::{A, B, C, run_scenario};
+use hive_simulation::world::{MS, SEC, World};
+
+use crate::executions::{leader_first, one_sync_replica, preferred_sync_mode, two_sync_replicas};
+
+/// Waits until one of these leads; the other one comes second.
+fn expect_leader_among(w: &mut World, one: usize, two: usize) -> (usize, usize) {
+    let leads = |w: &World, host: usize| w.role(host) == Some(NodeRole::Leader);
+    w.expect(8 * SEC, "another one leads", |w| leads(w, one) || leads(w, two));
+    if leads(w, one) { (one, two) } else { (two, one) }
+}
+
+fn is_write_acked(w: &mut World, host: usize) -> bool {
+    let before = w.history.acknowledged();
+    for _ in 0..10 {
+        w.try_write(host);
+        w.run_for(30 * MS);
+    }
+    w.history.acknowledged() > before
+}
+
+#[test]
+fn x70_a_discarded_copy_does_not_lead() {
+    run_scenario(3, preferred_sync_mode, |w| {
+        w.hosts[C].witness = true;
+        w.start_sync_hive();
+        let leader = w.agreed_leader().expect("they agree");
+        let other = A + B - leader;
+        w.write_some(leader, 10);
+        w.delay_frames(other, leader, 300 * MS);
+        w.stop_sidecar(other);
+        w.expect(10 * SEC, "it ends", |w| w.hosts[other].sidecar.is_none());
+        w.expect(5 * SEC, "the leader goes on alone", |w| {
+            w.sync_seen_by(leader).required_copies == 0
+        });
+        w.write_some(leader, 20);
+        // Its Redis has the old copy still, which lacks what was acknowledged since.
+        w.isolate(leader, true, true);
+        w.start_sidecar(other);
+        w.assert_always(6 * SEC, "an old copy does not lead", |w| {
+            w.role(other) != Some(NodeRole::Leader)
+        });
+        w.heal_network();
+        w.assert_converges_without_loss(15 * SEC);
+    });
+}
+
+/// B and C elect a leader without A. One of them restarts empty, on the side of A.
+fn lost_copy_joins_an_old_leader(w: &mut World) {
+    w.start_sync_hive();
+    let [old, one, two] = leader_first(w, [A, B, C]);
+    w.write_some(old, 10);
+    w.partition_groups(&[old], &[one, two]);
+    let (new, other) = expect_leader_among(w, one, two);
+    w.expect(8 * SEC, "its writes are confirmed", |w| w.sync_seen_by(new).confirming > 0);
+    w.write_some(new, 20);
+    w.crash_node(other);
+    w.heal_network();
+    w.partition_groups(&[new], &[old, other]);
+    w.start_node(other);
+    w.start_writer(old);
+    w.run_for(8 * SEC);
+    w.heal_network();
+    w.assert_converges_without_loss(20 * SEC);
+}
+
+#[test]
+fn x71_a_lost_copy_does_not_count_for_an_old_leader() {
+    run_scenario(3, one_sync_replica, lost_copy_joins_an_old_leader);
+}
+
+/// A leader does without a copy that is lost, and hears late that it is in sync again.
+pub fn lost_copy_comes_back(w: &mut World) {
+    w.hosts[C].witness = true;
+    w.start_sync_hive();
+    let leader = w.agreed_leader().expect("they agree");
+    let other = A + B - leader;
+    w.crash_redis(other);
+    w.start_node(other);
+    w.expect(10 * SEC, "one is enough", |w| w.sync_seen_by(leader).required_copies == 0);
+    w.start_writer(leader);
+    let mut left = 300;
+    while w.hosts[other].sidecar.is_none() || w.sync_seen_by(other).confirming == 0 {
+        w.delay_frames(other, leader, 150 * MS);
+        w.run_for(50 * MS);
+        left -= 1;
+        assert!(left > 0, "its copy counts again");
+    }
+    w.isolate(leader, true, true);
+    w.run_for(500 * MS);
+    w.crash_node(leader);
+    w.heal_network();
+    w.expect(15 * SEC, "the other one leads", |w| w.role(other) == Some(NodeRole::Leader));
+    w.start_node(leader);
+    w.assert_converges_without_loss(20 * SEC);
+}
+
+#[test]
+fn x76_a_lost_copy_does_not_count_too_early() {
+    run_scenario(3, preferred_sync_mode, lost_copy_comes_back);
+}
+
+/// The sidecar that confirms writes restarts before its Redis has stored in which epoch it did so. Then the old
+/// master returns, with more bytes that nobody confirmed.
+pub fn nothing_is_stored(w: &mut World) {
+    w.start_sync_hive();
+    let [old, one, two] = leader_first(w, [A, B, C]);
+    w.partition_groups(&[old], &[one, two]);
+    for _ in 0..100 {
+        w.try_write(old);
+        w.run_for(2 * MS);
+    }
+    let (new, other) = expect_leader_among(w, one, two);
+    w.hosts[other].rejects_metadata = true;
+    w.run_for(2 * SEC);
+    w.write_some(new, 20);
+    w.crash_sidecar(other);
+    w.hosts[other].rejects_metadata = false;
+    w.heal_network();
+    w.partition_groups(&[new], &[old, other]);
+    w.start_sidecar(other);
+    w.run_for(8 * SEC);
+    w.heal_network();
+    w.assert_converges_without_loss(20 * SEC);
+}
+
+#[test]
+fn x77_what_a_sidecar_confirmed_is_stored_before() {
+    run_scenario(3, one_sync_replica, nothing_is_stored);
+}
+
+/// A marker of an older epoch is read late.
+pub fn late_marker(w: &mut World) {
+    w.start_sync_hive();
+    let [leader, reader, requester] = leader_first(w, [A, B, C]);
+    let leadership = w.running_sidecar(leader).observed.leadership.expect("it leads");
+    let (node, incarnation) =
+        (w.running_sidecar(requester).me, w.running_sidecar(requester).incarnation);
+    for (epoch, answers) in [(Epoch(leadership.epoch.0 - 1), 0), (leadership.epoch, 1)] {
+        let run_id = leadership.master.run_id;
+        let marker = Marker { node, incarnation, epoch, run_id, number: 1 << 40 };
+        let (before, replid) = (w.invariants.confirmations, w.hosts[reader].redis.replid);
+        let generation = w.running_sidecar(reader).generation;
+        w.deliver(reader, generation, Input::Marker { marker, replid });
+        w.run_for(100 * MS);
+        assert_eq!(
+            w.invariants.confirmations - before,
+            answers,
+            "of {epoch}, led is {}",
+            leadership.epoch
+        );
+    }
+}
+
+#[test]
+fn a_marker_of_an_older_epoch_confirms_nothing() {
+    run_scenario(3, one_sync_replica, late_marker);
+}
+
+#[test]
+fn x72_a_switchover_while_replies_wait() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        for _ in 0..4 {
+            w.run_up_to(SEC);
+            let before = w.agreed_master();
+            let host = w.rng.below(3);
+            w.admin_request(host, AdminRequest::Switchover { to: None });
+            w.expect(10 * SEC, "another master takes over", |w| {
+                w.agreed_master().is_some() && w.agreed_master() != before
+            });
+            assert!((A..=C).any(|host| is_write_acked(w, host)), "writes go on");
+        }
+        w.assert_converges_without_loss(10 * SEC);
+    });
+}
+
+#[test]
+fn x73_two_nodes_with_one_name_confirm_nothing() {
+    run_scenario(3, two_sync_replicas, |w| {
+        w.start_sync_hive();
+        let [leader, _, other] = leader_first(w, [A, B, C]);
+        w.write_some(leader, 10);
+        let twin = w.new_pod_named(other);
+        w.expect(10 * SEC, "neither counts", |w| w.sync_seen_by(leader).confirming == 1);
+        assert!(!is_write_acked(w, leader), "one copy is missing");
+        w.delete_pod(twin);
+        w.expect(90 * SEC, "it counts again", |w| w.sync_seen_by(leader).confirming == 2);
+        assert!(is_write_acked(w, leader));
+        w.assert_converges_without_loss(20 * SEC);
+    });
+}
+
+/// K grows from one to two while clients write and one node is behind. Then two copies are lost.
+pub fn from_one_to_two(w: &mut World) {
+    w.start_sync_hive();
+    w.start_writers();
+    for host in [A, B, C] {
+        w.hosts[host].sync_replicas = 2;
+        w.restart_with(host, 2, 3);
+        w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some());
+    }
+    w.expect(10 * SEC, "it is in force", |w| {
+        (A..=C)
+            .all(|host| w.sync_seen_by(host).required_copies == 2 && w.sync_seen_by(host).in_force)
+    });
+    w.expect(5 * SEC, "all confirm", |w| w.copies_missing() == 0);
+    w.run_up_to(SEC);
+    let [leader, one, two] = leader_first(w, [A, B, C]);
+    w.crash_node(leader);
+    let second = if w.rng.chance(1, 2) { one } else { two };
+    w.crash_node(second);
+    w.run_for(3 * SEC);
+    (A..=C).for_each(|host| w.start_node(host));
+    w.assert_converges_without_loss(30 * SEC);
+}
+
+/// K grows while one copy lags behind. Then the master is cut off, and the copy that confirmed its writes is lost.
+pub fn one_copy_lags(w: &mut World) {
+    w.start_sync_hive();
+    let [leader, other, behind] = leader_first(w, [A, B, C]);
+    [leader, other].iter().for_each(|host| w.partition(*host, behind, false, true));
+    w.write_some(leader, 30);
+    for host in [A, B, C] {
+        w.hosts[host].sync_replicas = 2;
+        w.restart_with(host, 2, 3);
+        w.expect(15 * SEC, "all have a leader", |w| {
+            (A..=C).all(|host| w.running_sidecar(host).observed.leadership.is_some())
+        });
+    }
+    w.run_for(SEC);
+    let leadership = w.running_sidecar(behind).observed.leadership.expect("there is a leader");
+    let has_master = |host: &usize| w.hosts[*host].redis.run_id == leadership.master.run_id;
+    let master = (A..=C).find(has_master).expect("its Redis runs");
+    w.isolate(master, true, true);
+    let confirmed = A + B + C - master - behind;
+    w.crash_redis(confirmed);
+    w.start_node(confirmed);
+    w.run_for(8 * SEC);
+    w.heal_network();
+    w.assert_converges_without_loss(30 * SEC);
+}
+
+#[test]
+fn x74_also_while_one_copy_lags() {
+    run_scenario(3, one_sync_replica, one_copy_lags);
+}
+
+#[test]
+fn x74_from_one_copy_to_two_under_writes() {
+    run_scenario(3, one_sync_replica, from_one_to_two);
+}
+
+/// What the sidecars must not forget is kept in their Redis servers.
+#[test]
+fn x75_all_sidecars_restart_and_the_master_dies() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        w.start_writers();
+        w.run_up_to(SEC);
+        (A..=C).for_each(|host| w.crash_sidecar(host));
+        w.run_up_to(SEC);
+        (A..=C).for_each(|host| w.start_sidecar(host));
+        w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some());
+        w.run_up_to(2 * SEC);
+        let master = w.agreed_master().expect("they agree");
+        w.crash_node(master);
+        w.expect(15 * SEC, "another one leads", |w| w.leader_count() == 1);
+        w.start_node(master);
+        w.assert_converges_without_loss(20 * SEC);
+    });
+}
+
+/// The first start needs all data members, and a hive that lost a machine for good goes on.
+#[test]
+fn the_first_start_waits_for_all_data_members() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_node(A);
+        w.start_node(B);
+        w.assert_always(5 * SEC, "two are not enough", |w| w.leader_count() == 0);
+        w.start_node(C);
+        w.expect(15 * SEC, "all follow", |w| w.agreed_leader().is_some() && w.copies_equal());
+        w.assert_converges_without_loss(5 * SEC);
+    });
+}
+
+/// One of two nodes with a Redis is stopped. The leader loses its lease while the witness restarts, or its own sidecar
+/// restarts.
+pub fn leads_alone_again(w: &mut World, restarts_itself: bool) {
+    w.hosts[C].witness = true;
+    w.start_sync_hive();
+    let leader = w.agreed_leader().expect("they agree");
+    let other = A + B - leader;
+    w.stop_sidecar(other);
+    w.expect(10 * SEC, "it ends", |w| w.hosts[other].sidecar.is_none());
+    w.expect(5 * SEC, "the leader continues alone", |w| {
+        w.sync_seen_by(leader).required_copies == 0
+    });
+    w.partition(leader, other, true, true);
+    let restarts = if restarts_itself { leader } else { C };
+    w.crash_sidecar(restarts);
+    w.run_for(2 * SEC);
+    w.start_sidecar(restarts);
+    w.expect(10 * SEC, "it leads again", |w| w.role(leader) == Some(NodeRole::Leader));
+    w.run_for(4 * SEC);
+    assert!(is_write_acked(w, leader), "no other copy is waited for");
+    w.write_some(leader, 20);
+    w.isolate(leader, true, true);
+    w.start_sidecar(other);
+    w.assert_always(6 * SEC, "an old copy does not lead", |w| {
+        w.role(other) != Some(NodeRole::Leader)
+    });
+    w.heal_network();
+    w.assert_converges_without_loss(15 * SEC);
+}
+
+#[test]
+fn x78_the_only_node_left_is_elected_again() {
+    run_scenario(3, preferred_sync_mode, |w| leads_alone_again(w, false));
+}
+
+#[test]
+fn x78_also_when_its_own_sidecar_restarts() {
+    run_scenario(3, preferred_sync_mode, |w| leads_alone_again(w, true));
+}
+
+/// The stopped node returns at any moment, and may hear the leader before that hears it.
+#[test]
+fn x78_the_other_node_returns_unheard() {
+    run_scenario(3, preferred_sync_mode, |w| {
+        w.hosts[C].witness = true;
+        w.start_sync_hive();
+        w.start_writers();
+        let leader = w.agreed_leader().expect("they agree");
+        let other = A + B - leader;
+        w.stop_sidecar(other);
+        w.expect(10 * SEC, "it ends", |w| w.hosts[other].sidecar.is_none());
+        w.crash_sidecar(C);
+        w.run_up_to(2 * SEC);
+        w.start_sidecar(other);
+        for _ in 0..w.rng.below(40) {
+            w.delay_frames(other, leader, 300 * MS);
+            w.run_for(50 * MS);
+        }
+        w.start_sidecar(C);
+        w.run_up_to(4 * SEC);
+        w.isolate(leader, true, true);
+        w.run_for(8 * SEC);
+        w.heal_network();
+        w.assert_converges_without_loss(20 * SEC);
+    });
+}
+
+/// The last message of a leader may be a confirmation, and its lease may stand on the answer to it.
+#[test]
+fn nobody_votes_within_a_peer_timeout_of_a_confirmation() {
+    run_scenario(3, one_sync_replica, |w| {
+        w.start_sync_hive();
+        let [leader, voter, _] = leader_first(w, [A, B, C]);
+        w.freeze_sidecar(leader, 3_600 * SEC);
+        w.run_for(450 * MS);
+        let (to, generation) =
+            (w.running_sidecar(voter).incarnation, w.running_sidecar(voter).generation);
+        let sidecar = w.running_sidecar(leader);
+        let epoch = sidecar.observed.leadership.expect("it leads").epoch;
+        let (node, incarnation, number) =
+            (sidecar.me, sidecar.incarnation, sidecar.heartbeat_number + 1_000);
+        let message = Message::MarkerAck(MarkerAck { to, epoch, number: 0, required_copies: None });
+        let frame = Box::new(Frame { node, incarnation, seq: number, message });
+        w.deliver(voter, generation, Input::Frame(frame));
+        w.crash_sidecar(leader);
+        w.assert_always(990 * MS, "no other node leads", |w| w.leader_count() == 0);
+        w.expect(5 * SEC, "another one leads then", |w| w.leader_count() == 1);
+    });
+}

@@ -1,0 +1,496 @@
+//! Hosts and the life cycle of their processes: start, crash, power loss, freeze, graceful stop,
+//! and the replacement of pods.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use hive_election::{Clocks, Input, NodeId, RedisAddr, Time, WallTime};
+
+use crate::redis::{FullSync, ReplicaLink, SimRedis};
+use crate::sidecar::Sidecar;
+use crate::world::{MS, Micros, SimEvent, World};
+
+pub const PEER_PORT: u16 = 6390;
+
+pub const REDIS_PORT: u16 = 6379;
+
+/// New pods are started as long as there are no more hosts than this: larger worlds only take longer.
+const MAX_PODS: usize = 12;
+
+pub struct Host {
+    pub host_ip: IpAddr,
+    pub powered: bool,
+    /// Whether DNS lists it.
+    pub listed: bool,
+    pub sidecar: Option<Sidecar>,
+    pub sidecar_generation: u32,
+    pub redis: SimRedis,
+    /// No hive of ours: an address that somebody else took.
+    pub foreign: Option<ForeignRedis>,
+    /// What the wall clock shows beyond virtual time, in milliseconds.
+    pub clock_skew_ms: i64,
+    pub priority: u32,
+    /// An ACL forbids `REPLICAOF NO ONE`.
+    pub cannot_promote: bool,
+    /// Its grants never leave it (X26).
+    pub drops_votes: bool,
+    /// Its claims never leave it and come to nothing (X26).
+    pub drops_vote_requests: bool,
+    /// The CPU is throttled: the loop comes late by 110 to 190 ms, then runs for a little while.
+    pub throttled: bool,
+    /// Orders reach the Redis this much later, at most.
+    pub order_delay: Micros,
+    /// Commands take this much longer than usual here, at most.
+    pub command_delay: Micros,
+    /// A clients' writer runs here.
+    pub has_writer: bool,
+    /// Takes part without a Redis.
+    pub witness: bool,
+    /// Its pod was deleted: the Redis stops after the hive, then the address is gone.
+    pub terminating: bool,
+    /// It will not come back.
+    pub deleted: bool,
+    /// Its hive has another name.
+    pub other_hive_name: bool,
+    /// Its hive believes every epoch it hears of, as released ones do.
+    pub accepts_any_epoch: bool,
+    /// Its `--peer-timeout`.
+    pub peer_timeout: Duration,
+    /// Its `--quorum`, and how many hosts, from A on, are in its `--members`.
+    pub quorum: u32,
+    pub members: usize,
+    /// Its `--sync-replicas`.
+    pub sync_replicas: u32,
+    /// Its Redis takes nothing that it shall keep for its node.
+    pub rejects_metadata: bool,
+    /// The host whose name its hive has: its own, or that of one whose place it takes.
+    pub name_index: usize,
+    /// Its hive is of a version that knows no terms and no members.
+    pub old_version: bool,
+}
+
+/// What a stranger's Redis says to our credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForeignRedis {
+    Accepts,
+    Rejects,
+}
+
+impl Host {
+    /// Ends a script that runs.
+    pub fn end_script(&mut self, now: Micros) {
+        self.redis.busy_until = self.redis.busy_until.min(now);
+    }
+}
+
+/// The address of a host as the world begins.
+pub fn host_ip(first: u8, number: usize) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 0, 0, first + number as u8))
+}
+
+impl World {
+    pub fn add_host(&mut self, number: usize) {
+        let redis = SimRedis { alive: false, ..SimRedis::boot(0, &mut self.rng) };
+        self.hosts.push(Host {
+            host_ip: host_ip(self.config.first_ip, number),
+            powered: true,
+            listed: true,
+            sidecar: None,
+            sidecar_generation: 0,
+            redis,
+            foreign: None,
+            clock_skew_ms: 0,
+            priority: 100,
+            cannot_promote: false,
+            drops_votes: false,
+            drops_vote_requests: false,
+            throttled: false,
+            order_delay: 700,
+            command_delay: 0,
+            has_writer: false,
+            witness: false,
+            terminating: false,
+            deleted: false,
+            other_hive_name: false,
+            accepts_any_epoch: false,
+            peer_timeout: Duration::from_secs(1),
+            quorum: self.config.quorum,
+            members: self.config.members,
+            sync_replicas: self.config.sync_replicas,
+            rejects_metadata: false,
+            name_index: number,
+            old_version: false,
+        });
+    }
+
+    pub fn node_id(&self, host: usize) -> NodeId {
+        NodeId::new(self.hosts[host].host_ip, PEER_PORT)
+    }
+
+    pub fn node_ids(&self) -> Vec<NodeId> {
+        (0..self.hosts.len()).map(|host| self.node_id(host)).collect()
+    }
+
+    pub fn redis_addr(&self, host: usize) -> RedisAddr {
+        RedisAddr::new(self.hosts[host].host_ip, REDIS_PORT)
+    }
+
+    /// The powered host that has this address.
+    pub fn host_at(&self, ip: IpAddr) -> Option<usize> {
+        self.hosts.iter().position(|host| host.powered && host.host_ip == ip)
+    }
+
+    /// The hosts that are ours.
+    pub fn own_hosts(&self) -> Vec<usize> {
+        let is_own =
+            |host: &usize| self.hosts[*host].foreign.is_none() && !self.hosts[*host].deleted;
+        (0..self.hosts.len()).filter(is_own).collect()
+    }
+
+    pub fn clocks(&self, host: usize) -> Clocks {
+        let clock_offset =
+            self.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.clock_offset);
+        let elapsed = if self.config.clock_frozen { 0 } else { (self.now / MS) as i64 };
+        let wall = 1_750_000_000_000 + elapsed + self.hosts[host].clock_skew_ms;
+        Clocks {
+            now: Time(self.now + clock_offset),
+            boot: Time(self.now),
+            wall: WallTime(wall as u64),
+        }
+    }
+
+    /// Tells DNS what is listed now.
+    pub fn update_dns(&mut self) {
+        let is_own = |host: &&Host| host.listed && host.foreign.is_none() && !host.deleted;
+        let listed = self.hosts.iter().filter(is_own);
+        let listed = listed.map(|host| host.host_ip).chain(self.dns_extra.iter().copied());
+        let nodes = listed.map(|ip| NodeId::new(ip, PEER_PORT)).collect();
+        self.dns.set_records(self.now, nodes);
+    }
+}
+
+impl World {
+    pub fn start_node(&mut self, host: usize) {
+        self.start_redis(host);
+        self.start_sidecar(host);
+    }
+
+    pub fn start_redis(&mut self, host: usize) {
+        let machine = &self.hosts[host];
+        if machine.redis.alive || !machine.powered || machine.witness || machine.terminating {
+            return;
+        }
+        let generation = self.hosts[host].redis.generation + 1;
+        self.hosts[host].redis = SimRedis::boot(generation, &mut self.rng);
+        let run_id = self.hosts[host].redis.run_id;
+        self.invariants.redis_started_at[host] = self.now;
+        self.net.record_host_fault(self.now, host);
+        self.log(host, || format!("redis starts empty, run {run_id:?}"));
+        self.notify_redis_change(host, 2 * MS);
+    }
+
+    /// The hive is killed; its host closes its connections.
+    pub fn crash_sidecar(&mut self, host: usize) {
+        if self.hosts[host].sidecar.take().is_none() {
+            return;
+        }
+        self.net.record_host_fault(self.now, host);
+        self.log(host, || "hive dies".into());
+        self.reset_links_of_dead_sidecars();
+    }
+
+    /// The Redis is killed: what it held is gone, and its host closes its connections.
+    pub fn crash_redis(&mut self, host: usize) {
+        if !self.hosts[host].redis.alive {
+            return;
+        }
+        let redis = &mut self.hosts[host].redis;
+        redis.alive = false;
+        redis.queued.clear();
+        let generation = redis.generation;
+        self.net.record_host_fault(self.now, host);
+        self.log(host, || "redis dies".into());
+        self.notify_redis_change(host, 500);
+        self.notify_replicas_of_crash(host, generation);
+    }
+
+    pub fn crash_node(&mut self, host: usize) {
+        self.crash_redis(host);
+        self.crash_sidecar(host);
+    }
+
+    /// The host vanishes: nobody gets an answer, not even a refusal.
+    pub fn power_off(&mut self, host: usize) {
+        self.log(host, || "host vanishes".into());
+        self.net.record_host_fault(self.now, host);
+        self.hosts[host].powered = false;
+        self.hosts[host].sidecar = None;
+        self.hosts[host].redis.alive = false;
+        self.hosts[host].redis.queued.clear();
+    }
+
+    /// The host is back, with nothing running.
+    pub fn power_on(&mut self, host: usize) {
+        self.hosts[host].powered = true;
+        self.net.record_host_fault(self.now, host);
+        self.reset_links_of_dead_sidecars();
+    }
+
+    /// The pod comes back as another one: new address, both processes new.
+    pub fn move_to(&mut self, host: usize, ip: IpAddr) {
+        self.power_off(host);
+        self.hosts[host].host_ip = ip;
+        self.power_on(host);
+        self.log(host, || format!("comes back as {ip}"));
+        self.update_dns();
+        self.start_node(host);
+    }
+
+    /// The Redis is killed and started again, and reads its old data from its own disk for so long.
+    pub fn restart_from_disk(&mut self, host: usize, duration: Micros) {
+        let data = self.data(host);
+        self.crash_redis(host);
+        self.start_redis(host);
+        let (started, until) = (self.now, self.now + duration);
+        let redis = &mut self.hosts[host].redis;
+        let (generation, link_no, replid) = (redis.generation, redis.link_no, redis.replid);
+        let from = (host, generation);
+        redis.link = ReplicaLink::Loading(FullSync {
+            from,
+            replid,
+            offset: 0,
+            data,
+            started_at: started,
+            ends_at: until,
+        });
+        self.schedule_at(until, SimEvent::FullSyncStep { host, generation, link_no });
+    }
+
+    /// Hive and Redis start, and Redis has a copy from its own disk. The file also has its replication id and offset.
+    pub fn start_from_file(&mut self, host: usize, file: &SimRedis) {
+        self.start_node(host);
+        let redis = &mut self.hosts[host].redis;
+        (redis.data, redis.replid, redis.offset) = (file.data, file.replid, file.offset);
+    }
+
+    /// Somebody else's Redis, a master with data of its own, takes this address. Its host number.
+    pub fn add_foreign_redis(&mut self, ip: IpAddr, foreign: ForeignRedis) -> usize {
+        let host = self.hosts.len();
+        self.add_host(host);
+        self.hosts[host].host_ip = ip;
+        self.hosts[host].listed = false;
+        self.hosts[host].foreign = Some(foreign);
+        self.start_redis(host);
+        let mut data = self.history.new_lineage();
+        (0..self.rng.between(1, 40)).for_each(|_| {
+            self.history.write(&mut data);
+        });
+        let redis = &mut self.hosts[host].redis;
+        redis.promote(&mut self.rng);
+        redis.open_backlog(&mut self.rng);
+        redis.data = data;
+        redis.offset += self.rng.between(100, 1 << 20);
+        self.log(host, || format!("a stranger's redis takes {ip} ({foreign:?})"));
+        host
+    }
+}
+
+impl World {
+    pub fn freeze_sidecar(&mut self, host: usize, duration: Micros) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|sidecar| !sidecar.frozen)
+        else {
+            return;
+        };
+        sidecar.frozen = true;
+        self.net.record_host_fault(self.now, host);
+        self.log(host, || format!("hive is frozen for {} ms", duration / MS));
+        self.schedule_in(duration, SimEvent::ThawSidecar { host });
+    }
+
+    pub fn thaw_sidecar(&mut self, host: usize) {
+        self.net.record_host_fault(self.now, host);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|sidecar| sidecar.frozen)
+        else {
+            return;
+        };
+        sidecar.frozen = false;
+        let generation = sidecar.generation;
+        self.log(host, || "hive wakes".into());
+        self.restart_hold_timer(host);
+        self.resume_proxies(host);
+        self.handle_wake(host, generation);
+    }
+
+    pub fn freeze_redis(&mut self, host: usize, duration: Micros) {
+        if self.hosts[host].redis.alive && !self.hosts[host].redis.frozen {
+            self.hosts[host].redis.frozen = true;
+            self.net.record_host_fault(self.now, host);
+            self.log(host, || format!("redis is frozen for {} ms", duration / MS));
+            self.schedule_in(duration, SimEvent::ThawRedis { host });
+        }
+    }
+
+    pub fn thaw_redis(&mut self, host: usize) {
+        self.net.record_host_fault(self.now, host);
+        if self.hosts[host].redis.alive && self.hosts[host].redis.frozen {
+            self.hosts[host].redis.frozen = false;
+            self.log(host, || "redis wakes".into());
+            self.execute_queued(host);
+            self.notify_redis_change(host, 500);
+        }
+    }
+
+    /// A script runs: everything is answered with `-BUSY`.
+    pub fn run_slow_script(&mut self, host: usize, duration: Micros) {
+        self.net.record_host_fault(self.now, host);
+        self.hosts[host].redis.busy_until = self.now + duration;
+        self.log(host, || format!("redis is busy for {} ms", duration / MS));
+        self.notify_redis_change(host, 500);
+    }
+
+    /// `CLIENT KILL TYPE normal`: every connection of a hive to this Redis closes; new ones are taken.
+    pub fn kill_connections(&mut self, host: usize) {
+        self.log(host, || "redis closes all connections of clients".into());
+        let generation = self.hosts[host].redis.generation;
+        self.notify_redis_change(host, 500);
+        for other in &mut self.hosts {
+            let watch = other.sidecar.as_mut().and_then(|sidecar| sidecar.watch.as_mut());
+            if let Some(watch) = watch.filter(|watch| watch.process == Some((host, generation))) {
+                watch.process = None;
+            }
+        }
+    }
+}
+
+impl World {
+    /// SIGTERM for the hive alone; a second one ends it at once.
+    pub fn stop_sidecar(&mut self, host: usize) {
+        let now = self.now;
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let (generation, second_signal) =
+            (sidecar.generation, sidecar.stopping_since.replace(now).is_some());
+        if second_signal {
+            self.log(host, || "hive is told to stop once more".into());
+            return self.exit_sidecar(host);
+        }
+        self.log(host, || "hive is told to stop".into());
+        self.deliver(host, generation, Input::Stop);
+    }
+
+    /// The pod is deleted: its hive is told to stop, its Redis stops after it, its address goes.
+    pub fn delete_pod(&mut self, host: usize) {
+        if self.hosts[host].terminating {
+            return;
+        }
+        self.hosts[host].terminating = true;
+        if self.hosts[host].sidecar.is_none() {
+            return self.exit_sidecar(host);
+        }
+        self.stop_sidecar(host);
+    }
+
+    /// The hive gave up everything it held: it ends when its clients have gone.
+    pub fn start_drain(&mut self, host: usize) {
+        let (shortest, longest) = self.config.drain_time;
+        let drain = self.rng.between(shortest, longest);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        sidecar.exits_at = Some(self.now + drain);
+        let generation = sidecar.generation;
+        self.log(host, || format!("hive may end, in {} ms", drain / MS));
+        // It stays after all when it reads that the first key was written.
+        let copy = self.running_sidecar(host).election.local_copy().0.map(|copy| copy.info);
+        if !copy.is_some_and(|it| it.upstream.is_none() && it.keys == 0) {
+            self.check_last_copy(host);
+        }
+        self.schedule_in(drain, SimEvent::DrainEnd { host, generation });
+    }
+
+    /// Other hives need it again.
+    pub fn cancel_drain(&mut self, host: usize) {
+        let now = self.now;
+        if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
+            sidecar.exits_at = None;
+            sidecar.stopping_since = Some(now);
+            self.log(host, || "hive must stay".into());
+        }
+    }
+
+    pub fn handle_drain_end(&mut self, host: usize, generation: u32) {
+        let now = self.now;
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        if sidecar.exits_at.is_none_or(|at| now < at) {
+            return;
+        }
+        if sidecar.frozen
+            || sidecar.election.deadline().0 <= now + sidecar.clock_offset
+            || !sidecar.election.confirm_exit()
+        {
+            return self.schedule_in(50 * MS, SimEvent::DrainEnd { host, generation });
+        }
+        self.check_last_copy(host);
+        self.exit_sidecar(host);
+    }
+
+    pub fn exit_sidecar(&mut self, host: usize) {
+        self.crash_sidecar(host);
+        if self.hosts[host].terminating && !self.hosts[host].deleted {
+            self.crash_redis(host);
+            self.hosts[host].deleted = true;
+            self.hosts[host].has_writer = false;
+            // The network forgets the address; nobody answers there any more.
+            self.power_off(host);
+            self.update_dns();
+        }
+    }
+
+    /// A new, empty pod on an address of its own. `None` where the world has no room for it.
+    pub fn new_pod(&mut self) -> Option<usize> {
+        let host = self.add_pod_host()?;
+        self.start_node(host);
+        Some(host)
+    }
+
+    /// A new, empty pod on an address of its own, with the name of an older one.
+    pub fn new_pod_named(&mut self, name_index: usize) -> usize {
+        let host = self.add_pod_host().expect("the test left room");
+        self.hosts[host].name_index = name_index;
+        self.start_node(host);
+        host
+    }
+
+    /// A new pod whose hive has another name.
+    pub fn new_pod_of_other_hive(&mut self) -> usize {
+        let host = self.add_pod_host().expect("the test left room");
+        self.hosts[host].other_hive_name = true;
+        self.start_node(host);
+        host
+    }
+
+    pub fn add_pod_host(&mut self) -> Option<usize> {
+        let host = self.hosts.len();
+        if host >= MAX_PODS {
+            return None;
+        }
+        self.add_host(host);
+        let taken = |ip| self.hosts[..host].iter().any(|machine| machine.host_ip == ip);
+        let free = (0..60).map(|n| host_ip(180, n)).find(|ip| !taken(*ip));
+        self.hosts[host].host_ip = free.unwrap_or(self.hosts[host].host_ip);
+        self.net.record_host_fault(self.now, host);
+        self.update_dns();
+        let ip = self.hosts[host].host_ip;
+        self.log(host, || format!("a new pod, {ip}"));
+        Some(host)
+    }
+
+    /// One step of a rolling replacement: a new pod starts, is waited for or not, and the old one is
+    /// told to stop. The new one.
+    pub fn replace_pod(&mut self, old: usize, wait: Micros) -> Option<usize> {
+        let new = self.new_pod()?;
+        if self.hosts[old].has_writer {
+            self.start_writer(new);
+        }
+        self.run_until(wait, |world| world.is_in_sync(new));
+        self.delete_pod(old);
+        Some(new)
+    }
+}

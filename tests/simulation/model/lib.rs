@@ -1,0 +1,32 @@
+//! A deterministic simulator for the election. The election and the peer codec are the real ones.
+//! Everything around them is a model on a virtual clock: the rest of the sidecar, Redis, the
+//! network, DNS and clients. A seed determines a whole run, so every failure can be replayed.
+//!
+//! All state is in one [`world::World`], and each module adds the methods of its subject to it.
+//! A test either scripts a world ([`scenario`]) or lets random faults strike it ([`seeded_run`]).
+//! The invariants are checked in both cases.
+//!
+//! Two terms appear everywhere:
+//!
+//! - A *host* is one pod with a sidecar and a Redis. It is named by its index in `World::hosts`.
+//! - A *generation* counts how often a process was started on a host. An event carries the
+//!   generation of the process that it is meant for, so that a restarted process does not get it.
+//!
+//! The order of random draws and of scheduled events decides what a seed does. A refactoring must
+//! keep both.
+
+pub mod clients;
+pub mod faults;
+pub mod history;
+pub mod hosts;
+pub mod invariants;
+pub mod network;
+pub mod orders;
+pub mod queries;
+pub mod redis;
+#[path = "../../support/rng.rs"]
+pub mod rng;
+pub mod scenario;
+pub mod seeded_run;
+pub mod sidecar;
+pub mod world;

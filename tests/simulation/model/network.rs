@@ -1,0 +1,614 @@
+//! The network: paths that faults can cut, latency and loss, the links between sidecars with their
+//! dials and frames, and DNS.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hive_election::{DialResult, Frame, Input, Message, NodeId};
+use hive_peer::codec::{decode_frame, encode};
+
+use crate::hosts::PEER_PORT;
+use crate::rng::Rng;
+use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
+
+/// No world has more hosts than this.
+pub const MAX_HOSTS: usize = 32;
+
+const DIAL_INTERVAL: Micros = 200 * MS;
+
+/// A dial that gets no answer ends after this.
+const DIAL_TIMEOUT: Micros = 200 * MS;
+
+/// A link that was silent for this long is given up and dialled anew.
+const LINK_TIMEOUT: Micros = 3 * SEC;
+
+/// A link that was silent for this long is doubted: the address is dialled beside it.
+const REDIAL_AFTER: Micros = 1_200 * MS;
+
+/// What a dial finds where the kernel accepts and the hive behind it sleeps.
+const FROZEN_DIAL_RESULT: DialResult = DialResult::Foreign;
+
+/// Marks a dial round that is not the regular one.
+pub const EXTRA_DIAL_ROUND: u32 = 1 << 31;
+
+/// The two kinds of traffic a fault can hit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    Peer,
+    Redis,
+}
+
+/// What happens to a packet from one host to another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum PathState {
+    #[default]
+    Open,
+    /// It vanishes.
+    Dropped,
+    /// It is answered with RST.
+    Refused,
+    /// It is answered with "no route to host": nobody is known to be there, or to have gone.
+    NoRoute,
+}
+
+/// The mood of the whole network.
+#[derive(Clone, Copy, Debug)]
+pub struct NetworkConditions {
+    /// Frames lost, of a thousand.
+    pub loss: u64,
+    /// Frames that come twice, of a thousand.
+    pub duplicated: u64,
+    /// Frames that come late, of a thousand.
+    pub delayed: u64,
+    /// How late, at most.
+    pub max_delay: Micros,
+}
+
+impl NetworkConditions {
+    pub const PERFECT: NetworkConditions =
+        NetworkConditions { loss: 0, duplicated: 0, delayed: 0, max_delay: 0 };
+}
+
+#[derive(Debug)]
+pub struct Network {
+    peer: [[PathState; MAX_HOSTS]; MAX_HOSTS],
+    redis: [[PathState; MAX_HOSTS]; MAX_HOSTS],
+    /// What connections of one host to the Redis port of another one meet, beside what the paths do.
+    redis_firewall: [[PathState; MAX_HOSTS]; MAX_HOSTS],
+    /// When something last went wrong between two hosts (both orders hold the same).
+    last_fault_at: [[Micros; MAX_HOSTS]; MAX_HOSTS],
+    /// Links by (lower, higher) host.
+    links: Vec<Option<PeerLink>>,
+    pub conditions: NetworkConditions,
+    /// How much longer every packet takes: all hosts are at sites of their own.
+    pub extra_latency: Micros,
+}
+
+impl Network {
+    pub fn new() -> Network {
+        Network {
+            peer: [[PathState::Open; MAX_HOSTS]; MAX_HOSTS],
+            redis: [[PathState::Open; MAX_HOSTS]; MAX_HOSTS],
+            redis_firewall: [[PathState::Open; MAX_HOSTS]; MAX_HOSTS],
+            last_fault_at: [[0; MAX_HOSTS]; MAX_HOSTS],
+            links: vec![None; MAX_HOSTS * MAX_HOSTS],
+            conditions: NetworkConditions::PERFECT,
+            extra_latency: 0,
+        }
+    }
+
+    pub fn path(&self, from: usize, to: usize, port: Port) -> PathState {
+        match port {
+            _ if from == to => PathState::Open,
+            Port::Peer => self.peer[from][to],
+            Port::Redis => self.redis[from][to],
+        }
+    }
+
+    /// Whether a connection can be used: both directions carry.
+    pub fn is_open(&self, a: usize, b: usize, port: Port) -> bool {
+        self.path(a, b, port) == PathState::Open && self.path(b, a, port) == PathState::Open
+    }
+
+    /// What a connection from a client's host to the Redis of another host meets.
+    pub fn redis_path(&self, client: usize, server: usize) -> PathState {
+        if client == server {
+            return PathState::Open;
+        }
+        let firewall = self.redis_firewall[client][server];
+        let return_path = self.redis[server][client];
+        [firewall, self.redis[client][server], return_path]
+            .into_iter()
+            .find(|p| *p != PathState::Open)
+            .unwrap_or_default()
+    }
+
+    /// Whether a connection to the Redis of another host can be used.
+    pub fn can_reach_redis(&self, client: usize, server: usize) -> bool {
+        self.redis_path(client, server) == PathState::Open
+    }
+
+    /// Opens or shuts the Redis port of one host for another one.
+    pub fn set_firewall(&mut self, now: Micros, client: usize, server: usize, path: PathState) {
+        self.redis_firewall[client][server] = path;
+        self.record_fault(now, client, server);
+    }
+
+    /// Sets one direction of one kind of traffic.
+    pub fn set_path(&mut self, now: Micros, from: usize, to: usize, port: Port, path: PathState) {
+        let table = match port {
+            Port::Peer => &mut self.peer,
+            Port::Redis => &mut self.redis,
+        };
+        table[from][to] = path;
+        self.record_fault(now, from, to);
+    }
+
+    /// Notes that something went wrong between two hosts.
+    pub fn record_fault(&mut self, now: Micros, a: usize, b: usize) {
+        self.last_fault_at[a][b] = now;
+        self.last_fault_at[b][a] = now;
+    }
+
+    /// Notes that something went wrong at one host.
+    pub fn record_host_fault(&mut self, now: Micros, host: usize) {
+        (0..MAX_HOSTS).for_each(|other| self.record_fault(now, host, other));
+    }
+
+    /// Whether all went well between two hosts for this long.
+    pub fn is_stable(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
+        now - self.last_fault_at[a][b].min(now) >= duration
+            && self.is_open(a, b, Port::Peer)
+            && self.can_reach_redis(a, b)
+            && self.can_reach_redis(b, a)
+    }
+
+    /// Whether something went wrong between two hosts within this span.
+    pub fn had_fault(&self, now: Micros, a: usize, b: usize, duration: Micros) -> bool {
+        now - self.last_fault_at[a][b].min(now) < duration
+    }
+
+    pub fn link(&self, a: usize, b: usize) -> Option<PeerLink> {
+        self.links[link_index(a, b)]
+    }
+
+    pub fn link_mut(&mut self, a: usize, b: usize) -> &mut Option<PeerLink> {
+        &mut self.links[link_index(a, b)]
+    }
+
+    /// How long a small packet takes.
+    pub fn delay(&self, rng: &mut Rng) -> Micros {
+        let conditions = self.conditions;
+        let base = rng.between(80, 600) + self.extra_latency;
+        if conditions.delayed > 0 && rng.chance(conditions.delayed, 1_000) {
+            base + rng.between(MS, conditions.max_delay.max(2 * MS))
+        } else {
+            base
+        }
+    }
+
+    /// The delays of the copies of one frame that arrive: none, one or two.
+    pub fn deliveries(&self, rng: &mut Rng) -> [Option<Micros>; 2] {
+        let conditions = self.conditions;
+        if conditions.loss > 0 && rng.chance(conditions.loss, 1_000) {
+            return [None, None];
+        }
+        let twice = conditions.duplicated > 0 && rng.chance(conditions.duplicated, 1_000);
+        [Some(self.delay(rng)), twice.then(|| self.delay(rng))]
+    }
+}
+
+fn link_index(a: usize, b: usize) -> usize {
+    a.min(b) * MAX_HOSTS + a.max(b)
+}
+
+impl World {
+    /// Sets one direction between two hosts.
+    pub fn set_path(&mut self, from: usize, to: usize, peer: bool, redis: bool, path: PathState) {
+        if peer {
+            self.net.set_path(self.now, from, to, Port::Peer, path);
+        }
+        if redis {
+            self.net.set_path(self.now, from, to, Port::Redis, path);
+        }
+        self.reset_refused_links();
+    }
+
+    /// Traffic between two hosts is dropped, both ways.
+    pub fn partition(&mut self, a: usize, b: usize, peer: bool, redis: bool) {
+        self.set_path(a, b, peer, redis, PathState::Dropped);
+        self.set_path(b, a, peer, redis, PathState::Dropped);
+    }
+
+    pub fn partition_groups(&mut self, one: &[usize], other: &[usize]) {
+        one.iter().for_each(|a| other.iter().for_each(|b| self.partition(*a, *b, true, true)));
+    }
+
+    /// One host is parted from all others.
+    pub fn isolate(&mut self, host: usize, peer: bool, redis: bool) {
+        (0..self.hosts.len())
+            .filter(|b| *b != host)
+            .for_each(|b| self.partition(host, b, peer, redis));
+    }
+
+    /// What one host finds at the Redis port of another one.
+    pub fn block_redis_port(&mut self, client: usize, server: usize, path: PathState) {
+        self.net.set_firewall(self.now, client, server, path);
+        self.notify_redis_change(server, 500);
+    }
+
+    /// All paths are open again.
+    pub fn heal_network(&mut self) {
+        for a in 0..self.hosts.len() {
+            for b in 0..self.hosts.len() {
+                for port in [Port::Peer, Port::Redis] {
+                    if self.net.path(a, b, port) != PathState::Open {
+                        self.net.set_path(self.now, a, b, port, PathState::Open);
+                    }
+                }
+                if !self.net.can_reach_redis(a, b) {
+                    self.net.set_firewall(self.now, a, b, PathState::Open);
+                }
+            }
+        }
+        self.log(0, || "---- all paths open ----".into());
+        self.reset_links_of_dead_sidecars();
+    }
+}
+
+/// A link between two hives: which processes hold it, and when each side heard the other one last.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct PeerLink {
+    /// The lives of the lower and the higher host's hive.
+    pub generations: (u32, u32),
+    /// When the lower and the higher host last received over it.
+    pub received_at: (Micros, Micros),
+    /// Whether the lower and the higher host reported its own dial.
+    pub dialled: (bool, bool),
+    /// When the newest frame to the lower and to the higher host arrives: none overtakes it.
+    pub last_arrival: (Micros, Micros),
+}
+
+/// When this side heard the other one last, and whether it dialled.
+fn own_link_state(link: &PeerLink, low: bool) -> (Micros, bool) {
+    if low { (link.received_at.0, link.dialled.0) } else { (link.received_at.1, link.dialled.1) }
+}
+
+fn own_and_peer(generations: (u32, u32), low: bool) -> (u32, u32) {
+    if low { generations } else { (generations.1, generations.0) }
+}
+
+/// A frame on its way, as all its receivers read it.
+pub type SharedFrame = Arc<Frame>;
+
+/// What one core says the codec must be able to carry.
+pub fn codec_round_trip(frame: &Frame) -> SharedFrame {
+    Arc::new(decode_frame(&encode(frame)).expect("the codec reads what it wrote"))
+}
+
+impl World {
+    pub fn broadcast(&mut self, host: usize, frame: Frame) {
+        if self.is_suppressed(host, &frame) {
+            return;
+        }
+        self.check_heartbeat(host, &frame);
+        self.log_frame(host, None, &frame);
+        let shared = codec_round_trip(&frame);
+        for other in 0..self.hosts.len() {
+            if other != host {
+                self.transmit(host, other, &shared);
+            }
+        }
+    }
+
+    pub fn send(&mut self, host: usize, to: NodeId, frame: Frame) {
+        let Some(other) = self.host_at(to.ip).filter(|other| *other != host) else { return };
+        if !self.is_suppressed(host, &frame) {
+            self.check_vote(host, to, &frame);
+            self.record_sent_frame(to, &frame);
+            self.log_frame(host, Some(other), &frame);
+            self.transmit(host, other, &codec_round_trip(&frame));
+        }
+    }
+
+    /// Hives that are made to keep a kind of frame to themselves.
+    pub fn is_suppressed(&self, host: usize, frame: &Frame) -> bool {
+        match frame.message {
+            Message::Vote(_) => self.hosts[host].drops_votes,
+            Message::VoteRequest(_) => self.hosts[host].drops_vote_requests,
+            _ => false,
+        }
+    }
+
+    pub fn log_frame(&mut self, host: usize, to: Option<usize>, frame: &Frame) {
+        if self.run_log.is_enabled() && frame.heartbeat().is_none() {
+            let to = to.map_or("all", host_name);
+            let mut text = format!("{:?}", frame.message);
+            text.truncate(160);
+            self.log(host, || format!("-> {to}: {text}"));
+        }
+    }
+
+    pub fn transmit(&mut self, from: usize, to: usize, shared: &SharedFrame) {
+        let Some(link) = self.net.link(from, to) else { return };
+        if self.net.path(from, to, Port::Peer) != PathState::Open || !self.hosts[to].powered {
+            return;
+        }
+        let generations =
+            if from < to { link.generations } else { (link.generations.1, link.generations.0) };
+        let copies = self.net.deliveries(&mut self.rng);
+        if copies[0].is_none() {
+            self.net.record_fault(self.now, from, to);
+        }
+        for delay in copies.into_iter().flatten() {
+            let mut at = self.now + delay;
+            if let Some(link) = self.net.link_mut(from, to) {
+                let last =
+                    if from < to { &mut link.last_arrival.1 } else { &mut link.last_arrival.0 };
+                at = at.max(*last);
+                *last = at;
+            }
+            if at > self.now + 15 * MS {
+                self.net.record_fault(self.now, from, to);
+            }
+            self.schedule_at(at, SimEvent::Frame { from, to, generations, frame: shared.clone() });
+        }
+    }
+
+    /// Frames of one hive to another one arrive no earlier than after this span.
+    pub fn delay_frames(&mut self, from: usize, to: usize, duration: Micros) {
+        let until = self.now + duration;
+        if let Some(link) = self.net.link_mut(from, to) {
+            *(if from < to { &mut link.last_arrival.1 } else { &mut link.last_arrival.0 }) = until;
+        }
+    }
+
+    pub fn handle_frame(
+        &mut self,
+        from: usize,
+        to: usize,
+        generations: (u32, u32),
+        shared: &SharedFrame,
+    ) {
+        let now = self.now;
+        if self.net.path(from, to, Port::Peer) != PathState::Open {
+            return;
+        }
+        let Some(link) = self.net.link_mut(from, to) else { return };
+        let link_generations =
+            if from < to { link.generations } else { (link.generations.1, link.generations.0) };
+        if link_generations != generations {
+            return;
+        }
+        if from < to {
+            link.received_at.1 = now
+        } else {
+            link.received_at.0 = now
+        }
+        self.deliver(to, generations.1, Input::Frame(Box::new(Frame::clone(shared))));
+    }
+
+    /// Every wanted address that is not linked by an own dial is dialled; dead links are noticed.
+    pub fn dial_round(&mut self, host: usize, tagged_generation: u32) {
+        let generation = tagged_generation & !EXTRA_DIAL_ROUND;
+        if self.sidecar(host, generation).is_none() {
+            return;
+        }
+        if tagged_generation & EXTRA_DIAL_ROUND == 0 {
+            let jitter = self.rng.between(0, 20 * MS);
+            self.schedule_in(DIAL_INTERVAL + jitter, SimEvent::DialRound { host, generation });
+        }
+        if self.running_sidecar(host).frozen {
+            return;
+        }
+        self.drop_dead_links(host, generation);
+        for at in 0..self.running_sidecar(host).dial_targets.len() {
+            let addr = self.running_sidecar(host).dial_targets[at];
+            if self.wants_dial(host, addr) {
+                let delay = self.net.delay(&mut self.rng);
+                let dial = SimEvent::DialDone { host, generation, addr: addr.ip, timed_out: false };
+                self.schedule_in(delay, dial);
+            }
+        }
+    }
+
+    pub fn wants_dial(&self, host: usize, addr: NodeId) -> bool {
+        let Some(other) = self.host_at(addr.ip) else { return true };
+        if other == host {
+            return false;
+        }
+        let Some(link) = self.net.link(host, other) else { return true };
+        let (received_at, dialled) = own_link_state(&link, host < other);
+        !dialled || self.now - received_at > REDIAL_AFTER
+    }
+
+    pub fn finish_dial(&mut self, host: usize, generation: u32, ip: IpAddr, silent: bool) {
+        if self.sidecar(host, generation).is_none_or(|sidecar| sidecar.frozen) {
+            return;
+        }
+        let addr = NodeId::new(ip, PEER_PORT);
+        if silent {
+            return self.deliver_dial_result(host, generation, addr, DialResult::Silent);
+        }
+        let wait = SimEvent::DialDone { host, generation, addr: ip, timed_out: true };
+        let Some(other) = self.host_at(ip) else { return self.schedule_in(DIAL_TIMEOUT, wait) };
+        if other == host {
+            return self.deliver_dial_result(host, generation, addr, DialResult::Myself);
+        }
+        if self.net.path(host, other, Port::Peer) == PathState::Refused {
+            return self.deliver_dial_result(host, generation, addr, DialResult::Refused);
+        }
+        if !self.net.is_open(host, other, Port::Peer) {
+            return self.schedule_in(DIAL_TIMEOUT, wait);
+        }
+        let outcome = match self.hosts[other].sidecar.as_ref() {
+            None => DialResult::Refused,
+            Some(sidecar) if sidecar.frozen => FROZEN_DIAL_RESULT,
+            Some(_) if self.hosts[host].other_hive_name != self.hosts[other].other_hive_name => {
+                DialResult::Foreign
+            }
+            Some(sidecar) => {
+                DialResult::Node { node: sidecar.me, incarnation: sidecar.incarnation }
+            }
+        };
+        if matches!(outcome, DialResult::Node { .. }) {
+            self.connect(host, other);
+        }
+        self.deliver_dial_result(host, generation, addr, outcome);
+    }
+
+    /// A link between two running hives, dialled by the first one.
+    pub fn connect(&mut self, host: usize, other: usize) {
+        let (low, high) = (host.min(other), host.max(other));
+        let generations =
+            (self.running_sidecar(low).generation, self.running_sidecar(high).generation);
+        let now = self.now;
+        let link = self.net.link_mut(host, other);
+        if link.is_none_or(|link| link.generations != generations) {
+            let (received_at, dialled, last) = ((now, now), (false, false), (now, now));
+            *link = Some(PeerLink { generations, received_at, dialled, last_arrival: last });
+        }
+        if let Some(link) = link {
+            if host == low { link.dialled.0 = true } else { link.dialled.1 = true }
+        }
+    }
+
+    pub fn drop_dead_links(&mut self, host: usize, generation: u32) {
+        for other in 0..self.hosts.len() {
+            let Some(link) = self.net.link(host, other) else { continue };
+            // A link that carries one way only is kept: frames still come out of it.
+            let received_at = link.received_at.0.max(link.received_at.1);
+            let (own, peer) = own_and_peer(link.generations, host < other);
+            let current = self.hosts[other].sidecar.as_ref().map(|sidecar| sidecar.generation);
+            let dead = current != Some(peer) && self.hosts[other].powered;
+            let reset = dead && self.net.is_open(host, other, Port::Peer);
+            if own != generation || reset || self.now - received_at > LINK_TIMEOUT {
+                self.drop_link(host, other);
+            }
+        }
+    }
+
+    /// Hives have died or hosts came back: their ends of links answer with RST where that gets through.
+    pub fn reset_links_of_dead_sidecars(&mut self) {
+        for low in 0..self.hosts.len() {
+            for high in low + 1..self.hosts.len() {
+                let Some(link) = self.net.link(low, high) else { continue };
+                let generations =
+                    [low, high].map(|at| self.hosts[at].sidecar.as_ref().map(|h| h.generation));
+                let dead = [
+                    generations[0] != Some(link.generations.0),
+                    generations[1] != Some(link.generations.1),
+                ];
+                let reachable = self.hosts[low].powered
+                    && self.hosts[high].powered
+                    && self.net.is_open(low, high, Port::Peer);
+                if (dead[0] || dead[1]) && reachable {
+                    self.drop_link(low, high);
+                }
+            }
+        }
+    }
+
+    /// Links over a path that now answers with RST.
+    pub fn reset_refused_links(&mut self) {
+        for low in 0..self.hosts.len() {
+            for high in low + 1..self.hosts.len() {
+                let refused = self.net.path(low, high, Port::Peer) == PathState::Refused
+                    || self.net.path(high, low, Port::Peer) == PathState::Refused;
+                if refused && self.net.link(low, high).is_some() {
+                    self.drop_link(low, high);
+                }
+            }
+        }
+    }
+
+    /// Ends a link: the sides that still run hear of it and dial anew.
+    pub fn drop_link(&mut self, a: usize, b: usize) {
+        let (low, high) = (a.min(b), a.max(b));
+        let Some(link) = self.net.link_mut(a, b).take() else { return };
+        self.net.record_fault(self.now, a, b);
+        self.link_down(low, link.generations.0, high, link.generations.1);
+        self.link_down(high, link.generations.1, low, link.generations.0);
+    }
+
+    pub fn link_down(&mut self, host: usize, generation: u32, other: usize, other_generation: u32) {
+        if self.sidecar(host, generation).is_none() {
+            return;
+        }
+        let Some((node, incarnation)) = self.invariants.identity(other, other_generation) else {
+            return;
+        };
+        self.schedule_input(400, host, generation, Input::LinkDown { node, incarnation });
+        self.schedule_in(
+            600,
+            SimEvent::DialRound { host, generation: generation | EXTRA_DIAL_ROUND },
+        );
+    }
+}
+
+/// How answers go wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DnsMode {
+    /// What is listed now.
+    Live,
+    /// What was listed this long ago.
+    Stale(Micros),
+    /// SERVFAIL, timeouts, an empty answer.
+    Failing,
+    /// There is no such name.
+    NxDomain,
+    /// One address family fails: a part of the list.
+    Partial,
+    /// A cache that shows this host only itself.
+    OnlySelf,
+}
+
+#[derive(Debug)]
+pub struct SimDns {
+    /// What was listed since when, oldest first.
+    history: Vec<(Micros, Vec<NodeId>)>,
+    modes: [DnsMode; MAX_HOSTS],
+}
+
+impl SimDns {
+    pub fn new() -> SimDns {
+        SimDns { history: vec![(0, Vec::new())], modes: [DnsMode::Live; MAX_HOSTS] }
+    }
+
+    /// The list changed.
+    pub fn set_records(&mut self, now: Micros, mut nodes: Vec<NodeId>) {
+        nodes.sort_unstable();
+        nodes.dedup();
+        if self.history.last().is_none_or(|(_, last)| *last != nodes) {
+            self.history.push((now, nodes));
+        }
+    }
+
+    pub fn set_mode(&mut self, host: usize, mode: DnsMode) {
+        self.modes[host] = mode;
+    }
+
+    pub fn set_all_modes(&mut self, mode: DnsMode) {
+        self.modes.fill(mode);
+    }
+
+    /// What one host is told.
+    pub fn resolve(&self, now: Micros, host: usize, me: NodeId) -> Input {
+        let records_at = |time: Micros| {
+            let known = self.history.iter().rev().find(|(since, _)| *since <= time);
+            known.map(|(_, nodes)| nodes.clone()).unwrap_or_default()
+        };
+        let nodes = match self.modes[host] {
+            DnsMode::Live => records_at(now),
+            DnsMode::Stale(age) => records_at(now.saturating_sub(age)),
+            DnsMode::Failing => Vec::new(),
+            DnsMode::NxDomain => return Input::DnsResolved(Vec::new()),
+            DnsMode::Partial => {
+                let half = records_at(now).into_iter().enumerate().filter(|(i, _)| i % 2 == 0);
+                return Input::DnsPartiallyResolved(half.map(|(_, node)| node).collect());
+            }
+            DnsMode::OnlySelf => vec![me],
+        };
+        if nodes.is_empty() { Input::DnsFailed } else { Input::DnsResolved(nodes) }
+    }
+}

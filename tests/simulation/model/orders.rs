@@ -1,0 +1,429 @@
+//! Commands from a sidecar to a Redis: the orders of the election, fences and settings. A command
+//! takes time, can wait inside a frozen Redis, and is lost if its connection is reset.
+
+use hive_election::{
+    Input, Master, OrderError, RedisAddr, RedisOrder, ReplicationInfo, RunId, Target,
+};
+
+use crate::redis::QueuedCommand;
+use crate::world::{MS, Micros, SEC, SimEvent, World};
+
+/// How long an order over the connection to the watched master may remain unanswered.
+const WATCHED_ORDER_TIMEOUT: Micros = SEC;
+
+/// The same for the local Redis.
+const LOCAL_ORDER_TIMEOUT: Micros = 7 * SEC;
+
+/// A Redis that is told to save its copy lets no write in for so long.
+const RESCUE_PAUSE: Micros = 10 * SEC;
+
+/// An order that has not ended.
+pub struct PendingOrder {
+    pub id: u64,
+    pub run_id: RunId,
+    pub order: RedisOrder,
+    pub order_no: u32,
+    /// Host and life of the Redis it goes to; `None`: there is no connection.
+    pub process: Option<(usize, u32)>,
+    /// The copy to be rescued is saved.
+    pub saved: bool,
+}
+
+pub struct PendingFence {
+    pub to: RedisAddr,
+    pub process: (usize, u32),
+}
+
+/// Where an order that is out is kept: one for each Redis it may be for.
+pub fn order_slot(target: Target) -> usize {
+    match target {
+        Target::Local => 0,
+        Target::Watched => 1,
+    }
+}
+
+impl World {
+    /// A hive gives an order: one that is still out at the same Redis is given up.
+    pub fn send_order(
+        &mut self,
+        host: usize,
+        id: u64,
+        target: Target,
+        run_id: RunId,
+        order: RedisOrder,
+    ) {
+        let own = (host, self.hosts[host].redis.generation);
+        let max_delay = self.hosts[host].order_delay.max(200);
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        sidecar.order_no += 1;
+        let (generation, order_no) = (sidecar.generation, sidecar.order_no);
+        let (process, timeout) = match target {
+            Target::Local => (Some(own), LOCAL_ORDER_TIMEOUT),
+            Target::Watched => {
+                (sidecar.watch.as_ref().and_then(|w| w.process), WATCHED_ORDER_TIMEOUT)
+            }
+        };
+        let slot = order_slot(target);
+        sidecar.orders[slot] =
+            Some(PendingOrder { id, run_id, order, order_no, process, saved: false });
+        let delay = self.rng.between(100, max_delay);
+        self.schedule_in(delay, SimEvent::Order { host, generation, order_no });
+        self.schedule_in(timeout, SimEvent::OrderTimeout { host, generation, order_no });
+    }
+
+    pub fn handle_order(&mut self, host: usize, generation: u32, order_no: u32) {
+        let (now, stuck) = (self.now, self.hosts[host].drops_vote_requests);
+        let Some(order) = self.pending_order(host, generation, order_no) else { return };
+        let (run_id, command, saved) = (order.run_id, order.order, order.saved);
+        let Some((server, server_generation)) = order.process else {
+            return self.send_order_reply(host, generation, order_no, Err(OrderError::Gone));
+        };
+        if !self.net.can_reach_redis(host, server) {
+            return self.schedule_in(50 * MS, SimEvent::Order { host, generation, order_no });
+        }
+        let redis = &mut self.hosts[server].redis;
+        // The local Redis is asked for wherever it is; the other one has its connection.
+        if !redis.alive || (server != host && redis.generation != server_generation) {
+            return self.send_order_reply(host, generation, order_no, Err(OrderError::Gone));
+        }
+        if redis.run_id != run_id {
+            return self.send_order_reply(host, generation, order_no, Err(OrderError::OtherRun));
+        }
+        if stuck && matches!(command, RedisOrder::Promote { .. }) {
+            return;
+        }
+        if redis.frozen {
+            redis.queued.push(QueuedCommand::Order { host, generation, order_no });
+        } else if redis.is_busy(now) || redis.is_loading() {
+            self.schedule_in(50 * MS, SimEvent::Order { host, generation, order_no });
+        } else if command == RedisOrder::Rescue && !saved {
+            self.start_rescue_save(host, generation, order_no, server);
+        } else {
+            self.store_metadata(host, generation);
+            let outcome = self.apply_order(server, command);
+            self.send_order_reply(host, generation, order_no, outcome);
+        }
+    }
+
+    /// A rescue begins: a master's writes wait, and after a while the copy is saved.
+    pub fn start_rescue_save(
+        &mut self,
+        host: usize,
+        generation: u32,
+        order_no: u32,
+        server: usize,
+    ) {
+        if self.hosts[server].redis.is_master() {
+            self.pause_writes(server, RESCUE_PAUSE);
+            self.hosts[server].redis.paused_to_save = true;
+        }
+        if let Some(order) = self.pending_order(host, generation, order_no) {
+            order.saved = true;
+        }
+        let duration = self.rng.between(20 * MS, 300 * MS);
+        self.schedule_in(duration, SimEvent::Order { host, generation, order_no });
+    }
+
+    pub fn pending_order(
+        &mut self,
+        host: usize,
+        generation: u32,
+        order_no: u32,
+    ) -> Option<&mut PendingOrder> {
+        let sidecar = self.sidecar(host, generation)?;
+        sidecar.orders.iter_mut().flatten().find(|order| order.order_no == order_no)
+    }
+
+    pub fn send_order_reply(
+        &mut self,
+        host: usize,
+        generation: u32,
+        order_no: u32,
+        outcome: Result<ReplicationInfo, OrderError>,
+    ) {
+        let max_delay = self.hosts[host].order_delay.max(300);
+        let delay = self.rng.between(100, max_delay);
+        self.schedule_in(
+            delay,
+            SimEvent::OrderReply { host, generation, order_no, outcome: Box::new(outcome) },
+        );
+    }
+
+    pub fn handle_order_reply(
+        &mut self,
+        host: usize,
+        generation: u32,
+        order_no: u32,
+        outcome: Result<ReplicationInfo, OrderError>,
+    ) {
+        let Some(order) = self.pending_order(host, generation, order_no) else { return };
+        let (id, process) = (order.id, order.process);
+        if let Some((server, _)) = process
+            && !self.net.can_reach_redis(host, server)
+        {
+            // The answer is stuck as well; the deadline ends this.
+            let outcome = Box::new(outcome);
+            return self.schedule_in(
+                50 * MS,
+                SimEvent::OrderReply { host, generation, order_no, outcome },
+            );
+        }
+        self.finish_order(host, generation, order_no, id, outcome);
+    }
+
+    pub fn finish_order(
+        &mut self,
+        host: usize,
+        generation: u32,
+        order_no: u32,
+        id: u64,
+        outcome: Result<ReplicationInfo, OrderError>,
+    ) {
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        for order in &mut sidecar.orders {
+            *order = order.take().filter(|order| order.order_no != order_no);
+        }
+        self.deliver(host, generation, Input::OrderDone { id, result: outcome });
+    }
+
+    /// The order's deadline: one that hangs is given up by reset; while Redis is busy it stands.
+    pub fn handle_order_timeout(&mut self, host: usize, generation: u32, order_no: u32) {
+        let Some(order) = self.pending_order(host, generation, order_no) else { return };
+        let (id, process) = (order.id, order.process);
+        let Some((server, _)) = process else { return };
+        if self.hosts[server].redis.frozen || !self.net.can_reach_redis(host, server) {
+            self.hosts[server]
+                .redis
+                .queued
+                .retain(|w| *w != QueuedCommand::Order { host, generation, order_no });
+            self.finish_order(host, generation, order_no, id, Err(OrderError::Silent));
+        }
+    }
+
+    pub fn send_fence(&mut self, host: usize, master: Master, to: RedisAddr) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let watch = sidecar.watch.as_ref().filter(|watch| watch.master.run_id == master.run_id);
+        let Some(process) = watch.and_then(|watch| watch.process) else { return };
+        if self.hosts[process.0].redis.run_id != master.run_id {
+            return;
+        }
+        if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
+            sidecar.order_no += 1;
+            sidecar.fence = Some(PendingFence { to, process });
+            let (generation, order_no) = (sidecar.generation, sidecar.order_no);
+            sidecar.fence_no = order_no;
+            self.schedule_in(300, SimEvent::Fence { host, generation, order_no });
+        }
+    }
+
+    pub fn handle_fence(&mut self, host: usize, generation: u32, order_no: u32) {
+        let now = self.now;
+        let Some(sidecar) =
+            self.sidecar(host, generation).filter(|sidecar| sidecar.fence_no == order_no)
+        else {
+            return;
+        };
+        let Some(fence) = sidecar.fence.as_ref() else { return };
+        let ((server, server_generation), to) = (fence.process, fence.to);
+        let open = self.net.can_reach_redis(host, server);
+        let redis = &mut self.hosts[server].redis;
+        if !redis.alive || redis.generation != server_generation {
+            return;
+        }
+        if !open {
+            // What a kernel does not acknowledge is dropped by the one that sent it.
+            if let Some(sidecar) = self.sidecar(host, generation) {
+                sidecar.fence = None;
+            }
+        } else if redis.is_busy(now) || redis.is_loading() {
+            self.schedule_in(50 * MS, SimEvent::Fence { host, generation, order_no });
+        } else if redis.frozen {
+            redis.queued.push(QueuedCommand::Fence { host, generation, order_no });
+        } else {
+            self.log(server, || format!("redis is fenced: follows {to}"));
+            let _ = self.apply_order(server, RedisOrder::Follow(to));
+            if let Some(sidecar) = self.sidecar(host, generation) {
+                sidecar.fence = None;
+            }
+        }
+    }
+
+    /// `CONFIG SET min-replicas-to-write`, repeated until the run it is meant for has taken it.
+    pub fn apply_min_replicas(&mut self, host: usize, generation: u32) {
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        let pending = sidecar.pending_min_replicas;
+        self.store_metadata(host, generation);
+        let Some((target, run_id, replicas)) = pending else { return };
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        let watched = sidecar.watch.as_ref().and_then(|watch| watch.process).map(|to| to.0);
+        let server = match target {
+            Target::Local => Some(host),
+            Target::Watched => watched,
+        };
+        let Some(server) = server.filter(|server| self.net.can_reach_redis(host, *server)) else {
+            return;
+        };
+        let now = self.now;
+        let redis = &mut self.hosts[server].redis;
+        let other = redis.alive && redis.run_id != run_id;
+        let applied = redis.is_serving(now) && redis.run_id == run_id;
+        if applied {
+            redis.min_replicas = replicas;
+            self.log(server, || format!("redis asks for {replicas} replicas to write"));
+        }
+        if let Some(sidecar) = self.sidecar(host, generation).filter(|_| applied || other) {
+            sidecar.pending_min_replicas = None;
+        }
+    }
+
+    /// `CONFIG SET cluster-announce-hostname`: what a run keeps for its node.
+    pub fn store_metadata(&mut self, host: usize, generation: u32) {
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        let watched = sidecar.watch.as_ref().and_then(|watch| watch.process).map(|to| to.0);
+        let pending = sidecar.pending_metadata;
+        if self.hosts[host].rejects_metadata {
+            return;
+        }
+        for (slot, server) in [Some(host), watched].into_iter().enumerate() {
+            let (Some((run_id, metadata)), Some(server)) = (pending[slot], server) else {
+                continue;
+            };
+            let redis = &self.hosts[server].redis;
+            if !redis.is_serving(self.now) || !self.net.can_reach_redis(host, server) {
+                continue;
+            }
+            if redis.run_id == run_id {
+                self.hosts[server].redis.metadata = Some(metadata);
+            }
+            let own = self.hosts[host].redis.run_id == run_id;
+            if let Some(sidecar) = self.sidecar(host, generation) {
+                sidecar.pending_metadata[slot] = None;
+            }
+            if own && metadata.sync.is_some() {
+                self.deliver(
+                    host,
+                    generation,
+                    Input::MetadataRead { run_id, metadata: Some(metadata), is_local: own },
+                );
+            }
+        }
+    }
+
+    /// Somebody who is no hive tells a Redis something.
+    pub fn send_external_order(&mut self, host: usize, order: RedisOrder) {
+        self.log(host, || format!("somebody tells this redis {order:?}"));
+        // No hive answers for the copy that is lost by it.
+        self.invariants.discardable_runs[host] = Some(self.hosts[host].redis.run_id);
+        let _ = self.apply_order(host, order);
+        self.notify_redis_change(host, 20 * MS);
+    }
+}
+
+impl World {
+    /// A Redis wakes: it executes what it had received, in order, except what was reset.
+    pub fn execute_queued(&mut self, server: usize) {
+        let queued = std::mem::take(&mut self.hosts[server].redis.queued);
+        for command in queued {
+            match command {
+                QueuedCommand::Order { host, generation, order_no } => {
+                    if self.sidecar(host, generation).is_some() {
+                        self.handle_order(host, generation, order_no);
+                    }
+                }
+                QueuedCommand::Fence { host, generation, order_no } => {
+                    self.handle_fence(host, generation, order_no)
+                }
+                QueuedCommand::Write(request) => {
+                    let route_no = self
+                        .sidecar(request.host, request.generation)
+                        .map(|sidecar| sidecar.route_no);
+                    if route_no == Some(request.route_no) {
+                        self.execute_write(request, server);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Executes an order on a Redis that takes commands; the passport read after it.
+    pub fn apply_order(
+        &mut self,
+        server: usize,
+        order: RedisOrder,
+    ) -> Result<ReplicationInfo, OrderError> {
+        self.check_order(server, order);
+        if matches!(order, RedisOrder::Promote { .. }) && self.hosts[server].cannot_promote {
+            return Err(OrderError::Refused("NOPERM".into()));
+        }
+        self.log(server, || format!("redis executes {order:?}"));
+        match order {
+            RedisOrder::PauseWrites { ms } => self.pause_writes(server, Micros::from(ms) * MS),
+            RedisOrder::ResumeWrites => self.resume_writes(server),
+            RedisOrder::Detach | RedisOrder::Rescue => self.detach(server),
+            RedisOrder::Follow(to) => self.follow(server, to),
+            RedisOrder::Promote { was_empty: first } => self.promote(server, first),
+        }
+        if self.hosts[server].redis.paused_to_save
+            && !matches!(order, RedisOrder::PauseWrites { .. })
+        {
+            self.hosts[server].redis.paused_to_save = false;
+            self.resume_writes(server);
+        }
+        let replicas = self.replica_count(server);
+        Ok(self.hosts[server].redis.replication_info(self.now, replicas))
+    }
+
+    /// `CLIENT PAUSE ... WRITE`: an end that was set later stays.
+    pub fn pause_writes(&mut self, server: usize, duration: Micros) {
+        let until = self.now + duration;
+        let redis = &mut self.hosts[server].redis;
+        redis.paused_until = redis.paused_until.max(until);
+        let (until, generation) = (redis.paused_until, redis.generation);
+        self.schedule_at(until, SimEvent::PauseExpired { host: server, generation });
+    }
+
+    pub fn resume_writes(&mut self, server: usize) {
+        let redis = &mut self.hosts[server].redis;
+        redis.paused_until = 0;
+        let generation = redis.generation;
+        self.handle_pause_expired(server, generation);
+    }
+
+    pub fn detach(&mut self, server: usize) {
+        let redis = &mut self.hosts[server].redis;
+        if redis.is_master() && redis.data.keys() > 0 {
+            redis.open_backlog(&mut self.rng);
+        }
+        if redis.follow(RedisAddr::DETACHED) {
+            self.notify_redis_change(server, 30 * MS);
+        }
+    }
+
+    pub fn follow(&mut self, server: usize, to: RedisAddr) {
+        let redis = &mut self.hosts[server].redis;
+        if redis.follow(to) {
+            let (generation, link_no) = (redis.generation, redis.link_no);
+            self.schedule_in(300, SimEvent::ReplicaConnect { host: server, generation, link_no });
+            self.notify_redis_change(server, 30 * MS);
+        }
+    }
+
+    pub fn promote(&mut self, server: usize, first: bool) {
+        if self.hosts[server].redis.data.is_empty() {
+            self.hosts[server].redis.data = self.history.new_lineage();
+        }
+        let redis = &mut self.hosts[server].redis;
+        let (changed, generation) = (redis.promote(&mut self.rng), redis.generation);
+        if first {
+            redis.open_backlog(&mut self.rng);
+        }
+        if changed {
+            self.disconnect_replicas(server, generation);
+            self.notify_redis_change(server, 30 * MS);
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Read-only questions about the state of a world, for the conditions of tests and checks.
+
+use hive_election::{AdminResult, Epoch, HexId, NodeRole, Route, SyncStatus};
+
+use crate::history::Dataset;
+use crate::hosts::Host;
+use crate::invariants::Invariants;
+use crate::redis::{PsyncReply, ReplicaLink};
+use crate::world::{World, host_name};
+
+impl World {
+    pub fn role(&self, host: usize) -> Option<NodeRole> {
+        self.hosts[host].sidecar.as_ref().map(|sidecar| sidecar.observed.role)
+    }
+
+    pub fn is_master(&self, host: usize) -> bool {
+        self.hosts[host].redis.is_master()
+    }
+
+    pub fn data(&self, host: usize) -> Dataset {
+        self.hosts[host].redis.data
+    }
+
+    /// Whether this host's proxies forward to the Redis of that one.
+    pub fn routes_to(&self, host: usize, master: usize) -> bool {
+        let expected_run = self.hosts[master].redis.run_id;
+        let route = self.hosts[host].sidecar.as_ref().map(|sidecar| &sidecar.route);
+        matches!(route, Some(Route::Forward { run_id, .. }) if *run_id == expected_run)
+    }
+
+    /// Whether others can use this host's Redis, as far as its hive knows.
+    pub fn is_usable(&self, host: usize) -> bool {
+        self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| sidecar.election.status().is_usable)
+    }
+
+    /// Whether a hive that was told to stop may end as soon as its clients have gone.
+    pub fn is_draining(&self, host: usize) -> bool {
+        self.hosts[host].sidecar.as_ref().is_some_and(|sidecar| sidecar.exits_at.is_some())
+    }
+
+    /// Whether a Redis has everything its master has, over a link that is up.
+    pub fn is_caught_up(&self, host: usize, master: usize) -> bool {
+        let (redis, source) = (&self.hosts[host].redis, &self.hosts[master].redis);
+        host == master
+            || (redis.alive
+                && matches!(redis.link, ReplicaLink::Up { .. })
+                && redis.data == source.data
+                && redis.offset == source.offset)
+    }
+
+    /// Whether this Redis holds what the master that its hive follows holds.
+    pub fn is_in_sync(&self, host: usize) -> bool {
+        let leadership =
+            self.hosts[host].sidecar.as_ref().and_then(|sidecar| sidecar.observed.leadership);
+        let run_id = leadership.map(|leadership| leadership.master.run_id);
+        let master = self.hosts.iter().position(|machine| Some(machine.redis.run_id) == run_id);
+        master.is_some_and(|master| self.is_caught_up(host, master))
+    }
+
+    pub fn sync_seen_by(&self, host: usize) -> SyncStatus {
+        self.running_sidecar(host).election.status().sync.unwrap_or_default()
+    }
+
+    /// What a question was answered with.
+    pub fn admin_result(&self, token: u64) -> Option<AdminResult> {
+        self.invariants.admin_requests.get(token as usize - 1).and_then(|tracked| tracked.result)
+    }
+}
+
+impl World {
+    pub fn leader_count(&self) -> usize {
+        let all = 0..self.hosts.len();
+        all.filter(|host| self.role(*host) == Some(NodeRole::Leader)).count()
+    }
+
+    /// The leader all running hives agree on, with every route at its master and every Redis attached.
+    pub fn agreed_leader(&self) -> Option<usize> {
+        let mut leader: Option<(usize, Epoch, HexId)> = None;
+        for (host, machine) in self.hosts.iter().enumerate() {
+            let Some(sidecar) = machine.sidecar.as_ref() else { continue };
+            if sidecar.observed.role == NodeRole::Leader {
+                let leadership = sidecar.observed.leadership?;
+                if leader.replace((host, leadership.epoch, leadership.master.run_id)).is_some() {
+                    return None;
+                }
+            }
+        }
+        let (leader, epoch, master_run) = leader?;
+        for machine in &self.hosts {
+            let Some(sidecar) = machine.sidecar.as_ref() else { continue };
+            let followed = sidecar.observed.leadership?;
+            let Route::Forward { run_id, .. } = sidecar.route else { return None };
+            if followed.epoch != epoch || run_id != master_run || sidecar.frozen {
+                return None;
+            }
+        }
+        let master = self.hosts.iter().position(|host| host.redis.run_id == master_run)?;
+        if !self.hosts[master].redis.is_master() {
+            return None;
+        }
+        let attached = |machine: &Host| {
+            let redis = &machine.redis;
+            let from = (master, self.hosts[master].redis.generation);
+            let up = redis.link == ReplicaLink::Up { from };
+            machine.sidecar.is_none() || !redis.alive || redis.run_id == master_run || up
+        };
+        self.hosts.iter().all(attached).then_some(leader)
+    }
+
+    /// The host of the master that all agree on.
+    pub fn agreed_master(&self) -> Option<usize> {
+        let leader = self.agreed_leader()?;
+        let leadership = self.hosts[leader].sidecar.as_ref()?.observed.leadership?;
+        self.hosts.iter().position(|host| host.redis.run_id == leadership.master.run_id)
+    }
+
+    /// Whether all copies equal the master's.
+    pub fn copies_equal(&self) -> bool {
+        self.agreed_master().is_some_and(|master| {
+            (0..self.hosts.len()).all(|host| {
+                self.hosts[host].sidecar.is_none()
+                    || !self.hosts[host].redis.alive
+                    || self.is_caught_up(host, master)
+            })
+        })
+    }
+
+    /// Whether there is one master, and every copy beside a running hive replicates from it, if it only has to continue
+    /// the stream.
+    pub fn all_copies_replicate(&self) -> bool {
+        let mut masters = (0..self.hosts.len()).filter(|host| self.is_master(*host));
+        let (Some(master), None) = (masters.next(), masters.next()) else { return false };
+        let source = &self.hosts[master].redis;
+        let from = (master, source.generation);
+        self.hosts.iter().all(|machine| {
+            let redis = &machine.redis;
+            let replicating = redis.is_master() || redis.link == ReplicaLink::Up { from };
+            replicating
+                || machine.sidecar.is_none()
+                || source.psync_reply(redis) != PsyncReply::Partial
+        })
+    }
+
+    /// Whether any Redis of ours still holds a copy, or is about to.
+    pub fn has_any_copy(&self) -> bool {
+        let has_copy = |host: &usize| {
+            let redis = &self.hosts[*host].redis;
+            redis.is_complete() || redis.is_loading()
+        };
+        self.own_hosts().iter().any(has_copy)
+    }
+
+    /// Members whose copy is not there: nothing runs, it is empty or comes in, or it does not count yet.
+    pub fn copies_missing(&self) -> usize {
+        let has_copy = |host: &usize| {
+            let redis = &self.hosts[*host].redis;
+            let counts = redis.counts_for_sync();
+            redis.alive && redis.is_complete() && counts
+        };
+        let members = (0..self.config.members).filter(|host| !self.hosts[*host].witness);
+        members.filter(|host| !has_copy(host)).count()
+    }
+
+    /// Whether a hive that was told to stop still runs.
+    pub fn any_stopping(&self) -> bool {
+        let is_stopping = |host: &Host| {
+            host.sidecar.as_ref().is_some_and(|sidecar| sidecar.stopping_since.is_some())
+        };
+        self.hosts.iter().any(is_stopping)
+    }
+
+    /// Whether any hive is in pause mode.
+    pub fn any_paused(&self) -> bool {
+        self.hosts.iter().any(|machine| {
+            machine.sidecar.as_ref().is_some_and(|sidecar| sidecar.election.status().paused)
+        })
+    }
+
+    pub fn highest_epoch(&self) -> Epoch {
+        let Invariants { announcements: announced, .. } = &self.invariants;
+        announced.iter().map(|entry| entry.0).max().unwrap_or_default()
+    }
+
+    /// How often a hive began to lead, or to lead another master. One that goes on in a new epoch did not.
+    pub fn leaderships_started(&self) -> usize {
+        self.invariants.leaderships_started
+    }
+
+    /// The runs that were ever announced as masters.
+    pub fn masters_announced(&self) -> usize {
+        let mut runs: Vec<_> = self.invariants.announcements.iter().map(|entry| entry.4).collect();
+        runs.sort_unstable();
+        runs.dedup();
+        runs.len()
+    }
+
+    /// What every host is and holds now.
+    pub fn describe_hosts(&self) -> String {
+        let mut text = String::new();
+        for (host, machine) in self.hosts.iter().enumerate() {
+            let redis = &machine.redis;
+            let sidecar = machine.sidecar.as_ref().map(|sidecar| {
+                let lease_left = sidecar.lease_deadline.map(|until| until as i64 - self.now as i64);
+                (
+                    sidecar.observed.role,
+                    &sidecar.route,
+                    sidecar.frozen,
+                    lease_left,
+                    sidecar.election.status().wait_reason,
+                )
+            });
+            let (min_replicas, paused) = (redis.min_replicas, redis.paused_until > self.now);
+            text.push_str(&format!(
+                "  {} hive {sidecar:?}\n    redis alive {} of {:?} link {:?} offset {} keys {} \
+                 min-replicas {min_replicas} paused {paused}\n",
+                host_name(host),
+                redis.alive,
+                redis.upstream,
+                redis.link,
+                redis.offset,
+                redis.data.keys()
+            ));
+        }
+        text
+    }
+}

@@ -1,0 +1,711 @@
+//! The model of Redis, and replication between its processes.
+//!
+//! [`SimRedis`] is the state of one process, and follows `replication.c` of Redis 7.0: replication
+//! ids, offsets, the backlog, the cached master and `-NOMASTERLINK`. The methods of [`World`] carry
+//! handshakes, full syncs and the replication stream over the network.
+
+use hive_election::{HexId, RedisAddr, RedisRole, ReplicationInfo, StoredMetadata, Version};
+
+use crate::clients::ClientRequest;
+use crate::history::Dataset;
+use crate::hosts::{ForeignRedis, Host};
+use crate::rng::Rng;
+use crate::world::{MS, Micros, SEC, SimEvent, World, host_name};
+
+/// Bytes of the stream a backlog keeps.
+pub const BACKLOG_BYTES: u64 = 1 << 20;
+
+/// What a key of the model takes.
+const KEY_BYTES: u64 = 1_000;
+
+/// `min-replicas-max-lag`
+const MAX_REPLICA_LAG: Micros = 10 * SEC;
+
+#[derive(Clone, Debug)]
+pub struct SimRedis {
+    pub alive: bool,
+    /// Counts the processes of this host: an event of an older one is void.
+    pub generation: u32,
+    pub frozen: bool,
+    pub busy_until: Micros,
+    pub run_id: HexId,
+    /// `None`: a master.
+    pub upstream: Option<RedisAddr>,
+    pub replid: HexId,
+    pub replid2: HexId,
+    pub second_offset: u64,
+    pub offset: u64,
+    /// The first byte the backlog still has.
+    pub backlog_start: Option<u64>,
+    /// Whether it may ask its next master for a partial resync.
+    pub cached_master: bool,
+    pub data: Dataset,
+    pub link: ReplicaLink,
+    /// Grows with every change of the link: an event of an older one is void.
+    pub link_no: u32,
+    /// Its master closed the connection, which it cannot hear of before the path is open again.
+    pub close_pending: bool,
+    pub queued: Vec<QueuedCommand>,
+    /// `CLIENT PAUSE ... WRITE`: until when, and what waits for its end.
+    pub paused_until: Micros,
+    pub paused_requests: Vec<ClientRequest>,
+    /// A save began that pause: the next order ends it.
+    pub paused_to_save: bool,
+    /// `min-replicas-to-write`
+    pub min_replicas: u32,
+    /// As a master: the replicas that it counts for that.
+    pub good_replicas: u32,
+    /// As a replica: when its master last had an acknowledgement of it.
+    pub acked_at: Micros,
+    /// As a replica: from when on its master sends it the stream.
+    pub stream_starts_at: Micros,
+    pub version: Version,
+    /// What its node lets it keep.
+    pub metadata: Option<StoredMetadata>,
+}
+
+/// Where a replica stands with its master.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum ReplicaLink {
+    /// Not connected.
+    Down,
+    /// A full file is coming in; the old data are still there.
+    Transfer(FullSync),
+    /// The old data are gone, the file is being loaded: goes on without the master.
+    Loading(FullSync),
+    /// The stream flows from this process.
+    Up {
+        /// Host and life of the master.
+        from: (usize, u32),
+    },
+}
+
+/// A full resync under way.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct FullSync {
+    /// Host and life of the master.
+    pub from: (usize, u32),
+    pub replid: HexId,
+    pub offset: u64,
+    pub data: Dataset,
+    /// When this phase began and when it ends.
+    pub started_at: Micros,
+    pub ends_at: Micros,
+}
+
+/// What waits inside a Redis that does not answer: executed in this order when it wakes, unless its connection was reset.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum QueuedCommand {
+    /// The order number `no` of the hive of that life on this host.
+    Order { host: usize, generation: u32, order_no: u32 },
+    /// A standing fence.
+    Fence { host: usize, generation: u32, order_no: u32 },
+    /// A client's write.
+    Write(ClientRequest),
+}
+
+/// How a `PSYNC` is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PsyncReply {
+    /// `+CONTINUE`
+    Partial,
+    /// `+FULLRESYNC`
+    Full,
+    /// `-NOMASTERLINK` or `-LOADING`
+    Refused,
+}
+
+impl SimRedis {
+    /// A process as it starts behind the boot fence.
+    pub fn boot(generation: u32, rng: &mut Rng) -> SimRedis {
+        SimRedis {
+            alive: true,
+            generation,
+            frozen: false,
+            busy_until: 0,
+            run_id: rng.id(),
+            upstream: Some(RedisAddr::DETACHED),
+            replid: rng.id(),
+            replid2: HexId::NONE,
+            second_offset: 0,
+            offset: 0,
+            backlog_start: None,
+            cached_master: false,
+            data: Dataset::EMPTY,
+            link: ReplicaLink::Down,
+            link_no: 0,
+            close_pending: false,
+            queued: Vec::new(),
+            paused_until: 0,
+            paused_requests: Vec::new(),
+            paused_to_save: false,
+            min_replicas: 0,
+            good_replicas: 0,
+            acked_at: 0,
+            stream_starts_at: 0,
+            version: Version { major: 7, minor: 0, patch: 15 },
+            metadata: None,
+        }
+    }
+
+    pub fn is_master(&self) -> bool {
+        self.alive && self.upstream.is_none()
+    }
+
+    pub fn is_loading(&self) -> bool {
+        matches!(self.link, ReplicaLink::Loading(_))
+    }
+
+    pub fn is_busy(&self, now: Micros) -> bool {
+        now < self.busy_until
+    }
+
+    /// Whether its node keeps there that its copy counts for `--sync-replicas`.
+    pub fn counts_for_sync(&self) -> bool {
+        self.metadata.and_then(|metadata| metadata.sync).is_some_and(|sync| !sync.lost)
+    }
+
+    /// Whether a command is executed now.
+    pub fn is_serving(&self, now: Micros) -> bool {
+        self.alive && !self.frozen && !self.is_busy(now) && !self.is_loading()
+    }
+
+    /// ELECTION 2.2, from what the process holds.
+    pub fn is_complete(&self) -> bool {
+        self.alive
+            && !self.is_loading()
+            && (self.upstream.is_none() || self.backlog_start.is_some())
+    }
+
+    /// What `INFO` prints.
+    pub fn replication_info(&self, now: Micros, replicas: u32) -> ReplicationInfo {
+        let loaded_bytes = match self.link {
+            ReplicaLink::Loading(sync) => (now.max(sync.started_at) - sync.started_at) * 100 + 1,
+            ReplicaLink::Transfer(sync) => {
+                (now.clamp(sync.started_at, sync.ends_at) - sync.started_at) * 100 + 1
+            }
+            _ => 0,
+        };
+        ReplicationInfo {
+            run_id: self.run_id,
+            version: self.version,
+            role: if self.upstream.is_none() { RedisRole::Master } else { RedisRole::Replica },
+            loading: self.is_loading(),
+            loaded_bytes,
+            has_backlog: self.backlog_start.is_some(),
+            offset: self.offset,
+            keys: self.data.keys(),
+            dataset_bytes: dataset_bytes(self.data),
+            replid: self.replid,
+            replid2: self.replid2,
+            second_offset: self.second_offset,
+            upstream: self.upstream,
+            link_up: matches!(self.link, ReplicaLink::Up { .. }),
+            syncing: matches!(self.link, ReplicaLink::Transfer(_)),
+            replicas,
+        }
+    }
+
+    /// `REPLICAOF host port`. Returns whether anything changed. Its replicas stay attached: they are
+    /// fed on by whatever it replicates (6.2 and newer).
+    pub fn follow(&mut self, to: RedisAddr) -> bool {
+        if self.upstream == Some(to) {
+            return false;
+        }
+        if self.upstream.is_none() {
+            // It continues its own stream: the next master may know the id.
+            self.cached_master = true;
+            self.backlog_start = self.backlog_start.or(Some(self.offset + 1));
+        }
+        self.upstream = Some(to);
+        self.drop_link();
+        true
+    }
+
+    /// `REPLICAOF NO ONE`. Returns whether anything changed: then its replicas are cut off.
+    pub fn promote(&mut self, rng: &mut Rng) -> bool {
+        if self.upstream.is_none() {
+            return false;
+        }
+        self.upstream = None;
+        self.drop_link();
+        self.cached_master = false;
+        self.replid2 = self.replid;
+        self.second_offset = self.offset + 1;
+        self.replid = rng.id();
+        true
+    }
+
+    /// The first replica attaches to a master without a backlog (or somebody opens one `PSYNC ? -1`):
+    /// there is no valid past, so the id is made anew.
+    pub fn open_backlog(&mut self, rng: &mut Rng) {
+        if self.backlog_start.is_none() {
+            self.backlog_start = Some(self.offset + 1);
+            if self.upstream.is_none() {
+                self.replid = rng.id();
+                self.replid2 = HexId::NONE;
+                self.second_offset = 0;
+            }
+        }
+    }
+
+    /// Gives up the connection to the master; the stream can be continued where it was up.
+    pub fn drop_link(&mut self) {
+        if !self.is_loading() {
+            self.link = ReplicaLink::Down;
+        }
+        self.link_no += 1;
+        self.close_pending = false;
+    }
+
+    /// How this Redis answers a replica's `PSYNC`.
+    pub fn psync_reply(&self, replica: &SimRedis) -> PsyncReply {
+        let down = self.upstream.is_some() && !matches!(self.link, ReplicaLink::Up { .. });
+        if self.is_loading() || down {
+            return PsyncReply::Refused;
+        }
+        let requested = if replica.cached_master { replica.replid } else { HexId::NONE };
+        let next = replica.offset + 1;
+        let known =
+            requested == self.replid || (requested == self.replid2 && next <= self.second_offset);
+        match self.backlog_start {
+            Some(first)
+                if known && !requested.is_none() && first <= next && next <= self.offset + 1 =>
+            {
+                PsyncReply::Partial
+            }
+            _ => PsyncReply::Full,
+        }
+    }
+
+    /// `+CONTINUE`: takes over the master's id. Returns whether it changed: then its own replicas are cut off.
+    pub fn continue_from(&mut self, from: (usize, u32), replid: HexId) -> bool {
+        let changed = self.replid != replid;
+        if changed {
+            self.replid2 = self.replid;
+            self.second_offset = self.offset + 1;
+            self.replid = replid;
+        }
+        self.backlog_start = self.backlog_start.or(Some(self.offset + 1));
+        self.link = ReplicaLink::Up { from };
+        changed
+    }
+
+    /// `+FULLRESYNC`: from here on no partial resync is possible, though the data are still there.
+    pub fn start_transfer(&mut self, sync: FullSync) {
+        self.cached_master = false;
+        self.link = ReplicaLink::Transfer(sync);
+    }
+
+    /// The file is complete: the old data go.
+    pub fn start_load(&mut self, sync: FullSync) {
+        self.backlog_start = None;
+        self.data = Dataset::EMPTY;
+        self.link = ReplicaLink::Loading(sync);
+    }
+
+    /// The file is loaded. The link is up if the master is still the one it was loaded from.
+    pub fn finish_load(&mut self, sync: FullSync, master_reachable: bool) {
+        self.data = sync.data;
+        self.replid = sync.replid;
+        self.replid2 = HexId::NONE;
+        self.second_offset = 0;
+        self.offset = sync.offset;
+        self.backlog_start = Some(self.offset + 1);
+        self.cached_master = true;
+        self.link =
+            if master_reachable { ReplicaLink::Up { from: sync.from } } else { ReplicaLink::Down };
+    }
+
+    /// The file from its own disk is read. It brings keys, and no stream.
+    pub fn finish_disk_load(&mut self, data: Dataset) {
+        (self.data, self.link) = (data, ReplicaLink::Down);
+    }
+
+    /// Takes in the stream up to this point.
+    pub fn apply_stream(&mut self, offset: u64, data: Dataset) {
+        self.offset = offset;
+        self.data = data;
+        self.trim_backlog();
+    }
+
+    /// One executed write of `bytes`; they count only where a backlog is.
+    pub fn advance_offset(&mut self, bytes: u64) {
+        if self.backlog_start.is_some() {
+            self.offset += bytes;
+            self.trim_backlog();
+        }
+    }
+
+    fn trim_backlog(&mut self) {
+        let oldest = (self.offset + 1).saturating_sub(BACKLOG_BYTES);
+        self.backlog_start = self.backlog_start.map(|first| first.max(oldest));
+    }
+}
+
+/// `used_memory_dataset` of a copy.
+pub fn dataset_bytes(data: Dataset) -> u64 {
+    100_000 + data.keys() * KEY_BYTES
+}
+
+impl World {
+    /// A replica tries to connect to its master and asks for the stream.
+    pub fn connect_replica(&mut self, host: usize, generation: u32, link_no: u32) {
+        let redis = &self.hosts[host].redis;
+        if !redis.alive || redis.generation != generation || redis.link_no != link_no {
+            return;
+        }
+        let Some(upstream) = redis.upstream.filter(|_| redis.link == ReplicaLink::Down) else {
+            return;
+        };
+        let retry = SimEvent::ReplicaConnect { host, generation, link_no };
+        if upstream == RedisAddr::DETACHED {
+            return;
+        }
+        if redis.frozen {
+            return self.schedule_in(100 * MS, retry);
+        }
+        let Some(master) = self.host_at(upstream.ip).filter(|master| *master != host) else {
+            return self.schedule_in(SEC, retry);
+        };
+        let source = &self.hosts[master].redis;
+        let open = self.net.can_reach_redis(host, master);
+        if open && source.alive && (source.frozen || source.is_busy(self.now)) {
+            // Accepted by the kernel: answered when it wakes.
+            return self.schedule_in(20 * MS, retry);
+        }
+        if !open || !source.alive || self.hosts[master].foreign == Some(ForeignRedis::Rejects) {
+            return self.schedule_in(SEC, retry);
+        }
+        match source.psync_reply(&self.hosts[host].redis) {
+            PsyncReply::Refused => self.schedule_in(SEC, retry),
+            PsyncReply::Partial => self.partial_resync(host, master),
+            PsyncReply::Full => self.start_full_sync(host, master),
+        }
+    }
+
+    pub fn partial_resync(&mut self, host: usize, master: usize) {
+        self.check_partial_resync(host, master);
+        let from = (master, self.hosts[master].redis.generation);
+        let replid = self.hosts[master].redis.replid;
+        let redis = &mut self.hosts[host].redis;
+        let generation = redis.generation;
+        redis.stream_starts_at = 0;
+        let changed = redis.continue_from(from, replid);
+        self.put_online(host, master);
+        self.log(host, || format!("redis continues the stream of {}", host_name(master)));
+        if changed {
+            self.disconnect_replicas(host, generation);
+        }
+        self.notify_redis_change(host, 30 * MS);
+        self.send_stream(host);
+    }
+
+    pub fn start_full_sync(&mut self, host: usize, master: usize) {
+        self.invariants.full_syncs += 1;
+        let source = &mut self.hosts[master].redis;
+        let new_replid = source.backlog_start.is_none();
+        source.open_backlog(&mut self.rng);
+        let (low, high) = self.config.transfer_time;
+        let sync = FullSync {
+            from: (master, source.generation),
+            replid: source.replid,
+            offset: source.offset,
+            data: source.data,
+            started_at: self.now,
+            ends_at: self.now + self.rng.between(low, high),
+        };
+        let redis = &mut self.hosts[host].redis;
+        redis.start_transfer(sync);
+        let (generation, link_no) = (redis.generation, redis.link_no);
+        self.log(host, || format!("redis begins a full sync from {}", host_name(master)));
+        self.schedule_at(sync.ends_at, SimEvent::FullSyncStep { host, generation, link_no });
+        self.notify_redis_change(host, 30 * MS);
+        if new_replid {
+            self.notify_redis_change(master, 30 * MS);
+        }
+    }
+
+    /// A transfer or a load has come to its end.
+    pub fn advance_full_sync(&mut self, host: usize, generation: u32, link_no: u32) {
+        let redis = &self.hosts[host].redis;
+        if !redis.alive || redis.generation != generation {
+            return;
+        }
+        match redis.link {
+            ReplicaLink::Transfer(sync) if redis.link_no == link_no => {
+                let (master, source_generation) = sync.from;
+                let source_alive = self.hosts[master].redis.alive
+                    && self.hosts[master].redis.generation == source_generation;
+                if !source_alive && self.hosts[master].powered {
+                    return self.drop_master_link(host);
+                }
+                let stalled = redis.frozen
+                    || !source_alive
+                    || self.hosts[master].redis.frozen
+                    || !self.net.can_reach_redis(host, master);
+                if stalled {
+                    return self.schedule_in(
+                        50 * MS,
+                        SimEvent::FullSyncStep { host, generation, link_no },
+                    );
+                }
+                self.start_load(host, sync, link_no);
+            }
+            ReplicaLink::Loading(sync) if sync.ends_at <= self.now => {
+                if redis.frozen {
+                    return self.schedule_in(
+                        50 * MS,
+                        SimEvent::FullSyncStep { host, generation, link_no },
+                    );
+                }
+                self.finish_load(host, sync);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn start_load(&mut self, host: usize, sync: FullSync, link_no: u32) {
+        self.check_flush(host, sync);
+        let (low, high) = self.config.load_time;
+        let until = self.now + self.rng.between(low, high);
+        let generation = self.hosts[host].redis.generation;
+        let load = FullSync { started_at: self.now, ends_at: until, ..sync };
+        self.hosts[host].redis.start_load(load);
+        self.log(host, || format!("redis flushes and loads {} keys", sync.data.keys()));
+        self.disconnect_replicas(host, generation);
+        self.schedule_at(until, SimEvent::FullSyncStep { host, generation, link_no });
+        self.notify_redis_change(host, 30 * MS);
+    }
+
+    pub fn finish_load(&mut self, host: usize, sync: FullSync) {
+        let (master, source_generation) = sync.from;
+        if master == host {
+            self.hosts[host].redis.finish_disk_load(sync.data);
+            self.log(host, || "redis has read its own file".into());
+            return self.notify_redis_change(host, 30 * MS);
+        }
+        let source = &self.hosts[master].redis;
+        let follows = self.hosts[host].redis.upstream == Some(self.redis_addr(master));
+        let link_up = follows
+            && source.alive
+            && source.generation == source_generation
+            && source.replid == sync.replid
+            && self.net.can_reach_redis(host, master);
+        let redis = &mut self.hosts[host].redis;
+        redis.finish_load(sync, link_up);
+        let (generation, link_no) = (redis.generation, redis.link_no);
+        self.log(host, || {
+            format!("redis has loaded, link {}", if link_up { "up" } else { "down" })
+        });
+        if link_up {
+            self.put_online(host, master);
+            // The master sends nothing before an acknowledgement that came when it was ready for it. The
+            // replica sends one when it has loaded, which may be too early, and then one a second.
+            let early = self.rng.chance(1, 3);
+            let wait = if early { self.rng.between(0, SEC) } else { 0 };
+            self.hosts[host].redis.stream_starts_at = self.now + wait;
+            self.schedule_in(wait, SimEvent::StreamStart { host, generation, link_no });
+        } else {
+            self.schedule_in(300, SimEvent::ReplicaConnect { host, generation, link_no });
+        }
+        self.notify_redis_change(host, 30 * MS);
+    }
+
+    /// The replicas of this process lose it: they connect again at once.
+    pub fn disconnect_replicas(&mut self, master: usize, generation: u32) {
+        for host in 0..self.hosts.len() {
+            let redis = &self.hosts[host].redis;
+            let from = match redis.link {
+                ReplicaLink::Up { from } => from,
+                ReplicaLink::Transfer(sync) => sync.from,
+                ReplicaLink::Loading(_) | ReplicaLink::Down => continue,
+            };
+            if !redis.alive || from != (master, generation) {
+                continue;
+            }
+            if self.net.can_reach_redis(host, master) {
+                self.drop_master_link(host);
+            } else {
+                let (generation, link_no) = (redis.generation, redis.link_no);
+                self.hosts[host].redis.close_pending = true;
+                self.schedule_in(20 * MS, SimEvent::MasterClosed { host, generation, link_no });
+            }
+        }
+    }
+
+    /// A killed master's replicas hear of it after what its kernel still sends them.
+    pub fn notify_replicas_of_crash(&mut self, master: usize, master_generation: u32) {
+        for host in 0..self.hosts.len() {
+            let redis = &self.hosts[host].redis;
+            let from = match redis.link {
+                ReplicaLink::Up { from } => from,
+                ReplicaLink::Transfer(sync) => sync.from,
+                ReplicaLink::Loading(_) | ReplicaLink::Down => continue,
+            };
+            if redis.alive
+                && from == (master, master_generation)
+                && self.net.can_reach_redis(host, master)
+            {
+                let (generation, link_no) = (redis.generation, redis.link_no);
+                let delay = self.net.delay(&mut self.rng).max(700);
+                self.schedule_in(delay, SimEvent::MasterClosed { host, generation, link_no });
+            }
+        }
+    }
+
+    pub fn handle_master_closed(&mut self, host: usize, generation: u32, link_no: u32) {
+        let redis = &self.hosts[host].redis;
+        if !redis.alive || redis.generation != generation || redis.link_no != link_no {
+            return;
+        }
+        let close_pending = redis.close_pending
+            && match redis.link {
+                ReplicaLink::Up { from: (master, _) } => !self.net.can_reach_redis(host, master),
+                _ => false,
+            };
+        if close_pending {
+            self.schedule_in(20 * MS, SimEvent::MasterClosed { host, generation, link_no });
+        } else {
+            self.drop_master_link(host);
+        }
+    }
+
+    pub fn drop_master_link(&mut self, host: usize) {
+        let redis = &mut self.hosts[host].redis;
+        redis.drop_link();
+        let (generation, link_no) = (redis.generation, redis.link_no);
+        self.log(host, || "redis loses its master link".into());
+        self.schedule_in(400, SimEvent::ReplicaConnect { host, generation, link_no });
+        self.notify_redis_change(host, 30 * MS);
+    }
+
+    /// Sends a replica what it lacks; the stream then feeds itself.
+    pub fn send_stream(&mut self, host: usize) {
+        let redis = &self.hosts[host].redis;
+        let ReplicaLink::Up { from: (master, master_generation) } = redis.link else { return };
+        let source = &self.hosts[master].redis;
+        // Another process may run on that host by now.
+        if redis.close_pending
+            || self.now < redis.stream_starts_at
+            || source.generation != master_generation
+        {
+            return;
+        }
+        let (generation, link_no) = (redis.generation, redis.link_no);
+        let (offset, data) = (source.offset, source.data);
+        let delay = self.net.delay(&mut self.rng);
+        self.schedule_in(delay, SimEvent::StreamData { host, generation, link_no, offset, data });
+    }
+
+    /// The master begins to send the stream to a replica that has loaded its copy.
+    pub fn start_stream(&mut self, host: usize, generation: u32, link_no: u32) {
+        let redis = &self.hosts[host].redis;
+        if redis.alive && (redis.generation, redis.link_no) == (generation, link_no) {
+            self.send_stream(host);
+        }
+    }
+
+    /// A replica is attached: its master counts it at once.
+    pub fn put_online(&mut self, host: usize, master: usize) {
+        self.hosts[host].redis.acked_at = self.now;
+        self.count_good_replicas(master);
+    }
+
+    pub fn count_good_replicas(&mut self, master: usize) {
+        let from = (master, self.hosts[master].redis.generation);
+        let good = |host: &&Host| {
+            let redis = &host.redis;
+            redis.alive
+                && redis.link == ReplicaLink::Up { from }
+                && self.now - redis.acked_at <= MAX_REPLICA_LAG
+        };
+        let good = self.hosts.iter().filter(good).count() as u32;
+        self.hosts[master].redis.good_replicas = good;
+    }
+
+    /// Once a second a master counts the replicas whose last acknowledgement is young, and every replica
+    /// sends one.
+    pub fn send_replica_acks(&mut self) {
+        for host in 0..self.hosts.len() {
+            if self.hosts[host].redis.alive && !self.hosts[host].redis.frozen {
+                self.count_good_replicas(host);
+            }
+        }
+        for host in 0..self.hosts.len() {
+            let redis = &self.hosts[host].redis;
+            let ReplicaLink::Up { from: (master, _) } = redis.link else { continue };
+            if redis.alive
+                && !redis.frozen
+                && !redis.close_pending
+                && self.net.can_reach_redis(host, master)
+            {
+                self.hosts[host].redis.acked_at = self.now;
+            }
+        }
+    }
+
+    /// What a master wrote goes to all its replicas.
+    pub fn send_stream_to_all(&mut self, master: usize) {
+        let from = (master, self.hosts[master].redis.generation);
+        for host in 0..self.hosts.len() {
+            let redis = &self.hosts[host].redis;
+            if redis.alive && redis.link == (ReplicaLink::Up { from }) {
+                self.send_stream(host);
+            }
+        }
+    }
+
+    pub fn handle_stream_data(
+        &mut self,
+        host: usize,
+        generation: u32,
+        link_no: u32,
+        offset: u64,
+        data: Dataset,
+    ) {
+        let redis = &self.hosts[host].redis;
+        let ReplicaLink::Up { from: (master, _) } = redis.link else { return };
+        let gone = !self.hosts[master].powered;
+        if gone || !redis.alive || redis.generation != generation || redis.link_no != link_no {
+            return;
+        }
+        if redis.frozen || !self.net.can_reach_redis(host, master) {
+            // A kernel keeps it and sends it again, also for a sender that was killed.
+            let retry = SimEvent::StreamData { host, generation, link_no, offset, data };
+            return self.schedule_in(100 * MS, retry);
+        }
+        if offset > redis.offset || (offset == redis.offset && data != redis.data) {
+            self.hosts[host].redis.apply_stream(offset, data);
+            self.send_stream_to_all(host);
+        }
+    }
+
+    /// Once a second Redis looks after its link: one whose other end is gone breaks when that can be told.
+    pub fn drop_links_to_dead_masters(&mut self) {
+        for host in 0..self.hosts.len() {
+            let redis = &self.hosts[host].redis;
+            let ReplicaLink::Up { from: (master, generation) } = redis.link else { continue };
+            let Some(upstream) = redis.upstream else { continue };
+            if !redis.alive || redis.frozen {
+                continue;
+            }
+            let upstream_host = self.host_at(upstream.ip);
+            let source = &self.hosts[master].redis;
+            let gone =
+                !source.alive || source.generation != generation || upstream_host != Some(master);
+            if gone
+                && upstream_host
+                    .is_some_and(|upstream_host| self.net.can_reach_redis(host, upstream_host))
+            {
+                self.drop_master_link(host);
+            }
+        }
+    }
+
+    pub fn replica_count(&self, master: usize) -> u32 {
+        let from = (master, self.hosts[master].redis.generation);
+        let attached = self.hosts.iter().filter(|host| host.redis.alive);
+        attached.filter(|host| host.redis.link == ReplicaLink::Up { from }).count() as u32
+    }
+}

@@ -1,0 +1,726 @@
+//! The model of a sidecar around the real election. It does what `src/node` does: it passes inputs
+//! to the election, executes its actions, runs its timer, and polls Redis.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use hive_election::{
+    Action, AdminRequest, Clocks, DialResult, Election, Epoch, Incarnation, Input, Leadership,
+    Master, Member, NodeId, NodeProblems, NodeRole, RedisAddr, RedisOrder, RedisRole, RedisState,
+    Route, RunId, Settings, StoredMetadata, Target, Time, Version,
+};
+
+use crate::clients::{ClientRequest, SyncWaits};
+use crate::history::WriteId;
+use crate::hosts::ForeignRedis;
+use crate::invariants::{SessionTracker, TrackedAdminRequest};
+use crate::network::{EXTRA_DIAL_ROUND, PathState};
+use crate::orders::{PendingFence, PendingOrder, order_slot};
+use crate::world::{MS, Micros, SimEvent, World, host_name};
+
+const HEARTBEAT_INTERVAL: Micros = 200 * MS;
+
+/// A Redis that has not answered for this long is reported as silent.
+pub const SILENCE_TIMEOUT: Micros = 250 * MS;
+
+/// How long proxies go on without a sign of life of their loop.
+pub const LIVENESS_TIMEOUT: Micros = 800 * MS;
+
+/// A core that wants more ticks than this at one moment never sleeps again.
+const MAX_TICKS: u32 = 64;
+
+/// A running hive process.
+pub struct Sidecar {
+    pub election: Election,
+    pub generation: u32,
+    pub me: NodeId,
+    pub incarnation: Incarnation,
+    pub inbox: VecDeque<Input>,
+    pub frozen: bool,
+    /// A throttled loop: when it runs again.
+    pub wakes_at: Option<Micros>,
+    /// A throttled loop: until when it runs unhindered.
+    pub runs_until: Micros,
+    pub tick_at: Micros,
+    /// What its monotonic clock shows beyond virtual time.
+    pub clock_offset: u64,
+    pub dial_targets: Vec<NodeId>,
+    /// What the proxies do, and how often that changed.
+    pub route: Route,
+    pub route_no: u32,
+    /// The newest route confirmed: an older one cannot overtake it.
+    pub route_id: u64,
+    /// When proxies pass nothing on any more; `None`: there is no lease.
+    pub lease_deadline: Option<Micros>,
+    /// Until when the proxies go on without a sign of life of the loop.
+    pub liveness_deadline: Micros,
+    /// Requests of clients, and replies to them, that came while it slept.
+    pub queued_requests: u32,
+    pub queued_replies: Vec<(ClientRequest, usize, RunId, WriteId)>,
+    /// Replies that wait for copies.
+    pub sync_waits: SyncWaits,
+    /// Orders to the local Redis and to the watched one that have not ended.
+    pub orders: [Option<PendingOrder>; 2],
+    pub order_no: u32,
+    /// `min-replicas-to-write` as it shall be.
+    pub pending_min_replicas: Option<(Target, RunId, u32)>,
+    /// What the local Redis and the watched one shall keep, and the run of which it was read.
+    pub pending_metadata: [Option<(RunId, StoredMetadata)>; 2],
+    pub known_run: Option<RunId>,
+    /// When it was told to stop.
+    pub stopping_since: Option<Micros>,
+    /// When it ends, if it may: unless it is needed again before that.
+    pub exits_at: Option<Micros>,
+    /// For which leadership clients are held for a planned change, and since when.
+    pub held_since: Option<(Epoch, Micros)>,
+    /// The reason of its newest report.
+    pub reported_reason: String,
+    /// The lost bytes that it last reported.
+    pub reported_lost_bytes: Option<u64>,
+    /// The newest leadership that it reported.
+    pub reported_leadership: Option<Leadership>,
+    /// What its proxies' sessions have seen.
+    pub sessions: SessionTracker,
+    pub watch: Option<MasterWatch>,
+    pub fence: Option<PendingFence>,
+    pub fence_no: u32,
+    pub local_silent_since: Option<Micros>,
+    /// What was seen of the core after its last step.
+    pub observed: ObservedState,
+    /// The highest epoch a route of this life went to.
+    pub routed_epoch: Epoch,
+    /// The highest epoch its newest state stated.
+    pub heartbeat_epoch: Epoch,
+    /// The number of that frame.
+    pub heartbeat_number: u64,
+}
+
+impl Sidecar {
+    /// Whether its proxies pass anything on now.
+    pub fn can_forward(&self, now: Micros) -> bool {
+        !self.frozen && now < self.liveness_deadline && self.has_lease(now)
+    }
+
+    /// Whether it holds a lease, or needs none.
+    pub fn has_lease(&self, now: Micros) -> bool {
+        self.lease_deadline.is_none_or(|until| now < until)
+    }
+
+    /// An order that is out and matches.
+    pub fn has_pending_order(&self, predicate: impl Fn(&RedisOrder) -> bool) -> bool {
+        self.orders.iter().flatten().any(|pending| predicate(&pending.order))
+    }
+}
+
+/// The connection to the watched master.
+pub struct MasterWatch {
+    pub master: Master,
+    /// The process at its other end, once it was identified.
+    pub process: Option<(usize, u32)>,
+    pub silent_since: Option<Micros>,
+}
+
+/// The core's own account of itself.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ObservedState {
+    pub role: NodeRole,
+    pub epoch: Epoch,
+    pub leadership: Option<Leadership>,
+}
+
+impl World {
+    pub fn start_sidecar(&mut self, host: usize) {
+        let machine = &self.hosts[host];
+        if machine.sidecar.is_some() || !machine.powered || machine.terminating {
+            return;
+        }
+        let settings = self.settings(host);
+        let (me, incarnation) = (settings.me, settings.incarnation);
+        let clock_offset = self.rng.between(0, 1 << 40);
+        let clocks = Clocks { now: Time(self.now + clock_offset), ..self.clocks(host) };
+        let mut election = Election::new(settings, clocks);
+        if self.config.with_problems {
+            election.set_problems(NodeProblems(u32::MAX << host));
+        }
+        let status = election.status();
+        self.hosts[host].sidecar_generation += 1;
+        let generation = self.hosts[host].sidecar_generation;
+        self.hosts[host].sidecar = Some(Sidecar {
+            election,
+            generation,
+            me,
+            incarnation,
+            inbox: VecDeque::new(),
+            frozen: false,
+            wakes_at: None,
+            runs_until: 0,
+            tick_at: Micros::MAX,
+            clock_offset,
+            dial_targets: Vec::new(),
+            route: Route::Hold,
+            route_no: 0,
+            route_id: 0,
+            lease_deadline: None,
+            liveness_deadline: self.now + LIVENESS_TIMEOUT,
+            queued_requests: 0,
+            queued_replies: Vec::new(),
+            sync_waits: Default::default(),
+            orders: [None, None],
+            order_no: 0,
+            pending_min_replicas: None,
+            pending_metadata: [None, None],
+            known_run: None,
+            stopping_since: None,
+            exits_at: None,
+            held_since: None,
+            reported_reason: String::new(),
+            reported_lost_bytes: None,
+            reported_leadership: None,
+            sessions: SessionTracker::default(),
+            watch: None,
+            fence: None,
+            fence_no: 0,
+            local_silent_since: None,
+            observed: ObservedState {
+                role: status.role,
+                epoch: status.epoch,
+                leadership: status.leadership,
+            },
+            routed_epoch: Epoch(0),
+            heartbeat_epoch: Epoch(0),
+            heartbeat_number: 0,
+        });
+        self.invariants.record_identity(host, generation, me, incarnation);
+        self.net.record_host_fault(self.now, host);
+        self.log(host, || format!("hive starts as {me} {:x}", incarnation.0 >> 48));
+        let delay = self.rng.between(0, 30 * MS);
+        self.schedule_in(delay / 3, SimEvent::Heartbeat { host, generation });
+        self.schedule_in(delay / 2 + 50, SimEvent::DialRound { host, generation });
+        self.schedule_in(delay, SimEvent::Resolve { host, generation, repeat: true });
+        self.arm_timer(host);
+    }
+
+    pub fn settings(&mut self, host: usize) -> Settings {
+        let mut ablation = self.config.ablation;
+        let old_version = self.hosts[host].old_version;
+        ablation.no_terms |= old_version;
+        ablation.accepts_any_epoch |= self.hosts[host].accepts_any_epoch;
+        Settings {
+            me: self.node_id(host),
+            incarnation: Incarnation(self.rng.next_u64()),
+            version: Version::default(),
+            redis: self.redis_addr(host),
+            priority: self.hosts[host].priority,
+            witness: self.hosts[host].witness,
+            fixed_peers: if self.config.fixed_peers { self.node_ids() } else { Vec::new() },
+            uses_dns: true,
+            heartbeat_interval: Duration::from_millis(200),
+            peer_timeout: self.hosts[host].peer_timeout,
+            redis_timeout: Duration::from_secs(7),
+            election_timeout: Duration::from_millis(250),
+            bootstrap_timeout: Duration::from_secs(10),
+            last_copy_timeout: Duration::from_secs(60),
+            quorum: self.hosts[host].quorum,
+            member_name: if old_version {
+                String::new()
+            } else {
+                host_name(self.hosts[host].name_index).into()
+            },
+            place: Default::default(),
+            members: if old_version { Vec::new() } else { self.listed_members(host) },
+            min_replicas: self.config.min_replicas,
+            sync_replicas: self.hosts[host].sync_replicas,
+            sync_preferred: self.config.sync_preferred,
+            has_rescue_dir: self.config.rescue,
+            has_restore_source: self.config.restores,
+            seed: self.rng.next_u64(),
+            ablation,
+        }
+    }
+
+    pub fn listed_members(&self, host: usize) -> Vec<Member> {
+        let witness = |index: usize| self.hosts.get(index).is_some_and(|machine| machine.witness);
+        let listed = 0..self.hosts[host].members;
+        listed
+            .map(|index| Member { name: host_name(index).into(), witness: witness(index) })
+            .collect()
+    }
+
+    /// The hive of this life, if it still runs.
+    pub fn sidecar(&mut self, host: usize, generation: u32) -> Option<&mut Sidecar> {
+        self.hosts[host].sidecar.as_mut().filter(|sidecar| sidecar.generation == generation)
+    }
+
+    /// The hive on a host, for tests that know it runs.
+    pub fn running_sidecar(&self, host: usize) -> &Sidecar {
+        self.hosts[host].sidecar.as_ref().expect("the test started this hive")
+    }
+}
+
+impl World {
+    /// An input for a hive: handled now, or when its loop runs again.
+    pub fn deliver(&mut self, host: usize, generation: u32, input: Input) {
+        let (throttled, now) = (self.hosts[host].throttled, self.now);
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        let late = throttled && now > sidecar.runs_until;
+        if sidecar.frozen || late {
+            sidecar.inbox.push_back(input);
+            if !sidecar.frozen {
+                self.schedule_late_wake(host, generation);
+            }
+            return;
+        }
+        self.step_election(host, input);
+        match self.config.input_batch_delay {
+            0 => self.arm_timer(host),
+            time => self.schedule_in(time, SimEvent::Tick { host, generation }),
+        }
+    }
+
+    /// Schedules an input within about `within`.
+    pub fn schedule_input(
+        &mut self,
+        max_delay: Micros,
+        host: usize,
+        generation: u32,
+        input: Input,
+    ) {
+        let delay = self.rng.between(max_delay / 2, max_delay + 1);
+        self.schedule_in(delay, SimEvent::Input { host, generation, input: Box::new(input) });
+    }
+
+    pub fn deliver_dial_result(
+        &mut self,
+        host: usize,
+        generation: u32,
+        addr: NodeId,
+        outcome: DialResult,
+    ) {
+        self.deliver(host, generation, Input::DialResult { addr, result: outcome });
+    }
+
+    /// A person asks a hive for something. The token of the question.
+    pub fn admin_request(&mut self, host: usize, request: AdminRequest) -> u64 {
+        let token = self.invariants.admin_requests.len() as u64 + 1;
+        let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return token };
+        let (generation, since) = (sidecar.generation, self.now);
+        let tracked = TrackedAdminRequest {
+            host,
+            generation,
+            since,
+            result: None,
+            text: String::new(),
+            abandoned: false,
+        };
+        self.invariants.admin_requests.push(tracked);
+        self.log(host, || format!("is asked for {request:?}, token {token}"));
+        self.deliver(host, generation, Input::AdminRequest { token, request });
+        token
+    }
+
+    pub fn schedule_late_wake(&mut self, host: usize, generation: u32) {
+        let delay = self.rng.between(110 * MS, 190 * MS);
+        let at = self.now + delay;
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        if sidecar.wakes_at.is_none() {
+            sidecar.wakes_at = Some(at);
+            self.schedule_at(at, SimEvent::Wake { host, generation });
+        }
+    }
+
+    /// The loop runs again: all that waits is read before the timer is judged.
+    pub fn handle_wake(&mut self, host: usize, generation: u32) {
+        let until = self.now + self.rng.between(20 * MS, 60 * MS);
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        (sidecar.wakes_at, sidecar.runs_until) = (None, until);
+        let mut inbox = std::mem::take(&mut sidecar.inbox);
+        for input in inbox.drain(..) {
+            self.step_election(host, input);
+        }
+        self.run_due_ticks(host);
+        self.arm_timer(host);
+    }
+
+    /// Ticks that are due now, then an alarm for the next one.
+    pub fn arm_timer(&mut self, host: usize) {
+        let (throttled, now) = (self.hosts[host].throttled, self.now);
+        let runs_until = self.hosts[host].sidecar.as_ref().map_or(0, |sidecar| sidecar.runs_until);
+        if !throttled || now <= runs_until {
+            self.run_due_ticks(host);
+        }
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let due = sidecar.election.deadline().0.saturating_sub(sidecar.clock_offset).max(now);
+        let generation = sidecar.generation;
+        let throttled = throttled && due > runs_until;
+        if throttled {
+            // The loop asks for `due` and gets it late.
+            if sidecar.wakes_at.is_none() {
+                let delay = self.rng.between(110 * MS, 190 * MS);
+                if let Some(sidecar) = self.sidecar(host, generation) {
+                    sidecar.wakes_at = Some(due + delay);
+                }
+                self.schedule_at(due + delay, SimEvent::Wake { host, generation });
+            }
+        } else if due < sidecar.tick_at || sidecar.tick_at <= now {
+            sidecar.tick_at = due;
+            self.schedule_at(due, SimEvent::Tick { host, generation });
+        }
+    }
+
+    /// The loop is no longer throttled, or throttled from now on.
+    pub fn rearm_timer(&mut self, host: usize) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
+        let generation = sidecar.generation;
+        self.handle_wake(host, generation);
+    }
+
+    pub fn handle_tick(&mut self, host: usize, generation: u32) {
+        let now = self.now;
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        if sidecar.tick_at == now {
+            sidecar.tick_at = Micros::MAX;
+        }
+        if !sidecar.frozen {
+            self.arm_timer(host);
+        }
+    }
+
+    pub fn run_due_ticks(&mut self, host: usize) {
+        for _ in 0..MAX_TICKS {
+            let now = self.now;
+            let Some(sidecar) = self.hosts[host].sidecar.as_ref() else { return };
+            if sidecar.frozen || sidecar.election.deadline().0 > now + sidecar.clock_offset {
+                return;
+            }
+            self.step_election(host, Input::Tick);
+        }
+        self.record_violation("INV-33", host, || format!("{MAX_TICKS} ticks in one moment"));
+    }
+
+    pub fn step_election(&mut self, host: usize, input: Input) {
+        let clocks = self.clocks(host);
+        let mut actions = std::mem::take(&mut self.actions);
+        // Inputs only record facts: nothing is to be seen before the tick.
+        let is_tick = input == Input::Tick;
+        if let Some(sidecar) = self.hosts[host].sidecar.as_mut() {
+            sidecar.election.handle(clocks, input, &mut actions);
+            let events = sidecar.election.take_events();
+            self.record_events(host, events);
+        }
+        if is_tick {
+            self.observe_election(host);
+            self.check_master_reported(host);
+        }
+        self.trace.record(self.now, host, &actions);
+        for action in actions.drain(..) {
+            self.execute_action(host, action);
+        }
+        self.actions = actions;
+        let now = self.now;
+        if let Some(sidecar) = self.hosts[host].sidecar.as_mut().filter(|_| is_tick) {
+            // After the actions: a loop that slept has replaced its route before anything moves again.
+            sidecar.liveness_deadline = now + LIVENESS_TIMEOUT;
+        }
+    }
+
+    pub fn execute_action(&mut self, host: usize, action: Action) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        let generation = sidecar.generation;
+        match action {
+            Action::Broadcast(frame) => self.broadcast(host, frame),
+            Action::Send { to, frame } => self.send(host, to, frame),
+            Action::Dial(dial_targets) => {
+                sidecar.dial_targets = dial_targets;
+                self.schedule_in(
+                    100,
+                    SimEvent::DialRound { host, generation: generation | EXTRA_DIAL_ROUND },
+                );
+            }
+            Action::Resolve => {
+                let delay = self.rng.between(MS, 5 * MS);
+                self.schedule_in(delay, SimEvent::Resolve { host, generation, repeat: false });
+            }
+            Action::Route { id, route, move_policy } => {
+                self.check_route(host, &route);
+                self.check_moved_sessions(host, &route, move_policy);
+                let delay = self.rng.between(50, 2 * MS);
+                self.schedule_in(delay, SimEvent::RouteConfirmed { host, generation, id, route });
+            }
+            Action::Redis { id, target: at, run_id, order } => {
+                self.send_order(host, id, at, run_id, order)
+            }
+            Action::Watch(master) => {
+                let same = sidecar.watch.as_ref().map(|watch| watch.master) == master;
+                if !same {
+                    sidecar.watch = master.map(|master| MasterWatch {
+                        master,
+                        process: None,
+                        silent_since: None,
+                    });
+                    self.schedule_in(400, SimEvent::Poll { host, generation });
+                }
+            }
+            Action::Fence { master, to } => self.send_fence(host, master, to),
+            Action::LiftFence => sidecar.fence = None,
+            Action::Probe(addr) => {
+                *self.invariants.probes.entry((host, addr)).or_default() += 1;
+                // It connects first, and then logs in and asks.
+                let delay = self.rng.between(300, 2 * MS) + 3 * self.net.extra_latency;
+                self.schedule_in(
+                    delay,
+                    SimEvent::ProbeDone { host, generation, addr, waited: false },
+                );
+            }
+            Action::SetMinReplicas { target: at, run_id, replicas } => {
+                sidecar.pending_min_replicas = Some((at, run_id, replicas));
+                let delay = self.rng.between(100, MS);
+                self.schedule_in(delay, SimEvent::ApplySettings { host, generation });
+            }
+            Action::StoreMetadata { target: at, run_id, metadata } => {
+                sidecar.pending_metadata[order_slot(at)] = Some((run_id, metadata));
+                self.schedule_in(500, SimEvent::ApplySettings { host, generation });
+            }
+            Action::CheckSidecar { addr, node } => {
+                let delay = self.rng.between(200, 2 * MS);
+                self.schedule_in(delay, SimEvent::CheckSidecar { host, generation, addr, node });
+            }
+            Action::Lease(until) => self.set_lease(host, until),
+            Action::AwaitCopies(master) => self.await_copies(host, master),
+            Action::MarkerConfirmed(number) => self.release_confirmed(host, number),
+            Action::AdminResponse { token, result, message: text } => {
+                self.handle_admin_response(host, token, result, &text)
+            }
+            Action::Exit => self.start_drain(host),
+            Action::CancelExit => self.cancel_drain(host),
+        }
+    }
+
+    /// From this moment on the proxies judge by this lease.
+    pub fn set_lease(&mut self, host: usize, until: Option<Time>) {
+        let Some(sidecar) = self.hosts[host].sidecar.as_mut() else { return };
+        // The boot-time clock of every host is virtual time: it runs through every sleep.
+        sidecar.lease_deadline = until.map(|until| until.0);
+        self.check_leased_route(host);
+    }
+
+    /// A route that all proxy threads took over.
+    pub fn confirm_route(&mut self, host: usize, generation: u32, id: u64, route: Route) {
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        if sidecar.frozen {
+            self.schedule_in(10 * MS, SimEvent::RouteConfirmed { host, generation, id, route });
+            return;
+        }
+        if id < sidecar.route_id {
+            return;
+        }
+        // A connection stays where it is as long as the master does; only its epoch moves on.
+        if route_run_id(&sidecar.route) != route_run_id(&route) {
+            sidecar.route_no += 1;
+        }
+        sidecar.route = route;
+        sidecar.route_id = id;
+        self.handle_route_change(host);
+        self.deliver(host, generation, Input::RouteConfirmed { id });
+    }
+
+    pub fn handle_resolve(&mut self, host: usize, generation: u32, repeat: bool) {
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        let me = sidecar.me;
+        let answer = self.dns.resolve(self.now, host, me);
+        self.deliver(host, generation, answer);
+        if repeat {
+            self.schedule_in(1_000 * MS, SimEvent::Resolve { host, generation, repeat });
+        }
+    }
+}
+
+impl World {
+    pub fn handle_heartbeat(&mut self, host: usize, generation: u32) {
+        if self.sidecar(host, generation).is_some() {
+            self.poll_redis(host, generation);
+            self.schedule_in(HEARTBEAT_INTERVAL, SimEvent::Heartbeat { host, generation });
+        }
+    }
+
+    /// One look at the local Redis and at the watched master.
+    pub fn poll_redis(&mut self, host: usize, generation: u32) {
+        // A late loop sends its next question after it has read the last answer.
+        let is_running = |sidecar: &&mut Sidecar| !sidecar.frozen && sidecar.inbox.is_empty();
+        let Some(sidecar) = self.sidecar(host, generation).filter(is_running) else { return };
+        let watched = sidecar.watch.as_ref().map(|watch| watch.master.addr);
+        if sidecar.pending_min_replicas.is_some()
+            || sidecar.pending_metadata.iter().any(Option::is_some)
+        {
+            self.schedule_in(300, SimEvent::ApplySettings { host, generation });
+        }
+        let now = self.now;
+        if !self.hosts[host].witness {
+            let local = self.probe(host, self.redis_addr(host));
+            self.read_metadata_of_new_run(host, generation, local);
+            let Some(sidecar) = self.sidecar(host, generation) else { return };
+            if let Some(state) = debounce_silence(local, &mut sidecar.local_silent_since, now) {
+                self.schedule_input(300, host, generation, Input::LocalRedis(state));
+            }
+        }
+        let Some(addr) = watched else { return };
+        let state = self.probe(host, addr);
+        let process =
+            self.host_at(addr.ip).map(|process| (process, self.hosts[process].redis.generation));
+        if self.running_sidecar(host).watch.as_ref().is_some_and(|watch| watch.process != process) {
+            self.deliver_metadata(host, generation, state, false);
+        }
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        let Some(watch) = sidecar.watch.as_mut() else { return };
+        match state {
+            RedisState::Up(_) => watch.process = process,
+            RedisState::Gone | RedisState::Unusable => watch.process = None,
+            RedisState::Busy | RedisState::Silent => {}
+        }
+        if let Some(state) = debounce_silence(state, &mut watch.silent_since, now) {
+            self.schedule_input(500, host, generation, Input::WatchedMaster { addr, state });
+        }
+    }
+
+    /// The hives beside this Redis and those that watch it look again soon.
+    pub fn notify_redis_change(&mut self, host: usize, max_delay: Micros) {
+        let generation = self.hosts[host].redis.generation;
+        for other in 0..self.hosts.len() {
+            let Some(sidecar) = self.hosts[other].sidecar.as_ref() else { continue };
+            let watches =
+                sidecar.watch.as_ref().and_then(|watch| watch.process) == Some((host, generation));
+            if other == host || (watches && self.net.can_reach_redis(other, host)) {
+                let generation = sidecar.generation;
+                let delay = self.rng.between(100, max_delay.max(200));
+                self.schedule_in(delay, SimEvent::Poll { host: other, generation });
+            }
+        }
+    }
+
+    /// What an `INFO` from one host to a Redis address yields.
+    pub fn probe(&self, host: usize, addr: RedisAddr) -> RedisState {
+        let Some(server) = self.host_at(addr.ip) else { return RedisState::Silent };
+        let machine = &self.hosts[server];
+        match self.net.redis_path(host, server) {
+            PathState::Refused => return RedisState::Gone,
+            PathState::Dropped | PathState::NoRoute => return RedisState::Silent,
+            PathState::Open => {}
+        }
+        let redis = &machine.redis;
+        if !redis.alive {
+            RedisState::Gone
+        } else if redis.frozen {
+            RedisState::Silent
+        } else if machine.foreign == Some(ForeignRedis::Rejects) {
+            RedisState::Unusable
+        } else if redis.is_busy(self.now) {
+            RedisState::Busy
+        } else {
+            RedisState::Up(redis.replication_info(self.now, self.replica_count(server)))
+        }
+    }
+
+    pub fn finish_probe(&mut self, host: usize, generation: u32, addr: RedisAddr, waited: bool) {
+        let state = self.probe(host, addr);
+        let path = self.host_at(addr.ip).map(|server| self.net.redis_path(host, server));
+        let waited = waited || path == Some(PathState::NoRoute);
+        if state == RedisState::Silent && !waited {
+            self.schedule_in(
+                SILENCE_TIMEOUT,
+                SimEvent::ProbeDone { host, generation, addr, waited: true },
+            );
+        } else {
+            self.deliver_metadata(host, generation, state, false);
+            let answer = Input::ProbeResult { addr, state };
+            match self.net.extra_latency {
+                0 => self.deliver(host, generation, answer),
+                extra_latency => self.schedule_in(
+                    extra_latency,
+                    SimEvent::Input { host, generation, input: Box::new(answer) },
+                ),
+            }
+        }
+    }
+
+    /// What a newly met run of the local Redis keeps is read first.
+    pub fn read_metadata_of_new_run(&mut self, host: usize, generation: u32, state: RedisState) {
+        let RedisState::Up(info) = state else { return };
+        let Some(sidecar) = self.sidecar(host, generation) else { return };
+        if sidecar.known_run.replace(info.run_id) != Some(info.run_id) {
+            self.deliver_metadata(host, generation, state, true);
+        }
+    }
+
+    pub fn deliver_metadata(&mut self, host: usize, generation: u32, state: RedisState, own: bool) {
+        let RedisState::Up(info) = state else { return };
+        if !own && info.role != RedisRole::Master {
+            return;
+        }
+        let run_id = info.run_id;
+        let redis = self.hosts.iter().map(|machine| &machine.redis).find(|it| it.run_id == run_id);
+        let metadata = redis.and_then(|redis| redis.metadata);
+        self.deliver(host, generation, Input::MetadataRead { run_id, metadata, is_local: own });
+    }
+
+    /// `CLIENT LIST` of the watched master: whether this hive has a connection there.
+    pub fn check_for_sidecar(
+        &mut self,
+        host: usize,
+        generation: u32,
+        addr: RedisAddr,
+        node: NodeId,
+    ) {
+        let Some(sidecar) = self.sidecar(host, generation).filter(|sidecar| !sidecar.frozen) else {
+            return;
+        };
+        let watch = sidecar.watch.as_ref().filter(|watch| watch.master.addr == addr);
+        let Some((server, server_generation)) = watch.and_then(|watch| watch.process) else {
+            return;
+        };
+        let redis = &self.hosts[server].redis;
+        let is_serving = redis.is_serving(self.now) && redis.generation == server_generation;
+        if !is_serving || !self.net.can_reach_redis(host, server) {
+            return;
+        }
+        let run_id = redis.run_id;
+        // A process that is stopped keeps its connections; one that was killed has none.
+        let connected = |other: &usize| {
+            let sidecar = self.hosts[*other].sidecar.as_ref().filter(|sidecar| sidecar.me == node);
+            sidecar.is_some_and(|sidecar| {
+                let watches = sidecar.watch.as_ref().and_then(|w| w.process)
+                    == Some((server, server_generation));
+                *other == server || watches
+            })
+        };
+        let has_sidecar = (0..self.hosts.len()).any(|other| connected(&other));
+        self.schedule_input(
+            500,
+            host,
+            generation,
+            Input::SidecarChecked { addr, run_id, node, has_sidecar },
+        );
+    }
+}
+
+/// The run a route leads to.
+fn route_run_id(route: &Route) -> Option<RunId> {
+    match route {
+        Route::Forward { run_id, .. } | Route::Held { run_id, .. } => Some(*run_id),
+        Route::Hold | Route::Refuse { .. } => None,
+    }
+}
+
+/// A Redis is called silent only after a while; until then nothing is said.
+fn debounce_silence(
+    state: RedisState,
+    silent_since: &mut Option<Micros>,
+    now: Micros,
+) -> Option<RedisState> {
+    if state != RedisState::Silent {
+        *silent_since = None;
+        return Some(state);
+    }
+    let since = *silent_since.get_or_insert(now);
+    (now - since >= SILENCE_TIMEOUT).then_some(state)
+}

@@ -1,0 +1,237 @@
+//! Tests of the model itself. Above all, the model of Redis must behave as real servers do
+//! (ELECTION 2): otherwise the other tests would prove nothing about real hives.
+
+use hive_election::{Input, NodeId, RedisAddr};
+use hive_simulation::history::{Dataset, WriteHistory};
+use hive_simulation::network::{DnsMode, Network, NetworkConditions, PathState, Port, SimDns};
+use hive_simulation::redis::{BACKLOG_BYTES, FullSync, PsyncReply, ReplicaLink, SimRedis};
+use hive_simulation::rng::Rng;
+use hive_simulation::scenario::{default_config, run_scenario};
+use hive_simulation::world::{MS, SEC};
+
+fn addr(last: u8) -> RedisAddr {
+    RedisAddr::new([10, 0, 0, last].into(), 6379)
+}
+
+/// A master with a backlog and a replica that has everything.
+fn master_and_replica(rng: &mut Rng, history: &mut WriteHistory) -> (SimRedis, SimRedis) {
+    let mut master = SimRedis::boot(1, rng);
+    master.promote(rng);
+    master.open_backlog(rng);
+    master.data = history.new_lineage();
+    write(&mut master, history);
+    let mut replica = SimRedis::boot(1, rng);
+    replica.follow(addr(1));
+    full_sync(&mut replica, &master);
+    (master, replica)
+}
+
+fn write(master: &mut SimRedis, history: &mut WriteHistory) {
+    history.write(&mut master.data);
+    master.advance_offset(100);
+}
+
+fn full_sync(replica: &mut SimRedis, master: &SimRedis) {
+    let sync = FullSync {
+        from: (0, 1),
+        replid: master.replid,
+        offset: master.offset,
+        data: master.data,
+        started_at: 0,
+        ends_at: 0,
+    };
+    replica.start_transfer(sync);
+    replica.start_load(sync);
+    replica.finish_load(sync, true);
+}
+
+#[test]
+fn a_boot_fenced_redis_is_empty_and_refuses_psync() {
+    let mut rng = Rng::new(1);
+    let (fresh, other) = (SimRedis::boot(1, &mut rng), SimRedis::boot(1, &mut rng));
+    let info = fresh.replication_info(0, 0);
+    assert!(info.is_detached() && !info.has_backlog && !fresh.is_complete());
+    assert_eq!(fresh.psync_reply(&other), PsyncReply::Refused, "-NOMASTERLINK");
+}
+
+#[test]
+fn writes_count_only_once_a_backlog_exists_and_its_making_changes_the_replid() {
+    let (mut rng, mut history) = (Rng::new(2), WriteHistory::new());
+    let mut master = SimRedis::boot(1, &mut rng);
+    master.promote(&mut rng);
+    write(&mut master, &mut history);
+    assert_eq!((master.offset, master.data.keys()), (0, 1));
+    let before = master.replid;
+    master.open_backlog(&mut rng);
+    assert_ne!(master.replid, before);
+    assert!(master.replid2.is_none());
+    write(&mut master, &mut history);
+    assert_eq!(master.offset, 100);
+}
+
+#[test]
+fn detaching_keeps_the_data_and_the_next_resync_is_partial() {
+    let (mut rng, mut history) = (Rng::new(3), WriteHistory::new());
+    let (mut master, mut replica) = master_and_replica(&mut rng, &mut history);
+    let before = (replica.replid, replica.offset, replica.data);
+    replica.follow(RedisAddr::DETACHED);
+    assert!(replica.is_complete() && !replica.replication_info(0, 0).link_up);
+    assert_eq!((replica.replid, replica.offset, replica.data), before);
+    write(&mut master, &mut history);
+    assert_eq!(master.psync_reply(&replica), PsyncReply::Partial);
+    assert_eq!(replica.psync_reply(&master), PsyncReply::Refused, "parked: nobody copies from it");
+}
+
+#[test]
+fn the_second_id_holds_up_to_the_fork_and_not_beyond() {
+    let (mut rng, mut history) = (Rng::new(4), WriteHistory::new());
+    let (mut old, mut successor) = master_and_replica(&mut rng, &mut history);
+    let mut sibling = successor.clone();
+    sibling.drop_link();
+    successor.promote(&mut rng);
+    assert_eq!(successor.replid2, old.replid);
+    assert_eq!(successor.psync_reply(&sibling), PsyncReply::Partial, "equal at the fork");
+    write(&mut old, &mut history);
+    old.follow(addr(2));
+    assert_eq!(successor.psync_reply(&old), PsyncReply::Full, "it wrote after the fork");
+    successor.start_load(FullSync {
+        from: (0, 1),
+        replid: old.replid,
+        offset: 0,
+        data: old.data,
+        started_at: 0,
+        ends_at: 9,
+    });
+    assert_eq!(successor.psync_reply(&sibling), PsyncReply::Refused, "-LOADING");
+}
+
+#[test]
+fn an_aborted_transfer_keeps_the_data_and_forgets_the_cached_master() {
+    let (mut rng, mut history) = (Rng::new(5), WriteHistory::new());
+    let (master, mut replica) = master_and_replica(&mut rng, &mut history);
+    let expected = replica.data;
+    let sync = FullSync {
+        from: (0, 1),
+        replid: master.replid,
+        offset: master.offset,
+        data: master.data,
+        started_at: 0,
+        ends_at: 9,
+    };
+    replica.start_transfer(sync);
+    replica.drop_link();
+    assert_eq!(replica.data, expected);
+    assert!(replica.is_complete());
+    assert_eq!(master.psync_reply(&replica), PsyncReply::Full);
+}
+
+#[test]
+fn a_load_outlives_its_master_and_a_backlog_has_an_end() {
+    let (mut rng, mut history) = (Rng::new(6), WriteHistory::new());
+    let (mut master, mut replica) = master_and_replica(&mut rng, &mut history);
+    let sync = FullSync {
+        from: (0, 1),
+        replid: master.replid,
+        offset: master.offset,
+        data: master.data,
+        started_at: 5,
+        ends_at: 9,
+    };
+    replica.start_transfer(sync);
+    replica.start_load(sync);
+    replica.drop_link();
+    assert!(replica.is_loading() && !replica.is_complete());
+    assert!(
+        replica.replication_info(8, 0).loaded_bytes > replica.replication_info(6, 0).loaded_bytes
+    );
+    replica.finish_load(sync, false);
+    assert!(replica.is_complete() && replica.link == ReplicaLink::Down);
+    master.advance_offset(BACKLOG_BYTES + 1);
+    assert_eq!(master.psync_reply(&replica), PsyncReply::Full);
+}
+
+#[test]
+fn older_data_may_have_more_keys() {
+    let mut history = WriteHistory::new();
+    let mut data = history.new_lineage();
+    (0..3).for_each(|_| _ = history.write(&mut data));
+    let old = data;
+    history.delete(&mut data, 2);
+    assert_eq!((old.keys(), data.keys()), (3, 1));
+    assert!(history.is_prefix(old, data));
+}
+
+#[test]
+fn copies_that_continue_from_the_same_place_fork() {
+    let mut history = WriteHistory::new();
+    let mut a = history.new_lineage();
+    let first = history.write(&mut a);
+    let mut b = a;
+    let on_a = history.write(&mut a);
+    let on_b = history.write(&mut b);
+    [first, on_a, on_b].into_iter().for_each(|write| history.ack(write));
+
+    assert_ne!(a, b);
+    assert_eq!(history.lineage(a), history.lineage(b));
+    assert!(!history.is_prefix(a, b) && !history.is_prefix(b, a));
+    assert_eq!((history.lost(a), history.lost(b)), (1, 1));
+    assert_eq!(history.acked_missing_from(a, b), 1);
+    assert!(history.is_prefix(Dataset::EMPTY, a));
+    let other = history.new_lineage();
+    assert_ne!(history.lineage(other), history.lineage(a));
+    assert_eq!(history.lost(other), 3);
+}
+
+#[test]
+fn a_cut_has_a_direction_and_a_port() {
+    let mut net = Network::new();
+    net.set_path(7, 0, 1, Port::Peer, PathState::Dropped);
+    assert_eq!(net.path(0, 1, Port::Peer), PathState::Dropped);
+    assert_eq!(net.path(1, 0, Port::Peer), PathState::Open);
+    assert!(!net.is_open(1, 0, Port::Peer) && net.is_open(0, 1, Port::Redis));
+    net.set_firewall(8, 0, 1, PathState::Refused);
+    assert!(net.redis_path(0, 1) == PathState::Refused && net.can_reach_redis(1, 0));
+    net.set_firewall(8, 0, 1, PathState::Open);
+    net.set_path(9, 0, 1, Port::Peer, PathState::Open);
+    assert!(net.is_stable(9 + 5, 1, 0, 5) && !net.is_stable(9 + 4, 1, 0, 5));
+}
+
+#[test]
+fn bad_conditions_drop_duplicate_and_delay_frames() {
+    let (mut net, mut rng) = (Network::new(), Rng::new(3));
+    let all_prompt = (0..500).all(|_| net.deliveries(&mut rng)[0].is_some_and(|d| d < MS));
+    assert!(all_prompt);
+    net.conditions =
+        NetworkConditions { loss: 300, duplicated: 300, delayed: 500, max_delay: 40 * MS };
+    let all: Vec<_> = (0..500).map(|_| net.deliveries(&mut rng)).collect();
+    assert!(all.iter().any(|d| d[0].is_none()));
+    assert!(all.iter().any(|d| d[1].is_some()));
+    assert!(all.iter().flatten().flatten().any(|d| *d > 20 * MS));
+}
+
+#[test]
+fn answers_are_live_stale_partial_or_none() {
+    let node = |last: u8| NodeId::new([10, 0, 0, last].into(), 6390);
+    let mut dns = SimDns::new();
+    assert_eq!(dns.resolve(5, 0, node(1)), Input::DnsFailed, "an empty answer is none");
+    dns.set_records(10, vec![node(2), node(1)]);
+    dns.set_records(20, vec![node(3)]);
+    assert_eq!(dns.resolve(25, 0, node(1)), Input::DnsResolved(vec![node(3)]));
+    dns.set_mode(0, DnsMode::Stale(10));
+    assert_eq!(dns.resolve(25, 0, node(1)), Input::DnsResolved(vec![node(1), node(2)]));
+    dns.set_all_modes(DnsMode::Partial);
+    assert_eq!(dns.resolve(15, 0, node(1)), Input::DnsPartiallyResolved(vec![node(1)]));
+    dns.set_mode(0, DnsMode::OnlySelf);
+    assert_eq!(dns.resolve(25, 0, node(7)), Input::DnsResolved(vec![node(7)]));
+}
+
+/// The checks themselves: a hive that settled passes its audit.
+#[test]
+fn a_run_without_faults_violates_nothing() {
+    run_scenario(3, default_config, |w| {
+        w.start_hive();
+        w.start_writers();
+        w.run_for(5 * SEC);
+        w.assert_converges_without_loss(2 * SEC);
+    });
+}

@@ -1,0 +1,152 @@
+//! Thousands of runs with random faults for each plan, and the tools to examine a failing seed.
+
+use hive_simulation::seeded_run::{FaultPlan, run_catching_panics, sweep};
+
+fn env_number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().and_then(|text| text.parse().ok())
+}
+
+fn replay_command(plan: &str, seed: u64) -> String {
+    format!("HIVE_SIM_PLAN={plan} HIVE_SIM_SEED={seed} cargo simulate replay -- --nocapture")
+}
+
+/// Runs a share of the seeds that `HIVE_SIM_SEEDS` asks for, in percent.
+fn assert_seeds_pass(name: &str, percent: u64) {
+    let plan = plan_by_name(name);
+    let seeds = env_number("HIVE_SIM_SEEDS").unwrap_or(10_000) * percent / 100;
+    let stats = sweep(&plan, 0, seeds, true);
+    println!(
+        "{name}: {} seeds, {} events, {} writes acknowledged, {} of them lost with their last copy or \
+         by a verdict, slowest agreement {} ms",
+        stats.runs, stats.events, stats.acknowledged, stats.lost, stats.slowest_convergence_ms
+    );
+    if let Some((seed, violation)) = stats.failures.first() {
+        let log = run_catching_panics(&plan, *seed, true).log;
+        panic!("{log}\nseed {seed}: {violation}\nreplay: {}", replay_command(name, *seed));
+    }
+}
+
+/// Every invariant holds in every seed, and all converge.
+#[test]
+fn general_seeds() {
+    assert_seeds_pass("general", 60);
+}
+
+/// The same with `--quorum`: never a write acknowledged by an older master.
+#[test]
+fn quorum_seeds() {
+    assert_seeds_pass("quorum", 15);
+}
+
+/// The same with `--members`, while addresses change.
+#[test]
+fn members_seeds() {
+    assert_seeds_pass("members", 10);
+}
+
+/// The same with `--sync-replicas`: nothing that was acknowledged is lost, and no hive is stuck.
+#[test]
+fn sync_seeds() {
+    assert_seeds_pass("sync", 15);
+}
+
+/// Planned changes lose nothing.
+#[test]
+fn changes_seeds() {
+    assert_seeds_pass("changes", 15);
+}
+
+/// A plan by its name.
+fn plan_by_name(name: &str) -> FaultPlan {
+    match name {
+        "quorum" => FaultPlan::quorum(),
+        "members" => FaultPlan::members(),
+        "sync" => FaultPlan::sync(),
+        "changes" => FaultPlan::changes(),
+        "pauses" => FaultPlan::pauses(),
+        _ => FaultPlan::general(),
+    }
+}
+
+/// The plan that a person asks for.
+fn selected_plan_name() -> String {
+    std::env::var("HIVE_SIM_PLAN").unwrap_or_else(|_| "general".into())
+}
+
+/// Counts how often each invariant breaks: for whoever hunts several bugs at once. Two versions that print the same
+/// number for all actions decide alike.
+#[test]
+#[ignore = "a survey for people: HIVE_SIM_PLAN=quorum HIVE_SIM_SEEDS=1000 cargo simulate survey -- --ignored --nocapture"]
+fn survey() {
+    let seeds = env_number("HIVE_SIM_SEEDS").unwrap_or(1_000);
+    let plan = FaultPlan { traced: true, ..plan_by_name(&selected_plan_name()) };
+    let stats = sweep(&plan, 0, seeds, false);
+    let mut kinds: std::collections::BTreeMap<String, Vec<u64>> = Default::default();
+    for (seed, violation) in &stats.failures {
+        let kind = violation.split(" at ").next().unwrap_or(violation).chars().take(90).collect();
+        kinds.entry(kind).or_default().push(*seed);
+    }
+    for (kind, seeds) in kinds {
+        let examples: Vec<_> = seeds.iter().take(8).collect();
+        println!("{kind}: {} seeds, first {examples:?}", seeds.len());
+    }
+    println!(
+        "{} runs, {} events, lost {} of {}, all actions: {:016x}",
+        stats.runs, stats.events, stats.lost, stats.acknowledged, stats.trace_hash
+    );
+}
+
+/// Tells the story of one seed.
+#[test]
+fn replay() {
+    let seed = env_number("HIVE_SIM_SEED").unwrap_or(1);
+    let name = selected_plan_name();
+    let outcome = run_catching_panics(&plan_by_name(&name), seed, true);
+    println!("{}", outcome.log);
+    println!(
+        "seed {seed}: {} of {} acknowledged writes lost, agreement after {:?} us",
+        outcome.lost, outcome.acknowledged, outcome.converged_after
+    );
+    assert!(
+        outcome.violations.is_empty(),
+        "{:?}\n{}",
+        outcome.violations,
+        replay_command(&name, seed)
+    );
+}
+
+/// The same seed is the same run, to the last event.
+#[test]
+fn runs_are_deterministic() {
+    for seed in 0..5 {
+        for plan in [
+            FaultPlan::general(),
+            FaultPlan::quorum(),
+            FaultPlan::members(),
+            FaultPlan::sync(),
+            FaultPlan::changes(),
+        ] {
+            let plan = FaultPlan { traced: true, ..plan };
+            let (first, second) =
+                (run_catching_panics(&plan, seed, true), run_catching_panics(&plan, seed, true));
+            assert_eq!(first.log, second.log);
+            assert_eq!((first.events, first.trace_hash), (second.events, second.trace_hash));
+        }
+    }
+}
+
+/// What hives complain about is for people: it changes nothing, to the last event.
+#[test]
+fn problems_do_not_affect_decisions() {
+    for seed in 0..5 {
+        for quiet in [FaultPlan::general(), FaultPlan::quorum(), FaultPlan::changes()] {
+            let with_problems = FaultPlan { with_problems: true, ..quiet.clone() };
+            let (quiet, with_problems) = (
+                run_catching_panics(&quiet, seed, true),
+                run_catching_panics(&with_problems, seed, true),
+            );
+            assert_eq!(quiet.log, with_problems.log);
+            assert_eq!(quiet.events, with_problems.events);
+        }
+    }
+}
