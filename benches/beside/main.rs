@@ -1,15 +1,14 @@
 //! `redis-hive proxy` beside an application, when the master's machine vanishes, and what a thousand of them cost a
 //! node. `benches/README.md` says how to run it and how to read it.
 
-// The network of the chaos run: one namespace for each node, so that a node can vanish without a word.
 #[path = "../failover/client.rs"]
 #[allow(dead_code)]
 mod client;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-use hive_test_support::chaos::{hive, lab, net};
-use hive_test_support::program;
+use hive_test_support::chaos::network;
+use hive_test_support::process;
 #[path = "../proxy/load.rs"]
 #[allow(dead_code)]
 mod requests;
@@ -29,8 +28,8 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use client::WriterClient;
 use figures::{Budget, Metric};
-use hive::service::SERVICE;
-use hive::{ChaosHive, HiveSettings};
+use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
+use hive_test_support::dns::SERVICE;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, find_redis_server};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -55,7 +54,7 @@ fn main() -> Result<(), String> {
     let arguments = Arguments::parse_from(command);
     let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
     let server = server.map_or_else(find_redis_server, Ok)?;
-    lab::enter_namespaces()?;
+    network::enter_namespaces()?;
     let dir = std::env::temp_dir().join(format!("redis-hive-beside-{}", std::process::id()));
     let result = measure(&arguments, server, &dir);
     let _ = std::fs::remove_dir_all(&dir);
@@ -100,7 +99,7 @@ fn measure(arguments: &Arguments, server: PathBuf, dir: &Path) -> Result<Vec<Met
 
 /// The proxy is where the clients are: on a machine that never vanishes.
 fn start_proxy(hive: &ChaosHive, dir: &Path) -> Result<(ChildProcess, SocketAddr), String> {
-    let exe = &program::exe();
+    let exe = &process::exe();
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 6379));
     let dns = hive.dns.addr().to_string();
     let args = ["proxy", "--service", SERVICE, "--dns-server", &dns];
@@ -113,7 +112,7 @@ fn start_proxy(hive: &ChaosHive, dir: &Path) -> Result<(ChildProcess, SocketAddr
 /// Outages of a client of the proxy, and of one whose node vanishes, in milliseconds.
 fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], String> {
     let (before, _) = hive.wait_until_stable(TIMEOUT)?;
-    let node = |host: u8| SocketAddr::from((lab::node_ip(host), PROXY_PORT));
+    let node = |host: u8| SocketAddr::from((network::node_ip(host), PROXY_PORT));
     let mut others = hive.hosts();
     others.retain(|host| *host != before.master);
     let nodes = std::iter::once(before.master).chain(others).map(node).collect();
@@ -121,13 +120,13 @@ fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], St
         [WriterClient::start("proxy", vec![proxy]), WriterClient::start("service", nodes)];
     wait_for_writes(&clients)?;
     let fault_at = Instant::now();
-    let vanish = |net: &mut net::NetworkFaults| net.down.extend([before.master]);
+    let vanish = |net: &mut network::NetworkFaults| net.down.extend([before.master]);
     hive.network.update(vanish).map_err(|e| e.to_string())?;
     wait_for_writes(&clients)?;
     let outages = clients.each_mut().map(|client| client.stop().outage(fault_at).1);
     // It comes back as another pod would: empty.
     hive.kill(before.master, NodePart::Both).map_err(|e| e.to_string())?;
-    hive.network.update(net::NetworkFaults::heal).map_err(|e| e.to_string())?;
+    hive.network.update(network::NetworkFaults::heal).map_err(|e| e.to_string())?;
     hive.restart(before.master, NodePart::Both).map_err(|e| e.to_string())?;
     Ok(outages.map(|outage| outage.as_secs_f64() * 1e3))
 }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use hive_app_proxy::route_protocol::{PING_INTERVAL, ROUTE_PATH, ROUTE_PROTOCOL, RoutePing};
 use hive_net::boot_time_us;
+use hive_test_support::chaos::hive::ChaosHive;
+use hive_test_support::chaos::network;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use crate::figures::{Budget, Metric};
-use crate::hive::ChaosHive;
-use crate::lab;
 use crate::usage::{cpu_seconds, resident_mib};
 
 /// How long each state is watched.
@@ -23,7 +23,7 @@ pub fn measure_node_cost(hive: &mut ChaosHive, count: usize) -> Result<[Metric; 
     let host = hive.hosts()[0];
     let pid = hive.sidecar_pid(host).ok_or("the node runs")?;
     let (idle_cpu, resident) = (cpu_percent_during(pid, || {}), resident_mib(pid));
-    let addr = SocketAddr::from((lab::node_ip(host), HTTP_PORT));
+    let addr = SocketAddr::from((network::node_ip(host), HTTP_PORT));
     let mut proxies = Vec::new();
     for _ in 0..count {
         proxies

@@ -4,11 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hive_test_support::chaos::hive::ChaosHive;
+use hive_test_support::chaos::network;
 use redis_hive::cli::dev::nodes::{PROXY_PORT, REDIS_PORT};
 
 use crate::figures::Metric;
-use crate::hive::ChaosHive;
-use crate::lab;
 use crate::requests::LoadGenerator;
 use crate::talk::{Exchange, SMALL_VALUE_BYTES};
 
@@ -29,11 +29,11 @@ pub fn measure_paths(
     let master = hive.wait_until_stable(timeout)?.0.master;
     let other = hive.hosts().into_iter().find(|host| *host != master).ok_or("a second node")?;
     let paths = [
-        ("directly", SocketAddr::from((lab::node_ip(master), REDIS_PORT))),
+        ("directly", SocketAddr::from((network::node_ip(master), REDIS_PORT))),
         ("through the proxy beside the application", proxy),
         (
             "through another node, as behind a Service",
-            SocketAddr::from((lab::node_ip(other), PROXY_PORT)),
+            SocketAddr::from((network::node_ip(other), PROXY_PORT)),
         ),
     ];
     let mut latencies = paths.map(|(path, _)| Metric::new(format!("SET {path}"), "us", 0));

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use hive_test_support::hive::TestHive;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::figures::Budget;
-use crate::harness::TestHive;
 
 /// One kind of fault.
 pub struct Fault {

@@ -1,8 +1,6 @@
 //! What clients of a real hive see of faults, how soon it takes writes, what it costs idle.
 //! `benches/README.md` says how to run it and how to read it.
 
-use hive_test_support::{clients, harness};
-
 mod client;
 mod faults;
 #[path = "../support/figures.rs"]
@@ -20,7 +18,7 @@ use std::path::PathBuf;
 use clap::Parser;
 use faults::{FAULTS, Fault};
 use figures::{Budget, Metric};
-use harness::{HiveOptions, TestHive};
+use hive_test_support::hive::{HiveOptions, TestHive};
 
 /// A stopping hive keeps its clients for so long; the default of 15 s would only make rounds long.
 const DRAIN_TIMEOUT: &str = "1s";

@@ -4,12 +4,13 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use hive_test_support::clients::missing_keys_at;
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::client::{WriteHistory, WriterClient};
-use crate::clients::missing_keys_at;
 use crate::faults::Fault;
-use crate::harness::{Agreement, TIMEOUT, TestHive, wait_until};
 
 /// Writes that a client has done before the fault, and after it.
 const WRITES_PER_PHASE: u64 = 100;

@@ -5,13 +5,13 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant, SystemTime};
 
+use hive_test_support::clients::missing_keys_at;
+use hive_test_support::hive::TestHive;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use crate::client::{DEFAULT_PACING, Pacing, WriteHistory, WriterClient, longest_gap};
-use crate::clients::missing_keys_at;
 use crate::faults::SWITCHOVER_BUDGET;
 use crate::figures::{Budget, Metric};
-use crate::harness::TestHive;
 use crate::outage::{
     HOSTS, RoundLogs, format_time_of_day, log_lengths, reset_hive, wait_for_writes,
     wait_until_healthy,

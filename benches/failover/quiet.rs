@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use hive_test_support::hive::{HiveOptions, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::client::WriterClient;
-use crate::harness::{HiveOptions, TIMEOUT, TestHive, wait_until};
 use crate::usage::{cpu_seconds, resident_mib};
 
 /// How long an idle hive is watched for one sample.

@@ -6,10 +6,8 @@ mod fifty;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-use hive_test_support::harness;
 mod pages;
 mod sentinel;
-use hive_test_support::sources;
 #[path = "../support/usage.rs"]
 #[allow(dead_code)]
 mod usage;

@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use hive_secrets::{Keyring, Secrets};
 use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
+use hive_test_support::settings::status_only_sources;
 use redis_hive::node::api::HttpSources;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::fifty;
 use crate::figures::{Budget, Metric};
-use crate::{fifty, sources};
 
 /// The name of the thread that serves.
 pub const HTTP_THREAD_NAME: &str = "bench-http";
@@ -55,8 +56,7 @@ async fn serve(
     let (_status, status) = watch::channel(Arc::new(fifty::status()?));
     let measurements: Arc<dyn MetricsSource> = Arc::new(fifty::SampleMetrics);
     let (_measurements, measured) = watch::channel(measurements);
-    let sources =
-        HttpSources { metrics: measured, journal, ..sources::status_only_sources(status) };
+    let sources = HttpSources { metrics: measured, journal, ..status_only_sources(status) };
     let (admin_tx, _admin_rx) = mpsc::channel(1);
     let keyring = Keyring::fixed(Secrets::default());
     let http =

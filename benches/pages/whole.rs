@@ -5,10 +5,12 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use hive_test_support::hive::TestHive;
+use hive_test_support::http;
+use hive_test_support::process::exe;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use crate::figures::{Budget, Metric};
-use crate::harness::{TestHive, exe, http};
 use crate::usage::resident_mib;
 
 const HOSTS: [u8; 3] = [1, 2, 3];

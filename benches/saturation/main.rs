@@ -4,7 +4,6 @@
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
-use hive_test_support::harness;
 
 mod load;
 
@@ -14,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use figures::{Budget, Metric};
-use harness::{Agreement, TestHive};
+use hive_test_support::hive::{Agreement, TestHive};
 use load::{Endpoint, LoadGenerator};
 
 /// How often all hives are asked.

@@ -1,12 +1,13 @@
 //! `--sync-replicas 1`: while one copy at a time is missing, nothing that was acknowledged is lost.
 
 use hive_test_support::chaos::history::now_us;
-use hive_test_support::chaos::load::LoadConfig;
+use hive_test_support::chaos::workload::LoadConfig;
 
-use super::mix::{inject_node_fault, undo_fault};
 use super::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
-use super::run::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
-use super::{crash, quorum};
+use super::quorum;
+use crate::crashes;
+use crate::random_faults::{inject_node_fault, undo_fault};
+use crate::step::{AllowedLoss, ChaosRun, ChaosStep, SLOW_RECOVERY_TIMEOUT, StepResult};
 
 /// With `--sync-reads` in this list, reads and registers are judged strictly.
 const DURABLE_ARGS: &[&str] =
@@ -24,13 +25,13 @@ const DURABLE_STEPS: [ChaosStep; 5] = [
         name: "the master's Redis is killed, other copies have every write",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: crash::kill_master_redis,
+        run: crashes::kill_master_redis,
     },
     ChaosStep {
         name: "the leader's pod is killed, other copies have every write",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: crash::kill_leader_pod,
+        run: crashes::kill_leader_pod,
     },
     ChaosStep {
         name: "the leader is cut off and acknowledges nothing alone",
@@ -42,7 +43,7 @@ const DURABLE_STEPS: [ChaosStep; 5] = [
         name: "all hives are killed at once while replies wait",
         allowed_loss: AllowedLoss::None,
         recovery_timeout: SLOW_RECOVERY_TIMEOUT,
-        run: crash::kill_all_sidecars,
+        run: crashes::kill_all_sidecars,
     },
     RANDOM_COVERED_STEP,
 ];

@@ -9,21 +9,19 @@
 //! - `HIVE_TEST_POOL_MODE=shared` or `session`: the pool mode of all nodes, instead of one for every second node.
 //! - `HIVE_TEST_REDIS_SERVER=/path/to/redis-server`: another server than the one in PATH.
 
-use hive_test_support::chaos::lab;
-mod confirmed;
-mod crash;
+mod confirmed_writes;
+mod crashes;
+mod delay_relay;
+mod freezes;
+mod network_faults;
+mod planned_changes;
+mod random_faults;
+mod step;
+mod summary;
+use hive_test_support::chaos::network;
 mod durable;
-mod freeze;
-mod judge;
-mod mix;
 mod plan;
-mod planned;
 mod quorum;
-mod relay;
-use hive_test_support::rng;
-mod run;
-mod score;
-mod wires;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -31,7 +29,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
 
 use redis_hive::cli::dev::nodes::find_redis_server;
-use score::RunSummary;
+use summary::RunSummary;
 
 /// What the names of all our folders begin with.
 const DIR_PREFIX: &str = "redis-hive-chaos-";
@@ -41,7 +39,7 @@ fn main() -> ExitCode {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
         // This binary is also the relay that it puts beside a node, and each lane of itself.
-        ["--relay", ms, ip] => relay::run_delay_relay(ms, ip),
+        ["--relay", ms, ip] => delay_relay::run_delay_relay(ms, ip),
         ["--lane", shard, seed, server] => match (shard.parse(), seed.parse()) {
             (Ok(shard), Ok(seed)) => run_shard(shard, seed, Path::new(server)),
             _ => ExitCode::FAILURE,
@@ -59,7 +57,7 @@ fn main() -> ExitCode {
 fn run_all() -> ExitCode {
     let server = std::env::var_os("HIVE_TEST_REDIS_SERVER").map(PathBuf::from);
     let ready =
-        server.map_or_else(find_redis_server, Ok).and_then(|s| lab::find_launcher().map(|_| s));
+        server.map_or_else(find_redis_server, Ok).and_then(|s| network::find_launcher().map(|_| s));
     let server = match ready {
         Ok(server) => server,
         Err(reason) if std::env::var("CI").is_ok_and(|ci| ci == "true") => {
@@ -121,7 +119,7 @@ fn spawn_shard(shard: u64, seed: u64, server: &Path) -> std::io::Result<Option<R
 
 /// One lane, in its namespaces.
 fn run_shard(shard: u64, seed: u64, server: &Path) -> ExitCode {
-    if let Err(reason) = lab::enter_namespaces() {
+    if let Err(reason) = network::enter_namespaces() {
         eprintln!("chaos cannot run: {reason}");
         return ExitCode::FAILURE;
     }
@@ -161,7 +159,7 @@ fn create_work_dir() -> std::io::Result<PathBuf> {
     }
     let dir = temp_dir.join(format!("{DIR_PREFIX}{}", std::process::id()));
     std::fs::create_dir_all(&dir)?;
-    lab::mount_tmpfs(&dir)?;
+    network::mount_tmpfs(&dir)?;
     Ok(dir)
 }
 

@@ -4,13 +4,15 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use hive_test_support::chaos::history::{self_check_history, self_check_message_order};
 use hive_test_support::chaos::hive::HiveSettings;
-use hive_test_support::chaos::load::LoadConfig;
+use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::rng::Rng;
 
-use super::rng::Rng;
-use super::run::{ChaosRun, ChaosStep, StepOutcome};
-use super::score::RunSummary;
-use super::{confirmed, crash, durable, freeze, mix, planned, quorum, wires};
+use super::{durable, quorum};
+use crate::step::{ChaosRun, ChaosStep, StepOutcome};
+use crate::summary::RunSummary;
+use crate::{confirmed_writes, crashes, freezes, network_faults, planned_changes, random_faults};
 
 /// The clients of the short run.
 pub const LIGHT_LOAD: LoadConfig = LoadConfig {
@@ -70,9 +72,7 @@ pub fn run_shard_steps(server: &Path, dir: &Path, shard: u64, seed: u64) -> RunS
         score: RunSummary::default(),
         hives_started: 0,
     };
-    if let Err(reason) = hive_test_support::chaos::history::self_check_history()
-        .and_then(|()| hive_test_support::chaos::news::self_check_message_order())
-    {
+    if let Err(reason) = self_check_history().and_then(|()| self_check_message_order()) {
         runner.record_result("the history's own check", seed, &[reason]);
     }
     let args = ["--drain-timeout".to_owned(), DRAIN_TIMEOUT.to_owned()];
@@ -83,34 +83,38 @@ pub fn run_shard_steps(server: &Path, dir: &Path, shard: u64, seed: u64) -> RunS
         }
     };
     if shard == 0 {
-        run_on_three_nodes("crashes", &crash::CRASH_STEPS, &crash::LONG_CRASH_STEPS);
-        run_on_three_nodes("standstills", &freeze::FREEZE_STEPS, &freeze::LONG_FREEZE_STEPS);
+        run_on_three_nodes("crashes", &crashes::CRASH_STEPS, &crashes::LONG_CRASH_STEPS);
+        run_on_three_nodes("standstills", &freezes::FREEZE_STEPS, &freezes::LONG_FREEZE_STEPS);
         run_on_three_nodes(
             "planned changes",
-            &planned::PLANNED_STEPS,
-            &planned::LONG_PLANNED_STEPS,
+            &planned_changes::PLANNED_STEPS,
+            &planned_changes::LONG_PLANNED_STEPS,
         );
-        run_on_three_nodes("disasters", &crash::DISASTER_STEPS, &[]);
+        run_on_three_nodes("disasters", &crashes::DISASTER_STEPS, &[]);
         runner.run_steps(
             "confirmed writes",
             3,
             &args,
-            confirmed::SMALL_VALUES_LOAD,
-            &confirmed::CONFIRMED_WRITE_STEPS,
+            confirmed_writes::SMALL_VALUES_LOAD,
+            &confirmed_writes::CONFIRMED_WRITE_STEPS,
         );
     } else {
-        run_on_three_nodes("wires", &wires::NETWORK_STEPS, &wires::LONG_NETWORK_STEPS);
+        run_on_three_nodes(
+            "wires",
+            &network_faults::NETWORK_STEPS,
+            &network_faults::LONG_NETWORK_STEPS,
+        );
         quorum::run_quorum(&mut runner);
         durable::run_durable(&mut runner);
-        mix::run_random_mix(&mut runner, seed);
+        random_faults::run_random_mix(&mut runner, seed);
     }
     if runner.long_run && shard == 0 {
-        mix::run_large_data_set(&mut runner);
+        random_faults::run_large_data_set(&mut runner);
     }
     let mut round = 1 + shard;
     while runner.long_run && Instant::now() < end {
         let hives = runner.hives_started;
-        mix::run_random_mix(&mut runner, seed + round);
+        random_faults::run_random_mix(&mut runner, seed + round);
         durable::run_durable_random(&mut runner, seed + round);
         if runner.hives_started == hives {
             // Nobody asked for them.

@@ -1,13 +1,13 @@
 //! `--quorum 2`: never two masters, asserted on what clients were told and when. Every write tells
 //! which promotion of which Redis executed it; the times of two promotions may not overlap.
 
-use hive_test_support::chaos::hive::NodePart;
-use hive_test_support::chaos::load::LoadConfig;
-use hive_test_support::chaos::net::Ports;
+use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::workload::LoadConfig;
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::confirmed;
 use super::plan::{DRAIN_TIMEOUT, LIGHT_LOAD, Runner};
-use super::run::{
+use crate::confirmed_writes;
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -89,8 +89,8 @@ pub fn run_quorum(runner: &mut Runner) {
         "confirmed writes, quorum 2 of 3",
         3,
         &quorum,
-        confirmed::SMALL_VALUES_LOAD,
-        &confirmed::CONFIRMED_WRITE_STEPS,
+        confirmed_writes::SMALL_VALUES_LOAD,
+        &confirmed_writes::CONFIRMED_WRITE_STEPS,
     );
     runner.run_steps_with_witness(
         "two nodes and a witness",

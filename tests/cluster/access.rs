@@ -6,17 +6,20 @@ use std::path::Path;
 use std::process::Command;
 use std::thread::JoinHandle;
 
+use hive_test_support::certificates::{
+    CertFiles, CertificateAuthority, Identity, cert_file_contents,
+};
 use hive_test_support::clients::{
     WriterGroup, assert_all_have_keys, assert_has_keys, connect, put_with_retry, write_keys,
 };
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, redis_server, wait_until};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive, redis_server};
+use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::wait::wait_until;
 use redis::{ClientTlsConfig, RedisResult, TlsCertificates};
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use serde_json::Value;
 
 use super::asks::switch_over;
-use super::certs::{CertFiles, CertificateAuthority, Identity, cert_file_contents};
-use super::mount::SecretMount;
 
 /// The rights that docs/security.md names.
 fn documented_acl_rules() -> Vec<String> {

@@ -3,7 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use hive_test_support::harness::{TIMEOUT, TestHive, exe, http, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::http;
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use serde_json::Value;
 
 use super::beside::AppProxyProcess;

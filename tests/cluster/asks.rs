@@ -5,7 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, exe, wait_until};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 use serde_json::Value;
 

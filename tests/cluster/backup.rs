@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, missing_keys_at, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, exe, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use serde_json::Value;
 

@@ -7,8 +7,10 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, missing_keys_at};
-use hive_test_support::harness::{TIMEOUT, TestHive, exe, http_code, wait_until};
+use hive_test_support::clients::{Writer, missing_keys_at, put};
+use hive_test_support::hive::{TIMEOUT, TestHive, http_code};
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::{LocalHive, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -156,7 +158,7 @@ fn assert_bad_redis_reported(expected: &str, bad: impl FnOnce(&LocalHive, Ipv4Ad
     // It still takes clients for the others.
     let proxy_addr = std::net::SocketAddr::from((ip, PROXY_PORT));
     wait_until("its proxy reaches the master", TIMEOUT, || {
-        hive_test_support::clients::put(&hive, proxy_addr, "through:4", "yes").ok()
+        put(&hive, proxy_addr, "through:4", "yes").ok()
     });
     hive.assert_stable_as(before);
     let written = writer.stop();

@@ -6,7 +6,8 @@ use hive_test_support::clients::{
     Auth, Writer, assert_all_have_keys, assert_has_keys, get, missing_keys_at, put, put_with_retry,
     write_keys,
 };
-use hive_test_support::harness::{MAX_OUTAGE, TIMEOUT, TestHive, http_code, wait_until};
+use hive_test_support::hive::{MAX_OUTAGE, TIMEOUT, TestHive, http_code};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Every proxy takes a write that every Redis then has, and probes say what is true.

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use hive_app_proxy::route_protocol::{ROUTE_PATH, ROUTE_PROTOCOL};
 use hive_test_support::clients::{Writer, WriterGroup, assert_all_have_keys, get, put};
-use hive_test_support::harness::service::SERVICE;
-use hive_test_support::harness::{
-    TIMEOUT, TestHive, choose_pool_mode, exe, holds_for, http_code, wait_until,
-};
+use hive_test_support::dns::SERVICE;
+use hive_test_support::hive::{HiveOptions, TIMEOUT, TestHive, choose_pool_mode, http_code};
+use hive_test_support::process::exe;
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -212,7 +212,7 @@ fn a_sidecar_that_dies_costs_nothing() {
 /// With a quorum a node that is cut off serves nobody; a proxy beside an application must not either.
 #[test]
 fn without_a_lease_clients_wait() {
-    let quorum = |options: &mut hive_test_support::harness::HiveOptions| {
+    let quorum = |options: &mut HiveOptions| {
         options.sidecar_args.extend(["--quorum", "2"].map(String::from));
     };
     let Some(mut hive) = TestHive::with_options(3, quorum) else { return };
@@ -291,7 +291,7 @@ fn a_service_that_does_not_exist_is_named() {
 /// They send fewer lines, which must not look like silence.
 #[test]
 fn nodes_with_a_longer_timeout_are_not_taken_for_silent() {
-    let slow = |options: &mut hive_test_support::harness::HiveOptions| {
+    let slow = |options: &mut HiveOptions| {
         let args = ["--peer-timeout", "5s", "--bootstrap-timeout", "10s"];
         options.sidecar_args.extend(args.map(String::from));
     };

@@ -4,7 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until, within};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until, within};
 
 use super::asks::switch_over;
 use super::beside::AppProxyProcess;

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, assert_has_keys, connect, get, put, write_keys};
-use hive_test_support::harness::{SILENT_LOAD_REASON, TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{SILENT_LOAD_REASON, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::access::query_redis;

@@ -8,11 +8,12 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{TIMEOUT, TestHive, exe, redis_server, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive, redis_server};
+use hive_test_support::ports::free_ports;
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 use rustix::process::{Pid, Signal, kill_process};
-
-use super::ports::free_ports;
 
 /// The width of the terminal.
 const TERMINAL_COLUMNS: usize = 80;

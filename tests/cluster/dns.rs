@@ -4,8 +4,9 @@ use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_all_have_keys, write_keys};
-use hive_test_support::harness::service::DnsFault;
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::dns::DnsFault;
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::health::wait_for_cause;

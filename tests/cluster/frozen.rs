@@ -8,7 +8,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive hangs while its Redis lives: it is replaced, the master stays, and when it

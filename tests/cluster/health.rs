@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until, within};
 use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use super::basics::assert_hive_works;
 pub fn wait_until_healthy(hive: &TestHive, hosts: &[u8]) {
     for host in hosts {
         let mut last = String::new();
-        let healthy = hive_test_support::harness::within(TIMEOUT, || {
+        let healthy = within(TIMEOUT, || {
             let output = run_cli(hive, *host, &["status"]);
             last = output.text;
             (output.code == Some(0)).then_some(())

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_has_keys, put, write_keys};
-use hive_test_support::harness::{MAX_OUTAGE, TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{MAX_OUTAGE, TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive dies and stays away: its regent moves the master to a living pair, as a

@@ -5,20 +5,21 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
 use hive_test_support::clients::{
     Auth, Writer, assert_has_keys, connect, missing_keys_at, write_keys,
 };
-use hive_test_support::harness::{TIMEOUT, holds_for, wait_until};
+use hive_test_support::hive::TIMEOUT;
+use hive_test_support::redis_server::binary;
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
 use super::access::supports_tls;
-use super::certs::{CertificateAuthority, cert_file_contents};
 use super::old_server::{
     SOURCE_HOST, SourceServer, SwitchableRelay, assert_refused, import_command, importing_node,
 };
 use super::restore::{assert_succeeds, cli_command, hive_with_rescue_dir, output_text};
-use super::servers::binary;
 
 const SOURCE_PASSWORD: &str = "sesame-of-the-old-server";
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at};
-use hive_test_support::harness::{SILENT_LOAD_REASON, TIMEOUT, holds_for, wait_until};
+use hive_test_support::hive::{SILENT_LOAD_REASON, TIMEOUT};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::old_server::{

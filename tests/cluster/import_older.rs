@@ -1,7 +1,8 @@
 //! Importing from a Redis that is older than those of a hive may be: Redis 6.0.
 
 use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
-use hive_test_support::harness::TIMEOUT;
+use hive_test_support::hive::TIMEOUT;
+use hive_test_support::redis_server::binary;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::import::{run_importer_crash_in_cutover, run_source_revokes_permission};
@@ -9,7 +10,6 @@ use super::old_server::{
     SOURCE_HOST, SourceServer, assert_refused, import_command, importing_node,
 };
 use super::restore::{assert_succeeds, hive_with_rescue_dir};
-use super::servers::binary;
 
 const OLD_SERVER_NAME: &str = "redis-6.0";
 

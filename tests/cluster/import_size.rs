@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 
 use super::old_server::{SourceServer, assert_refused, import_command};
 use super::restore::{assert_succeeds, output_text, start_with_rescue_dir};

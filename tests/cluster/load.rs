@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_has_keys};
-use hive_test_support::harness::{MAX_OUTAGE, TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{MAX_OUTAGE, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The hive is back before its regent moves the master, which it does after two seconds.

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use hive_test_support::clients::{Auth, connect, write_keys};
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, password_auth, wait_until};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive, password_auth};
+use hive_test_support::log_events;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::{Map, Value};
 
 use super::asks::run_cli;
 use super::basics::assert_secret_not_leaked;
-use super::log_table;
 
 const LOGS_SECRET: &str = "battery-staple-of-these-hives";
 /// The longest story of one hive (docs/logs.md).
@@ -218,7 +219,7 @@ fn assert_failover_logged(
 /// Every line is one of docs/logs.md, with just the fields it should have.
 #[track_caller]
 fn assert_lines_documented(lines: &[LogLine]) {
-    let documented = log_table::documented_events();
+    let documented = log_events::documented_events();
     for LogLine(line) in lines {
         let event = line["event"].as_str().expect("an event");
         let kind = documented.get(event);

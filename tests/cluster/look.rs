@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hive_status::Status;
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
-use hive_test_support::harness::{Agreement, TestHive};
+use hive_test_support::hive::{Agreement, TestHive};
 use redis_hive::cli::dev::nodes::NodePart;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

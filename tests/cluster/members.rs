@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_has_keys, put_with_retry};
-use hive_test_support::harness::{TestHive, exe, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;

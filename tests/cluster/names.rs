@@ -2,7 +2,9 @@
 
 use std::process::{Command, Stdio};
 
-use hive_test_support::harness::{TIMEOUT, TestHive, exe, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use super::asks::run_cli;

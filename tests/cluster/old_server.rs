@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis::Connection;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;

@@ -5,15 +5,15 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::harness::{
-    TIMEOUT, TestHive, exe, holds_for, http_code, password_auth, wait_until,
-};
+use hive_test_support::hive::{TIMEOUT, TestHive, http_code, password_auth};
+use hive_test_support::process::exe;
+use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::access::query_redis;
 use super::asks::run_cli;
 use super::health::{wait_for_cause, wait_until_healthy};
-use super::mount::SecretMount;
 use super::namespace::enter_namespaces;
 
 /// For Redis 127.0.0.0/8 is its own machine, so its protected mode shows only at other addresses. In a

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use hive_test_support::browser::Browser;
 use hive_test_support::clients::ClientConfig;
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
-
-use super::browser::Browser;
 
 /// Writes until it is dropped, as well as it can.
 struct BestEffortWriter(Arc<AtomicBool>, Option<JoinHandle<()>>);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use hive_test_support::clients::{
     Writer, WriterGroup, assert_has_keys, put, put_with_retry, write_keys,
 };
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use super::asks::{post, post_to, run_cli};

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_has_keys, put, put_with_retry};
-use hive_test_support::harness::{TestHive, holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::{run_cli, switch_over};

@@ -8,7 +8,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{put, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::NodePart;
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, WriterGroup, assert_has_keys, write_keys};
-use hive_test_support::harness::{TestHive, holds_for};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 
 /// A follower's Redis is pointed elsewhere by hand, and is made a master.
 #[test]
@@ -38,11 +39,9 @@ fn a_standby_hands_over() {
     hive.start(2).expect("start");
     let mut after = hive.wait_until_stable();
     if after.master != 2 {
-        after = hive_test_support::harness::wait_until(
-            "it hands over",
-            hive_test_support::harness::TIMEOUT,
-            || hive.agreement(&[1, 2]).filter(|now| now.master == 2),
-        );
+        after = wait_until("it hands over", TIMEOUT, || {
+            hive.agreement(&[1, 2]).filter(|now| now.master == 2)
+        });
     }
     assert_eq!((after.leader, after.master), (2, 2));
     writers.wait_for(20);

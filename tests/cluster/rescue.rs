@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use hive_test_support::clients::{assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::harness::service::DnsFault;
-use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use hive_test_support::dns::DnsFault;
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Two nodes that do not know of each other, so that both lead, and the folder in which they save copies.

@@ -3,11 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Command;
 
-use hive_test_support::harness::exe;
-use hive_test_support::harness::service::{SERVICE, ServiceDns};
+use hive_test_support::dns::{SERVICE, ServiceDns};
+use hive_test_support::process::exe;
+use hive_test_support::secret_mount::SecretMount;
 use serde_json::Value;
 
-use super::mount::SecretMount;
 use super::namespace::enter_namespaces;
 
 /// The variable with the file that is mounted at `/etc/resolv.conf`.

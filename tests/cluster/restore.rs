@@ -6,9 +6,9 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::harness::{
-    Agreement, SILENT_LOAD_REASON, TIMEOUT, TestHive, exe, wait_until,
-};
+use hive_test_support::hive::{Agreement, SILENT_LOAD_REASON, TIMEOUT, TestHive};
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 const RESTORE_SECRET: &str = "a-secret-for-restores";

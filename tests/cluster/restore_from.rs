@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use hive_test_support::clients::{assert_has_keys, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 

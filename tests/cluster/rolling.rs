@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, WriterGroup, assert_has_keys, put, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::basics::assert_hive_works;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_all_have_keys, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 
 use super::basics::{assert_failover_works, assert_secret_not_leaked};
 use super::health::wait_for_cause;

@@ -2,11 +2,12 @@
 
 use std::net::IpAddr;
 
+use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use hive_test_support::clients::{assert_has_keys, write_keys};
-use hive_test_support::harness::{TIMEOUT, wait_until};
+use hive_test_support::hive::TIMEOUT;
+use hive_test_support::wait::wait_until;
 
 use super::access::{TlsHive, client_certificates, query_redis};
-use super::certs::{CertFiles, CertificateAuthority, cert_file_contents};
 use super::old_server::{SourceServer, import_command};
 use super::restore::{assert_succeeds, cli_command, output_text};
 

@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{
-    Agreement, IDLE_SESSION_AGE, TIMEOUT, TestHive, password_auth, wait_until,
-};
+use hive_test_support::hive::{Agreement, IDLE_SESSION_AGE, TIMEOUT, TestHive, password_auth};
+use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
 
 use super::asks::switch_over;
 use super::beside::AppProxyProcess;
-use super::mount::SecretMount;
 
 const SENTINEL_PORT: u16 = 26379;
 

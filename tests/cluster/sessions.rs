@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{IDLE_SESSION_AGE, TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{IDLE_SESSION_AGE, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis::Connection;
 use redis_hive::cli::dev::nodes::NodePart;
 

@@ -1,7 +1,8 @@
 //! What clients set at run time on the master is at the next one before that takes clients.
 
 use hive_test_support::clients::put_with_retry;
-use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis::RedisResult;
 use redis_hive::cli::dev::nodes::NodePart;
 

@@ -5,7 +5,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, holds_for, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::health::{wait_for_cause, wait_until_healthy};

@@ -7,10 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_has_keys, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::prerequisites::write_script;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
-
-use super::tools::write_script;
 
 /// Sends its arguments to the test and prints what the test answers.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use hive_status::problem::{Code, ProblemInfo};
 use hive_test_support::clients::write_keys;
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, http, wait_until};
-use hive_test_support::{metrics as documented, queries};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
+use hive_test_support::{http, metrics, prerequisites, promql};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use super::asks::run_cli;
-use super::tools;
 
 /// Every hive names the old and the new master, the kind, how long it took and what was lost; the one
 /// that led the way also what there was to choose from and who consented.
@@ -97,7 +97,7 @@ fn wait_for_explanation(
 /// What alerts and dashboard ask for is on this page, with these labels and values.
 #[track_caller]
 fn assert_queries_match_metrics(page: &str) {
-    let (served, documented) = (documented::parse_metrics(page), documented::documented_metrics());
+    let (served, documented) = (metrics::parse_metrics(page), metrics::documented_metrics());
     // A family without a sample now, such as certificates where there are none.
     let labels_of = |name: &str| {
         let labels = served.get(name)?.labels.clone();
@@ -106,9 +106,9 @@ fn assert_queries_match_metrics(page: &str) {
     // A page has only the problems of that moment.
     let problem = |entry: &ProblemInfo| format!("redis_hive_problem{{code=\"{}\"}} 1\n", entry.id);
     let page = &Code::entries().iter().map(problem).chain([page.to_owned()]).collect::<String>();
-    let faults = queries::all_queries().into_iter().flat_map(|query| {
-        let unknown = queries::unknown_values(&query, page);
-        queries::validate_query(&query, labels_of).into_iter().chain(unknown)
+    let faults = promql::all_queries().into_iter().flat_map(|query| {
+        let unknown = promql::unknown_values(&query, page);
+        promql::validate_query(&query, labels_of).into_iter().chain(unknown)
     });
     assert_eq!(faults.collect::<Vec<_>>(), [""; 0], "{page}");
 }
@@ -119,7 +119,7 @@ fn assert_changes_counted(hive: &TestHive, host: u8) {
     let addr = SocketAddr::from((hive.ip(host), HTTP_PORT));
     let (code, page) = http::get(addr, "/metrics", Duration::from_secs(2)).expect("an answer");
     assert_eq!(code, 200);
-    documented::assert_as_documented(&page);
+    metrics::assert_as_documented(&page);
     assert_queries_match_metrics(&page);
     for name in ["failover", "switchover"] {
         let line = format!("redis_hive_{name}_duration_seconds_count 1");
@@ -128,8 +128,11 @@ fn assert_changes_counted(hive: &TestHive, host: u8) {
     let redis_up = page.lines().any(|it| it == "redis_hive_redis_up 1");
     let peers_reachable = page.lines().any(|it| it == "redis_hive_peers{state=\"reachable\"} 2");
     assert!(redis_up && peers_reachable, "{page}");
-    if let Some(promtool) = tools::find_tool("promtool") {
+    if let Some(promtool) = prerequisites::find_tool("promtool") {
         let mut check = Command::new(promtool);
-        assert_eq!(tools::run_for_stdout(check.args(["check", "metrics"]), page.as_bytes()), "");
+        assert_eq!(
+            prerequisites::run_for_stdout(check.args(["check", "metrics"]), page.as_bytes()),
+            ""
+        );
     }
 }

@@ -4,11 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_all_have_keys, missing_keys_at};
-use hive_test_support::harness::{Agreement, TIMEOUT, TestHive, holds_for, http_code, wait_until};
+use hive_test_support::clients::{Writer, assert_all_have_keys, missing_keys_at, write_keys};
+use hive_test_support::hive::{Agreement, TIMEOUT, TestHive, http_code};
+use hive_test_support::process;
+use hive_test_support::wait::{holds_for, wait_until};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, PEER_PORT, PROXY_PORT, READ_PORT};
-
-use super::files;
 
 /// What happens to a hive of three while somebody misbehaves: nothing.
 #[track_caller]
@@ -87,7 +87,7 @@ fn a_peer_of_another_protocol_version() {
 fn ten_megabytes_of_random_bytes_on_every_port() {
     let Some(mut hive) = TestHive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
-    let keys = hive_test_support::clients::write_keys(&hive, 1, "kept", 100, 2);
+    let keys = write_keys(&hive, 1, "kept", 100, 2);
     assert_undisturbed(&mut hive, before, |hive| {
         for port in [PROXY_PORT, READ_PORT, PEER_PORT, HTTP_PORT] {
             send_random_bytes(SocketAddr::from((hive.ip(before.leader), port)));
@@ -129,7 +129,7 @@ fn send_random_bytes(addr: SocketAddr) {
 fn a_thousand_connections_that_send_nothing() {
     let Some(mut hive) = TestHive::with_nodes(3) else { return };
     // They are more than the usual 1024.
-    files::raise_open_files();
+    process::raise_open_files();
     let before = hive.wait_until_stable();
     assert_undisturbed(&mut hive, before, |hive| {
         let connect = |port| {

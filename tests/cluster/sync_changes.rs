@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys};
-use hive_test_support::harness::{Agreement, TestHive, wait_until};
+use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;

@@ -4,7 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::harness::{IDLE_SESSION_AGE, TIMEOUT, TestHive, wait_until};
+use hive_test_support::hive::{IDLE_SESSION_AGE, TIMEOUT, TestHive};
+use hive_test_support::wait::wait_until;
 use redis::Connection;
 use serde_json::Value;
 

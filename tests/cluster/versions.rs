@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_all_have_keys, assert_has_keys, write_keys};
-use hive_test_support::harness::{TIMEOUT, TestHive, exe, wait_until};
+use hive_test_support::hive::{HiveOptions, TIMEOUT, TestHive};
+use hive_test_support::process::exe;
+use hive_test_support::wait::wait_until;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -32,7 +34,7 @@ pub fn released_exe() -> Option<PathBuf> {
 #[test]
 fn the_released_version_and_this_one_form_one_hive() {
     let Some(released) = released_exe() else { return };
-    let options = |o: &mut hive_test_support::harness::HiveOptions| {
+    let options = |o: &mut HiveOptions| {
         o.exe = released.clone();
         o.sidecar_args = ["--drain-timeout", "1s"].map(String::from).into();
     };

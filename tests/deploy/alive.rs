@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use hive_test_support::tools::write_script;
+use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
+use hive_test_support::prerequisites::write_script;
+use hive_test_support::redis_server::{RedisServer, binary, eventually};
 
 use super::render::{self, containers, workloads};
-use super::support::certs::{CertFiles, CertificateAuthority, cert_file_contents};
-use super::support::servers::{RedisServer, binary, eventually};
 
 /// The kubelet waits longer than this; an answer comes at once.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

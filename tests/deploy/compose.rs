@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{repo_root, run_command, run_for_stdout, write_script};
+use hive_test_support::prerequisites::{repo_root, run_command, run_for_stdout, write_script};
 use serde_json::Value;
 
 use super::render::parse_yaml;

@@ -5,11 +5,11 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hive_test_support::tools::{find_tool, repo_root, run_command, run_for_stdout};
+use hive_test_support::markdown::{CodeBlock, Document, code_blocks, documents};
+use hive_test_support::prerequisites::{find_tool, repo_root, run_command, run_for_stdout};
+use hive_test_support::redis_server::{RedisServer, binary};
 
-use super::markdown::{CodeBlock, Document, code_blocks, documents};
 use super::scripts::tracked_files;
-use super::support::servers::{RedisServer, binary};
 
 /// What a block of commands may say behind `sh`: it is run by this test, needs a cluster, or starts or
 /// changes something on the reader's machine.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use hive_test_support::tools::{repo_root, run_command, run_for_stdout};
+use hive_test_support::prerequisites::{repo_root, run_command, run_for_stdout};
 
 use super::helm::chart;
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
 use clap::Args as _;
-use hive_test_support::tools::{find_tool, repo_root, run_for_stdout};
+use hive_test_support::prerequisites::{find_tool, repo_root, run_for_stdout};
 use serde_json::{Value, json};
 
 use super::schemas::{KUBE_VERSIONS, validate};

@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hive_test_support::tools::{run_for_stdout, write_script};
-
-use super::markdown::{code_blocks, documents};
-use super::support::certs::{CertFiles, CertificateAuthority, cert_file_contents};
-use super::support::servers::{RedisServer, binary};
+use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
+use hive_test_support::markdown::{code_blocks, documents};
+use hive_test_support::prerequisites::{run_for_stdout, write_script};
+use hive_test_support::redis_server::{RedisServer, binary};
 
 const OLD_SECRET: &str = r#"the "old" \n one"#;
 const NEW_SECRET: &str = r#"a \\ "new" $one 'too'"#;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{find_tool, repo_root, run_command};
+use hive_test_support::markdown::code_blocks;
+use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
 
-use super::markdown::code_blocks;
 use super::render;
 
 /// The first with native sidecars, one of the middle, the newest there is a schema of.

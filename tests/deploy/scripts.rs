@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{find_tool, repo_root, run_command};
+use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
 
 use super::render;
 

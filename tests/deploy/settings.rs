@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args as _;
 use hive_config::{Config, Flags, Outside};
-use hive_test_support::tools::repo_root;
+use hive_test_support::prerequisites::repo_root;
 use redis_hive::cli::args::{self, Command};
 use secrecy::SecretString;
 use serde_json::{Value, json};

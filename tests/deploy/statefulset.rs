@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use hive_test_support::tools::{repo_root, run_command, write_script};
+use hive_test_support::prerequisites::{repo_root, run_command, write_script};
 
 /// Keeps replicas in files and writes down its arguments. `sleep` is the time in which others act.
 const FAKE_KUBECTL: &str = r#"#!/bin/sh

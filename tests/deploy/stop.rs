@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use hive_test_support::tools::{repo_root, write_script};
-
-use super::markdown::{code_blocks, documents};
-use super::ports::free_ports;
-use super::support::servers::eventually;
+use hive_test_support::markdown::{code_blocks, documents};
+use hive_test_support::ports::free_ports;
+use hive_test_support::prerequisites::{repo_root, write_script};
+use hive_test_support::redis_server::eventually;
 
 /// Ended when dropped.
 struct ChildGuard(Child);

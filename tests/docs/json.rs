@@ -7,9 +7,8 @@ use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, MembersStatus, RestoreFromStatus, StandbyStatus, SyncReplicasStatus, SyncWait,
 };
+use hive_test_support::markdown::project_root;
 use serde_json::Value;
-
-use crate::markdown::project_root;
 
 fn json_document() -> String {
     std::fs::read_to_string(project_root().join("docs/json.md")).expect("the document")

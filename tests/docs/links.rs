@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::markdown::{Document, documents, project_root, prose_lines};
+use hive_test_support::markdown::{Document, documents, project_root, prose_lines};
 
 /// The targets of the links in a line, those to other sites left out.
 fn link_targets(line: &str) -> Vec<&str> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::log_table::{LogEvent, LogEvents, documented_events};
-use crate::markdown::project_root;
+use hive_test_support::log_events::{LogEvent, LogEvents, documented_events};
+use hive_test_support::markdown::project_root;
 
 /// Collects the lines that the sources log, from the arguments of their macros.
 fn collect_log_calls(folder: &Path, kinds: &mut LogEvents) {

@@ -3,8 +3,6 @@
 
 mod json;
 mod links;
-use hive_test_support::logs as log_table;
 mod logs;
-use hive_test_support::markdown;
 mod problems;
 mod settings;

@@ -3,8 +3,7 @@
 use std::fmt::Write as _;
 
 use hive_status::problem::{Code, ProblemInfo, Severity};
-
-use crate::markdown::project_root;
+use hive_test_support::markdown::project_root;
 
 /// With this variable set the test writes the tables instead of comparing them.
 const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";

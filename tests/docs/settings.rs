@@ -4,9 +4,8 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use clap::{Arg, Command, CommandFactory as _};
+use hive_test_support::markdown::project_root;
 use redis_hive::cli::args::Cli;
-
-use crate::markdown::project_root;
 
 /// With this variable set the test writes the tables instead of comparing them.
 const WRITE_TABLE_ENV: &str = "HIVE_WRITE_TABLE";

@@ -4,7 +4,7 @@
 
 use std::sync::LazyLock;
 
-use hive_test_support::fuzz::{TARGETS, Target};
+use hive_test_support::fuzz_targets::{TARGETS, Target};
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = std::env::var("HIVE_FUZZ_TARGET").expect("HIVE_FUZZ_TARGET is set");

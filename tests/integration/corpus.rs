@@ -4,20 +4,20 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use hive_test_support::{fuzz as targets, rng};
-use rng::Rng;
+use hive_test_support::fuzz_targets;
+use hive_test_support::rng::Rng;
 
 type FuzzTarget = fn(&[u8]);
 
 /// All targets, and how many damaged inputs each gets: fewer where each one is a connection.
 const TARGETS: [(&str, FuzzTarget, usize); 7] = [
-    ("config", targets::config, 1_000),
-    ("frames", targets::frames, 20_000),
-    ("handshake", targets::handshake, 2_000),
-    ("http", targets::http, 2_000),
-    ("info", targets::info, 5_000),
-    ("replies", targets::replies, 20_000),
-    ("requests", targets::requests, 20_000),
+    ("config", fuzz_targets::config, 1_000),
+    ("frames", fuzz_targets::frames, 20_000),
+    ("handshake", fuzz_targets::handshake, 2_000),
+    ("http", fuzz_targets::http, 2_000),
+    ("info", fuzz_targets::info, 5_000),
+    ("replies", fuzz_targets::replies, 20_000),
+    ("requests", fuzz_targets::requests, 20_000),
 ];
 /// Values that numbers of formats turn over at.
 const BOUNDARY_BYTES: [u8; 8] = [0, 1, 0x10, 0x7f, 0x80, 0xff, b'\r', b'\n'];
@@ -37,7 +37,7 @@ macro_rules! replayed {
             let known: BTreeSet<String> = TARGETS.iter().map(|it| it.0.to_owned()).collect();
             assert_eq!(known, [$(stringify!($name).to_owned()),*].into());
             assert_eq!(known, file_stems("tests/corpus"));
-            assert_eq!(known, targets::TARGETS.map(|(name, _)| name.to_owned()).into());
+            assert_eq!(known, fuzz_targets::TARGETS.map(|(name, _)| name.to_owned()).into());
         }
     };
 }

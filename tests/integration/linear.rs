@@ -1,9 +1,9 @@
 //! The judge of the registers in the chaos run, on short histories and beside a search through all orders.
 
-use hive_test_support::chaos::linear;
-use hive_test_support::rng;
-use linear::{EMPTY, RegisterOp, UNFINISHED, conflicts};
-use rng::Rng;
+use hive_test_support::chaos::registers::{
+    EMPTY, RegisterOp, UNFINISHED, linearizability_conflicts,
+};
+use hive_test_support::rng::Rng;
 
 fn write(value: u64, start: u64, end: u64) -> RegisterOp {
     RegisterOp { value, is_write: true, start, end }
@@ -14,7 +14,7 @@ fn read(value: u64, start: u64, end: u64) -> RegisterOp {
 }
 
 fn is_linearizable(requests: &[RegisterOp]) -> bool {
-    conflicts(requests).is_empty()
+    linearizability_conflicts(requests).is_empty()
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn the_checker_agrees_with_exhaustive_search_on_short_histories() {
             is_linearizable(&requests),
             expected,
             "{requests:?}: {:?}",
-            conflicts(&requests)
+            linearizability_conflicts(&requests)
         );
         linearizable += u32::from(expected);
     }

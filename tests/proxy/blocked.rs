@@ -6,9 +6,10 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use hive_test_support::redis_server::on_every_server;
+
 use crate::fake::{RespClient, encode_request};
 use crate::pair::{MasterChange, ReplicatedPair};
-use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

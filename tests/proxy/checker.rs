@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use hive_test_support::redis_server;
+use hive_test_support::rng::Rng;
+
 use crate::fake::{RespClient, encode_request};
 use crate::pair::{CrashKind, MasterChange, ReplicatedPair};
-use crate::rng::Rng;
-use crate::servers;
 use crate::support::*;
 
 const CLIENTS: usize = 12;
@@ -107,7 +108,7 @@ fn run_client(proxy: SocketAddr, client_id: usize, seed: u64, stop: &AtomicBool,
 
 /// Runs clients, and these changes one after the other. Returns how many sessions there were, and how many were cut.
 fn run_checker(share: bool, next_change: fn(&mut Rng) -> MasterChange) -> Option<(u64, u64)> {
-    let (binary, seed) = (servers::binary("redis-system")?, seed());
+    let (binary, seed) = (redis_server::binary("redis-system")?, seed());
     let mut pair = ReplicatedPair::start_with(&binary, |settings| settings.shared_pool = share);
     let (stop, totals, mut rng) = (AtomicBool::new(false), Totals::default(), Rng::new(seed));
     std::thread::scope(|scope| {

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use hive_election::{MovePolicy, Route, Time};
 use hive_proxy::{CloseReason, ProxyCounters, ProxySettings};
+use hive_test_support::redis_server::{RedisServer, eventually};
 
 use crate::fake::RespClient;
-use crate::servers::{RedisServer, eventually};
 use crate::support::*;
 
 /// How the master changes: the columns of the table in docs/endpoints.md, sessions, and a split brain.

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use hive_election::MovePolicy;
 use hive_proxy::CloseReason;
+use hive_test_support::redis_server::on_every_server;
 
 use crate::fake::{RespClient, encode_request, switchover_policy};
 use crate::pair::{ReplicatedPair, cut_count};
 use crate::rows::{SCRIPT, assert_outcomes, assert_ping, moves_in_switchover_only};
-use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

@@ -5,10 +5,10 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
 use hive_proxy::CloseReason;
+use hive_test_support::redis_server::on_every_server;
 
 use crate::fake::RespClient;
 use crate::pair::{CrashKind, MasterChange, ReplicatedPair, cut_count};
-use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hive_proxy::{DedicatedReason, ProxySettings};
+use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::rng::Rng;
 
 use crate::fake::{
     FakeAction, FakeMaster, Keyspace, RespClient, encode_request, proxy_with_client_using, timed,
 };
-use crate::rng::Rng;
-use crate::servers::{RedisServer, on_every_server};
 use crate::support::*;
 
 on_every_server!(

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use hive_election::{HexId, RedisAddr};
 use hive_proxy::CloseReason;
+use hive_test_support::redis_server::on_every_server;
 
 use crate::fake::*;
 use crate::pair::{MasterChange, ReplicatedPair, cut_count};
 use crate::rows::SCRIPT;
-use crate::servers::on_every_server;
 use crate::support::*;
 
 on_every_server!(

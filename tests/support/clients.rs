@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use redis::{Connection, RedisError, RedisResult, TlsCertificates};
 
-use crate::harness::{TIMEOUT, TestHive, wait_until};
-// Benches take this file without its neighbours.
+use crate::hive::{TIMEOUT, TestHive};
 use crate::keys;
+use crate::wait::wait_until;
 
 /// A client that has no answer after this long gives its connection up.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);

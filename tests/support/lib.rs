@@ -1,32 +1,29 @@
 //! What tests and benches share: real servers, whole hives, clients, mocks, and waiting for a condition.
 
 pub mod browser;
-pub mod certs;
+pub mod certificates;
 pub mod chaos;
 pub mod clients;
-pub mod decoder;
 pub mod dns;
-pub mod files;
-pub mod fuzz;
-pub mod harness;
+pub mod fuzz_targets;
+pub mod hive;
 pub mod http;
 pub mod keys;
-pub mod logs;
+pub mod log_events;
 pub mod markdown;
 pub mod metrics;
-pub mod mount;
+pub mod peer_decoder;
 pub mod ports;
-pub mod program;
-pub mod queries;
-pub mod resp_compare;
-pub mod resp_simple;
+pub mod prerequisites;
+pub mod process;
+pub mod promql;
+pub mod redis_driver;
+pub mod redis_server;
+pub mod resp_reference;
 pub mod rng;
-pub mod room;
-pub mod servers;
-pub mod service;
-pub mod sources;
-pub mod status;
-pub mod tools;
+pub mod secret_mount;
+pub mod settings;
+pub mod wait;
 
 use std::path::Path;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-use hive_test_support::tools::{find_tool, repo_root, run_command};
+use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
 use serde_json::Value;
 
 use crate::render::parse_yaml;

@@ -2,8 +2,9 @@
 
 use std::process::{Command, Output};
 
+use hive_test_support::redis_server::{RedisServer, binary};
+
 use super::chart::chart_dir;
-use crate::support::servers::{RedisServer, binary};
 
 const PASSWORD: &str = "a-password";
 

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::tools::run_command;
+use hive_test_support::prerequisites::run_command;
 use serde_json::{Value, json};
 
 use super::chart::{RELEASE, chart_dir, helm_binaries};

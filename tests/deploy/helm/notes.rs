@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use hive_test_support::tools::{find_tool, run_for_stdout};
+use hive_test_support::prerequisites::{find_tool, run_for_stdout};
 
 use super::chart::{ALL_FEATURES_VALUES, RELEASE, chart_dir};
 

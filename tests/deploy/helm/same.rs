@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use hive_test_support::tools::repo_root;
+use hive_test_support::markdown::code_blocks;
+use hive_test_support::prerequisites::repo_root;
 use serde_json::Value;
 
 use super::chart::{
     KUBE_VERSION, RELEASE, chart_file, chart_objects, example_values, helm_binaries, render_chart,
     try_render_release,
 };
-use crate::markdown::code_blocks;
 use crate::render::{self, Rendered, config_map, of_kind, parse_yaml, without_hash};
 
 /// What Helm adds, and a hash that does for rollouts what kustomize does by names.

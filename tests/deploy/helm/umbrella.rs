@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use hive_test_support::tools::run_for_stdout;
+use hive_test_support::prerequisites::run_for_stdout;
 use serde_json::{Value, json};
 
 use super::chart::{chart_dir, helm_binaries};

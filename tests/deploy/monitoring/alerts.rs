@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use hive_test_support::tools::repo_root;
+use hive_test_support::prerequisites::repo_root;
+use hive_test_support::promql::{ALERT_RULES, alert_queries, parse_references};
 use serde_json::Value;
 
-use super::queries::{ALERT_RULES, alert_queries, parse_references};
 use super::{TempDir, combined_output, monitoring_file};
 use crate::render::parse_yaml;
 

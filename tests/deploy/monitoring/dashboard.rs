@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use hive_test_support::promql::{DASHBOARD, dashboard_queries, parse_references};
 use serde_json::{Value, json};
 
-use super::queries::{DASHBOARD, dashboard_queries};
 use super::{TempDir, combined_output};
 use crate::render;
 
@@ -69,7 +69,7 @@ fn queries_are_about_one_hive() {
     assert_eq!(names, ["datasource", "namespace", "job"]);
     assert!(dashboard_queries().iter().any(|query| query.location == OVERVIEW_PANEL));
     for query in dashboard_queries().into_iter().filter(|query| query.location != OVERVIEW_PANEL) {
-        for selector in super::queries::parse_references(&query.text).selectors {
+        for selector in parse_references(&query.text).selectors {
             for (label, value) in [("namespace", "$namespace"), ("job", "$job")] {
                 let chosen = (label.to_owned(), value.to_owned());
                 assert!(selector.matchers.contains(&chosen), "{}: {}", query.location, query.text);

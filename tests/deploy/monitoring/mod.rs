@@ -6,11 +6,10 @@ mod objects;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use hive_test_support::queries;
-use hive_test_support::tools::{find_tool, repo_root, run_command};
-use queries::PromQuery;
-
-use crate::documented::documented_metrics;
+use hive_test_support::metrics::documented_metrics;
+use hive_test_support::prerequisites::{find_tool, repo_root, run_command};
+use hive_test_support::promql;
+use hive_test_support::promql::PromQuery;
 
 /// A file of `deploy/monitoring`.
 fn monitoring_file(name: &str) -> String {
@@ -54,13 +53,13 @@ fn combined_output(output: &Output) -> String {
 fn query_violations(queries: &[PromQuery]) -> Vec<String> {
     let documented = documented_metrics();
     let labels_of = |name: &str| documented.get(name)?.labels.clone();
-    queries.iter().flat_map(|query| queries::validate_query(query, labels_of)).collect()
+    queries.iter().flat_map(|query| promql::validate_query(query, labels_of)).collect()
 }
 
 #[test]
 fn queries_name_only_exported_metrics() {
-    assert!(queries::alert_queries().len() > 20 && queries::dashboard_queries().len() > 30);
-    assert_eq!(query_violations(&queries::all_queries()), [""; 0]);
+    assert!(promql::alert_queries().len() > 20 && promql::dashboard_queries().len() > 30);
+    assert_eq!(query_violations(&promql::all_queries()), [""; 0]);
 }
 
 #[test]
@@ -97,7 +96,7 @@ fn values_of_labels_are_looked_up() {
         displayed_labels: Default::default(),
     };
     let page = "redis_hive_role{role=\"leader\"} 1\nredis_hive_role{role=\"witness\"} 0\n";
-    let unknown = |text: &str| queries::unknown_values(&query(text), page);
+    let unknown = |text: &str| promql::unknown_values(&query(text), page);
     assert_eq!(unknown("redis_hive_role{job=\"x\", role=~\"leader|witness\"}"), [""; 0]);
     assert_eq!(unknown("redis_hive_role{role=~\"leader|boss\"}").len(), 1);
     assert_eq!(unknown("redis_hive_route{route=\"x\"}"), [""; 0], "no series to compare with");

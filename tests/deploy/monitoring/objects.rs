@@ -1,10 +1,10 @@
 //! PodMonitor and PrometheusRule: no schema of theirs can be had offline, so their fields are listed here.
 
+use hive_test_support::markdown::code_blocks;
 use serde_json::Value;
 
 use super::{TempDir, combined_output, monitoring_file};
 use crate::helm::chart::{ALL_FEATURES_VALUES, KUBE_VERSION, chart_objects, helm_binaries};
-use crate::markdown::code_blocks;
 use crate::render::{self, of_kind};
 
 /// The fields that are used, of those that monitoring.coreos.com/v1 knows.

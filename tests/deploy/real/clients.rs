@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use hive_test_support::keys;
+use hive_test_support::redis_server::eventually;
 use redis::{Connection, RedisResult};
 
-use super::super::support::keys;
-use super::super::support::servers::eventually;
 use super::site::Endpoints;
 
 /// For how long a client tries again before its user hears of it.

@@ -4,11 +4,11 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use hive_test_support::tools::{find_tool, repo_root, run_command, run_for_stdout};
+use hive_test_support::markdown::code_blocks;
+use hive_test_support::prerequisites::{find_tool, repo_root, run_command, run_for_stdout};
+use hive_test_support::redis_server::{eventually, send};
 use serde_json::Value;
 
-use super::super::markdown::code_blocks;
-use super::super::support::servers::{eventually, send};
 use super::clients::{WriterPool, connect, missing_keys};
 use super::engine::{self, ContainerEngine};
 use super::images;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hive_test_support::tools::{repo_root, run_command};
+use hive_test_support::prerequisites::{repo_root, run_command};
 use serde_json::{Value, json};
 
 use super::engine::{self, ContainerEngine};

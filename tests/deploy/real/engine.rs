@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use hive_test_support::tools::{run_command, run_for_stdout};
+use hive_test_support::prerequisites::{run_command, run_for_stdout};
 
 /// Set in the process that already is where it belongs.
 const IN_NAMESPACE_ENV: &str = "HIVE_DEPLOY_INSIDE";

@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hive_test_support::tools::repo_root;
+use hive_test_support::prerequisites::repo_root;
+use hive_test_support::redis_server::eventually;
 use serde_json::Value;
 
 use super::super::render::{self, parse_yaml, workloads};
-use super::super::support::servers::eventually;
 use super::clients::{WriteHistory, WriterPool, connect, missing_keys};
 use super::engine::{self, ContainerEngine};
 use super::images;

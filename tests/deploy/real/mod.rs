@@ -9,8 +9,6 @@ mod compose;
 mod dockerfile;
 mod engine;
 mod failover;
-use hive_test_support::http;
 mod images;
 mod pod;
-use hive_test_support::service;
 mod site;

@@ -7,12 +7,12 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use hive_test_support::http;
 use serde_json::Value;
 
 use super::super::render::config_map;
 use super::super::settings::container_env;
 use super::engine::{CGROUP, ContainerEngine};
-use super::http;
 use super::site::NETWORK;
 
 /// What a pod is made of.

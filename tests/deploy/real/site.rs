@@ -4,10 +4,10 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hive_test_support::dns::ServiceDns;
 use serde_json::Value;
 
 use super::engine::ContainerEngine;
-use super::service::ServiceDns;
 
 /// The network of all pods.
 pub const NETWORK: Network = Network {

@@ -4,9 +4,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
-use hive_test_support::tools::repo_root;
-
-use crate::support::servers::{binary, eventually, send, unused_address};
+use hive_test_support::prerequisites::repo_root;
+use hive_test_support::redis_server::{binary, eventually, send, unused_address};
 
 const SERVERS: [(&str, &str); 4] = [
     ("redis-6.2", "redis-server"),

@@ -9,8 +9,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use container::{FakeContainer, PASSWORD, for_each_server};
-
-use super::support::servers::{BOOT_FLAGS, binary};
+use hive_test_support::redis_server::{BOOT_FLAGS, binary};
 
 const NEXT_PASSWORD: &str = "the-one-after";
 /// What somebody might write who does not know of the fence.

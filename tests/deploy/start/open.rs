@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use hive_test_support::tools::write_script;
+use hive_test_support::ports::free_ports;
+use hive_test_support::prerequisites::write_script;
+use hive_test_support::redis_server::binary;
 
 use super::assert_refused;
 use super::container::{FakeContainer, for_each_server};
-use crate::ports::free_ports;
-use crate::support::servers::binary;
 
 /// The line of the redis.conf that Redis and Debian ship.
 const DEBIAN_BIND_CONF: &str = "bind 127.0.0.1 -::1\nprotected-mode yes\n";

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use hive_status::journal::{Journal, Transition, TransitionPhase};
+use hive_test_support::settings::{follower_status, status_only_sources};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::witness::http_get;
@@ -13,13 +14,13 @@ fn serve_admin_request(
     outcome: AdminResult,
     text: &'static str,
 ) -> (HttpServer, watch::Sender<Arc<Status>>, tokio::task::JoinHandle<(AdminRequest, String)>) {
-    let (status_tx, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
     let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(1);
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(
         LOCALHOST,
         0,
-        sources::status_only_sources(status_rx),
+        status_only_sources(status_rx),
         admin_tx,
         keyring,
     )
@@ -91,13 +92,13 @@ async fn an_unreachable_node_and_bad_arguments_have_their_exit_codes() {
 /// The status of a node during a switchover, and the progress that the command prints into a pipe.
 #[tokio::test]
 async fn a_switchover_shows_its_progress() {
-    let (status_tx, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
     let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(1);
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(
         LOCALHOST,
         0,
-        sources::status_only_sources(status_rx),
+        status_only_sources(status_rx),
         admin_tx,
         keyring,
     )
@@ -164,9 +165,9 @@ fn write_a_long_journal(journal: &Journal) {
 /// One answer of `/transitions` holds 64 KiB of a long journal, the oldest.
 #[tokio::test]
 async fn a_switchover_is_found_at_the_end_of_a_long_journal() {
-    let (status_tx, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
     let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(1);
-    let sources = sources::status_only_sources(status_rx);
+    let sources = status_only_sources(status_rx);
     write_a_long_journal(&sources.journal);
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(LOCALHOST, 0, sources, admin_tx, keyring)

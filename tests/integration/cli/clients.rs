@@ -3,6 +3,7 @@
 use hive_http::clients::{
     ClientListEntry, ClientListRequest, ClientsEndpoint, ClientsSnapshot, UserClientCount,
 };
+use hive_test_support::settings::{follower_status, status_only_sources};
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
@@ -12,7 +13,7 @@ const VIEW_SECRET: &str = "the-view-secret-of-this-test";
 
 /// A simulated node with a secret and 3 clients.
 fn serve_client_list() -> (HttpServer, watch::Sender<Arc<Status>>) {
-    let (status, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (status, status_rx) = watch::channel(Arc::new(follower_status()));
     let (list_tx, mut list_rx) = mpsc::channel::<ClientListRequest>(1);
     tokio::spawn(async move {
         while let Some(ClientListRequest { limit, reply: reply_tx }) = list_rx.recv().await {
@@ -40,7 +41,7 @@ fn serve_client_list() -> (HttpServer, watch::Sender<Arc<Status>>) {
     let sources = HttpSources {
         clients: ClientsEndpoint(list_tx),
         view_keyring: viewers,
-        ..sources::status_only_sources(status_rx)
+        ..status_only_sources(status_rx)
     };
     let keyring = Keyring::fixed(Secrets::parse(SECRET).expect("a secret"));
     let http = redis_hive::node::api::start(LOCALHOST, 0, sources, mpsc::channel(1).0, keyring)

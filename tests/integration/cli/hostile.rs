@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use hive_election::{Frame, Incarnation, Message, NodeId};
 use hive_peer::codec;
 use hive_peer::codec::{Hello, PROTOCOL_MINOR};
+use hive_test_support::process::raise_open_files;
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::files::raise_open_files;
 use super::stop::{SingleNode, send_command};
 use super::witness::http_get;
 use super::{frames, *};

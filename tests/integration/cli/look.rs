@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener as StdListener};
 use std::process::Stdio;
 
 use hive_status::Status;
+use hive_test_support::settings;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{ChildStderr, ChildStdout};
@@ -11,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::cli::{
     LOCALHOST, TIMEOUT, fixed_reply_server, free_ports, run_cli, serve_status,
-    serve_status_at_port, serve_status_on, status,
+    serve_status_at_port, serve_status_on,
 };
 
 #[tokio::test]
@@ -31,7 +32,7 @@ async fn status_prints_a_healthy_hive_as_text_and_json() {
     let json = run_cli(&["status", "--json", "--http", &addr], &[]).await;
     assert_eq!(json.code, Some(0));
     let parsed: Status = serde_json::from_str(&json.stdout).expect("JSON");
-    assert_eq!(parsed, status::follower_status());
+    assert_eq!(parsed, settings::follower_status());
 }
 
 #[tokio::test]

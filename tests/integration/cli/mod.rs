@@ -3,19 +3,6 @@
 mod asks;
 mod backup;
 mod clients;
-use hive_test_support::{dns, files};
-
-use crate::peer::frames;
-mod hostile;
-mod look;
-mod paper;
-use hive_test_support::ports;
-mod process;
-mod secret;
-use hive_test_support::{sources, status};
-mod stop;
-mod variables;
-mod witness;
 
 use std::net::{IpAddr, SocketAddr, TcpListener as StdListener};
 use std::path::PathBuf;
@@ -27,13 +14,25 @@ use hive_election::{AdminRequest, AdminResult};
 use hive_http::HttpServer;
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
-use ports::free_ports;
+use hive_test_support::ports::free_ports;
+use hive_test_support::{dns, settings};
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use redis_hive::node::api::HttpSources;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
+
+use crate::peer::frames;
+
+mod hostile;
+mod look;
+mod paper;
+mod process;
+mod secret;
+mod stop;
+mod variables;
+mod witness;
 
 const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 /// Longest time for one run of the program.
@@ -71,14 +70,14 @@ fn serve_status_on(
     addr: SocketAddr,
     modify: impl FnOnce(&mut Status),
 ) -> (HttpServer, watch::Sender<Arc<Status>>) {
-    let mut status = status::follower_status();
+    let mut status = settings::follower_status();
     modify(&mut status);
     let (status_tx, status_rx) = watch::channel(Arc::new(status));
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(
         addr.ip(),
         addr.port(),
-        sources::status_only_sources(status_rx),
+        settings::status_only_sources(status_rx),
         mpsc::channel(1).0,
         keyring,
     );

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_discovery::{DiscoverySettings, DnsFailure, DnsSearch, LookupOutcome, resolve_once};
+use hive_test_support::dns::{DnsReply, EdnsSupport, FakeDns, Zone};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::dns::{DnsReply, EdnsSupport, FakeDns, Zone};
 use super::{LONG_INTERVAL, SERVICE_NAME, format_input, next_input};
 
 const OWN_IP: &str = "10.0.0.1";

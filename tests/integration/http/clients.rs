@@ -4,8 +4,9 @@ use hive_http::clients::{
     ClientList, ClientListEntry, ClientListRequest, ClientsEndpoint, ClientsSnapshot,
     UserClientCount,
 };
+use hive_test_support::browser::Browser;
+use hive_test_support::settings::{follower_status, status_only_sources};
 
-use super::browser::Browser;
 use super::*;
 
 /// A client at this port.
@@ -32,7 +33,7 @@ pub fn serve_with_clients(
     secret: Option<&str>,
     count: u16,
 ) -> (HttpServer, watch::Sender<Arc<Status>>) {
-    let (status, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (status, status_rx) = watch::channel(Arc::new(follower_status()));
     let (list_tx, mut list_rx) = mpsc::channel::<ClientListRequest>(1);
     tokio::spawn(async move {
         while let Some(ClientListRequest { limit, reply: reply_tx }) = list_rx.recv().await {
@@ -48,10 +49,8 @@ pub fn serve_with_clients(
             let _ = reply_tx.send(ClientsSnapshot { total, users, clients });
         }
     });
-    let sources = HttpSources {
-        clients: ClientsEndpoint(list_tx),
-        ..sources::status_only_sources(status_rx)
-    };
+    let sources =
+        HttpSources { clients: ClientsEndpoint(list_tx), ..status_only_sources(status_rx) };
     let secrets = secret.map(|secret| Secrets::parse(secret).expect("a secret"));
     let keyring = Keyring::fixed(secrets.unwrap_or_default());
     let http = redis_hive::node::api::start(LOCALHOST, 0, sources, mpsc::channel(1).0, keyring)
@@ -81,7 +80,7 @@ async fn the_list_has_a_limit_and_counts_what_it_leaves_out() {
         let found: ClientList = serde_json::from_str(&body).expect("the documented form");
         assert_eq!((found.clients.len(), found.total), (listed, 1_500), "{path}");
         assert_eq!(found.left_out, 1_500 - listed as u64, "{path}");
-        assert_eq!(found.node, status::follower_status().node);
+        assert_eq!(found.node, follower_status().node);
         let users: Vec<_> = found.users.iter().map(|it| (&*it.user, it.clients)).collect();
         assert_eq!(users, [("shop", 1_000), ("jobs", 500)], "the largest comes first");
         assert_eq!(found.clients.first().cloned(), (listed > 0).then(|| sample_client(0, "jobs")));

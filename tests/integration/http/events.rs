@@ -2,6 +2,7 @@
 //! limited number of listeners.
 
 use hive_status::journal::{CandidateCopy, Transition};
+use hive_test_support::settings::follower_status;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
@@ -165,7 +166,7 @@ async fn a_brief_stream_tells_the_status_too() {
     let data = events.read_line().await;
     let data = data.strip_prefix("data: ").expect("data");
     let parsed: Status = serde_json::from_str(data).expect("a status");
-    assert_eq!(parsed, Status { transitions: Vec::new(), ..status::follower_status() });
+    assert_eq!(parsed, Status { transitions: Vec::new(), ..follower_status() });
     let (id, parsed) = events.next_event().await;
     assert_eq!((id.as_str(), parsed.epoch, parsed.offers.len()), ("00000000000000ab-1", 1, 0));
     server.set_status(|status| status.epoch = 8);

@@ -2,7 +2,7 @@
 
 mod asks;
 mod backup;
-use hive_test_support::browser;
+use hive_test_support::settings::{follower_status, status_only_sources};
 mod clients;
 mod events;
 mod limits;
@@ -22,7 +22,6 @@ use hive_status::history::ChartHistory;
 use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
 use hive_status::{ReportedRole, Status};
-use hive_test_support::{sources, status};
 use redis_hive::node::api::HttpSources;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -52,7 +51,7 @@ impl TestServer {
     }
 
     fn start_with(bind: IpAddr, secrets: Secrets) -> TestServer {
-        let (status, status_rx) = watch::channel(Arc::new(status::follower_status()));
+        let (status, status_rx) = watch::channel(Arc::new(follower_status()));
         let liveness = Arc::new(Liveness::default());
         let (admin_tx, admin_rx) = mpsc::channel(2);
         let (backup_tx, backup_rx) = mpsc::channel(2);
@@ -66,7 +65,7 @@ impl TestServer {
             history: history.clone(),
             liveness: liveness.clone(),
             backups: hive_dataset::backup::api::BackupEndpoint::new(backup_tx),
-            ..sources::status_only_sources(status_rx)
+            ..status_only_sources(status_rx)
         };
         let http =
             redis_hive::node::api::start(bind, 0, sources, admin_tx, keyring).expect("a free port");
@@ -85,7 +84,7 @@ impl TestServer {
     }
 
     fn set_status(&self, modify: impl FnOnce(&mut Status)) {
-        let mut status = status::follower_status();
+        let mut status = follower_status();
         modify(&mut status);
         self.status.send_replace(Arc::new(status));
     }
@@ -187,7 +186,7 @@ async fn the_status_has_the_fields_of_the_contract() {
     assert_eq!(json["route"], "forward");
     assert_eq!(json["peers"][0]["addr"], "10.0.0.1:6390");
     let parsed: Status = serde_json::from_str(&body).expect("what it wrote it reads");
-    assert_eq!(parsed, status::follower_status());
+    assert_eq!(parsed, follower_status());
 }
 
 #[tokio::test]
@@ -247,13 +246,13 @@ async fn only_known_pages_and_reading_methods() {
 #[tokio::test]
 async fn a_taken_port_is_reported_with_its_flag() {
     let server = TestServer::start();
-    let (_status_tx, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (_status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
     let (port, admin_tx) = (server.http.addr.port(), mpsc::channel(1).0);
     let keyring = Keyring::fixed(Secrets::default());
     let refused = redis_hive::node::api::start(
         LOCALHOST,
         port,
-        sources::status_only_sources(status_rx),
+        status_only_sources(status_rx),
         admin_tx,
         keyring,
     );

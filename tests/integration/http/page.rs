@@ -5,8 +5,9 @@ use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, MembersStatus, PeerStatus, ReportedCopyState, RouteKind, StandbyStatus,
 };
+use hive_test_support::browser::Browser;
+use hive_test_support::settings::follower_status;
 
-use super::browser::Browser;
 use super::*;
 
 pub const BROWSER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -269,7 +270,7 @@ async fn without_events_the_page_polls() {
 
 /// What the page would say of drains for this status.
 fn drain_advice(browser: &mut Browser, modify: impl FnOnce(&mut Status)) -> String {
-    let mut status = status::follower_status();
+    let mut status = follower_status();
     modify(&mut status);
     let status = serde_json::to_string(&status).expect("JSON");
     let script = format!(

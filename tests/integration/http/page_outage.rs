@@ -2,8 +2,8 @@
 
 use hive_status::RouteKind;
 use hive_status::problem::{Code, Problem};
+use hive_test_support::browser::Browser;
 
-use super::browser::Browser;
 use super::page::{BROWSER_TIMEOUT, diagnoses, page_url};
 use super::*;
 

@@ -1,6 +1,7 @@
 //! `GET /route`: who may have it, and that the connection leaves the server with all that was sent on it.
 
 use hive_app_proxy::route_publisher::{RouteEndpoint, UpgradedConnection};
+use hive_test_support::settings::{follower_status, status_only_sources};
 
 use super::*;
 
@@ -9,13 +10,13 @@ const HIVE_SECRET: &str = "secret-of-the-nodes-alone";
 
 /// A server that passes connections on, with this client secret.
 fn start_route_server(client: Option<&str>) -> (HttpServer, mpsc::Receiver<UpgradedConnection>) {
-    let (_, status_rx) = watch::channel(Arc::new(status::follower_status()));
+    let (_, status_rx) = watch::channel(Arc::new(follower_status()));
     let (upgrade_tx, upgraded) = mpsc::channel(1);
     let parse = |text| Secrets::parse(text).expect("a secret");
     let secrets = client.map(|text| Keyring::fixed(parse(text))).unwrap_or_default();
     let sources = HttpSources {
         routes: RouteEndpoint { connections: upgrade_tx, client_keyring: secrets },
-        ..sources::status_only_sources(status_rx)
+        ..status_only_sources(status_rx)
     };
     let keyring = Keyring::fixed(parse(HIVE_SECRET));
     let http = redis_hive::node::api::start(LOCALHOST, 0, sources, mpsc::channel(1).0, keyring)

@@ -4,8 +4,8 @@ use hive_election::frame::{Heartbeat, Held, SwitchoverResponse};
 use hive_election::*;
 use hive_peer::codec;
 use hive_peer::codec::{CodecError, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
-use hive_test_support::decoder;
-use hive_test_support::decoder::Decoded;
+use hive_test_support::peer_decoder;
+use hive_test_support::peer_decoder::Decoded;
 use proptest::prelude::*;
 
 use crate::peer::frames;
@@ -19,7 +19,7 @@ proptest! {
         let frame = FrameGenerator(seed).frame();
         let bytes = codec::encode(&frame);
         prop_assert_eq!(codec::decode_frame(&bytes), Ok(frame.clone()));
-        let (second, _) = decoder::decode(&bytes).map_err(TestCaseError::fail)?;
+        let (second, _) = peer_decoder::decode(&bytes).map_err(TestCaseError::fail)?;
         prop_assert_eq!(second, Decoded::Frame(Box::new(frame)));
     }
 
@@ -45,7 +45,7 @@ proptest! {
             bytes[at] = random.u64() as u8;
         }
         let actual = codec::decode_frame(&bytes).ok().map(|it| Decoded::Frame(Box::new(it)));
-        let second = decoder::decode(&bytes).ok().map(|(decoded, _)| decoded);
+        let second = peer_decoder::decode(&bytes).ok().map(|(decoded, _)| decoded);
         prop_assert_eq!(actual, second.filter(|it| matches!(it, Decoded::Frame(_))));
     }
 
@@ -223,7 +223,7 @@ fn a_reason_beyond_its_limit_is_cut_when_written_and_refused_when_read() {
     let body = (long.len() - HEADER_LEN) as u32;
     long[4..8].copy_from_slice(&body.to_be_bytes());
     assert_eq!(codec::decode_frame(&long), Err(CodecError::Malformed("a text is too long")));
-    assert!(decoder::decode(&long).is_err());
+    assert!(peer_decoder::decode(&long).is_err());
     long[at + 8..].fill(0xff);
     assert!(codec::decode_frame(&long).is_err(), "no UTF-8");
 }

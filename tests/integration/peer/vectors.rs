@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use hive_peer::codec;
 use hive_peer::codec::HEADER_LEN;
-use hive_test_support::decoder;
-use hive_test_support::decoder::Decoded;
+use hive_test_support::peer_decoder;
+use hive_test_support::peer_decoder::Decoded;
 
 use crate::peer::frames;
 use crate::peer::noise::{
@@ -23,7 +23,7 @@ fn golden_frames_are_the_same_bytes_in_both_directions() {
         let (bytes, text) = golden_vector(name, &codec::encode(&frame));
         assert_eq!(codec::encode(&frame), bytes, "{name}: encoding");
         assert_eq!(codec::decode_frame(&bytes), Ok(frame.clone()), "{name}: decoding");
-        let (second, dump) = decoder::decode(&bytes).expect(name);
+        let (second, dump) = peer_decoder::decode(&bytes).expect(name);
         assert_eq!(second, Decoded::Frame(Box::new(frame)), "{name}: the second decoder");
         assert_eq!(dump, text, "{name}: the description");
     }
@@ -35,7 +35,7 @@ fn the_golden_hello_is_the_same_bytes_in_both_directions() {
     let (bytes, text) = golden_vector("hello", &codec::encode_hello(&hello));
     assert_eq!(codec::encode_hello(&hello), bytes);
     assert_eq!(codec::decode_hello(&bytes[HEADER_LEN..]), Ok(hello.clone()));
-    let (second, dump) = decoder::decode(&bytes).expect("hello");
+    let (second, dump) = peer_decoder::decode(&bytes).expect("hello");
     assert_eq!(second, Decoded::Hello(hello));
     assert_eq!(dump, text);
 }
@@ -128,13 +128,13 @@ fn refused_vectors_are_refused_by_both_decoders() {
             codec::decode_frame(&bytes).is_err()
         };
         assert!(refused, "{name} was accepted");
-        assert!(decoder::decode(&bytes).is_err(), "{name} was accepted by the second decoder");
+        assert!(peer_decoder::decode(&bytes).is_err(), "{name} was accepted by the second decoder");
     }
 }
 
 /// The bytes and the text of a golden file, which is written first where that is asked for.
 fn golden_vector(name: &str, encoded: &[u8]) -> (Vec<u8>, String) {
-    let (_, dump) = decoder::decode(encoded).expect("own frame");
+    let (_, dump) = peer_decoder::decode(encoded).expect("own frame");
     let text = golden_file(name, &dump);
     (parse_dump(&text), text)
 }

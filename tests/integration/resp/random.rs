@@ -1,7 +1,7 @@
 //! Random traffic, whole and damaged, in random pieces: what the simple reader finds is found.
 
-use hive_test_support::resp_compare;
-use hive_test_support::resp_compare::Chunk;
+use hive_test_support::resp_reference;
+use hive_test_support::resp_reference::Chunk;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -127,13 +127,13 @@ fn apply_damage(mut bytes: Vec<u8>, (overwritten, end): (Vec<(Index, u8)>, Index
 proptest! {
     #[test]
     fn replies_are_found(frames in vec(reply(), 0..12), chunks in chunk_plans()) {
-        prop_assert_eq!(resp_compare::compare_replies(&frames.concat(), &chunks), frames.len());
+        prop_assert_eq!(resp_reference::compare_replies(&frames.concat(), &chunks), frames.len());
     }
 
     #[test]
     fn requests_are_found(requests in vec(request(), 0..12), chunks in chunk_plans()) {
         let input = requests.concat();
-        let answered = resp_compare::compare_requests(&input, &chunks);
+        let answered = resp_reference::compare_requests(&input, &chunks);
         let is_empty = |request: &&Vec<u8>| {
             request.starts_with(b"*0") || request.starts_with(b"*-") || request.trim_ascii().is_empty()
         };
@@ -144,14 +144,14 @@ proptest! {
     fn damaged_replies_are_lost_where_they_have_to_be(
         frames in vec(reply(), 1..8), damage in damage(), chunks in chunk_plans(),
     ) {
-        resp_compare::compare_replies(&apply_damage(frames.concat(), damage), &chunks);
+        resp_reference::compare_replies(&apply_damage(frames.concat(), damage), &chunks);
     }
 
     #[test]
     fn damaged_requests_are_lost_where_they_have_to_be(
         requests in vec(request(), 1..8), damage in damage(), chunks in chunk_plans(),
     ) {
-        resp_compare::compare_requests(&apply_damage(requests.concat(), damage), &chunks);
+        resp_reference::compare_requests(&apply_damage(requests.concat(), damage), &chunks);
     }
 
     /// Of bytes that mean something, so that more than the first of them is read.
@@ -160,7 +160,7 @@ proptest! {
         input in vec(select(SYNTAX_BYTES), 0..60),
         chunks in chunk_plans(),
     ) {
-        resp_compare::compare_replies(&input, &chunks);
-        resp_compare::compare_requests(&input, &chunks);
+        resp_reference::compare_replies(&input, &chunks);
+        resp_reference::compare_requests(&input, &chunks);
     }
 }

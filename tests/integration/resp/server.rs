@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use hive_resp::{Request, Requests, args};
-use hive_test_support::resp_simple;
+use hive_test_support::resp_reference;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -61,7 +61,7 @@ impl RedisProcess {
         stream.write_all(bytes).unwrap();
         let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
         loop {
-            let found = resp_simple::parse_replies(&received).0;
+            let found = resp_reference::parse_replies(&received).0;
             let read = if found.len() < replies { stream.read(&mut chunk).unwrap() } else { 0 };
             if read == 0 {
                 return found

@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use hive_test_support::resp_compare::Chunk;
-use hive_test_support::resp_simple::StopReason;
-use hive_test_support::{resp_compare, resp_simple};
+use hive_test_support::resp_reference;
+use hive_test_support::resp_reference::{Chunk, StopReason};
 
 const SKIP_BODY: bool = false;
 
@@ -37,9 +36,9 @@ fn all_splits(bytes: usize) -> impl Iterator<Item = Vec<Chunk>> {
 #[test]
 fn replies_are_found_wherever_it_is_cut() {
     for (path, replies) in traffic_files(".replies") {
-        let expected = resp_simple::parse_replies(&replies);
+        let expected = resp_reference::parse_replies(&replies);
         for chunks in all_splits(replies.len()) {
-            resp_compare::assert_replies(&expected, &replies, &chunks);
+            resp_reference::assert_replies(&expected, &replies, &chunks);
         }
         let in_exec = file_name(&path).contains("in-exec");
         let stop = if in_exec { StopReason::Invalid } else { StopReason::Incomplete(0) };
@@ -50,9 +49,9 @@ fn replies_are_found_wherever_it_is_cut() {
 #[test]
 fn requests_are_found_wherever_it_is_cut() {
     for (path, requests) in traffic_files(".requests") {
-        let expected = resp_simple::parse_requests(&requests);
+        let expected = resp_reference::parse_requests(&requests);
         for chunks in all_splits(requests.len()) {
-            resp_compare::assert_requests(&expected, &requests, &chunks);
+            resp_reference::assert_requests(&expected, &requests, &chunks);
         }
         assert_eq!(expected.1, StopReason::Incomplete(0), "{path:?}");
     }
@@ -69,9 +68,9 @@ fn every_non_empty_request_has_a_reply() {
         let sent =
             path.with_file_name(format!("{}.requests", &file_name(&path)[.."all-resp2".len()]));
         let requests = std::fs::read(sent).unwrap();
-        let sent = resp_compare::compare_requests(&requests, &single_chunk);
+        let sent = resp_reference::compare_requests(&requests, &single_chunk);
         assert!(sent > 100);
-        assert_eq!(resp_compare::compare_replies(&replies, &single_chunk), sent, "{path:?}");
+        assert_eq!(resp_reference::compare_replies(&replies, &single_chunk), sent, "{path:?}");
     }
 }
 
@@ -80,7 +79,7 @@ fn every_non_empty_request_has_a_reply() {
 fn the_redis_crate_ends_replies_at_the_same_places() {
     for (path, replies) in traffic_files(".replies") {
         let mut begin = 0;
-        for found in resp_simple::parse_replies(&replies).0 {
+        for found in resp_reference::parse_replies(&replies).0 {
             let frame = &replies[begin..found.end];
             let text = frame.escape_ascii();
             assert!(redis::parse_redis_value(frame).is_ok(), "{path:?}: {text}");

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use hive_test_support::ports::free_ports;
 use redis::Value;
 use redis_hive::cli::dev::nodes::find_redis_server;
 
 use super::talk::{TestSentinel, eventually, healthy_topology, topology_without_master};
-use crate::sentinel::ports::free_ports;
 
 /// A server that ends with the test.
 struct ChildGuard(Child);

@@ -3,7 +3,6 @@
 
 mod fields;
 mod hostile;
-use hive_test_support::ports;
 mod talk;
 
 use hive_secrets::{Keyring, Secrets};

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use hive_proxy::DedicatedReason;
+use hive_test_support::redis_server::{RedisServer, on_every_server};
 
 use super::{create_users, dedicated_reasons, shared_proxy_for, socket_addr};
 use crate::fake::{RespClient, switchover_policy};
-use crate::servers::{RedisServer, on_every_server};
 use crate::support::*;
 
 on_every_server!(

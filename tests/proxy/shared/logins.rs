@@ -3,11 +3,12 @@
 use std::io::Write;
 use std::path::Path;
 
+use hive_test_support::redis_server::{RedisServer, on_every_server};
+
 use super::{create_users, dedicated_count, enable_sharing, shared_proxy_for, socket_addr};
 use crate::fake::{
     FakeAction, FakeMaster, Keyspace, RespClient, encode_request, proxy_with_client_using,
 };
-use crate::servers::{RedisServer, on_every_server};
 use crate::support::*;
 
 on_every_server!(

@@ -6,10 +6,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::rng::Rng;
+
 use super::{USERS, create_users, dedicated_count, shared_proxy_for, socket_addr};
 use crate::fake::encode_request;
-use crate::rng::Rng;
-use crate::servers::{RedisServer, on_every_server};
 use crate::support::*;
 
 on_every_server!(clients_get_the_replies_that_they_would_get_alone);

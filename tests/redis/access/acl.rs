@@ -6,14 +6,14 @@ use std::time::Duration;
 use hive_election::{Input, NodeId, OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::{RedisSettings, Rescue, check_marker_rights};
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::secret_mount::SecretMount;
 use redis::Value;
 use secrecy::SecretString;
 
 use crate::access::master_of;
-use crate::access::support::mount::SecretMount;
-use crate::access::support::room::{RedisDriverHarness, driver_settings, soon};
-use crate::access::support::servers;
-use crate::access::support::servers::{RedisServer, send};
 
 /// How often the servers are asked what they have denied.
 const ACL_LOG_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,7 +28,7 @@ pub fn documented_rights() -> Vec<String> {
 }
 
 async fn every_right_is_needed_and_no_other(name: &str) {
-    let Some(binary) = servers::binary(name) else { return };
+    let Some(binary) = redis_server::binary(name) else { return };
     let all = documented_rights();
     assert_eq!(all[0], "-@all");
     let nothing: [String; 0] = [];

@@ -3,18 +3,19 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::access::acl::documented_rights;
-use crate::access::support::certs::{
+use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
-use crate::access::support::mount::SecretMount;
-use crate::access::support::servers;
-use crate::access::support::servers::{BOOT_FLAGS, PORT, RedisServer, send};
-use crate::access::{program, system_redis};
+use hive_test_support::redis_server::{BOOT_FLAGS, PORT, RedisServer, send};
+use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::{process, redis_server};
+
+use crate::access::acl::documented_rights;
+use crate::access::system_redis;
 
 /// What `check` says of the Redis at this place, with its lines joined.
 fn run_check(server: &RedisServer, flags: &[String]) -> String {
-    let output = Command::new(program::exe())
+    let output = Command::new(process::exe())
         .args(["check", "--peer=127.0.0.1:1", "--bind=127.0.0.1"])
         .args([format!("--advertise={}", server.addr.ip), format!("--redis={}", server.addr)])
         .args(flags)
@@ -94,7 +95,7 @@ fn missing_rights_to_replicate_are_found_without_a_copy() {
     let file = format!("--redis-password-file={}", mount.path("password").display());
     let flags = ["--redis-username=hive".to_owned(), file];
     let rule = documented_rights();
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         // With threads, a server reads and executes the commands of one write in other steps.
         let server = RedisServer::start(&binary, &["--io-threads", "2"]);
         let dual = ["CONFIG", "SET", "dual-channel-replication-enabled", "yes"];

@@ -2,18 +2,17 @@
 
 mod acl;
 mod check;
-use hive_test_support::program;
 mod rotation;
-use hive_test_support as support;
 mod tls;
 
 use std::path::PathBuf;
 
 use hive_election::{Master, RunId};
-use support::servers::{self, RedisServer};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::RedisServer;
 
 fn system_redis() -> Option<PathBuf> {
-    servers::binary("redis-system")
+    redis_server::binary("redis-system")
 }
 
 fn master_of(server: &RedisServer) -> Master {

@@ -7,14 +7,14 @@ use hive_election::{RedisOrder, RedisState, Target};
 use hive_redis::client::{AccessSettings, PasswordSource, RedisAccess, TlsFiles};
 use hive_redis::{LocalRedisStatus, RedisSettings};
 use hive_secrets::reading::RELOAD_INTERVAL;
-use redis::Value;
-
-use crate::access::support::certs::{
+use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
-use crate::access::support::mount::SecretMount;
-use crate::access::support::room::{RedisDriverHarness, driver_settings, soon};
-use crate::access::support::servers::{PORT, RedisServer};
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_server::{PORT, RedisServer};
+use hive_test_support::secret_mount::SecretMount;
+use redis::Value;
+
 use crate::access::{master_of, system_redis};
 
 const RIGHTS: &str = "+info +replicaof +config|get +config|set +client|setname +client|list \

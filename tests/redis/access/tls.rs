@@ -6,16 +6,16 @@ use std::time::Duration;
 use hive_election::{RedisOrder, RedisRole, RedisState, Target};
 use hive_redis::client::{AccessSettings, RedisAccess, TlsFiles};
 use hive_redis::{RedisSettings, Rescue};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
-
-use crate::access::support::certs::{
+use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, SERVER_NAME, cert_file_contents,
 };
-use crate::access::support::mount::SecretMount;
-use crate::access::support::room::{
+use hive_test_support::redis_driver::{
     RedisDriverHarness, assert_alive_when_full, driver_settings, soon,
 };
-use crate::access::support::servers::{PORT, RedisServer};
+use hive_test_support::redis_server::{PORT, RedisServer};
+use hive_test_support::secret_mount::SecretMount;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+
 use crate::access::{master_of, system_redis};
 
 /// The files of a server and of a hive, all signed by one CA.

@@ -3,9 +3,9 @@
 use hive_election::Target;
 use hive_redis::LocalRedisStatus;
 use hive_status::problem::Code;
+use hive_test_support::redis_driver::RedisDriverHarness;
+use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer};
 
-use crate::driver::support::room::RedisDriverHarness;
-use crate::driver::support::servers::{BOOT_FLAGS, RedisServer};
 use crate::driver::system_redis;
 
 fn has_warning(redis_status: &LocalRedisStatus, code: Code) -> bool {

@@ -9,9 +9,9 @@ use std::thread::spawn;
 use hive_dataset::import::old_server::ExternalAddress;
 use hive_dataset::loader::RdbLoader;
 use hive_election::{RedisAddr, RedisRole};
+use hive_test_support::redis_driver::{RedisDriverHarness, soon};
+use hive_test_support::redis_server::{RedisServer, unused_address};
 
-use crate::driver::support::room::{RedisDriverHarness, soon};
-use crate::driver::support::servers::{RedisServer, unused_address};
 use crate::driver::system_redis;
 
 /// Another node has ended the pause of the writers, and the server has accepted writes as a replica.

@@ -1,10 +1,9 @@
 //! What the election keeps in a Redis is there for the next sidecar, and gone with the process.
 
 use hive_election::{Epoch, Input, RedisOrder, RunId, StoredCopy, StoredMetadata, Target, Term};
-
-use crate::driver::support::room::{RedisDriverHarness, soon};
-use crate::driver::support::servers;
-use crate::driver::support::servers::RedisServer;
+use hive_test_support::redis_driver::{RedisDriverHarness, soon};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::RedisServer;
 
 async fn next_metadata(driver: &mut RedisDriverHarness) -> (RunId, Option<StoredMetadata>) {
     driver
@@ -22,7 +21,7 @@ fn stored_text(server: &RedisServer) -> String {
 
 #[tokio::test]
 async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let mut server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let (run_id, metadata) = next_metadata(&mut driver).await;
@@ -53,7 +52,7 @@ async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
 /// An ACL user without `CONFIG`: everything else works.
 #[tokio::test]
 async fn a_redis_that_cannot_store_metadata_is_still_used() {
-    let Some(binary) = servers::binary("redis-system") else { return };
+    let Some(binary) = redis_server::binary("redis-system") else { return };
     let server = RedisServer::fenced(&binary);
     server.query(&["ACL", "SETUSER", "default", "-config"]);
     let mut driver = RedisDriverHarness::for_addr(server.addr);

@@ -3,15 +3,14 @@
 use hive_election::{Epoch, Input, StoredMetadata, StoredSyncState, Target};
 use hive_redis::check_marker_rights;
 use hive_redis::client::RedisAccess;
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::RedisServer;
 use secrecy::SecretString;
-
-use crate::driver::support::room::{RedisDriverHarness, driver_settings};
-use crate::driver::support::servers;
-use crate::driver::support::servers::RedisServer;
 
 #[tokio::test]
 async fn missing_rights_are_named_with_the_command_that_grants_them() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let server = RedisServer::fenced(&binary);
         assert_eq!(check_marker_rights(&driver_settings(server.addr)).await, None, "{name}");
         let rights = ["+@all", "-@pubsub"];
@@ -29,7 +28,7 @@ async fn missing_rights_are_named_with_the_command_that_grants_them() {
 /// The node states to others only what its Redis has.
 #[tokio::test]
 async fn the_election_gets_the_stored_sync_state() {
-    let Some(binary) = servers::binary("redis-system") else { return };
+    let Some(binary) = redis_server::binary("redis-system") else { return };
     let server = RedisServer::fenced(&binary);
     let mut driver = RedisDriverHarness::for_addr(server.addr);
     let metadata = |input: &Input| match input {

@@ -12,19 +12,19 @@ mod refusals;
 mod rescue;
 mod resync;
 mod sections;
-use hive_test_support as support;
 mod views;
 mod wishes;
 
 use std::path::PathBuf;
 
 use hive_election::{Master, RedisOrder, RedisState};
-use support::servers::{self, RedisServer};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::RedisServer;
 
 const PROMOTE: RedisOrder = RedisOrder::Promote { was_empty: false };
 
 fn system_redis() -> Option<PathBuf> {
-    servers::binary("redis-system")
+    redis_server::binary("redis-system")
 }
 
 fn master_of(server: &RedisServer) -> Master {

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, Target};
 use hive_redis::RedisSettings;
+use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, TIMEOUT, send, unused_address};
 
-use crate::driver::support::room::{FreezingRelay, RedisDriverHarness, driver_settings, soon};
-use crate::driver::support::servers;
-use crate::driver::support::servers::{RedisServer, TIMEOUT, send, unused_address};
 use crate::driver::{PROMOTE, is_up, master_of, system_redis};
 
 #[tokio::test]
@@ -31,7 +31,7 @@ async fn orders_go_to_the_run_that_is_meant() {
 
 #[tokio::test]
 async fn an_empty_server_is_promoted_so_that_its_writes_count() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the server", |_| true).await.run_id;

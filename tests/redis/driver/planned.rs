@@ -7,10 +7,10 @@ use hive_election::{
     HexId, Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, RunId, Target,
 };
 use hive_redis::RedisSettings;
+use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, send, unused_address};
 
-use super::support::room::{FreezingRelay, RedisDriverHarness, driver_settings, soon};
-use super::support::servers;
-use super::support::servers::{RedisServer, send, unused_address};
 use super::{PROMOTE, is_up, master_of, system_redis};
 
 /// A room with nothing of its own, as a witness has it.
@@ -114,7 +114,7 @@ async fn a_promotion_superseded_by_a_pause_is_undone() {
 
 #[tokio::test]
 async fn writes_are_paused_and_go_on() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let server = RedisServer::master(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the master", |_| true).await.run_id;
@@ -156,7 +156,7 @@ async fn detach_with_waiting_writer(
 /// What waits at a master that is parked hears at once that it is none: the next one may be asked.
 #[tokio::test]
 async fn waiting_writes_are_refused_by_a_detached_server() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let server = RedisServer::master(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         let run_id = driver.expect_up("the master", |_| true).await.run_id;
@@ -190,7 +190,7 @@ async fn what_waits_at_a_replica_that_takes_writes_goes_on_waiting() {
 async fn a_sync_that_moves_is_seen_to_move() {
     let Some(binary) = system_redis() else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
-    servers::slow_down_full_sync(&master, &replica);
+    redis_server::slow_down_full_sync(&master, &replica);
     // Microseconds a key, while the copy is written: the transfer takes a while too.
     master.query(&["CONFIG", "SET", "rdb-key-save-delay", "10000"]);
     let mut driver = RedisDriverHarness::for_addr(replica.addr);

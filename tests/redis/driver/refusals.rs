@@ -3,14 +3,14 @@
 use hive_election::{Input, RedisState};
 use hive_redis::RedisSettings;
 use hive_redis::client::RedisAccess;
-use secrecy::SecretString;
-
-use crate::driver::access::server_with_password;
-use crate::driver::support::room::{
+use hive_test_support::redis_driver::{
     CannedServer, RedisDriverHarness, assert_alive_when_full, driver_settings,
     start_refusing_server,
 };
-use crate::driver::support::servers::RedisServer;
+use hive_test_support::redis_server::RedisServer;
+use secrecy::SecretString;
+
+use crate::driver::access::server_with_password;
 use crate::driver::system_redis;
 
 fn access_with_password(has_password: bool) -> RedisAccess {

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use hive_election::{OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
 use hive_redis::{RedisSettings, Rescue};
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, send};
 
-use super::support::room::{RedisDriverHarness, driver_settings, soon};
-use super::support::servers;
-use super::support::servers::{RedisServer, send};
 use super::{is_up, master_of, system_redis};
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
@@ -110,7 +110,7 @@ async fn a_master_is_saved_whole_and_a_plain_server_loads_it() {
         ("valkey-9.1", "yes"),
         ("valkey-9.1", "no"),
     ] {
-        let Some(binary) = servers::binary(name) else { continue };
+        let Some(binary) = redis_server::binary(name) else { continue };
         let (folder, server) = (TempDir::new(), RedisServer::master(&binary));
         let (mut driver, run_id) =
             start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use hive_election::{RedisOrder, RedisState, Target};
 use hive_redis::LocalRedisStatus;
-
-use super::servers;
-use super::support::room::{RedisDriverHarness, soon};
-use super::support::servers::{RedisServer, boot_flags, send};
+use hive_test_support::redis_driver::{RedisDriverHarness, soon};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, boot_flags, send};
 
 /// Ends a writer when dropped, also by a test that fails.
 struct BackgroundWriter {
@@ -70,7 +69,7 @@ async fn valkey_9_1_is_tuned() {
 }
 
 async fn a_resync_that_can_never_end_is_explained_and_tuned(name: &str) {
-    let Some(binary) = servers::binary(name) else { return };
+    let Some(binary) = redis_server::binary(name) else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     master.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     master.query(&["CONFIG", "SET", "repl-backlog-size", "16384"]);
@@ -139,7 +138,8 @@ async fn keep_reattaching(replica: &RedisServer, master: &RedisServer) {
 /// An older Redis throws away what it has, fails to load the copy of a newer one, and asks again at once.
 #[tokio::test]
 async fn a_copy_that_cannot_be_loaded_is_named_and_rarely_asked_for() {
-    let (Some(newer), Some(older)) = (servers::binary("redis-8.8"), servers::binary("redis-6.2"))
+    let (Some(newer), Some(older)) =
+        (redis_server::binary("redis-8.8"), redis_server::binary("redis-6.2"))
     else {
         return;
     };
@@ -173,7 +173,7 @@ async fn a_copy_that_cannot_be_loaded_is_named_and_rarely_asked_for() {
 /// The master has a key in a database that the replica lacks, which ends a Redis like a key of a missing module.
 #[tokio::test]
 async fn a_replica_that_ends_while_it_loads_its_copy_is_named_and_no_buffer_is_raised() {
-    let Some(binary) = servers::binary("redis-system") else { return };
+    let Some(binary) = redis_server::binary("redis-system") else { return };
     let more = [&boot_flags(&binary)[..], &["--databases", "32"]].concat();
     let (master, mut replica) = (RedisServer::start(&binary, &more), RedisServer::fenced(&binary));
     master.query(&["REPLICAOF", "NO", "ONE"]);
@@ -216,9 +216,9 @@ async fn a_replica_that_ends_while_it_loads_its_copy_is_named_and_no_buffer_is_r
 /// A resync that succeeds at the first try changes nothing and is no problem.
 #[tokio::test]
 async fn a_resync_that_ends_is_no_problem() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
-        servers::slow_down_full_sync(&master, &replica);
+        redis_server::slow_down_full_sync(&master, &replica);
         let (mut driver, mut own) =
             (RedisDriverHarness::for_addr(master.addr), RedisDriverHarness::for_addr(replica.addr));
         own.expect_up("the replica", |_| true).await;
@@ -242,7 +242,7 @@ async fn a_resync_that_ends_is_no_problem() {
 /// A replica that never completes its copy, whatever the reason, does not take the memory of the master's data.
 #[tokio::test]
 async fn a_master_keeps_room_for_its_data_while_a_replica_fails() {
-    let Some(binary) = servers::binary("redis-system") else { return };
+    let Some(binary) = redis_server::binary("redis-system") else { return };
     let (master, replica) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     let value = "x".repeat(20_000);
     let mut client = master.client();

@@ -4,10 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 
 use hive_election::{Input, RedisOrder, RedisState, Target};
-
-use crate::driver::support::room::RedisDriverHarness;
-use crate::driver::support::servers;
-use crate::driver::support::servers::{RedisServer, unused_address};
+use hive_test_support::redis_driver::RedisDriverHarness;
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, unused_address};
 
 /// Waits until the server has answered `INFO` this often.
 async fn wait_for_info_replies(driver: &mut RedisDriverHarness, count: usize) {
@@ -24,7 +23,7 @@ async fn wait_for_info_replies(driver: &mut RedisDriverHarness, count: usize) {
 
 #[tokio::test]
 async fn most_answers_have_only_what_is_needed() {
-    for (name, binary) in servers::installed_servers() {
+    for (name, binary) in redis_server::installed_servers() {
         let server = RedisServer::fenced(&binary);
         let mut driver = RedisDriverHarness::for_addr(server.addr);
         driver.expect_up("the server", |_| true).await;
@@ -41,7 +40,7 @@ async fn most_answers_have_only_what_is_needed() {
 /// Redis 6.2 has a line for every error code that a script has ever returned.
 #[tokio::test]
 async fn an_info_of_several_megabytes_leaves_redis_usable() {
-    let Some(binary) = servers::binary("redis-6.2") else { return };
+    let Some(binary) = redis_server::binary("redis-6.2") else { return };
     let server = RedisServer::master(&binary);
     server.query(&["SET", "key", "value"]);
     let mut client = server.client();

@@ -6,11 +6,11 @@ use hive_election::{
     HexId, Input, Master, OrderError, RedisOrder, RedisRole, RedisState, ReplicationInfo, Target,
 };
 use hive_redis::RedisSettings;
+use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness, driver_settings};
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, send, unused_address};
 
 use crate::driver::access::server_with_password;
-use crate::driver::support::room::{CannedServer, RedisDriverHarness, driver_settings};
-use crate::driver::support::servers;
-use crate::driver::support::servers::{RedisServer, send, unused_address};
 use crate::driver::{PROMOTE, is_up, master_of, system_redis};
 
 /// How many connections this server has accepted.
@@ -42,7 +42,7 @@ async fn sees_a_load_a_link_and_its_loss() {
     let Some(binary) = system_redis() else { return };
     let mut master = RedisServer::master(&binary);
     let replica = RedisServer::fenced(&binary);
-    servers::slow_down_full_sync(&master, &replica);
+    redis_server::slow_down_full_sync(&master, &replica);
     let mut driver = RedisDriverHarness::for_addr(replica.addr);
     let run_id = driver.expect_up("the replica", |_| true).await.run_id;
     driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Follow(master.addr));

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use hive_election::{HexId, Input, NodeId, RedisAddr, RedisOrder, RedisState, Target};
 use hive_redis::RedisSettings;
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer, send};
 
-use super::support::room::{RedisDriverHarness, driver_settings, soon};
-use super::support::servers::{BOOT_FLAGS, RedisServer, send};
 use super::{is_up, master_of, system_redis};
 
 fn min_replicas(server: &RedisServer) -> String {

@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{RedisRole, ReplicationInfo};
-use hive_test_support as support;
+use hive_test_support::redis_server;
+use hive_test_support::redis_server::{RedisServer, eventually, on_every_server, send};
 use planned::{
     a_detached_master_feeds_its_replicas_from_7_0_on,
     a_master_pointed_at_a_successor_that_is_behind_loses_its_writes,
@@ -19,7 +20,6 @@ use planned::{
     the_way_back_from_a_demotion_costs_nobody_anything,
 };
 use socket2::SockRef;
-use support::servers::{self, RedisServer, eventually, on_every_server, send};
 
 on_every_server!(
     an_empty_replica_shows_an_offset_that_means_nothing,
@@ -63,7 +63,7 @@ fn master_with_keys(binary: &Path) -> RedisServer {
 /// A raw connection to a server, for what no client library does.
 fn raw_connection(server: &RedisServer) -> TcpStream {
     let stream = TcpStream::connect((server.addr.ip, server.addr.port)).expect("it listens");
-    stream.set_read_timeout(Some(servers::TIMEOUT)).expect("a timeout");
+    stream.set_read_timeout(Some(redis_server::TIMEOUT)).expect("a timeout");
     // What is written has arrived when the call returns.
     stream.set_nodelay(true).expect("a live socket");
     SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("a live socket");
@@ -155,7 +155,7 @@ fn refused_sync_count(server: &RedisServer) -> u32 {
 /// goes on to PSYNC, and gives up its backlog over the answer. Its copy is not known as complete then.
 #[test]
 fn a_fenced_redis_6_2_that_refuses_stale_data_costs_replicas_their_backlog() {
-    let Some(binary) = servers::binary("redis-6.2") else { return };
+    let Some(binary) = redis_server::binary("redis-6.2") else { return };
     let master = master_with_keys(&binary);
     let replica = RedisServer::fenced(&binary);
     replica.follow(&master);
@@ -266,7 +266,7 @@ fn a_flushed_copy_is_complete_with_no_keys(binary: &Path) {
 fn a_loading_server_answers_info_and_says_so(binary: &Path) {
     let master = master_with_keys(binary);
     let replica = RedisServer::fenced(binary);
-    servers::slow_down_full_sync(&master, &replica);
+    redis_server::slow_down_full_sync(&master, &replica);
     let (ip, port) = (master.addr.ip.to_string(), master.addr.port.to_string());
     replica.query(&["REPLICAOF", &ip, &port]);
 

@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use hive_test_support::redis_server::{RedisServer, eventually, send};
+
 use super::master_with_keys;
-use crate::facts::support::servers::{RedisServer, eventually, send};
 
 const PROMOTE: [&str; 3] = ["REPLICAOF", "NO", "ONE"];
 /// Demoted so, it replicates nothing: it never meets a successor that is behind (see below).

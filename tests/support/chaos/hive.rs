@@ -7,21 +7,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-pub use redis_hive::cli::dev::nodes::NodePart;
-use redis_hive::cli::dev::nodes::{HTTP_PORT, PROXY_PORT, REDIS_PORT};
+use redis_hive::cli::dev::nodes::{BOOT_FENCE, HTTP_PORT, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
-use service::{SERVICE, ServiceDns};
 
-use super::lab;
-use super::lab::VirtualNetwork;
-use super::load::WriteService;
-pub use super::pods::{connect, launch};
-use super::pods::{start_redis, start_sidecar};
-use super::watch::Monitor;
+use super::monitor::Monitor;
+use super::network;
+use super::network::VirtualNetwork;
+use super::workload::WriteService;
+use crate::dns::{SERVICE, ServiceDns};
 use crate::http;
-use crate::program::exe;
-pub use crate::service;
+use crate::process::exe;
 
 /// What every hive and every Redis of a run is started with.
 #[derive(Clone, Debug)]
@@ -100,7 +96,7 @@ impl ChaosHive {
         std::fs::create_dir_all(&dir)?;
         let network = VirtualNetwork::new()?;
         let monitor = Monitor::start(network.shared_faults());
-        let dns = ServiceDns::start_on(lab::CLIENTS_IP, SERVICE)?;
+        let dns = ServiceDns::start_on(network::CLIENTS_IP, SERVICE)?;
         let service = WriteService::default();
         Ok(Self {
             nodes: BTreeMap::new(),
@@ -144,7 +140,7 @@ impl ChaosHive {
         let host = self.next_host;
         self.next_host += 1;
         self.network.add(host)?;
-        self.dns.list(lab::node_ip(host));
+        self.dns.list(network::node_ip(host));
         self.create_pod(host, sidecar_args)?;
         self.restart(host, if redis { NodePart::Both } else { NodePart::Sidecar })?;
         if redis {
@@ -235,7 +231,7 @@ impl ChaosHive {
             pod.processes(NodePart::Both).for_each(ChildProcess::freeze);
             pod.processes(NodePart::Both).for_each(ChildProcess::kill);
         }
-        self.dns.unlist(lab::node_ip(host));
+        self.dns.unlist(network::node_ip(host));
         self.network.remove(host)
     }
 
@@ -257,14 +253,14 @@ impl ChaosHive {
 
     /// `/status`, over the wire that no fault touches.
     pub fn status(&self, host: u8) -> Option<Value> {
-        let addr = SocketAddr::from((lab::monitor_ip(host), HTTP_PORT));
+        let addr = SocketAddr::from((network::monitor_ip(host), HTTP_PORT));
         let (code, body) = http::get(addr, "/status", Duration::from_millis(700)).ok()?;
         if code == 200 { serde_json::from_str(&body).ok() } else { None }
     }
 
     /// The pod's readiness.
     pub fn is_ready(&self, host: u8) -> bool {
-        let addr = SocketAddr::from((lab::monitor_ip(host), HTTP_PORT));
+        let addr = SocketAddr::from((network::monitor_ip(host), HTTP_PORT));
         http::get(addr, "/readyz", Duration::from_millis(700)).is_ok_and(|(code, _)| code == 200)
     }
 
@@ -280,7 +276,7 @@ impl ChaosHive {
             let status = self.status(*host).ok_or_else(|| format!("{host} does not answer"))?;
             let has_redis = self.nodes.get(host).is_some_and(|n| n.redis.is_some());
             let redis_status = &status["redis"];
-            let master = format!("{}:{REDIS_PORT}", lab::node_ip(*host));
+            let master = format!("{}:{REDIS_PORT}", network::node_ip(*host));
             let role_matches =
                 (redis_status["role"] == "master") == (status["master"] == master.as_str());
             let in_sync = !has_redis
@@ -326,7 +322,7 @@ impl ChaosHive {
             let info =
                 self.redis(*host).and_then(query_info).map_err(|e| format!("Redis {host}: {e}"))?;
             let has_line = |line: &str| info.lines().any(|l| l.trim_end() == line);
-            let replicates = has_line(&format!("master_host:{}", lab::node_ip(master)))
+            let replicates = has_line(&format!("master_host:{}", network::node_ip(master)))
                 && has_line("master_link_status:up");
             if if *host == master { !has_line("role:master") } else { !replicates } {
                 return Err(format!("the Redis of {host} is not what the hives say"));
@@ -361,7 +357,7 @@ impl ChaosHive {
 
     /// Whether a write through this hive is taken.
     fn check_write(&self, host: u8) -> Result<(), String> {
-        let addr = SocketAddr::from((lab::monitor_ip(host), PROXY_PORT));
+        let addr = SocketAddr::from((network::monitor_ip(host), PROXY_PORT));
         let timeout = Duration::from_millis(700);
         let write = || -> redis::RedisResult<()> {
             let mut connection = connect(addr, timeout)?;
@@ -372,14 +368,14 @@ impl ChaosHive {
 
     /// A connection to a node's Redis, past its sidecar and past all faults.
     pub fn redis(&self, host: u8) -> redis::RedisResult<redis::Connection> {
-        connect(SocketAddr::from((lab::monitor_ip(host), REDIS_PORT)), Duration::from_secs(3))
+        connect(SocketAddr::from((network::monitor_ip(host), REDIS_PORT)), Duration::from_secs(3))
     }
 
     /// Runs a command of redis-hive beside a sidecar; what it says if it fails.
     pub fn run_cli(&self, host: u8, args: &[&str]) -> Result<String, String> {
         let args = args.iter().map(OsString::from).collect();
         let mut command = std::process::Command::new("ip");
-        command.args(lab::netns_args(host, &exe(), args));
+        command.args(network::netns_args(host, &exe(), args));
         let out = command.output().map_err(|e| e.to_string())?;
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
         if out.status.success() {
@@ -430,4 +426,66 @@ impl ChaosHive {
             };
         })
     }
+}
+
+/// Connects; nothing on it takes longer than `wait`.
+pub fn connect(addr: SocketAddr, timeout: Duration) -> redis::RedisResult<redis::Connection> {
+    let client = redis::Client::open(format!("redis://{addr}/"))?;
+    let connection = client.get_connection_with_timeout(timeout)?;
+    connection.set_read_timeout(Some(timeout))?;
+    connection.set_write_timeout(Some(timeout))?;
+    Ok(connection)
+}
+
+/// Starts a pod's Redis: empty.
+pub fn start_redis(settings: &HiveSettings, pod: &Pod) -> io::Result<ChildProcess> {
+    let data = pod.dir.join("redis");
+    let _ = std::fs::remove_dir_all(&data);
+    std::fs::create_dir_all(&data)?;
+    let mut args: Vec<OsString> = Vec::new();
+    let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
+    push("--port", &REDIS_PORT.to_string());
+    push("--bind", "0.0.0.0");
+    // Clients ask for it to know which server executed their command.
+    push("--replica-announce-ip", &network::node_ip(pod.host).to_string());
+    push("--protected-mode", "no");
+    push("--dir", &data.to_string_lossy());
+    if pod.fenced {
+        args.extend(BOOT_FENCE.iter().map(OsString::from));
+    } else {
+        // All but the replicaof and the stale data that go with it.
+        args.extend(BOOT_FENCE.iter().skip(5).map(OsString::from));
+    }
+    launch(pod.host, &settings.server, args, pod.dir.join("redis.log"))
+}
+
+/// Starts a pod's sidecar.
+pub fn start_sidecar(
+    settings: &HiveSettings,
+    pod: &Pod,
+    dns: SocketAddr,
+) -> io::Result<ChildProcess> {
+    let mut args: Vec<OsString> = vec!["run".into()];
+    let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
+    push("--service", SERVICE);
+    push("--dns-server", &dns.to_string());
+    push("--advertise", &network::node_ip(pod.host).to_string());
+    push("--bind", "0.0.0.0");
+    push("--log-format", "text");
+    if let Ok(level) = std::env::var("HIVE_CHAOS_LOG") {
+        push("--log-level", &level);
+    }
+    push("--pool-mode", if (settings.uses_shared_pool)(pod.host) { "shared" } else { "session" });
+    args.extend(settings.sidecar_args.iter().chain(&pod.sidecar_args).map(OsString::from));
+    launch(pod.host, &exe(), args, pod.dir.join("hive.log"))
+}
+
+/// Starts a program in a node's namespace; it dies with this process.
+pub fn launch(
+    host: u8,
+    program: &Path,
+    args: Vec<OsString>,
+    log: PathBuf,
+) -> io::Result<ChildProcess> {
+    ChildProcess::start(&exe(), Path::new("ip"), network::netns_args(host, program, args), log)
 }

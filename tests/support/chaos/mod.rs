@@ -2,12 +2,7 @@
 
 pub mod history;
 pub mod hive;
-pub mod lab;
-pub mod linear;
-pub mod load;
-pub mod net;
-pub mod news;
-pub mod pods;
-pub mod questions;
+pub mod monitor;
+pub mod network;
 pub mod registers;
-pub mod watch;
+pub mod workload;

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
-use hive_test_support::servers::{RedisServer, eventually};
+use hive_test_support::redis_server::{RedisServer, eventually};
 
 use super::TrackedClient;
 use crate::session_state::conversation::*;

@@ -10,7 +10,8 @@ use hive_redis::{LocalRedisStatus, RedisClientCounts, RedisController, RedisSett
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::servers::{self, RedisServer, TIMEOUT, send, unused_address};
+use crate::redis_server;
+use crate::redis_server::{RedisServer, TIMEOUT, send, unused_address};
 
 /// A room under test with what comes out of it.
 pub struct RedisDriverHarness {
@@ -296,7 +297,7 @@ impl FreezingRelay {
 }
 
 type FreezeTrigger =
-    std::sync::Mutex<Option<(servers::FreezeHandle, tokio::sync::oneshot::Sender<()>)>>;
+    std::sync::Mutex<Option<(redis_server::FreezeHandle, tokio::sync::oneshot::Sender<()>)>>;
 
 pub fn forward_and_freeze(
     mut client: std::net::TcpStream,

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::{NodePart, connect};
-use hive_test_support::chaos::lab;
-use redis_hive::cli::dev::nodes::REDIS_PORT;
+use hive_test_support::chaos::hive::{Agreement, connect};
+use hive_test_support::chaos::network;
+use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
-use super::run::{
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -137,7 +137,7 @@ fn run_long_script(chaos: &mut ChaosRun) -> StepResult {
 fn block_with_script(host: u8, seconds: u64) -> StepResult {
     const BUSY_SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end return 1";
     const CALIBRATION_ITERATIONS: u64 = 20_000_000;
-    let addr = std::net::SocketAddr::from((lab::monitor_ip(host), REDIS_PORT));
+    let addr = std::net::SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
     let open = || connect(addr, Duration::from_secs(60)).map_err(|e| e.to_string());
     let mut connection = open()?;
     let mut run = |iterations: u64| {
@@ -169,10 +169,7 @@ fn block_with_script(host: u8, seconds: u64) -> StepResult {
 }
 
 /// There was no failover.
-fn expect_same_master(
-    chaos: &mut ChaosRun,
-    before: hive_test_support::chaos::hive::Agreement,
-) -> StepResult {
+fn expect_same_master(chaos: &mut ChaosRun, before: Agreement) -> StepResult {
     let after = chaos.wait_until_ready()?;
     if after.master == before.master {
         Ok(())

@@ -1,21 +1,14 @@
 //! A hive under test: started, awaited, asked, and told about when a test fails.
 
-// Benches take this file without its neighbours, so all paths are given.
-mod end;
-use crate::program;
-pub use crate::{http, service};
-mod turn;
-mod wait;
-
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-pub use program::exe;
 use redis::TlsCertificates;
 use redis_hive::cli::dev::nodes;
 use redis_hive::cli::dev::nodes::{
@@ -24,13 +17,12 @@ use redis_hive::cli::dev::nodes::{
 };
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
-use service::{SERVICE, ServiceDns};
-use turn::HivePermit;
-#[allow(unused_imports)] // Benches use only some.
-pub use wait::holds_for;
-pub use wait::{wait_until, within};
 
 use crate::clients::{Auth, ClientConfig};
+use crate::dns::{SERVICE, ServiceDns};
+use crate::http;
+use crate::process::exe;
+use crate::wait::wait_until;
 
 /// The longest wait for anything that should take a second or two.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
@@ -441,5 +433,93 @@ impl Deref for TestHive {
 impl DerefMut for TestHive {
     fn deref_mut(&mut self) -> &mut LocalHive {
         &mut self.local
+    }
+}
+
+impl Drop for TestHive {
+    fn drop(&mut self) {
+        let panics = self.panics();
+        if std::thread::panicking() {
+            for host in self.running_hosts() {
+                let status = self.status(host).map(|s| s.to_string());
+                eprintln!("---- status of {}: {}", self.ip(host), status.unwrap_or_default());
+            }
+            for log in self.log_files() {
+                eprintln!("---- end of {}\n{}", log.display(), log_tail(&log));
+            }
+        }
+        for panic in &panics {
+            eprintln!("---- A SIDECAR PANICKED: {panic}");
+        }
+        assert!(panics.is_empty() || std::thread::panicking(), "a sidecar panicked");
+    }
+}
+
+impl TestHive {
+    /// All logs of all nodes, also those that a test made by itself.
+    fn log_files(&self) -> Vec<PathBuf> {
+        let list_dir = |dir: &Path| {
+            let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+            entries.map(|e| e.path()).collect::<Vec<_>>()
+        };
+        let mut files = list_dir(self.dir());
+        files.extend(files.clone().iter().flat_map(|path| list_dir(path)));
+        files.retain(|path| path.extension().is_some_and(|e| e == "log"));
+        files.sort();
+        files
+    }
+
+    /// What panicking sidecars had to say.
+    fn panics(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for log in self.log_files() {
+            let text = std::fs::read_to_string(&log).unwrap_or_default();
+            let mut lines = text.lines();
+            while let Some(line) = lines.by_ref().find(|l| l.contains("panicked at")) {
+                found.push(format!("{} {line} {}", log.display(), lines.next().unwrap_or("")));
+            }
+        }
+        found
+    }
+}
+
+/// The last lines that tell something: neither stack frames nor fenced Redis servers that try
+/// their closed port once a second.
+fn log_tail(log: &Path) -> String {
+    let text = std::fs::read_to_string(log).unwrap_or_default();
+    let is_noise = |l: &&str| {
+        let start = l.trim_start();
+        start.starts_with("at ")
+            || start.split_once(": ").is_some_and(|(n, _)| n.parse::<u8>().is_ok())
+            || l.contains("Connecting to MASTER 127.0.0.1:1")
+            || l.contains("sync started")
+            || l.contains("socket for SYNC")
+    };
+    let lines: Vec<&str> = text.lines().filter(|l| !is_noise(l)).collect();
+    lines[lines.len().saturating_sub(40)..].join("\n")
+}
+
+/// How many hives run at once.
+const MAX_CONCURRENT_HIVES: usize = 3;
+
+/// The right to run a hive; waits for one of [`MAX_CONCURRENT_HIVES`].
+pub struct HivePermit;
+
+static RUNNING_HIVES: Mutex<usize> = Mutex::new(0);
+static PERMIT_RELEASED: Condvar = Condvar::new();
+
+impl HivePermit {
+    pub fn acquire() -> Self {
+        let running = RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_full = |n: &mut usize| *n >= MAX_CONCURRENT_HIVES;
+        *PERMIT_RELEASED.wait_while(running, is_full).unwrap_or_else(PoisonError::into_inner) += 1;
+        Self
+    }
+}
+
+impl Drop for HivePermit {
+    fn drop(&mut self) {
+        *RUNNING_HIVES.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        PERMIT_RELEASED.notify_one();
     }
 }

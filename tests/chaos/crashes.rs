@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::NodePart;
-use hive_test_support::chaos::watch;
+use hive_test_support::chaos::hive::launch;
+use hive_test_support::chaos::monitor;
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::run::{
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -206,7 +207,7 @@ fn out_of_memory(chaos: &mut ChaosRun) -> StepResult {
     const HEADROOM_MIB: u64 = 12;
     let before = chaos.wait_until_ready()?;
     let pid = chaos.hive.redis_pid(before.master).ok_or("no Redis")?;
-    let rss = || watch::process_usage(pid).map_or(0, |u| u.rss_mib);
+    let rss = || monitor::process_usage(pid).map_or(0, |u| u.rss_mib);
     let limit = rss() + HEADROOM_MIB;
     let mut master = chaos.hive.redis(before.master).map_err(|e| e.to_string())?;
     let start = Instant::now();
@@ -252,12 +253,7 @@ fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
     let server = chaos.hive.server().to_owned();
     let args = ["--port", "6379", "--bind", "0.0.0.0", "--protected-mode", "no", "--save", ""];
     let args = args.iter().map(std::ffi::OsString::from).collect();
-    let foreign_redis = stringify_error(hive_test_support::chaos::hive::launch(
-        host,
-        Path::new(&server),
-        args,
-        log,
-    ))?;
+    let foreign_redis = stringify_error(launch(host, Path::new(&server), args, log))?;
     let start = Instant::now();
     let set = |chaos: &ChaosRun| -> redis::RedisResult<()> {
         let mut redis = chaos.hive.redis(host)?;

@@ -4,15 +4,15 @@ use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use hive_test_support::chaos::history::now_us;
-use hive_test_support::chaos::hive::NodePart;
-use hive_test_support::chaos::hive::service::DnsFault;
-use hive_test_support::chaos::lab;
-use hive_test_support::chaos::lab::nft;
-use hive_test_support::chaos::load::writer_uses_shared_pool;
-use hive_test_support::chaos::net::Ports;
+use hive_test_support::chaos::hive::launch;
+use hive_test_support::chaos::network;
+use hive_test_support::chaos::network::{Ports, nft};
+use hive_test_support::chaos::workload::writer_uses_shared_pool;
+use hive_test_support::dns::DnsFault;
+use redis_hive::cli::dev::nodes::NodePart;
 use redis_hive::cli::dev::process::ChildProcess;
 
-use super::run::{
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -206,7 +206,7 @@ fn block_leader_redis_port(chaos: &mut ChaosRun) -> StepResult {
             net.cut_one_way(other, before.leader, Ports::RedisInbound);
         }
     }))?;
-    let old_master = format!("{}:", lab::node_ip(before.master));
+    let old_master = format!("{}:", network::node_ip(before.master));
     let start = Instant::now();
     let mut moved = false;
     while !moved && start.elapsed() < UNREACHABLE_MASTER_TIMEOUT {
@@ -257,11 +257,12 @@ fn drop_leader_packets(chaos: &mut ChaosRun) -> StepResult {
 /// that are open are cut: the relay cannot take them over.
 pub fn start_delay_relay(chaos: &mut ChaosRun, host: u8, ms: u64) -> Result<ChildProcess, String> {
     let exe = stringify_error(std::env::current_exe())?;
-    let args: Vec<OsString> =
-        ["--relay", &ms.to_string(), &lab::node_ip(host).to_string()].map(OsString::from).into();
+    let args: Vec<OsString> = ["--relay", &ms.to_string(), &network::node_ip(host).to_string()]
+        .map(OsString::from)
+        .into();
     let log = chaos.hive.dir().join("relay.log");
-    let relay = stringify_error(hive_test_support::chaos::hive::launch(host, &exe, args, log))?;
-    stringify_error(nft(&format!("n{host}"), &super::relay::redirect_rules()))?;
+    let relay = stringify_error(launch(host, &exe, args, log))?;
+    stringify_error(nft(&format!("n{host}"), &crate::delay_relay::redirect_rules()))?;
     Ok(relay)
 }
 
@@ -328,15 +329,15 @@ fn dns_stale(chaos: &mut ChaosRun) -> StepResult {
     let before = chaos.wait_until_ready()?;
     let host = chaos.random_other(before.leader);
     stringify_error(chaos.hive.remove(host))?;
-    chaos.hive.dns.list(lab::node_ip(host));
-    chaos.hive.dns.list(lab::node_ip(249));
+    chaos.hive.dns.list(network::node_ip(host));
+    chaos.hive.dns.list(network::node_ip(249));
     let new = stringify_error(chaos.hive.add())?;
-    chaos.hive.dns.unlist(lab::node_ip(new));
+    chaos.hive.dns.unlist(network::node_ip(new));
     let stale = if chaos.is_long_run() { 30_000 } else { 3_000 };
     chaos.sleep_between(stale, stale);
-    chaos.hive.dns.list(lab::node_ip(new));
-    chaos.hive.dns.unlist(lab::node_ip(host));
+    chaos.hive.dns.list(network::node_ip(new));
+    chaos.hive.dns.unlist(network::node_ip(host));
     let converged = chaos.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT);
-    chaos.hive.dns.unlist(lab::node_ip(249));
+    chaos.hive.dns.unlist(network::node_ip(249));
     converged.map(|_| ())
 }

@@ -4,15 +4,15 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::{NodePart, connect};
-use hive_test_support::chaos::lab;
-use hive_test_support::chaos::load::LoadConfig;
-use hive_test_support::chaos::net::Ports;
+use hive_test_support::chaos::hive::connect;
+use hive_test_support::chaos::network;
+use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::workload::LoadConfig;
 use redis::{Connection, RedisResult};
-use redis_hive::cli::dev::nodes::PROXY_PORT;
+use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
-use super::plan::LIGHT_LOAD;
-use super::run::{
+use crate::plan::LIGHT_LOAD;
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -82,7 +82,7 @@ fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
 /// Clients of the node that is cut off go on, as long as it lets them.
 fn write_while_isolated(master: u8) -> usize {
     let value = vec![b'v'; 1 << 20];
-    let addr = SocketAddr::from((lab::monitor_ip(master), PROXY_PORT));
+    let addr = SocketAddr::from((network::monitor_ip(master), PROXY_PORT));
     let Ok(mut connection) = connect(addr, Duration::from_secs(1)) else { return 0 };
     let mut write = |number: &usize| {
         let key = format!("alone:{number}");

@@ -7,14 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use redis::{Connection, RedisResult};
+use redis::{Connection, RedisResult, Value};
 use redis_hive::cli::dev::nodes::PROXY_PORT;
 
 use super::history::{AckedWrite, ClientHistory, CounterRegression, now_us};
 use super::hive::connect;
-use super::questions::ReplyChecker;
 use super::registers::REGISTERS;
-use super::{lab, registers};
+use super::{network, registers};
 use crate::rng::Rng;
 
 /// A client that has no answer after this long gives its connection up.
@@ -181,7 +180,8 @@ impl LoadClient {
             Some(open) => open,
             None => {
                 let via = self.service.pick(self.endpoint_index)?;
-                match connect(SocketAddr::from((lab::node_ip(via), PROXY_PORT)), CLIENT_TIMEOUT) {
+                match connect(SocketAddr::from((network::node_ip(via), PROXY_PORT)), CLIENT_TIMEOUT)
+                {
                     Ok(connection) => (via, connection),
                     Err(error) => return self.handle_error(via, &error),
                 }
@@ -461,5 +461,59 @@ fn run_large_value_writer(client: &mut LoadClient, interval: Duration) {
             client.history.record_large_value(intact);
         }
         client.sleep(interval);
+    }
+}
+
+/// The requests of one client.
+pub struct ReplyChecker {
+    /// Its key, and the beginning of all its values.
+    name: String,
+    number: u64,
+    rng: Rng,
+}
+
+impl ReplyChecker {
+    pub fn new(id: u8) -> ReplyChecker {
+        ReplyChecker { name: format!("checker{id}:"), number: 0, rng: Rng::new(id.into()) }
+    }
+
+    /// Sends a few requests at once. Returns what is wrong with their replies.
+    pub fn check_pipeline(&mut self, connection: &mut Connection) -> RedisResult<Option<String>> {
+        let mut pipe = redis::pipe();
+        // With shared connections, this client then uses its own for a while.
+        let is_transaction = self.rng.chance(1, 40);
+        if is_transaction {
+            // `Pipeline::atomic` would take an error of EXEC for a reply of the wrong type.
+            pipe.cmd("MULTI");
+        }
+        let mut sent = Vec::new();
+        for _ in 0..self.rng.between(1, 5) {
+            self.number += 1;
+            let value = format!("{}{}", self.name, self.number);
+            let command = self.rng.pick(&["ECHO", "SET", "GET"]);
+            match command {
+                "ECHO" => pipe.cmd(command).arg(&value),
+                "SET" => pipe.cmd(command).arg(&self.name).arg(&value),
+                _ => pipe.cmd(command).arg(&self.name),
+            };
+            sent.push((command, value));
+        }
+        if is_transaction {
+            pipe.cmd("EXEC");
+        }
+        let mut replies: Vec<Value> = pipe.query(connection)?;
+        if let Some(Value::Array(executed)) = replies.last().filter(|_| is_transaction) {
+            replies = executed.clone();
+        }
+        let matches = |((command, value), reply): (&(&str, String), &Value)| match (*command, reply)
+        {
+            ("ECHO", Value::BulkString(echoed)) => echoed == value.as_bytes(),
+            // A write may be lost.
+            ("GET", Value::BulkString(found)) => found.starts_with(self.name.as_bytes()),
+            ("GET", Value::Nil) | ("SET", Value::Okay) => true,
+            _ => false,
+        };
+        let is_right = replies.len() == sent.len() && sent.iter().zip(&replies).all(matches);
+        Ok((!is_right).then(|| format!("{sent:?} got {replies:?}")))
     }
 }

@@ -76,7 +76,7 @@ macro_rules! on_every_server {
             $(
                 #[test]
                 fn $claim() {
-                    if let Some(binary) = $crate::servers::binary($name) {
+                    if let Some(binary) = $crate::redis_server::binary($name) {
                         super::$claim(&binary);
                     }
                 }

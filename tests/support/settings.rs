@@ -36,3 +36,8 @@ pub fn status_only_sources(status: watch::Receiver<Arc<Status>>) -> HttpSources 
         view_keyring: Keyring::default(),
     }
 }
+
+/// A follower of 10.0.0.1 with a current copy.
+pub fn follower_status() -> Status {
+    serde_json::from_str(include_str!("status.json")).expect("the example is a status")
+}

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::run::{
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -131,7 +131,7 @@ pub fn rolling_update(chaos: &mut ChaosRun) -> StepResult {
 fn rolling_restart(chaos: &mut ChaosRun) -> StepResult {
     for host in chaos.hive.hosts() {
         stop_pod(chaos, host)?;
-        stringify_error(chaos.hive.restart(host, hive_test_support::chaos::hive::NodePart::Both))?;
+        stringify_error(chaos.hive.restart(host, redis_hive::cli::dev::nodes::NodePart::Both))?;
         chaos.hive.service.add(host);
         wait_until_ready(chaos, host)?;
     }

@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-use super::run::ChaosRun;
+use crate::step::ChaosRun;
 
 /// The result of one lane, or of all.
 #[derive(Debug, Default, Serialize, Deserialize)]

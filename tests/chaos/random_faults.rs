@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use hive_test_support::chaos::hive::NodePart;
-use hive_test_support::chaos::hive::service::DnsFault;
-use hive_test_support::chaos::load::LoadConfig;
-use hive_test_support::chaos::net::Ports;
+use hive_test_support::chaos::history::now_us;
+use hive_test_support::chaos::network::Ports;
+use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::dns::DnsFault;
+use hive_test_support::rng::Rng;
+use redis_hive::cli::dev::nodes::NodePart;
 
-use super::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
-use super::planned;
-use super::rng::Rng;
-use super::run::{
+use crate::plan::{DRAIN_TIMEOUT, HiveSpec, LIGHT_LOAD, Runner};
+use crate::planned_changes;
+use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
 };
 
@@ -62,7 +63,7 @@ fn fill_and_roll(chaos: &mut ChaosRun) -> StepResult {
             .exec(&mut master)
             .map_err(|e| e.to_string())?;
     }
-    planned::rolling_update(chaos)?;
+    planned_changes::rolling_update(chaos)?;
     let after = chaos.wait_until_ready()?;
     let mut master = chaos.hive.redis(after.master).map_err(|e| e.to_string())?;
     let keys: u64 = redis::cmd("DBSIZE").query(&mut master).map_err(|e| e.to_string())?;
@@ -81,8 +82,8 @@ pub enum ActiveFault {
 /// At most two things are broken at once, and one node stays untouched: what no set could survive
 /// has its own steps.
 fn random_fault_round(chaos: &mut ChaosRun) -> StepResult {
-    let started = hive_test_support::chaos::history::now_us();
-    let elapsed_ms = || (hive_test_support::chaos::history::now_us() - started) / 1000;
+    let started = now_us();
+    let elapsed_ms = || (now_us() - started) / 1000;
     chaos.wait_until_ready()?;
     let mut active_faults: Vec<(usize, u64, ActiveFault)> = Vec::new();
     while elapsed_ms() < ROUND_MS || !active_faults.is_empty() {

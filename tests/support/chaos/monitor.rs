@@ -13,8 +13,8 @@ use redis_hive::cli::dev::nodes::REDIS_PORT;
 
 use super::history::now_us;
 use super::hive::connect;
-use super::lab;
-use super::net::NetworkFaults;
+use super::network;
+use super::network::NetworkFaults;
 
 /// The key that every complete copy has from the start.
 pub const CANARY_KEY: &str = "canary";
@@ -180,7 +180,7 @@ pub fn process_usage(pid: u32) -> Option<ResourceUsage> {
 
 /// Looks at one Redis again and again.
 fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
-    let addr = SocketAddr::from((lab::monitor_ip(host), REDIS_PORT));
+    let addr = SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
     let mut connection = None;
     // The run that was seen with the canary.
     let mut canary_run: Option<String> = None;

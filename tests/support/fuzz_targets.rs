@@ -1,0 +1,316 @@
+//! What bytes from outside may never do, by the place where they come in. Every target takes any bytes
+//! and panics where a promise is broken: for fuzzing, and for `tests/corpus.rs`.
+
+use std::future::Future;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use clap::Parser;
+use hive_config::{Checked, Config, Outside};
+use hive_election::{Incarnation, NodeId};
+use hive_http::HttpServer;
+use hive_peer::codec::{FrameHeader, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
+use hive_peer::{PeerLinks, PeerSettings, codec, start};
+use hive_redis::{MIN_REDIS_VERSION, RedisInfo};
+use hive_secrets::{Keyring, Secrets};
+use hive_status::Status;
+use redis_hive::cli::args::{Cli, Command};
+use redis_hive::node::api::HttpSources;
+use tokio::sync::{mpsc, watch};
+
+use crate::peer_decoder::Decoded;
+use crate::resp_reference::Chunk;
+use crate::{peer_decoder, resp_reference, settings};
+
+/// Takes any bytes, and panics if the code under test breaks a promise.
+pub type Target = fn(&[u8]);
+
+/// All targets, by the names of their folders in `tests/corpus`.
+pub const TARGETS: [(&str, Target); 7] = [
+    ("config", config),
+    ("frames", frames),
+    ("handshake", handshake),
+    ("http", http),
+    ("info", info),
+    ("replies", replies),
+    ("requests", requests),
+];
+
+/// Where requests end: the scanner beside a simple reader, in any pieces.
+pub fn requests(input: &[u8]) {
+    let (chunks, input) = split_chunk_plan(input);
+    resp_reference::compare_requests(input, &chunks);
+}
+
+/// Where replies end, likewise.
+pub fn replies(input: &[u8]) {
+    let (chunks, input) = split_chunk_plan(input);
+    resp_reference::compare_replies(input, &chunks);
+}
+
+/// Reads how bytes come in from the beginning of arbitrary ones: how many pieces there are before
+/// they repeat themselves, and the length of each.
+fn split_chunk_plan(bytes: &[u8]) -> (Vec<Chunk>, &[u8]) {
+    let count = bytes.first().map_or(0, |byte| usize::from(byte % 8) + 1);
+    let (head, input) = bytes.split_at(bytes.len().min(1 + count));
+    let lengths = head.iter().skip(1);
+    let chunk = |&byte: &u8| Chunk { bytes: usize::from(byte % 128) + 1, skip_body: byte >= 128 };
+    let chunks: Vec<_> = lengths.map(chunk).collect();
+    if chunks.is_empty() {
+        (vec![Chunk { bytes: 1, skip_body: false }], input)
+    } else {
+        (chunks, input)
+    }
+}
+
+/// So long nobody takes to close a connection on which nothing more comes.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Begins something that goes on as long as this process, and gives what it begins with.
+fn spawn_forever<T, F>(init: impl FnOnce() -> F + Send + 'static) -> T
+where
+    T: Send + 'static,
+    F: Future<Output = T>,
+{
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime").block_on(async {
+            sender.send(init().await).expect("somebody waits");
+            std::future::pending::<()>().await;
+        });
+    });
+    receiver.recv().expect("it begins")
+}
+
+/// Says this on a connection and nothing more; gives what came until the other side closed.
+fn exchange(addr: SocketAddr, input: &[u8]) -> Vec<u8> {
+    let mut stream = TcpStream::connect(addr).expect("it listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
+    // It may close before it has read everything.
+    let _ = stream.write_all(input).and_then(|()| stream.shutdown(Shutdown::Write));
+    let mut response = Vec::new();
+    if let Err(error) = stream.read_to_end(&mut response) {
+        let timed_out = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
+        assert!(!timed_out, "the connection was not closed");
+    }
+    response
+}
+
+/// The body of an `INFO`: lines that nobody knows change nothing.
+pub fn info(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let parsed = RedisInfo::parse(&text);
+    if let Ok(info) = &parsed {
+        assert!(info.replication.version >= MIN_REDIS_VERSION);
+        assert!(info.attached_replicas.len() <= 64);
+    }
+    assert_eq!(RedisInfo::parse(&format!("unknown_field:1\r\n{text}\r\n# Unknown\r\n")), parsed);
+}
+
+/// Flags of `run`, one a line; a line `env NAME` says that the value came from the environment, and
+/// `POD_IP VALUE` is the variable. Settings that pass keep what the rooms rely on, and every error
+/// names its flag.
+pub fn config(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let mut outside = Outside::default();
+    let mut args = vec!["redis-hive", "run"];
+    for line in text.lines() {
+        match line.split_once(' ') {
+            Some(("env", name)) => _ = outside.from_env.insert(name.to_owned()),
+            Some(("POD_IP", ip)) => outside.pod_ip = Some(ip.to_owned()),
+            _ => args.push(line),
+        }
+    }
+    let Ok(Cli { command: Command::Run(flags) }) = Cli::try_parse_from(args) else { return };
+    match Config::from_flags(&flags, &outside) {
+        Ok(checked) => assert_config_invariants(&checked),
+        Err(errors) => {
+            assert!(!errors.0.is_empty());
+            for error in &errors.0 {
+                assert!(error.to_string().starts_with("--"), "{error}");
+            }
+        }
+    }
+}
+
+fn assert_config_invariants(Checked { config, .. }: &Checked) {
+    let timing = &config.timing;
+    assert!(timing.heartbeat * 2 <= timing.peer_timeout);
+    assert!(timing.election_timeout < timing.peer_timeout);
+    assert!(timing.bootstrap_timeout >= timing.peer_timeout);
+    assert!(config.max_clients > 0 && config.forwarding.threads > 0 && config.quorum > 0);
+    let ports = config.ports();
+    for (index, (_, port)) in ports.iter().enumerate() {
+        assert!(*port > 0 && ports.iter().skip(index + 1).all(|(_, other)| other != port));
+    }
+}
+
+/// The sender's minor version in one byte, then frames as a link reads them; then all of it once more
+/// as one frame of the right length. What is read can be written again, this version has one form for
+/// everything, and a second decoder finds the same.
+pub fn frames(input: &[u8]) {
+    let Some((minor, rest)) = input.split_first() else { return };
+    let minor = u16::from(*minor);
+    let mut offset = 0;
+    while let Some(length) = check_frame(rest.get(offset..).unwrap_or_default(), minor) {
+        offset += length;
+    }
+    let mut single_frame = rest.to_vec();
+    if let Some(length_field) = single_frame.get_mut(4..HEADER_LEN) {
+        length_field.copy_from_slice(&((rest.len() - HEADER_LEN) as u32).to_be_bytes());
+        check_frame(&single_frame, minor);
+    }
+}
+
+/// The length of the frame that this begins with.
+fn check_frame(bytes: &[u8], minor: u16) -> Option<usize> {
+    let (head, rest) = bytes.split_first_chunk::<HEADER_LEN>()?;
+    let header = FrameHeader::parse(head).ok()?;
+    assert!(header.len <= MAX_BODY);
+    let body = rest.get(..header.len)?;
+    let frame_bytes = bytes.get(..HEADER_LEN + header.len)?;
+    assert_decoders_agree(frame_bytes, body);
+    if let Ok(Some(frame)) = codec::decode_body(header.kind, body, minor) {
+        let written = codec::encode(&frame);
+        assert!(minor != PROTOCOL_MINOR || written == frame_bytes, "two forms of the same");
+        assert_eq!(codec::decode_frame(&written), Ok(frame));
+    }
+    Some(frame_bytes.len())
+}
+
+fn assert_decoders_agree(frame_bytes: &[u8], body: &[u8]) {
+    let reference = peer_decoder::decode(frame_bytes).ok().map(|(decoded, _)| decoded);
+    let actual = match &reference {
+        Some(Decoded::Hello(_)) => codec::decode_hello(body).ok().map(Decoded::Hello),
+        _ => codec::decode_frame(frame_bytes).ok().map(|frame| Decoded::Frame(Box::new(frame))),
+    };
+    assert_eq!(actual, reference);
+}
+
+/// A hive that nobody belongs to, and where it listens.
+struct FuzzedPeer {
+    _peers: PeerLinks,
+    addr: SocketAddr,
+}
+
+impl FuzzedPeer {
+    fn start() -> FuzzedPeer {
+        spawn_forever(|| async {
+            loop {
+                let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+                let addr = free.local_addr().expect("bound");
+                drop(free);
+                let (sender, mut inputs) = mpsc::channel(64);
+                // Somebody else may have been given the port: then another one.
+                if let Ok(peers) = start(peer_settings(addr), sender).await {
+                    tokio::spawn(async move { while inputs.recv().await.is_some() {} });
+                    return FuzzedPeer { _peers: peers, addr };
+                }
+            }
+        })
+    }
+}
+
+fn peer_settings(addr: SocketAddr) -> PeerSettings {
+    PeerSettings {
+        me: NodeId::new(addr.ip(), addr.port()),
+        incarnation: Incarnation(1),
+        name: "fuzzed".to_owned(),
+        bind: addr.ip(),
+        heartbeat: Duration::from_millis(200),
+        peer_timeout: Duration::from_secs(1),
+        keyring: Keyring::fixed(Secrets::default()),
+    }
+}
+
+/// Everything that somebody may say who connects: it is answered by a hello at most, and the
+/// connection is closed at the latest when nothing more can come.
+pub fn handshake(input: &[u8]) {
+    static PEER: LazyLock<FuzzedPeer> = LazyLock::new(FuzzedPeer::start);
+    let reply = exchange(PEER.addr, input);
+    assert!(reply.len() <= HEADER_LEN + codec::MAX_HELLO, "{} bytes", reply.len());
+    let Some((head, body)) = reply.split_first_chunk() else { return };
+    let header = FrameHeader::parse(head).expect("the header of a hello");
+    assert_eq!((header.kind, header.len), (codec::kind::HELLO, body.len()));
+    assert_eq!(codec::decode_hello(body).expect("a hello").name, "fuzzed");
+}
+
+/// Nobody guesses it.
+const SECRET: &str = "9aed8dc1c1e0f1fb0f4a3e1e0d55b6cc";
+/// All codes that there are.
+const STATUS_CODES: [&str; 15] = [
+    "200", "400", "401", "403", "404", "405", "408", "409", "413", "414", "422", "431", "500",
+    "503", "505",
+];
+
+/// A hive's pages, and how often somebody got through to the hive itself.
+struct FuzzedServer {
+    http: HttpServer,
+    privileged_requests: Arc<AtomicU64>,
+    _status: watch::Sender<Arc<Status>>,
+}
+
+impl FuzzedServer {
+    fn start(secrets: Secrets) -> FuzzedServer {
+        spawn_forever(move || async move {
+            let (_status, status_rx) = watch::channel(Arc::new(settings::follower_status()));
+            let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(16);
+            let privileged_requests = Arc::new(AtomicU64::new(0));
+            let count = Arc::clone(&privileged_requests);
+            tokio::spawn(async move {
+                while let Some(admin_request) = admin_rx.recv().await {
+                    count.fetch_add(1, Ordering::SeqCst);
+                    // Whoever asked may have gone.
+                    let _ = admin_request.reply.send(Ok(String::new()));
+                }
+            });
+            let (backup_tx, mut backup_request) =
+                mpsc::channel::<hive_dataset::backup::api::BackupRequest>(16);
+            let count = Arc::clone(&privileged_requests);
+            tokio::spawn(async move {
+                while let Some(backup_request) = backup_request.recv().await {
+                    count.fetch_add(1, Ordering::SeqCst);
+                    // The client may have left.
+                    let _ = backup_request
+                        .reply
+                        .send(hive_dataset::backup::api::BackupLookup::Missing("none".into()));
+                }
+            });
+            let sources = HttpSources {
+                backups: hive_dataset::backup::api::BackupEndpoint::new(backup_tx),
+                ..settings::status_only_sources(status_rx)
+            };
+            let (local, keyring) = (IpAddr::V4(Ipv4Addr::LOCALHOST), Keyring::fixed(secrets));
+            let http = redis_hive::node::api::start(local, 0, sources, admin_tx, keyring);
+            FuzzedServer { http: http.expect("a free port"), privileged_requests, _status }
+        })
+    }
+
+    fn check_response(&self, input: &[u8]) {
+        let all = exchange(self.http.addr, input);
+        // A request with `Expect` first gets the permission to send its body.
+        let response = all.strip_prefix(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap_or(&all);
+        let line = response.strip_prefix(b"HTTP/1.1 ").or(response.strip_prefix(b"HTTP/1.0 "));
+        let is_known = line
+            .is_some_and(|line| STATUS_CODES.iter().any(|code| line.starts_with(code.as_bytes())));
+        assert!(response.is_empty() || is_known, "{}", response.escape_ascii());
+    }
+}
+
+/// Whatever is said, the answers are ours, and where there is a secret nobody gets through.
+pub fn http(input: &[u8]) {
+    static OPEN: LazyLock<FuzzedServer> = LazyLock::new(|| FuzzedServer::start(Secrets::default()));
+    static LOCKED: LazyLock<FuzzedServer> =
+        LazyLock::new(|| FuzzedServer::start(Secrets::parse(SECRET).expect("a secret")));
+    OPEN.check_response(input);
+    LOCKED.check_response(input);
+    assert_eq!(
+        LOCKED.privileged_requests.load(Ordering::SeqCst),
+        0,
+        "it was asked without the secret"
+    );
+}
