@@ -4,8 +4,8 @@ use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
-use hive_dataset::import::api::{ABORT_PATH, CUTOVER_PATH, IMPORT_PATH, ImportPhase, ImportStatus};
-use hive_dataset::import::old_server::{ExternalAddress, REOPEN_COMMANDS};
+use hive_dataset::import::api::{ABORT_PATH, CUTOVER_PATH, IMPORT_PATH};
+use hive_dataset::import::{ImportPhase, ImportStatus, OldServerAddress, REOPEN_COMMANDS};
 use hive_http::client;
 use hive_redis::client::PasswordList;
 use hive_secrets::reading::read_small_file;
@@ -92,7 +92,7 @@ async fn start_import(
     let usage_error = |reason: String| (EXIT_USAGE, reason);
     let from = args.from.as_deref().ok_or("name the old server: redis://HOST:PORT".to_owned());
     let from = from.map_err(usage_error)?;
-    let address = ExternalAddress::parse(from).map_err(usage_error)?.to_string();
+    let address = OldServerAddress::parse(from).map_err(usage_error)?.to_string();
     let (password_line, ca) = read_stdin_credentials(args).map_err(usage_error)?;
     let password =
         read_import_password(args.password_file.as_deref(), &password_line).map_err(usage_error)?;

@@ -1,9 +1,187 @@
 //! Backup, restore, import and standby site: everything that copies or replaces the whole data set.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`backup`] | writes RDB files to `--backup-dir`, and serves `GET /backup` |
+//! | [`restore`] | replaces the data by an RDB file: `PUT /restore` and `--restore-from` |
+//! | [`import`] | replicates from a server outside of the hive until a cutover: `/import` |
+//! | [`standby`] | `--standby-of`: keeps an import running, and refuses clients meanwhile |
+//! | `replacer` | the steps that a restore and an import share |
+//! | `fake_master` | the port from which the local Redis loads a file or an import |
+//!
+//! Each of them is a task that reads the node's published [`Status`] and sends admin requests to
+//! the election. The node starts all tasks with [`DatasetServices::start`]. The `api.rs` of each
+//! folder turns HTTP requests into requests for the task.
 
 pub mod backup;
+mod fake_master;
 pub mod import;
-pub mod loader;
-pub mod replacer;
+mod replacer;
 pub mod restore;
 pub mod standby;
-mod timing;
+
+use std::sync::Arc;
+
+use hive_config::Config;
+use hive_election::NodeId;
+use hive_http::AdminCall;
+use hive_redis::RedisController;
+use hive_secrets::Keyring;
+use hive_status::journal::Journal;
+use hive_status::problem::Problem;
+use hive_status::{RestoreFromStatus, StandbyStatus, Status};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::backup::api::BackupEndpoint;
+use crate::backup::store::BackupStore;
+use crate::backup::{BackupReport, BackupTask};
+use crate::import::api::ImportEndpoint;
+use crate::import::{ImportStatus, ImportTask, OldServerAddress, PeerHttpClient};
+use crate::replacer::DataReplacer;
+use crate::restore::api::RestoreEndpoint;
+use crate::restore::initial::InitialRestore;
+use crate::standby::StandbyImporter;
+
+/// How many `GET /backup` requests may wait for the backup task.
+const BACKUP_REQUEST_QUEUE_SIZE: usize = 8;
+
+/// What the tasks of this crate need from their node.
+pub struct DatasetContext<'a> {
+    pub config: &'a Config,
+    pub me: NodeId,
+    pub hive_name: &'a str,
+    pub redis: &'a RedisController,
+    pub status: watch::Receiver<Arc<Status>>,
+    /// Carries requests to the election.
+    pub admin_calls: mpsc::Sender<AdminCall>,
+    pub journal: Journal,
+    /// The secrets of the hive, for HTTP requests to other nodes.
+    pub keyring: Keyring,
+}
+
+/// The HTTP endpoints of the tasks, for the node's router.
+pub struct DatasetEndpoints {
+    pub backups: BackupEndpoint,
+    pub restores: RestoreEndpoint,
+    pub imports: ImportEndpoint,
+}
+
+/// The state of the tasks at one moment, for the node's status, problems and metrics.
+pub struct DatasetReport {
+    pub backup: BackupReport,
+    /// Set if another node was lost in a cutover and has left the old server refusing writes.
+    pub import_problem: Option<Problem>,
+    /// The backup that this node offers to an empty hive; `None` without `--restore-from`.
+    pub initial_restore: Option<RestoreFromStatus>,
+    /// Why an empty hive cannot start from a backup, if an operator has to step in.
+    pub restore_problem: Option<Problem>,
+    /// `None` unless the hive is a standby site that has not been promoted.
+    pub standby: Option<StandbyStatus>,
+    /// Why this node's copy of the first site is behind, or why the node has no copy.
+    pub standby_lag_reason: Option<String>,
+}
+
+/// The running tasks. Dropping this value cancels them.
+pub struct DatasetServices {
+    backup: watch::Sender<BackupReport>,
+    import: watch::Sender<ImportStatus>,
+    import_problem: watch::Sender<Option<Problem>>,
+    initial_restore: watch::Sender<Option<RestoreFromStatus>>,
+    restore_problem: watch::Sender<Option<Problem>>,
+    tasks: JoinSet<()>,
+}
+
+impl DatasetServices {
+    /// Starts all tasks on the current tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// The address in `--standby-of` is not valid.
+    pub fn start(
+        context: DatasetContext<'_>,
+    ) -> anyhow::Result<(DatasetServices, DatasetEndpoints)> {
+        let DatasetContext { config, me, hive_name, redis, status, admin_calls, journal, keyring } =
+            context;
+        let mut services = DatasetServices {
+            backup: watch::Sender::default(),
+            import: watch::Sender::default(),
+            import_problem: watch::Sender::default(),
+            initial_restore: watch::Sender::default(),
+            restore_problem: watch::Sender::default(),
+            tasks: JoinSet::new(),
+        };
+        let replacer = DataReplacer {
+            redis: redis.settings().clone(),
+            redis_status: redis.status(),
+            rescuer: redis.rescuer(),
+            status: status.clone(),
+            admin_calls,
+            journal,
+        };
+
+        let (backup_requests, receiver) = mpsc::channel(BACKUP_REQUEST_QUEUE_SIZE);
+        let report = services.backup.clone();
+        let task = BackupTask::new(config, me, hive_name, redis, status.clone(), report);
+        services.tasks.spawn(task.run(receiver));
+
+        let (restore_requests, receiver) = mpsc::channel(1);
+        services.tasks.spawn(restore::run(replacer.clone(), receiver));
+
+        if let Some(dir) = config.restore_from.clone().filter(|_| !config.witness) {
+            let task = InitialRestore::new(
+                replacer.clone(),
+                // This store is only read, so the node's name and the retention do not matter.
+                BackupStore::new(dir, hive_name, "", 1),
+                config.http_port,
+                services.initial_restore.clone(),
+                services.restore_problem.clone(),
+            );
+            services.tasks.spawn(task.run());
+        }
+
+        let (import_requests, receiver) = mpsc::channel(1);
+        let task = ImportTask {
+            replacer,
+            peer_client: PeerHttpClient { keyring, port: config.http_port },
+            status: services.import.clone(),
+            problem: services.import_problem.clone(),
+        };
+        services.tasks.spawn(task.run(receiver));
+
+        if let Some(standby) = config.standby.clone().filter(|_| !config.witness) {
+            OldServerAddress::parse(&standby.of)
+                .map_err(|reason| anyhow::anyhow!("--standby-of: {reason}"))?;
+            let task = StandbyImporter {
+                config: standby,
+                status,
+                import_status: services.import.clone(),
+                import_requests: import_requests.clone(),
+            };
+            services.tasks.spawn(task.run());
+        }
+
+        let endpoints = DatasetEndpoints {
+            backups: BackupEndpoint::new(backup_requests),
+            restores: RestoreEndpoint::new(restore_requests),
+            imports: ImportEndpoint {
+                requests: import_requests,
+                status: services.import.subscribe(),
+            },
+        };
+        Ok((services, endpoints))
+    }
+
+    /// The current state. `primary_site` comes from [`standby::StandbyGate::primary_site`].
+    pub fn report(&self, primary_site: Option<&str>) -> DatasetReport {
+        let import = self.import.borrow();
+        DatasetReport {
+            backup: self.backup.borrow().clone(),
+            import_problem: self.import_problem.borrow().clone(),
+            initial_restore: self.initial_restore.borrow().clone(),
+            restore_problem: self.restore_problem.borrow().clone(),
+            standby: primary_site.map(|site| standby::standby_status(site, &import)),
+            standby_lag_reason: primary_site.and_then(|_| standby::lag_reason(&import)),
+        }
+    }
+}

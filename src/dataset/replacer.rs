@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult};
 use hive_http::{AdminCall, AdminError, AdminReply};
+use hive_redis::{LocalRedisStatus, RedisSettings, Rescuer};
 use hive_status::journal::{Journal, Transition};
 use hive_status::requester::Requester;
 use hive_status::{RedisStatus, ReportedRedisRole, Status, timestamp_now};
@@ -14,12 +15,10 @@ use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::loader::RdbLoader;
-
 /// How long it may take until the Redis with the new data is the master. An election takes a second at most.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a copy may take to be in sync: after a failover it needs a moment.
-pub(super) const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+pub const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// The election refuses new data at once, or not at all.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 /// How often the state is checked.
@@ -27,7 +26,20 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// After this time the status shows what clients have just written into an empty hive.
 const STATUS_UPDATE_DELAY: Duration = Duration::from_secs(1);
 /// Why data is not replaced without a copy.
-const DATA_LOSS_MESSAGE: &str = "the present data would be lost: set --backup-dir or --rescue-dir on all nodes, or give --discard";
+const DATA_LOSS_MESSAGE: &str = "the present data would be lost: set --backup-dir or --rescue-dir \
+                                 on all nodes, or give --discard";
+
+/// What is needed to replace the data of the hive.
+#[derive(Clone)]
+pub struct DataReplacer {
+    pub redis: RedisSettings,
+    pub redis_status: watch::Receiver<LocalRedisStatus>,
+    /// `None` without `--rescue-dir`.
+    pub rescuer: Option<Rescuer>,
+    pub status: watch::Receiver<Arc<Status>>,
+    pub admin_calls: mpsc::Sender<AdminCall>,
+    pub journal: Journal,
+}
 
 /// A change of the data, for the journal.
 pub struct DataChange {
@@ -37,15 +49,6 @@ pub struct DataChange {
     pub description: String,
     /// Nobody, if the hive does it by itself.
     pub requester: Requester,
-}
-
-/// What is needed to replace the data of the hive.
-#[derive(Clone)]
-pub struct DataReplacer {
-    pub loader: RdbLoader,
-    pub status: watch::Receiver<Arc<Status>>,
-    pub admin_calls: mpsc::Sender<AdminCall>,
-    pub journal: Journal,
 }
 
 impl DataReplacer {
@@ -66,26 +69,24 @@ impl DataReplacer {
         let is_usable_replica = |redis: &RedisStatus| {
             redis.up && redis.current && redis.role == Some(ReportedRedisRole::Replica)
         };
-        if !is_usable_replica(&status.redis) {
-            let mut peers = status.peers.iter().filter(|peer| peer.reachable);
-            let other = peers.find(|peer| peer.redis.as_ref().is_some_and(is_usable_replica));
-            return match other {
-                Some(peer) => Ok(Some(peer.addr.ip())),
-                None => Err((
-                    AdminResult::Ineligible,
-                    "no replica is in sync, and a replica has to receive the data: start a second node, \
-                     or wait until its copy is in sync"
-                        .to_owned(),
-                )),
-            };
+        if is_usable_replica(&status.redis) {
+            return Ok(None);
         }
-        Ok(None)
+        let mut peers = status.peers.iter().filter(|peer| peer.reachable);
+        match peers.find(|peer| peer.redis.as_ref().is_some_and(is_usable_replica)) {
+            Some(peer) => Ok(Some(peer.addr.ip())),
+            None => {
+                let reason = "no replica is in sync, and a replica has to receive the data: \
+                              start a second node, or wait until its copy is in sync";
+                Err((AdminResult::Ineligible, reason.to_owned()))
+            }
+        }
     }
 
     /// Whether the present data may be replaced: it is saved first, there is none, or it may be discarded.
     pub fn check_may_replace(&self, discard: bool) -> Result<(), AdminError> {
         let would_lose_data =
-            self.status.borrow().redis.keys > 0 && !discard && self.loader.rescuer.is_none();
+            self.status.borrow().redis.keys > 0 && !discard && self.rescuer.is_none();
         if would_lose_data {
             Err((AdminResult::Conflict, DATA_LOSS_MESSAGE.to_owned()))
         } else {
@@ -98,13 +99,13 @@ impl DataReplacer {
         if discard {
             return Ok(None);
         }
-        if let Some(rescuer) = &self.loader.rescuer {
+        if let Some(rescuer) = &self.rescuer {
             let saved = rescuer.save().await;
-            let to_refusal = |to_refusal| {
+            let to_refusal = |reason| {
                 let advice = "with --discard it is not saved, and lost";
                 (
                     AdminResult::Failed,
-                    format!("the present data cannot be saved: {to_refusal}; {advice}"),
+                    format!("the present data cannot be saved: {reason}; {advice}"),
                 )
             };
             return saved.map(Some).map_err(to_refusal);
@@ -198,7 +199,8 @@ impl DataReplacer {
             if started_at.elapsed() >= TAKEOVER_TIMEOUT {
                 let seconds = TAKEOVER_TIMEOUT.as_secs();
                 let reason = format!(
-                    "the Redis with the new data did not become the master within {seconds} s: see `redis-hive status`"
+                    "the Redis with the new data did not become the master within {seconds} s: \
+                     see `redis-hive status`"
                 );
                 return Err((AdminResult::Failed, reason));
             }
@@ -232,11 +234,11 @@ fn is_out_of_sync<T>(result: &Result<T, AdminError>) -> bool {
 }
 
 /// What the election replied. It replies nothing if it has ended.
-pub(super) fn flatten_reply(reply: Result<AdminReply, RecvError>) -> AdminReply {
+pub fn flatten_reply(reply: Result<AdminReply, RecvError>) -> AdminReply {
     reply.unwrap_or_else(|_| Err((AdminResult::Failed, "this node is stopping".to_owned())))
 }
 
 /// The number of keys that the hive has.
-pub(super) fn master_keys(status: &Status) -> u64 {
+pub fn master_keys(status: &Status) -> u64 {
     status.master_server().map_or(0, |master| master.keys)
 }

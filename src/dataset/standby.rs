@@ -15,10 +15,19 @@ use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, StandbyStat
 use secrecy::SecretString;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::import::api::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
-use crate::import::old_server::ExternalAddress;
+use crate::import::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
+
+/// How often a node checks whether it has to begin or to end the import. It also keeps attempts apart.
+const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest pause after imports that copied nothing. Each of them may cost the master of the first site a fork and a whole
+/// transfer; when the reason is gone, the copy should still begin soon.
+const MAX_IMPORT_BACKOFF: Duration = Duration::from_secs(300);
+/// The largest file with certificates.
+const MAX_CA_FILE_BYTES: usize = 48 << 10;
+/// What is missing if no node can import.
+const NO_REPLICA_MESSAGE: &str =
+    "nothing is imported until a replica is in sync, so this hive needs at least two nodes";
 
 /// A route of the election, with its number.
 type RouteUpdate = (u64, Route, MovePolicy);
@@ -43,8 +52,8 @@ impl StandbyGate {
     }
 
     /// The address of the first site while this one copies it; `None`: this hive has data of its own, or is no standby site.
-    pub fn primary_site(&self) -> Option<&String> {
-        self.primary_site.as_ref().filter(|_| self.is_copying == Some(true))
+    pub fn primary_site(&self) -> Option<&str> {
+        self.primary_site.as_deref().filter(|_| self.is_copying == Some(true))
     }
 
     /// The route of the endpoints if this is the route of the election.
@@ -116,90 +125,16 @@ fn master_copy(view: &ElectionStatus) -> Option<&DataCopy> {
     copies.find(|copy| copy.info.run_id == run_id)
 }
 
-/// How often a node checks whether it has to begin or to end the import. It also keeps attempts apart.
-const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The longest pause after imports that copied nothing. Each of them may cost the master of the first site a fork and a whole
-/// transfer; when the reason is gone, the copy should still begin soon.
-const MAX_IMPORT_BACKOFF: Duration = Duration::from_secs(300);
-/// The largest file with certificates.
-const MAX_CA_FILE_BYTES: usize = 48 << 10;
-
-/// What is missing if no node can import.
-const NO_REPLICA_MESSAGE: &str =
-    "nothing is imported until a replica is in sync, so this hive needs at least two nodes";
-
-/// The task that begins imports.
-pub struct StandbyImporter {
-    /// The state of the import of this node.
-    import_status: watch::Receiver<ImportStatus>,
-    _task: Option<AbortOnDropHandle<()>>,
-}
-
-struct StandbyImportTask {
-    config: hive_config::Standby,
-    status: watch::Receiver<Arc<Status>>,
+pub(crate) struct StandbyImporter {
+    pub config: hive_config::Standby,
+    pub status: watch::Receiver<Arc<Status>>,
     /// While no import runs, this task writes there what it waits for.
-    import_status: watch::Sender<ImportStatus>,
-    import_requests: mpsc::Sender<ImportRequest>,
-}
-
-/// The node that has to import.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ImportingNode {
-    Local,
-    Other,
-    /// There is no replica in sync.
-    NoReplica,
+    pub import_status: watch::Sender<ImportStatus>,
+    pub import_requests: mpsc::Sender<ImportRequest>,
 }
 
 impl StandbyImporter {
-    /// `wishes` and `import`: the requests to the importing task, and its state.
-    ///
-    /// # Errors
-    ///
-    /// The address of the first site is not valid.
-    pub fn start(
-        config: Option<hive_config::Standby>,
-        status: watch::Receiver<Arc<Status>>,
-        import_status: watch::Sender<ImportStatus>,
-        import_requests: mpsc::Sender<ImportRequest>,
-    ) -> anyhow::Result<StandbyImporter> {
-        if let Some(config) = &config {
-            let parsed = ExternalAddress::parse(&config.of);
-            parsed.map_err(|reason| anyhow::anyhow!("--standby-of: {reason}"))?;
-        }
-        let status_rx = import_status.subscribe();
-        let task = config.map(|config| {
-            let task = StandbyImportTask { config, status, import_status, import_requests };
-            AbortOnDropHandle::new(tokio::spawn(task.run()))
-        });
-        Ok(StandbyImporter { import_status: status_rx, _task: task })
-    }
-
-    /// What this node has of the first site, whose address is `of`.
-    pub fn status(&self, primary_site: &str) -> StandbyStatus {
-        let import = self.import_status.borrow();
-        let is_following = import.state == ImportPhase::Following && import.away_since.is_none();
-        StandbyStatus {
-            of: primary_site.to_owned(),
-            copies: import.state.is_running(),
-            lag_bytes: import.lag_bytes.filter(|_| is_following),
-        }
-    }
-
-    /// Why the copy of this node is not current, or why it has none.
-    pub fn lag_reason(&self) -> Option<String> {
-        let import = self.import_status.borrow();
-        let is_healthy = match import.state {
-            ImportPhase::Done => true,
-            state => state.is_running() && import.away_since.is_none(),
-        };
-        Some(import.text.clone()).filter(|reason| !is_healthy && !reason.is_empty())
-    }
-}
-
-impl StandbyImportTask {
-    async fn run(self) {
+    pub async fn run(self) {
         let mut started = false;
         // How many imports in a row have copied nothing, and when the next one may begin.
         let (mut failures, mut retry_at) = (0, Instant::now());
@@ -298,21 +233,13 @@ impl StandbyImportTask {
     }
 }
 
-/// How long to wait after this number of imports in a row that copied nothing.
-fn import_backoff(failures: u32) -> Duration {
-    STANDBY_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_IMPORT_BACKOFF)
-}
-
-/// The password of the first site. The file is read for every import, because it may change.
-fn primary_site_password(file: Option<&Path>) -> Result<Option<SecretString>, String> {
-    let Some(file) = file else {
-        return secret_from_env("HIVE_IMPORT_PASSWORD")
-            .transpose()
-            .map_err(|error| error.to_string());
-    };
-    let passwords =
-        PasswordList::read(file).map_err(|reason| format!("--standby-password-file: {reason}"))?;
-    Ok(passwords.passwords.into_iter().next())
+/// The node that has to import.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ImportingNode {
+    Local,
+    Other,
+    /// There is no replica in sync.
+    NoReplica,
 }
 
 /// Of the replicas in sync, the one with the lowest address has to import, unless a node imports already.
@@ -331,6 +258,42 @@ fn choose_importer(status: &Status) -> ImportingNode {
         Some(_) => ImportingNode::Other,
         None => ImportingNode::NoReplica,
     }
+}
+
+/// How long to wait after this number of imports in a row that copied nothing.
+fn import_backoff(failures: u32) -> Duration {
+    STANDBY_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_IMPORT_BACKOFF)
+}
+
+/// The password of the first site. The file is read for every import, because it may change.
+fn primary_site_password(file: Option<&Path>) -> Result<Option<SecretString>, String> {
+    let Some(file) = file else {
+        return secret_from_env("HIVE_IMPORT_PASSWORD")
+            .transpose()
+            .map_err(|error| error.to_string());
+    };
+    let passwords =
+        PasswordList::read(file).map_err(|reason| format!("--standby-password-file: {reason}"))?;
+    Ok(passwords.passwords.into_iter().next())
+}
+
+/// How far this node's copy of `primary_site` is, for `/status`.
+pub(crate) fn standby_status(primary_site: &str, import: &ImportStatus) -> StandbyStatus {
+    let is_following = import.state == ImportPhase::Following && import.away_since.is_none();
+    StandbyStatus {
+        of: primary_site.to_owned(),
+        copies: import.state.is_running(),
+        lag_bytes: import.lag_bytes.filter(|_| is_following),
+    }
+}
+
+/// Why this node's copy of the first site is behind, or why the node has no copy.
+pub(crate) fn lag_reason(import: &ImportStatus) -> Option<String> {
+    let is_healthy = match import.state {
+        ImportPhase::Done => true,
+        state => state.is_running() && import.away_since.is_none(),
+    };
+    Some(import.text.clone()).filter(|reason| !is_healthy && !reason.is_empty())
 }
 
 #[cfg(test)]

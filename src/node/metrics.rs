@@ -77,8 +77,9 @@ impl MetricsCollector {
             read: sources.reads.map(|(counters, _)| counters),
             secret_ages,
             access_ages,
-            backup_copies: sources.backup.copies_requested,
+            backup_copies: sources.dataset.backup.copies_requested,
             backup: sources
+                .dataset
                 .backup
                 .metrics(sources.view.copy.is_some_and(|copy| copy.info.keys > 0)),
         }));

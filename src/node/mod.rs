@@ -22,10 +22,8 @@ use admin::PendingRequests;
 use budget::{ConnectionBudget, ProxyClients, SharedConnections};
 use hive_app_proxy::route_publisher::{RoutePublisher, UpgradedConnection};
 use hive_config::Config;
-use hive_dataset::backup::BackupService;
-use hive_dataset::import::ImportService;
-use hive_dataset::restore::{InitialRestore, RestoreService};
-use hive_dataset::standby::{StandbyGate, StandbyImporter};
+use hive_dataset::DatasetServices;
+use hive_dataset::standby::StandbyGate;
 use hive_discovery::Discovery;
 use hive_election::{
     Action, Clocks, DataCopy, Election, ElectionStatus, Input, MovePolicy, PeerState, RedisAddr,
@@ -87,12 +85,8 @@ struct Node {
     markers: Option<MarkerService>,
     sync_waits: SyncWaitTracker,
     budget: ConnectionBudget,
-    backups: BackupService,
-    _restores: RestoreService,
-    imports: ImportService,
-    initial_restore: InitialRestore,
+    dataset: DatasetServices,
     standby: StandbyGate,
-    standby_importer: StandbyImporter,
     discovery: Discovery,
     _http: HttpServer,
     announcer: Option<SentinelAnnouncer>,
@@ -307,18 +301,7 @@ impl Node {
             refused_peers: self.peers.rejected_addresses(),
             secret_problem: self.keyring.problem(),
             synced_run_id: self.synced_run_id,
-            backup: self.backups.report(),
-            import_problem: self.imports.problem(),
-            standby: self
-                .standby
-                .primary_site()
-                .map(|primary_site| self.standby_importer.status(primary_site)),
-            standby_lag_reason: self
-                .standby
-                .primary_site()
-                .and_then(|_| self.standby_importer.lag_reason()),
-            initial_restore: self.initial_restore.status(),
-            restore_problem: self.initial_restore.problem(),
+            dataset: self.dataset.report(self.standby.primary_site()),
             confirm_latency: self.markers.as_ref().and_then(MarkerService::confirm_latency),
         };
         self.metrics.publish(&sources, self.peers.counters(), self.redis.access().metrics());

@@ -31,7 +31,7 @@ pub(super) fn find_problems(
 ) -> Vec<Problem> {
     let (view, me) = (&sources.view, builder.me.ip);
     let instances = redis_instances(view, me);
-    let standby = sources.standby.as_ref();
+    let standby = sources.dataset.standby.as_ref();
     let replaced = replaced_nodes(view, builder.requirements());
     let mut problems = service_problems(view, me, builder.quorum, standby.is_some());
     problems.extend(waiting_problem(view, me));
@@ -41,10 +41,12 @@ pub(super) fn find_problems(
     problems.extend(isolation_problem(view, sources.redis, me));
     problems.extend(sources.access_problems.iter().cloned().map(|it| it.with_nodes([me])));
     problems.extend(sources.secret_problem.iter().cloned().map(|it| it.with_nodes([me])));
-    problems.extend(sources.backup.problem.iter().cloned().map(|it| it.with_nodes([me])));
-    problems.extend(sources.import_problem.iter().chain(&sources.restore_problem).cloned());
+    problems.extend(sources.dataset.backup.problem.iter().cloned().map(|it| it.with_nodes([me])));
+    problems.extend(
+        sources.dataset.import_problem.iter().chain(&sources.dataset.restore_problem).cloned(),
+    );
     problems.extend(standby.and_then(|standby| {
-        standby_problem(standby, sources.standby_lag_reason.as_deref(), &instances)
+        standby_problem(standby, sources.dataset.standby_lag_reason.as_deref(), &instances)
     }));
     problems.extend(copy_problems(&instances, view, &replaced, standby.is_some()));
     let refused = sources.refused_peers.iter();
@@ -448,10 +450,10 @@ pub(super) fn detect_node_problems(
             has_redis
                 && (sources.view.redis_unreachable || redis_status.refuses_replicas() || unusable),
         ),
-        (NodeProblem::Backup, sources.backup.problem.is_some()),
+        (NodeProblem::Backup, sources.dataset.backup.problem.is_some()),
     ];
     let detected = detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
-    detected.collect::<NodeProblems>().with_backup_flags(sources.backup.notes())
+    detected.collect::<NodeProblems>().with_backup_flags(sources.dataset.backup.flags())
 }
 
 /// Whether the local Redis has settings that need care, and whether the node cannot use it should.

@@ -7,12 +7,8 @@ use std::time::{Duration, Instant};
 use hive_app_proxy::client_stats::start_client_lister;
 use hive_app_proxy::route_publisher::{RouteEndpoint, RoutePublisher};
 use hive_config::Config;
-use hive_dataset::backup::{BackupService, RdbFetcher};
-use hive_dataset::import::{ImportService, PeerHttpClient};
-use hive_dataset::loader::RdbLoader;
-use hive_dataset::replacer::DataReplacer;
-use hive_dataset::restore::{InitialRestore, RestoreService};
-use hive_dataset::standby::{StandbyGate, StandbyImporter};
+use hive_dataset::standby::StandbyGate;
+use hive_dataset::{DatasetContext, DatasetServices};
 use hive_discovery::{DiscoverySettings, DnsSearch};
 use hive_election::{Election, Incarnation, NodeId, RedisAddr, Settings, Version};
 use hive_http::Liveness;
@@ -96,33 +92,16 @@ impl Node {
         let (upgraded_tx, app_proxy_connections) = mpsc::channel(APP_PROXY_QUEUE_SIZE);
         let client_keyring = Keyring::start(config.client_secrets.clone(), SecretKind::Client);
         let view_keyring = Keyring::start(config.view_secrets.clone(), SecretKind::View);
-        let (backups, backup_requests) =
-            BackupService::start(&config, me, &name, RdbFetcher::new(&redis), status_rx.clone());
-        let replacer = DataReplacer {
-            loader: RdbLoader::new(&redis),
+        let (dataset, dataset_endpoints) = DatasetServices::start(DatasetContext {
+            config: &config,
+            me,
+            hive_name: &name,
+            redis: &redis,
             status: status_rx.clone(),
             admin_calls: admin_tx.clone(),
             journal: journal_entries.clone(),
-        };
-        let (restores, uploads) = RestoreService::start(replacer.clone());
-        let restore_dir = config.restore_from.as_deref().filter(|_| !config.witness);
-        let initial_restore =
-            InitialRestore::start(replacer.clone(), restore_dir, &name, config.http_port);
-        let (imports, import_requests, import_status) = ImportService::start(
-            replacer,
-            PeerHttpClient { keyring: keyring.clone(), port: config.http_port },
-        );
-        let standby_config = config.standby.clone();
-        let standby = StandbyGate::new(
-            standby_config.as_ref().map(|standby_config| standby_config.of.clone()),
-        );
-        let standby_config = standby_config.filter(|_| !config.witness);
-        let standby_importer = StandbyImporter::start(
-            standby_config,
-            status_rx.clone(),
-            import_status.clone(),
-            import_requests.clone(),
-        )?;
+            keyring: keyring.clone(),
+        })?;
         let sources = HttpSources {
             status: status_rx,
             metrics: metrics_rx,
@@ -130,12 +109,9 @@ impl Node {
             history: history.clone(),
             liveness: liveness.clone(),
             routes: RouteEndpoint { connections: upgraded_tx, client_keyring },
-            backups: hive_dataset::backup::api::BackupEndpoint::new(backup_requests),
-            restores: hive_dataset::restore::api::RestoreEndpoint::new(uploads),
-            imports: hive_dataset::import::api::ImportEndpoint {
-                requests: import_requests,
-                status: import_status.subscribe(),
-            },
+            backups: dataset_endpoints.backups,
+            restores: dataset_endpoints.restores,
+            imports: dataset_endpoints.imports,
             clients: client_lists,
             view_keyring,
         };
@@ -184,12 +160,8 @@ impl Node {
             markers,
             sync_waits: SyncWaitTracker::default(),
             budget: ConnectionBudget::default(),
-            backups,
-            _restores: restores,
-            imports,
-            initial_restore,
-            standby,
-            standby_importer,
+            dataset,
+            standby: StandbyGate::new(config.standby.as_ref().map(|standby| standby.of.clone())),
             discovery,
             _http: http,
             announcer,

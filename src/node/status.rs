@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hive_config::Config;
-use hive_dataset::backup::BackupReport;
+use hive_dataset::DatasetReport;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     CopyState, DataCopy, ElectionStatus, Incarnation, NodeId, NodeProblems, NodeRole, PeerState,
@@ -17,8 +17,8 @@ use hive_status::names::{NodeDirectory, NodeNames};
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus, ReadEndpointStatus,
-    Readiness, RedisStatus, ReportedRole, RestoreFromStatus, RouteKind, StandbyStatus, Status,
-    SyncReplicasStatus, SyncWait, format_timestamp, timestamp_now,
+    Readiness, RedisStatus, ReportedRole, RouteKind, Status, SyncReplicasStatus, SyncWait,
+    format_timestamp, timestamp_now,
 };
 
 use super::journal::{JournalRecorder, redis_socket_addr};
@@ -66,17 +66,7 @@ pub(super) struct StatusSources<'a> {
     /// Why the current content of the secret file is not used.
     pub secret_problem: Option<Problem>,
     pub synced_run_id: Option<RunId>,
-    pub backup: BackupReport,
-    /// What is wrong after an import.
-    pub import_problem: Option<Problem>,
-    /// What this node has for an empty hive.
-    pub initial_restore: Option<RestoreFromStatus>,
-    /// Why it does not begin with that.
-    pub restore_problem: Option<Problem>,
-    /// The site that this hive copies, until it is promoted.
-    pub standby: Option<StandbyStatus>,
-    /// Why this node does not copy it, or its copy is not current.
-    pub standby_lag_reason: Option<String>,
+    pub dataset: DatasetReport,
     /// How long the newest marker took to be confirmed.
     pub confirm_latency: Option<Duration>,
 }
@@ -236,9 +226,9 @@ impl StatusBuilder {
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
             troubles: problem_names(own_problems),
-            backup: sources.backup.status(),
-            restore_from: sources.initial_restore,
-            standby: sources.standby,
+            backup: sources.dataset.backup.status(),
+            restore_from: sources.dataset.initial_restore,
+            standby: sources.dataset.standby,
             redis,
             peers,
             proxy: proxy_status(&sources.write_counters, sources.reads),

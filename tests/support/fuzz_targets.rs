@@ -269,7 +269,7 @@ impl FuzzedServer {
                 }
             });
             let (backup_tx, mut backup_request) =
-                mpsc::channel::<hive_dataset::backup::api::BackupRequest>(16);
+                mpsc::channel::<hive_dataset::backup::BackupRequest>(16);
             let count = Arc::clone(&privileged_requests);
             tokio::spawn(async move {
                 while let Some(backup_request) = backup_request.recv().await {
@@ -277,7 +277,7 @@ impl FuzzedServer {
                     // The client may have left.
                     let _ = backup_request
                         .reply
-                        .send(hive_dataset::backup::api::BackupLookup::Missing("none".into()));
+                        .send(hive_dataset::backup::BackupLookup::Missing("none".into()));
                 }
             });
             let sources = HttpSources {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use hive_app_proxy::route_publisher::RouteEndpoint;
 use hive_dataset::backup::api::BackupEndpoint;
-use hive_dataset::import::api::{ImportEndpoint, ImportStatus};
+use hive_dataset::import::ImportStatus;
+use hive_dataset::import::api::ImportEndpoint;
 use hive_dataset::restore::api::RestoreEndpoint;
 use hive_http::clients::ClientsEndpoint;
 use hive_secrets::Keyring;

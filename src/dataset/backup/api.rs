@@ -4,7 +4,6 @@
 //! the file, the answer is a redirect.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,45 +15,13 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, HeaderValue, RETRY_AFTER};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// The path of the request.
+use super::{BackupDownload, BackupLookup, BackupRequest};
+
 pub const BACKUP_PATH: &str = "/backup";
 /// Maximum number of downloads at the same time.
 const MAX_DOWNLOADS: usize = 4;
 /// How long a client waits for the first byte.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// A request for a backup.
-#[derive(Debug)]
-pub struct BackupRequest {
-    /// A new copy, not the newest file.
-    pub fresh: bool,
-    /// The channel for the answer.
-    pub reply: oneshot::Sender<BackupLookup>,
-}
-
-/// Where a backup is.
-#[derive(Debug)]
-pub enum BackupLookup {
-    /// Here.
-    Local(BackupDownload),
-    /// This node has one.
-    Redirect(IpAddr),
-    /// There will be one later. The reason is a sentence.
-    RetryLater(String),
-    /// There is none. The reason is a sentence.
-    Missing(String),
-}
-
-/// A backup on its way.
-#[derive(Debug)]
-pub struct BackupDownload {
-    /// The name of the file.
-    pub name: String,
-    /// Its length, if it is known.
-    pub bytes: Option<u64>,
-    /// Its content.
-    pub parts: mpsc::Receiver<RdbChunk>,
-}
 
 /// Forwards requests for backups to the node.
 #[derive(Clone, Debug)]

@@ -12,7 +12,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use api::{BackupDownload, BackupLookup, BackupRequest};
 use hive_config::Config;
 use hive_election::{BackupFlag, NodeId, RedisAddr};
 use hive_net::lock;
@@ -27,22 +26,53 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::timing::{
-    BACKUP_ANNOUNCE_DELAY, BACKUP_CHECK_INTERVAL, BACKUP_CONFLICT_INTERVAL, BACKUP_RETRY_DELAY,
-    DIRECTORY_TEST_INTERVAL, DIRECTORY_TIMEOUT,
-};
-
-/// Length of the queue of requests for backups.
-const BACKUP_REQUEST_QUEUE_SIZE: usize = 8;
 /// Number of pieces of a file in the queue to a client.
 const DOWNLOAD_QUEUE_SIZE: usize = 4;
+/// How often the backup directory and the state of the hive are compared.
+const BACKUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the backup directory is tested by writing to it.
+const DIRECTORY_TEST_INTERVAL: Duration = Duration::from_secs(30);
+/// How long the backup directory may take to answer. Meanwhile the node answers no requests for backups.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a backup failed, unless `--backup-every` is shorter. Another node may try earlier.
+const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
+/// Time for the other nodes to notice that this one begins a backup: the next heartbeat reports it.
+const BACKUP_ANNOUNCE_DELAY: Duration = Duration::from_secs(1);
+/// How often a running backup is compared with the state of the hive.
+const BACKUP_CONFLICT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The backups of a node.
-pub struct BackupService {
-    report: watch::Receiver<BackupReport>,
-    _task: AbortOnDropHandle<()>,
+/// A request for a backup.
+#[derive(Debug)]
+pub struct BackupRequest {
+    /// A new copy, not the newest file.
+    pub fresh: bool,
+    /// The channel for the answer.
+    pub reply: oneshot::Sender<BackupLookup>,
+}
+
+/// Where a backup is.
+#[derive(Debug)]
+pub enum BackupLookup {
+    /// Here.
+    Local(BackupDownload),
+    /// This node has one.
+    Redirect(IpAddr),
+    /// There will be one later. The reason is a sentence.
+    RetryLater(String),
+    /// There is none. The reason is a sentence.
+    Missing(String),
+}
+
+/// A backup on its way.
+#[derive(Debug)]
+pub struct BackupDownload {
+    /// The name of the file.
+    pub name: String,
+    /// Its length, if it is known.
+    pub bytes: Option<u64>,
+    /// Its content.
+    pub parts: mpsc::Receiver<RdbChunk>,
 }
 
 /// What a node reports about its backups.
@@ -62,34 +92,22 @@ pub struct BackupReport {
     pub problem: Option<Problem>,
 }
 
-/// The newest backup, for metrics.
-#[derive(Clone, Copy, Debug)]
-pub struct BackupMetrics {
-    /// When it was begun, in seconds since the Unix epoch; 0: there is none. `None`: not known, or the hive is empty and
-    /// writes none.
-    pub started_at: Option<u64>,
-    /// Its length.
-    pub bytes: Option<u64>,
-    /// `--backup-every`
-    pub interval: Duration,
-}
-
 impl BackupReport {
     /// The newest backup is younger than `--backup-every`.
     fn is_fresh(&self) -> bool {
         let newest = self.newest.as_ref().zip(self.interval);
-        newest.is_some_and(|(newest, every)| is_younger_than(newest, every))
+        newest.is_some_and(|(newest, every)| newest.is_younger_than(every))
     }
 
     /// For the other nodes.
-    pub fn notes(&self) -> impl Iterator<Item = BackupFlag> {
-        let notes = [
+    pub fn flags(&self) -> impl Iterator<Item = BackupFlag> {
+        let flags = [
             (BackupFlag::Capable, self.can_write),
             (BackupFlag::Running, self.running),
             (BackupFlag::Fresh, self.is_fresh()),
             (BackupFlag::Exists, self.newest.is_some()),
         ];
-        notes.into_iter().filter_map(|(note, applies)| applies.then_some(note))
+        flags.into_iter().filter_map(|(flag, applies)| applies.then_some(flag))
     }
 
     /// For `/status`.
@@ -99,7 +117,7 @@ impl BackupReport {
         Some(BackupStatus {
             running: self.running,
             file: newest.map(|newest| newest.name.clone()),
-            age_seconds: newest.and_then(BackupStore::age).map(|age| age.as_secs()),
+            age_seconds: newest.and_then(BackupFile::age).map(|age| age.as_secs()),
             bytes: newest.map(|newest| newest.bytes),
         })
     }
@@ -117,69 +135,22 @@ impl BackupReport {
     }
 }
 
-fn is_younger_than(backup: &BackupFile, every: Duration) -> bool {
-    BackupStore::age(backup).is_some_and(|age| age < every)
+/// The newest backup, for metrics.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupMetrics {
+    /// When it was begun, in seconds since the Unix epoch; 0: there is none. `None`: not known, or the hive is empty and
+    /// writes none.
+    pub started_at: Option<u64>,
+    /// Its length.
+    pub bytes: Option<u64>,
+    /// `--backup-every`
+    pub interval: Duration,
 }
 
-/// When and where backups are written.
-#[derive(Clone, Debug)]
-struct BackupSchedule {
-    store: BackupStore,
-    interval: Duration,
-}
-
-impl BackupService {
-    /// Starts the task, which does nothing without `--backup-dir` until a client wants a backup.
-    pub fn start(
-        config: &Config,
-        me: NodeId,
-        hive: &str,
-        copier: RdbFetcher,
-        status: watch::Receiver<Arc<Status>>,
-    ) -> (BackupService, mpsc::Sender<BackupRequest>) {
-        // A witness has no data.
-        let backup = config.backup.as_ref().filter(|_| !config.witness);
-        let schedule = backup.map(|backup| BackupSchedule {
-            store: BackupStore::new(backup.dir.clone(), hive, &me.ip.to_string(), backup.keep),
-            interval: backup.every,
-        });
-        let every = schedule.as_ref().map(|schedule| schedule.interval);
-        let (report, report_rx) =
-            watch::channel(BackupReport { interval: every, ..BackupReport::default() });
-        let report = Arc::new(report);
-        let (sender, requests) = mpsc::channel(BACKUP_REQUEST_QUEUE_SIZE);
-        let runner = BackupRunner::new(me, copier, status, report.clone(), hive);
-        let task = BackupTask {
-            schedule,
-            runner,
-            report,
-            requests,
-            jobs: JoinSet::new(),
-            pending_scan: None,
-            write_tested_at: None,
-            directory_error: None,
-            future_backup: None,
-            last_failure: None,
-            was_writer: false,
-        };
-        let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
-        (BackupService { report: report_rx, _task: task }, sender)
-    }
-
-    /// The current state.
-    pub fn report(&self) -> BackupReport {
-        self.report.borrow().clone()
-    }
-}
-
-/// The result of a test of the directory, if it was due, and its backups.
-type DirectoryScan = (Option<Result<(), String>>, io::Result<Vec<BackupFile>>);
-
-struct BackupTask {
+pub(crate) struct BackupTask {
     schedule: Option<BackupSchedule>,
     runner: BackupRunner,
-    report: Arc<watch::Sender<BackupReport>>,
-    requests: mpsc::Receiver<BackupRequest>,
+    report: watch::Sender<BackupReport>,
     /// Copies for files and for clients. Only the former have a result.
     jobs: JoinSet<Option<BackupOutcome>>,
     /// A look at the directory that has not ended.
@@ -196,13 +167,62 @@ struct BackupTask {
     was_writer: bool,
 }
 
+/// When and where backups are written.
+#[derive(Clone, Debug)]
+struct BackupSchedule {
+    store: BackupStore,
+    interval: Duration,
+}
+
+/// The result of a test of the directory, if it was due, and its backups.
+type DirectoryScan = (Option<Result<(), String>>, io::Result<Vec<BackupFile>>);
+
 impl BackupTask {
-    async fn run(mut self) {
+    /// Without `--backup-dir` the task only makes the copies that clients request.
+    pub fn new(
+        config: &Config,
+        me: NodeId,
+        hive_name: &str,
+        redis: &RedisController,
+        status: watch::Receiver<Arc<Status>>,
+        report: watch::Sender<BackupReport>,
+    ) -> BackupTask {
+        // A witness has no data.
+        let backup = config.backup.as_ref().filter(|_| !config.witness);
+        let schedule = backup.map(|backup| BackupSchedule {
+            store: BackupStore::new(backup.dir.clone(), hive_name, &me.ip.to_string(), backup.keep),
+            interval: backup.every,
+        });
+        report.send_modify(|report| report.interval = backup.map(|backup| backup.every));
+        let runner = BackupRunner {
+            me,
+            redis: redis.settings().clone(),
+            shutdown: redis.shutdown_token(),
+            status,
+            report: report.clone(),
+            semaphore: Arc::new(Semaphore::new(1)),
+            hive_name: hive_name.into(),
+        };
+        BackupTask {
+            schedule,
+            runner,
+            report,
+            jobs: JoinSet::new(),
+            pending_scan: None,
+            write_tested_at: None,
+            directory_error: None,
+            future_backup: None,
+            last_failure: None,
+            was_writer: false,
+        }
+    }
+
+    pub async fn run(mut self, mut requests: mpsc::Receiver<BackupRequest>) {
         let mut ticker = interval(BACKUP_CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                Some(request) = self.requests.recv() => self.handle_request(request),
+                Some(request) = requests.recv() => self.handle_request(request),
                 Some(outcome) = self.jobs.join_next() => {
                     if let Ok(Some(outcome)) = outcome {
                         self.handle_outcome(outcome);
@@ -220,7 +240,8 @@ impl BackupTask {
         let Some(BackupSchedule { store, interval: every }) = self.schedule.clone() else { return };
         let write_test_due =
             self.write_tested_at.is_none_or(|at| at.elapsed() >= DIRECTORY_TEST_INTERVAL);
-        let scan_directory = move || (write_test_due.then(|| store.prepare()), store.list());
+        let scanned = store.clone();
+        let scan_directory = move || (write_test_due.then(|| scanned.prepare()), scanned.list());
         let pending_scan = self.pending_scan.get_or_insert_with(|| spawn_blocking(scan_directory));
         let Ok(scan) = timeout(DIRECTORY_TIMEOUT, pending_scan).await else {
             // A file server is out of reach. Another node may have a directory that works.
@@ -239,13 +260,11 @@ impl BackupTask {
             self.write_tested_at = None;
         }
         let status = self.runner.status();
-        let (mut past, mut future): (Vec<_>, Vec<_>) = backups
-            .unwrap_or_default()
-            .into_iter()
-            .partition(|backup| BackupStore::age(backup).is_some());
+        let (mut past, mut future): (Vec<_>, Vec<_>) =
+            backups.unwrap_or_default().into_iter().partition(|backup| backup.age().is_some());
         let newest = past.pop();
         self.future_backup = future.pop().map(|backup| backup.name);
-        let fresh = newest.as_ref().is_some_and(|newest| is_younger_than(newest, every));
+        let fresh = newest.as_ref().is_some_and(|newest| newest.is_younger_than(every));
         let fresh = fresh || plan::is_fresh_elsewhere(&status);
         if fresh {
             self.last_failure = None;
@@ -264,7 +283,7 @@ impl BackupTask {
         let was_writer = std::mem::replace(&mut self.was_writer, is_writer);
         let running = self.report.borrow().running;
         if is_writer && was_writer && !running {
-            self.start_backup();
+            self.start_backup(store);
         }
     }
 
@@ -291,8 +310,7 @@ impl BackupTask {
     }
 
     /// Writes a backup in a task of its own.
-    fn start_backup(&mut self) {
-        let Some(BackupSchedule { store, .. }) = self.schedule.clone() else { return };
+    fn start_backup(&mut self, store: BackupStore) {
         let runner = self.runner.clone();
         self.jobs.spawn(async move { Some(runner.write_to_store(store).await) });
     }
@@ -331,10 +349,7 @@ impl BackupTask {
         }
         let report = self.report.borrow().clone();
         let status = self.runner.status();
-        let peer_with = |note| {
-            plan::find_peer_with_note(&status, note)
-                .map(|node: IpAddr| BackupLookup::Redirect(node))
-        };
+        let peer_with = |flag| plan::find_peer_with_flag(&status, flag).map(BackupLookup::Redirect);
         let local_backup = report.newest.clone().zip(self.schedule.as_ref());
         let elsewhere = match (report.is_fresh(), local_backup.is_some()) {
             (true, _) => None,
@@ -345,9 +360,7 @@ impl BackupTask {
         };
         let response = match (elsewhere, local_backup) {
             (Some(elsewhere), _) => elsewhere,
-            (None, Some((backup, schedule))) => {
-                self::start_download(schedule.store.clone(), backup)
-            }
+            (None, Some((backup, schedule))) => start_download(schedule.store.clone(), backup),
             (None, None) if report.interval.is_some() => {
                 BackupLookup::RetryLater("there is no backup yet: try again".to_owned())
             }
@@ -370,29 +383,31 @@ fn start_download(store: BackupStore, backup: BackupFile) -> BackupLookup {
     BackupLookup::Local(BackupDownload { name, bytes, parts })
 }
 
+/// Everything that a copy needs.
+#[derive(Clone)]
+struct BackupRunner {
+    me: NodeId,
+    redis: RedisSettings,
+    /// Cancelled when the node stops.
+    shutdown: CancellationToken,
+    status: watch::Receiver<Arc<Status>>,
+    report: watch::Sender<BackupReport>,
+    /// One copy at a time.
+    semaphore: Arc<Semaphore>,
+    hive_name: Arc<str>,
+}
+
 /// The end of an attempt to write a backup.
-pub(super) enum BackupOutcome {
+enum BackupOutcome {
     Written(BackupFile),
     /// Something more important needs the Redis.
     Postponed(String),
     Failed(String),
 }
 
-/// Everything that a copy needs.
-#[derive(Clone)]
-pub(super) struct BackupRunner {
-    pub me: NodeId,
-    copier: RdbFetcher,
-    status: watch::Receiver<Arc<Status>>,
-    report: Arc<watch::Sender<BackupReport>>,
-    /// One copy at a time.
-    semaphore: Arc<Semaphore>,
-    hive_name: Arc<str>,
-}
-
 /// While this exists, the other nodes begin no copy.
 struct BackupPermit {
-    report: Arc<watch::Sender<BackupReport>>,
+    report: watch::Sender<BackupReport>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -403,25 +418,8 @@ impl Drop for BackupPermit {
 }
 
 impl BackupRunner {
-    pub fn new(
-        me: NodeId,
-        copier: RdbFetcher,
-        status: watch::Receiver<Arc<Status>>,
-        report: Arc<watch::Sender<BackupReport>>,
-        hive_name: &str,
-    ) -> BackupRunner {
-        BackupRunner {
-            me,
-            copier,
-            status,
-            report,
-            semaphore: Arc::new(Semaphore::new(1)),
-            hive_name: hive_name.into(),
-        }
-    }
-
     /// The newest state of the hive.
-    pub fn status(&self) -> Arc<Status> {
+    fn status(&self) -> Arc<Status> {
         self.status.borrow().clone()
     }
 
@@ -453,15 +451,14 @@ impl BackupRunner {
     }
 
     /// Writes a copy to the directory.
-    pub async fn write_to_store(&self, store: BackupStore) -> BackupOutcome {
+    async fn write_to_store(&self, store: BackupStore) -> BackupOutcome {
         let (_permit, source) = match self.acquire().await {
             Ok(acquired) => acquired,
             Err(reason) => return BackupOutcome::Postponed(reason),
         };
-        let write =
-            move |header: hive_redis::FullSyncHeader, parts| store.write(header.offset, parts);
+        let write = move |header: FullSyncHeader, parts| store.write(header.offset, parts);
         tokio::select! {
-            written = self.copier.fetch(source.addr, write) => match written {
+            written = self.fetch(source.addr, write) => match written {
                 Ok(backup) => BackupOutcome::Written(backup),
                 Err(reason) => BackupOutcome::Failed(reason),
             },
@@ -470,7 +467,7 @@ impl BackupRunner {
     }
 
     /// Sends a copy to a client.
-    pub async fn stream_to_client(&self, response_tx: oneshot::Sender<BackupLookup>) {
+    async fn stream_to_client(&self, response_tx: oneshot::Sender<BackupLookup>) {
         let (_permit, source) = match self.acquire().await {
             Ok(acquired) => acquired,
             Err(reason) => {
@@ -481,7 +478,7 @@ impl BackupRunner {
         };
         let response_tx = Arc::new(Mutex::new(Some(response_tx)));
         let (client, hive_name) = (response_tx.clone(), self.hive_name.clone());
-        let write = move |header: hive_redis::FullSyncHeader, parts| {
+        let write = move |header: FullSyncHeader, parts| {
             let (sender, receiver) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
             let name = BackupStore::file_name(&hive_name, SystemTime::now(), header.offset);
             let download = BackupDownload { name, bytes: None, parts: receiver };
@@ -490,26 +487,12 @@ impl BackupRunner {
             forward_validated(parts, &sender).map_err(|error| error.to_string())
         };
         let result = tokio::select! {
-            sent = self.copier.fetch(source.addr, write) => sent,
+            sent = self.fetch(source.addr, write) => sent,
             reason = self.wait_for_conflict(&source) => Err(reason),
         };
         if let (Err(reason), Some(client)) = (result, lock(&response_tx).take()) {
             let _ = client.send(BackupLookup::RetryLater(reason));
         }
-    }
-}
-
-/// Connects to a Redis as a replica that only wants the data. It announces no port and acknowledges
-/// nothing, so neither Redis nor the hive counts it as a copy.
-#[derive(Clone, Debug)]
-pub struct RdbFetcher {
-    settings: RedisSettings,
-    shutdown: CancellationToken,
-}
-
-impl RdbFetcher {
-    pub fn new(redis: &RedisController) -> RdbFetcher {
-        RdbFetcher { settings: redis.settings().clone(), shutdown: redis.shutdown_token() }
     }
 
     /// Receives a copy from this Redis, or from the local one. `write` gets it in a thread that may
@@ -518,16 +501,16 @@ impl RdbFetcher {
     /// # Errors
     ///
     /// The reason of Redis, of the connection or of `write`, as the end of a sentence.
-    pub async fn fetch<T: Send + 'static>(
+    async fn fetch<T: Send + 'static>(
         &self,
         source: Option<RedisAddr>,
         write: impl FnOnce(FullSyncHeader, mpsc::Receiver<RdbChunk>) -> Result<T, String>
         + Send
         + 'static,
     ) -> Result<T, String> {
-        let endpoint = source.map(Into::into).or_else(|| self.settings.local.clone());
+        let endpoint = source.map(Into::into).or_else(|| self.redis.local.clone());
         let Some(endpoint) = endpoint else { return Err("this node has no Redis".to_owned()) };
-        let connector = self.settings.connector(endpoint, "backup-");
+        let connector = self.redis.connector(endpoint, "backup-");
         let result = self
             .shutdown
             .run_until_cancelled(receive_rdb(connector, FILE_FINISH_TIMEOUT, write))
@@ -539,6 +522,15 @@ impl RdbFetcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn intervals_fit_into_the_limits_that_they_serve() {
+        assert!(
+            BACKUP_CONFLICT_INTERVAL < BACKUP_ANNOUNCE_DELAY
+                && BACKUP_ANNOUNCE_DELAY < BACKUP_CHECK_INTERVAL
+        );
+        assert!(DIRECTORY_TEST_INTERVAL < BACKUP_RETRY_DELAY);
+    }
 
     #[test]
     fn the_age_of_a_backup_counts_while_there_is_data() {

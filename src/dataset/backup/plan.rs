@@ -39,8 +39,8 @@ fn node_socket_addr(node: NodeId) -> SocketAddr {
     SocketAddr::new(node.ip, node.port)
 }
 
-fn has_note(notes: &[String], note: BackupFlag) -> bool {
-    notes.iter().any(|it| it == note.as_str())
+fn has_flag(flags: &[String], flag: BackupFlag) -> bool {
+    flags.iter().any(|it| it == flag.as_str())
 }
 
 /// All nodes with a Redis that can be reached, by address.
@@ -48,7 +48,7 @@ fn backup_candidates(status: &Status, me: NodeId, can_write: bool) -> Vec<Backup
     let peers =
         status.peers.iter().filter(|it| it.reachable && it.role != Some(ReportedRole::Draining));
     let peers = peers.filter_map(|peer| {
-        let can_write = has_note(&peer.backups, BackupFlag::Capable);
+        let can_write = has_flag(&peer.backups, BackupFlag::Capable);
         Some(BackupCandidate {
             addr: peer.addr,
             redis: peer.redis.as_ref()?,
@@ -130,7 +130,7 @@ pub(super) fn check_no_other_backup(
     let mut peers = status.peers.iter().filter(|peer| peer.reachable);
     let has_precedence = |addr| lower_than.is_none_or(|me| addr < node_socket_addr(me));
     match peers
-        .find(|peer| has_note(&peer.backups, BackupFlag::Running) && has_precedence(peer.addr))
+        .find(|peer| has_flag(&peer.backups, BackupFlag::Running) && has_precedence(peer.addr))
     {
         None => Ok(()),
         Some(peer) => Err(format!("{} makes a backup", peer.addr.ip())),
@@ -139,13 +139,13 @@ pub(super) fn check_no_other_backup(
 
 /// Whether another node has a backup that is younger than `--backup-every`.
 pub(super) fn is_fresh_elsewhere(status: &Status) -> bool {
-    find_peer_with_note(status, BackupFlag::Fresh).is_some()
+    find_peer_with_flag(status, BackupFlag::Fresh).is_some()
 }
 
 /// Another node with this note.
-pub(super) fn find_peer_with_note(status: &Status, note: BackupFlag) -> Option<IpAddr> {
+pub(super) fn find_peer_with_flag(status: &Status, flag: BackupFlag) -> Option<IpAddr> {
     let mut peers = status.peers.iter().filter(|peer| peer.reachable);
-    peers.find(|peer| has_note(&peer.backups, note)).map(|peer| peer.addr.ip())
+    peers.find(|peer| has_flag(&peer.backups, flag)).map(|peer| peer.addr.ip())
 }
 
 #[cfg(test)]
@@ -255,7 +255,7 @@ mod tests {
         let mut status = example_status();
         status.peers[1].backups = vec!["fresh".to_owned()];
         assert!(is_fresh_elsewhere(&status));
-        assert_eq!(find_peer_with_note(&status, BackupFlag::Fresh), Some([10, 0, 0, 3].into()));
+        assert_eq!(find_peer_with_flag(&status, BackupFlag::Fresh), Some([10, 0, 0, 3].into()));
         status.peers[1].reachable = false;
         assert!(!is_fresh_elsewhere(&status));
     }

@@ -35,6 +35,19 @@ pub struct BackupFile {
     pub bytes: u64,
 }
 
+impl BackupFile {
+    /// The time since a backup was begun, by the clock of this machine. `None`: its time is in the future.
+    pub fn age(&self) -> Option<Duration> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let started_at = Duration::from_secs(self.started_at);
+        (started_at <= now + MAX_CLOCK_SKEW).then(|| now.saturating_sub(started_at))
+    }
+
+    pub fn is_younger_than(&self, limit: Duration) -> bool {
+        self.age().is_some_and(|age| age < limit)
+    }
+}
+
 /// The backups of one hive, as one node sees them. All methods block.
 #[derive(Clone, Debug)]
 pub struct BackupStore {
@@ -72,7 +85,8 @@ impl BackupStore {
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            let Some(started_at) = self.timestamp_of(&name) else { continue };
+            let parsed = parse_backup_name(&name).filter(|_| name.starts_with(&self.prefix));
+            let Some((_, started_at)) = parsed else { continue };
             // Another node may have deleted it.
             let Ok(metadata) = entry.metadata() else { continue };
             backups.push(BackupFile { name, started_at, bytes: metadata.len() });
@@ -175,7 +189,7 @@ impl BackupStore {
     /// future do not count, or they would take the place of new ones.
     fn prune(&self) {
         let mut backups = self.list().unwrap_or_default();
-        backups.retain(|backup| BackupStore::age(backup).is_some());
+        backups.retain(|backup| backup.age().is_some());
         for old in backups.iter().take(backups.len().saturating_sub(self.retention)) {
             let _ = fs::remove_file(self.dir.join(&old.name));
         }
@@ -197,20 +211,6 @@ impl BackupStore {
                 return Ok(());
             }
         }
-    }
-
-    /// The time in the name of a backup of this hive; `None` for other files.
-    fn timestamp_of(&self, name: &str) -> Option<u64> {
-        parse_backup_name(name)
-            .filter(|_| name.starts_with(&self.prefix))
-            .map(|(_, started_at)| started_at)
-    }
-
-    /// The time since a backup was begun, by the clock of this machine. `None`: its time is in the future.
-    pub fn age(backup: &BackupFile) -> Option<Duration> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let started_at = Duration::from_secs(backup.started_at);
-        (started_at <= now + MAX_CLOCK_SKEW).then(|| now.saturating_sub(started_at))
     }
 }
 
@@ -278,7 +278,7 @@ mod tests {
         assert!(backup.name.starts_with("backup_peers.shop.svc_2"), "{}", backup.name);
         assert!(backup.name.ends_with("Z_42.rdb"), "{}", backup.name);
         assert_eq!(store.list().expect("listed").first(), Some(&backup));
-        assert!(BackupStore::age(&backup).is_some_and(|age| age < Duration::from_secs(60)));
+        assert!(backup.age().is_some_and(|age| age < Duration::from_secs(60)));
         let (sender, mut sent) = mpsc::channel(8);
         store.send(&backup, &sender).expect("sent");
         let Some(RdbChunk::Bytes(bytes)) = sent.blocking_recv() else { panic!("no bytes") };
@@ -332,7 +332,7 @@ mod tests {
         let new = store.write(8, complete_copy()).expect("written").name;
         assert_eq!(file_names(&dir), [new, future_name]);
         let ages: Vec<bool> =
-            store.list().expect("listed").iter().map(|it| BackupStore::age(it).is_some()).collect();
+            store.list().expect("listed").iter().map(|it| it.age().is_some()).collect();
         assert_eq!(ages, [true, false]);
     }
 

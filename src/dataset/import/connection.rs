@@ -13,13 +13,13 @@ use hive_status::problem::Code;
 use tokio::time::timeout;
 
 /// How long a server may take to accept a connection or to answer a command.
-pub(super) const EXTERNAL_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
 
 /// Where a server outside of the hive is. Contains no password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExternalAddress {
+pub struct OldServerAddress {
     /// The server, or a Sentinel that knows it.
     pub endpoint: Endpoint,
     /// The name under which Sentinel knows the master; `None`: `endpoint` is the server.
@@ -30,13 +30,13 @@ pub struct ExternalAddress {
     pub tls: bool,
 }
 
-impl ExternalAddress {
+impl OldServerAddress {
     /// Reads `redis://[USER@]HOST[:PORT]`, or `redis+sentinel://HOST[:PORT]/NAME`; with `rediss` for TLS.
     ///
     /// # Errors
     ///
     /// What is wrong, and how to write it. Contains no part of a password.
-    pub fn parse(text: &str) -> Result<ExternalAddress, String> {
+    pub fn parse(text: &str) -> Result<OldServerAddress, String> {
         let usage = "write redis://HOST:PORT";
         let (scheme, rest) = text.trim().split_once("://").ok_or(usage)?;
         let (tls, sentinel) = match scheme {
@@ -75,7 +75,26 @@ impl ExternalAddress {
         let default_port = if sentinel { DEFAULT_SENTINEL_PORT } else { DEFAULT_REDIS_PORT };
         let endpoint = parse_endpoint(host_port, default_port).ok_or(usage)?;
         let username = Some(user).filter(|user| !user.is_empty()).map(str::to_owned);
-        Ok(ExternalAddress { endpoint, master_name, username, tls })
+        Ok(OldServerAddress { endpoint, master_name, username, tls })
+    }
+
+    /// The address with the name of the user, as [`OldServerAddress::parse`] reads it.
+    pub fn to_string_with_user(&self) -> String {
+        let text = self.to_string();
+        match &self.username {
+            Some(user) => text.replacen("://", &format!("://{user}@"), 1),
+            None => text,
+        }
+    }
+}
+
+impl fmt::Display for OldServerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = if self.tls { "rediss" } else { "redis" };
+        match &self.master_name {
+            None => write!(f, "{scheme}://{}", self.endpoint),
+            Some(name) => write!(f, "{scheme}+sentinel://{}/{name}", self.endpoint),
+        }
     }
 }
 
@@ -94,27 +113,6 @@ fn parse_endpoint(host_port: &str, default_port: u16) -> Option<Endpoint> {
     is_valid_host.then(|| Endpoint { host: host.to_owned(), port })
 }
 
-impl ExternalAddress {
-    /// The address with the name of the user, as [`ExternalAddress::parse`] reads it.
-    pub fn to_string_with_user(&self) -> String {
-        let text = self.to_string();
-        match &self.username {
-            Some(user) => text.replacen("://", &format!("://{user}@"), 1),
-            None => text,
-        }
-    }
-}
-
-impl fmt::Display for ExternalAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls { "rediss" } else { "redis" };
-        match &self.master_name {
-            None => write!(f, "{scheme}://{}", self.endpoint),
-            Some(name) => write!(f, "{scheme}+sentinel://{}/{name}", self.endpoint),
-        }
-    }
-}
-
 /// The address that people gave, and how to log in there.
 #[derive(Clone)]
 pub(super) struct ServerLocator {
@@ -122,7 +120,7 @@ pub(super) struct ServerLocator {
     pub connector: Connector,
     /// Without a password: most Sentinels have none, and refuse one then.
     pub anonymous_access: RedisAccess,
-    pub address: ExternalAddress,
+    pub address: OldServerAddress,
 }
 
 impl ServerLocator {
@@ -189,9 +187,9 @@ impl ControlConnection {
     /// What `INFO` says.
     pub async fn info(&mut self) -> Result<RedisInfo, String> {
         let reply = match self.connection.as_ref().filter(|connection| !connection.is_closed()) {
-            Some(connection) => timeout(EXTERNAL_REPLY_TIMEOUT, connection.info())
-                .await
-                .unwrap_or(RedisReply::Disconnected),
+            Some(connection) => {
+                timeout(REPLY_TIMEOUT, connection.info()).await.unwrap_or(RedisReply::Disconnected)
+            }
             None => self.connect().await?,
         };
         let info = self.parse_info(&reply)?;
@@ -236,7 +234,7 @@ impl ControlConnection {
     /// Connects, logs in, and returns the answer to the first `INFO`.
     async fn connect(&mut self) -> Result<RedisReply, String> {
         (self.connection, self.run_id) = (None, None);
-        match timeout(EXTERNAL_REPLY_TIMEOUT, self.connector.connect_and_info()).await {
+        match timeout(REPLY_TIMEOUT, self.connector.connect_and_info()).await {
             Ok(Ok((connection, reply))) => {
                 self.connection = Some(connection);
                 Ok(reply)
@@ -276,7 +274,7 @@ impl ControlConnection {
         let Some(connection) = &self.connection else {
             return Err(self.error_message("it closed the connection"));
         };
-        match timeout(EXTERNAL_REPLY_TIMEOUT, connection.query(command)).await {
+        match timeout(REPLY_TIMEOUT, connection.query(command)).await {
             Ok(
                 RedisReply::Error(reason)
                 | RedisReply::Denied(reason)
@@ -308,12 +306,12 @@ mod tests {
             (" redis://10.0.0.1:1/ ", "redis://10.0.0.1:1"),
             ("redis+sentinel://watch/mymaster", "redis+sentinel://watch:26379/mymaster"),
         ] {
-            let parsed = ExternalAddress::parse(text).map(|address| address.to_string());
+            let parsed = OldServerAddress::parse(text).map(|address| address.to_string());
             assert_eq!(parsed.as_deref(), Ok(expected), "{text}");
         }
-        let parsed = ExternalAddress::parse("redis://app@old").expect("an address");
+        let parsed = OldServerAddress::parse("redis://app@old").expect("an address");
         assert_eq!(parsed.username.as_deref(), Some("app"));
-        assert_eq!(ExternalAddress::parse(&parsed.to_string_with_user()), Ok(parsed));
+        assert_eq!(OldServerAddress::parse(&parsed.to_string_with_user()), Ok(parsed));
     }
 
     #[test]
@@ -330,7 +328,7 @@ mod tests {
             ("redis://:hunter2@old", "--password-file"),
             ("redis://app:hun@ter2@old:6379", "--password-file"),
         ] {
-            let reason = ExternalAddress::parse(text).expect_err(text);
+            let reason = OldServerAddress::parse(text).expect_err(text);
             assert!(reason.contains(advice) && !reason.contains("ter2"), "{text}: {reason}");
         }
     }

@@ -5,49 +5,51 @@
 
 pub mod api;
 mod connection;
-pub mod old_server;
+mod messages;
+mod old_server;
 mod relay;
 mod watcher;
 
 use std::time::Duration;
 
-use api::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
+pub use connection::OldServerAddress;
 use hive_election::{AdminRequest, AdminResult, ReplicationInfo};
 use hive_http::{AdminError, AdminReply, RoutedReply};
 use hive_status::problem::Problem;
 use hive_status::requester::Requester;
 use hive_status::{Status, timestamp_now};
-use old_server::{ExternalAddress, ExternalServer, REOPEN_COMMANDS, UNTIL_RESTART_NOTE};
-use relay::RelayProgress;
+pub use messages::{
+    ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport, WatchCutover,
+};
+use old_server::UNTIL_RESTART_NOTE;
+pub use old_server::{OldServer, REOPEN_COMMANDS};
+use relay::{ImportRelay, RelayProgress};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-pub use watcher::PeerHttpClient;
+use watcher::CutoverWatcher;
+pub(crate) use watcher::PeerHttpClient;
 
+use crate::fake_master::FakeMaster;
 use crate::replacer::{DataChange, DataReplacer, IN_SYNC_TIMEOUT, flatten_reply, master_keys};
-use crate::timing::COPY_DETECTION_TIMEOUT;
 
 /// How often the progress is read.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the election may take to hear of a copy that the local Redis has just loaded, which the next `INFO` shows.
+const COPY_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The imports of a node, one at a time.
-pub struct ImportService {
-    problem: watch::Receiver<Option<Problem>>,
-    _task: AbortOnDropHandle<()>,
-}
-
-struct ImportTask {
-    replacer: DataReplacer,
-    peer_client: PeerHttpClient,
-    status: watch::Sender<ImportStatus>,
+pub(crate) struct ImportTask {
+    pub replacer: DataReplacer,
+    pub peer_client: PeerHttpClient,
+    pub status: watch::Sender<ImportStatus>,
     /// The old server of another node's import refuses writes, and the hive does not have its data.
-    problem: watch::Sender<Option<Problem>>,
+    pub problem: watch::Sender<Option<Problem>>,
 }
 
 /// An import that was accepted.
 struct ActiveImport {
-    old_server: ExternalServer,
+    old_server: OldServer,
     /// The address of the server, for people.
     from: String,
     requester: Requester,
@@ -57,47 +59,59 @@ struct ActiveImport {
 /// Why an import ended without a result: [`ImportPhase::Failed`] or [`ImportPhase::Aborted`], and the reason.
 type ImportAbort = (ImportPhase, String);
 
-impl ImportService {
-    /// Starts the task. It gets its work through the returned channel, and shows its state in the other one. While no import
-    /// runs, others may write there why.
-    pub fn start(
-        replacer: DataReplacer,
-        peer_client: PeerHttpClient,
-    ) -> (ImportService, mpsc::Sender<ImportRequest>, watch::Sender<ImportStatus>) {
-        // People send one request after the other.
-        let (request_tx, mut requests) = mpsc::channel(1);
-        let status_tx = watch::Sender::<ImportStatus>::default();
-        let status = status_tx.clone();
-        let (problem, problem_rx) = watch::channel(None);
-        let task = ImportTask { replacer, peer_client, status: status_tx, problem };
-        let run = async move {
-            let mut watcher = None;
-            while let Some(request) = requests.recv().await {
-                match request {
-                    ImportRequest { command: ImportCommand::Watch(watch), reply, .. } => {
-                        // There is one import at a time, so an earlier one has ended.
-                        let started = task.start_watcher(*watch).await;
-                        send_reply(
-                            reply,
-                            started.map(|(text, task)| (watcher = Some(task), text).1),
-                        );
-                    }
-                    request => task.handle_request(request, &mut requests).await,
-                }
-            }
-            drop(watcher);
-        };
-        let task = AbortOnDropHandle::new(tokio::spawn(run));
-        (ImportService { problem: problem_rx, _task: task }, request_tx, status)
-    }
+/// A request for a cutover.
+struct CutoverRequest {
+    /// How long the clients of the old server may wait afterwards.
+    hold: Duration,
+    /// The hive takes over what it has, even if the old server does not take part.
+    force: bool,
+    requester: Requester,
+    reply: oneshot::Sender<RoutedReply>,
+}
 
-    /// What is wrong after the import of another node.
-    pub fn problem(&self) -> Option<Problem> {
-        self.problem.borrow().clone()
+/// Why a cutover failed.
+enum CutoverError {
+    /// The import continues.
+    Retryable(AdminError),
+    /// The import has ended. After a cutover without `force` the old server accepts no writes any more.
+    Fatal(AdminError),
+}
+
+impl From<AdminError> for CutoverError {
+    fn from(refusal: AdminError) -> CutoverError {
+        CutoverError::Retryable(refusal)
     }
 }
 
+/// How the old server ended its writes.
+enum WriteStop {
+    /// It refuses them. This is its state.
+    Confirmed(ReplicationInfo),
+    /// The hive does not wait for it, for this reason. This is the state of the local copy.
+    Forced(ReplicationInfo, String),
+}
+
 impl ImportTask {
+    pub async fn run(self, mut requests: mpsc::Receiver<ImportRequest>) {
+        let mut _watcher = None;
+        while let Some(request) = requests.recv().await {
+            let ImportRequest { command: ImportCommand::Watch(watch), reply, .. } = request else {
+                self.handle_request(request, &mut requests).await;
+                continue;
+            };
+            let text = format!("watching the cutover of {}", watch.redis.ip());
+            let (status, problem) = (self.status.clone(), self.problem.clone());
+            match CutoverWatcher::connect(self.replacer.clone(), status, problem, *watch).await {
+                Ok(watcher) => {
+                    // A hive runs one import at a time, so the previous watcher is not needed.
+                    _watcher = Some(AbortOnDropHandle::new(tokio::spawn(watcher.run())));
+                    send_reply(reply, Ok(text));
+                }
+                Err(reason) => send_reply(reply, Err((AdminResult::Ineligible, reason))),
+            }
+        }
+    }
+
     /// Serves a request while no import runs. One that begins an import returns at its end.
     async fn handle_request(
         &self,
@@ -151,18 +165,13 @@ impl ImportTask {
         requester: Requester,
     ) -> Result<ActiveImport, AdminError> {
         let unusable = |reason: String| (AdminResult::Ineligible, reason);
-        let address = ExternalAddress::parse(&options.from).map_err(unusable)?;
+        let address = OldServerAddress::parse(&options.from).map_err(unusable)?;
         // Refuses now what it would refuse later, when the old server has already begun to send its data.
-        self.replacer.loader.listen().await.map_err(unusable)?;
+        FakeMaster::listen(&self.replacer.redis.access).await.map_err(unusable)?;
         self.replacer.dry_run(AdminRequest::CheckImport, IN_SYNC_TIMEOUT).await?;
         let ca = options.ca.as_deref().map(str::as_bytes);
-        let connected = old_server::connect_external(
-            &self.replacer.loader,
-            &address,
-            options.password.clone(),
-            ca,
-        )
-        .await;
+        let connected =
+            OldServer::connect(&self.replacer.redis, &address, options.password.clone(), ca).await;
         let mut old_server = connected.map_err(unusable)?;
         // The status may not show yet what clients have just written.
         let (_, local_info) = old_server.query_both().await.map_err(unusable)?;
@@ -233,10 +242,6 @@ impl ImportTask {
         self.set_status(state, text);
     }
 
-    fn set_status(&self, state: ImportPhase, text: String) {
-        self.status.send_modify(|status| (status.state, status.text) = (state, text));
-    }
-
     /// Follows the server until the cutover. Returns the result, and how long the clients of the server may wait.
     ///
     /// # Errors
@@ -270,7 +275,7 @@ impl ImportTask {
                     let reason = flatten_reply(reply).err().map(|(_, reason)| reason);
                     return Err(failed(reason.unwrap_or_default()));
                 }
-                reason = &mut replication.feed => {
+                reason = &mut replication.relay => {
                     return Err(failed(reason.unwrap_or_else(|_| "this node is stopping".to_owned())));
                 }
                 Some(request) = requests.recv() => {
@@ -294,6 +299,24 @@ impl ImportTask {
                 _ = ticker.tick() => self.update_progress(import, &mut replication).await,
             }
         }
+    }
+
+    /// Saves the data of the hive, and lets the local Redis follow the server.
+    async fn prepare(&self, import: &mut ActiveImport) -> Result<ImportReplication, AdminError> {
+        let failed = |reason: String| (AdminResult::Failed, reason);
+        let saved_file = match import.old_server.query_local().await.map_err(failed)?.keys {
+            // A standby site would write such a file at every attempt.
+            0 => None,
+            _ => self.replacer.save_existing_data(import.options.discard).await?,
+        };
+        self.set_status(ImportPhase::Copying, String::new());
+        let fake_master = FakeMaster::listen(&self.replacer.redis.access).await.map_err(failed)?;
+        let from = fake_master.addr().map_err(failed)?;
+        let relay = ImportRelay::open(&import.old_server, fake_master).await.map_err(failed)?;
+        let reply = self.replacer.start_loading(AdminRequest::Import { from }).await?;
+        let (sent, stop_resync) = (relay.progress(), relay.disconnect_token());
+        let relay = AbortOnDropHandle::new(tokio::spawn(relay.run()));
+        Ok(ImportReplication { saved_file, sent, loaded: None, relay, stop_resync, reply })
     }
 
     /// Serves a request during an import. Returns one for a cutover; an error ends the import.
@@ -325,78 +348,8 @@ impl ImportTask {
         Ok(None)
     }
 
-    /// Saves the data of the hive, and lets the local Redis follow the server.
-    async fn prepare(&self, import: &mut ActiveImport) -> Result<ImportReplication, AdminError> {
-        let failed = |reason: String| (AdminResult::Failed, reason);
-        let saved = match import.old_server.query_local().await.map_err(failed)?.keys {
-            // A standby site would write such a file at every attempt.
-            0 => None,
-            _ => self.replacer.save_existing_data(import.options.discard).await?,
-        };
-        self.set_status(ImportPhase::Copying, String::new());
-        let source = self.replacer.loader.listen().await.map_err(failed)?;
-        let feed = import.old_server.open_relay(source).await.map_err(failed)?;
-        let from = feed.addr().map_err(failed)?;
-        let reply = self.replacer.start_loading(AdminRequest::Import { from }).await?;
-        let (sent, stop_resync) = (feed.progress(), feed.disconnect_token());
-        let feed = AbortOnDropHandle::new(tokio::spawn(feed.run()));
-        Ok(ImportReplication { saved_file: saved, sent, loaded: None, feed, stop_resync, reply })
-    }
-}
-
-fn send_reply(reply_tx: oneshot::Sender<RoutedReply>, reply: AdminReply) {
-    // The client may have left.
-    let _ = reply_tx.send(RoutedReply::Local(reply));
-}
-
-/// The local Redis follows the server.
-pub(super) struct ImportReplication {
-    /// The file with the data from before.
-    pub saved_file: Option<String>,
-    /// What the local Redis was sent.
-    pub sent: watch::Receiver<RelayProgress>,
-    /// The same at the moment when it was last known to have loaded the last copy.
-    pub loaded: Option<RelayProgress>,
-    /// Ends when the local Redis cannot follow any more.
-    pub feed: AbortOnDropHandle<String>,
-    /// Cancelled when nothing may replace the copy any more.
-    pub stop_resync: CancellationToken,
-    /// The reply of the election, which comes at the end.
-    pub reply: oneshot::Receiver<AdminReply>,
-}
-
-impl ImportReplication {
-    /// Notes what the local Redis has loaded. `sent` was read before the state of that Redis.
-    fn record_loaded(&mut self, sent: &RelayProgress, local_info: &ReplicationInfo) {
-        // There is no link if the server was lost while Redis loaded the copy.
-        let loaded = local_info.link_up || sent.is_loaded();
-        if loaded && !local_info.loading && local_info.replid == sent.replid {
-            self.loaded = Some(sent.clone());
-        }
-    }
-
-    /// The state of the local Redis, if it has a whole copy: the last one that it was sent, or the one before it. Redis keeps
-    /// that until it loads the next one, and has no keys if the load fails.
-    async fn complete_copy(&self, import: &mut ActiveImport) -> Option<ReplicationInfo> {
-        let sent = self.sent.borrow().clone();
-        let local_info = import.old_server.query_local().await.ok()?;
-        let loaded = self.loaded.as_ref()?;
-        let has_previous_copy =
-            !local_info.loading && local_info.replid == loaded.replid && local_info.keys > 0;
-        (has_previous_copy || self.is_complete(&sent, &local_info)).then_some(local_info)
-    }
-
-    /// Whether the local Redis has the last copy that it was sent.
-    fn is_complete(&self, sent: &RelayProgress, local_info: &ReplicationInfo) -> bool {
-        let loaded =
-            self.loaded.as_ref().is_some_and(|loaded| loaded.full_syncs == sent.full_syncs);
-        loaded && !local_info.loading && local_info.replid == sent.replid
-    }
-}
-
-impl ImportTask {
     /// Updates what `GET /import` shows.
-    pub(super) async fn update_progress(
+    async fn update_progress(
         &self,
         import: &mut ActiveImport,
         replication: &mut ImportReplication,
@@ -429,43 +382,13 @@ impl ImportTask {
             status.text = reason.or(sent.load_error).or(cutover_blocker).unwrap_or_default();
         });
     }
-}
 
-/// A request for a cutover.
-pub(super) struct CutoverRequest {
-    /// How long the clients of the old server may wait afterwards.
-    pub hold: Duration,
-    /// The hive takes over what it has, even if the old server does not take part.
-    pub force: bool,
-    pub requester: Requester,
-    pub reply: oneshot::Sender<RoutedReply>,
-}
-
-/// Why a cutover failed.
-pub(super) enum CutoverError {
-    /// The import continues.
-    Retryable(AdminError),
-    /// The import has ended. After a cutover without `force` the old server accepts no writes any more.
-    Fatal(AdminError),
-}
-
-impl From<AdminError> for CutoverError {
-    fn from(refusal: AdminError) -> CutoverError {
-        CutoverError::Retryable(refusal)
+    fn set_status(&self, state: ImportPhase, text: String) {
+        self.status.send_modify(|status| (status.state, status.text) = (state, text));
     }
-}
 
-/// How the old server ended its writes.
-enum WriteStop {
-    /// It refuses them. This is its state.
-    Confirmed(ReplicationInfo),
-    /// The hive does not wait for it, for this reason. This is the state of the local copy.
-    Forced(ReplicationInfo, String),
-}
-
-impl ImportTask {
     /// Ends the writes to the old server, and makes its data those of the hive. Returns the result as a sentence.
-    pub(super) async fn cut_over(
+    async fn cut_over(
         &self,
         import: &mut ActiveImport,
         replication: &mut ImportReplication,
@@ -623,12 +546,8 @@ impl ImportTask {
     }
 
     /// Data of the hive is only replaced on purpose. Names all flags that are missing for that.
-    pub(super) fn check_replace_flags(
-        &self,
-        keys: u64,
-        options: &StartImport,
-    ) -> Result<(), AdminError> {
-        let is_safe = options.discard || self.replacer.loader.rescuer.is_some();
+    fn check_replace_flags(&self, keys: u64, options: &StartImport) -> Result<(), AdminError> {
+        let is_safe = options.discard || self.replacer.rescuer.is_some();
         let flags = match (options.replace, is_safe) {
             _ if keys == 0 => return Ok(()),
             (true, true) => return Ok(()),
@@ -646,7 +565,57 @@ impl ImportTask {
     }
 }
 
-pub(super) fn copy_incomplete_error() -> AdminError {
+/// The local Redis follows the server.
+struct ImportReplication {
+    /// The file with the data from before.
+    saved_file: Option<String>,
+    /// What the local Redis was sent.
+    sent: watch::Receiver<RelayProgress>,
+    /// The same at the moment when it was last known to have loaded the last copy.
+    loaded: Option<RelayProgress>,
+    /// Ends when the local Redis cannot follow any more.
+    relay: AbortOnDropHandle<String>,
+    /// Cancelled when nothing may replace the copy any more.
+    stop_resync: CancellationToken,
+    /// The reply of the election, which comes at the end.
+    reply: oneshot::Receiver<AdminReply>,
+}
+
+impl ImportReplication {
+    /// Notes what the local Redis has loaded. `sent` was read before the state of that Redis.
+    fn record_loaded(&mut self, sent: &RelayProgress, local_info: &ReplicationInfo) {
+        // There is no link if the server was lost while Redis loaded the copy.
+        let loaded = local_info.link_up || sent.is_loaded();
+        if loaded && !local_info.loading && local_info.replid == sent.replid {
+            self.loaded = Some(sent.clone());
+        }
+    }
+
+    /// The state of the local Redis, if it has a whole copy: the last one that it was sent, or the one before it. Redis keeps
+    /// that until it loads the next one, and has no keys if the load fails.
+    async fn complete_copy(&self, import: &mut ActiveImport) -> Option<ReplicationInfo> {
+        let sent = self.sent.borrow().clone();
+        let local_info = import.old_server.query_local().await.ok()?;
+        let loaded = self.loaded.as_ref()?;
+        let has_previous_copy =
+            !local_info.loading && local_info.replid == loaded.replid && local_info.keys > 0;
+        (has_previous_copy || self.is_complete(&sent, &local_info)).then_some(local_info)
+    }
+
+    /// Whether the local Redis has the last copy that it was sent.
+    fn is_complete(&self, sent: &RelayProgress, local_info: &ReplicationInfo) -> bool {
+        let loaded =
+            self.loaded.as_ref().is_some_and(|loaded| loaded.full_syncs == sent.full_syncs);
+        loaded && !local_info.loading && local_info.replid == sent.replid
+    }
+}
+
+fn send_reply(reply_tx: oneshot::Sender<RoutedReply>, reply: AdminReply) {
+    // The client may have left.
+    let _ = reply_tx.send(RoutedReply::Local(reply));
+}
+
+fn copy_incomplete_error() -> AdminError {
     let reason = "the copy is not complete yet: `redis-hive import status` shows the progress";
     (AdminResult::Conflict, reason.to_owned())
 }

@@ -1,23 +1,20 @@
 //! A server outside of the hive whose data the hive takes over: what must be known of it, and the end of its writes.
 
 use std::fmt::Write;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_election::{RedisAddr, RedisRole, ReplicationInfo};
 use hive_redis::client::{
-    BusyReason, ConnectError, Connector, Endpoint, NO_TLS_MESSAGE, RedisAccess, RedisReply,
-    replicaof_command,
+    BusyReason, ConnectError, Connector, NO_TLS_MESSAGE, RedisReply, replicaof_command,
 };
 use hive_redis::{
-    CLIENT_NAME_PREFIX, MIN_REDIS_VERSION, MemoryInfo, RedisInfo, classify_reply, rdb,
+    CLIENT_NAME_PREFIX, MIN_REDIS_VERSION, MemoryInfo, RedisInfo, RedisSettings, classify_reply,
+    rdb,
 };
 use secrecy::SecretString;
 use tokio::time::{Instant, sleep, timeout};
 
-pub use super::connection::ExternalAddress;
-use super::connection::{ControlConnection, EXTERNAL_REPLY_TIMEOUT, ServerLocator};
-use crate::loader::RdbLoader;
+use super::connection::{ControlConnection, OldServerAddress, REPLY_TIMEOUT, ServerLocator};
 
 /// How long a cutover pauses the writes to the old server. The pause ends by itself after this
 /// time, so writers continue if this node dies during the cutover.
@@ -42,9 +39,21 @@ const HANDOVER_CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const HANDOVER_STABLE_AFTER: Duration = Duration::from_secs(1);
 /// How long the commands that roll back or finish a cutover are retried at the old server.
 const CUTOVER_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Sentinels subscribe to this channel at each master that they watch.
+const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
+/// The setting with which a master refuses writes if it has fewer replicas, and a number that no server has.
+const MIN_REPLICAS_TO_WRITE: &str = "min-replicas-to-write";
+const IMPOSSIBLE_REPLICA_COUNT: &str = "2147483647";
+/// The setting with which a replica refuses writes.
+const READ_ONLY_SETTING: &str = "replica-read-only";
+/// With these commands an old server accepts writes again, whatever a cutover has left there.
+pub const REOPEN_COMMANDS: &str =
+    "REPLICAOF NO ONE, then CLIENT UNPAUSE (before Redis 6.2: CONFIG SET min-replicas-to-write 0)";
+/// The setting that refuses writes is only in memory.
+pub const UNTIL_RESTART_NOTE: &str = " until it restarts, so stop it soon";
 
 /// The server, with a connection to it and one to the local Redis.
-pub struct ExternalServer {
+pub struct OldServer {
     pub(super) locator: ServerLocator,
     pub(super) server: ControlConnection,
     pub(super) local: ControlConnection,
@@ -53,183 +62,78 @@ pub struct ExternalServer {
     /// What the local Redis reported last.
     local_info: RedisInfo,
     /// The number of databases of the local Redis; `None`: unknown.
-    pub(crate) databases: Option<u32>,
+    pub(super) databases: Option<u32>,
     /// It belongs to another hive.
     in_hive: bool,
     /// How many replicas its writes need, if it is older than Redis 6.2.
     original_min_replicas: Option<String>,
 }
 
-/// What is left of a copy whose node was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ImportedCopyState {
-    /// That Redis has ended, or has other data.
-    Lost,
-    /// It is there.
-    Present,
-    /// That Redis does not answer.
-    Unknown,
+// that this hive takes over (ELECTION 2.14).
+
+/// What a new client of that hive finds.
+enum OldHiveState {
+    /// The nodes refuse it, because they have no master.
+    NoMaster,
+    /// The connection leads to the old master itself, which is detached.
+    Detached,
+    /// A master.
+    HasMaster,
 }
 
-/// Whether this run of a Redis of the hive still has the data that it imported from the `old` server.
-pub async fn probe_imported_copy(
-    loader: &RdbLoader,
-    redis: SocketAddr,
-    run_id: &str,
-    source: &ReplicationInfo,
-) -> ImportedCopyState {
-    let endpoint = Endpoint { host: redis.ip().to_string(), port: redis.port() };
-    let connector = loader.settings.connector(endpoint, "import-");
-    let info = match timeout(EXTERNAL_REPLY_TIMEOUT, connector.connect_and_info()).await {
-        Ok(Err(ConnectError::Refused)) => return ImportedCopyState::Lost,
-        Ok(Ok((_, reply))) => classify_reply(&reply).1,
-        _ => None,
-    };
-    let Some(RedisInfo { replication: local, .. }) = info else {
-        return ImportedCopyState::Unknown;
-    };
-    let is_other = local.run_id.to_string() != run_id || !local.shares_replid(source);
-    if is_other { ImportedCopyState::Lost } else { ImportedCopyState::Present }
-}
-
-/// Connects to a server outside of the hive. `ca` has the certificates that sign its own (PEM), for TLS.
-///
-/// # Errors
-///
-/// Why its data cannot be imported, as a sentence that says what to do. Contains no password.
-pub async fn connect_external(
-    loader: &RdbLoader,
-    address: &ExternalAddress,
-    password: Option<SecretString>,
-    ca: Option<&[u8]>,
-) -> Result<ExternalServer, String> {
-    if address.tls && ca.is_none() {
-        return Err("give the CA that signed its certificate with --ca-file".to_owned());
-    }
-    let ca = ca.filter(|_| address.tls);
-    let access = |password| {
-        let own: &RedisAccess = &loader.settings.access;
-        let access = own.for_external_server(address.username.clone(), password, ca);
-        access.map_err(|reason| format!("--ca-file: {reason}"))
-    };
-    let connector = loader.settings.connector(address.endpoint.clone(), "import-");
-    let locator = ServerLocator {
-        connector: Connector { access: access(password)?, ..connector },
-        anonymous_access: access(None)?,
-        address: address.clone(),
-    };
-    let local = loader.settings.local.clone().ok_or("this node has no Redis")?;
-    let mut local = ControlConnection::new(loader.settings.connector(local, "import-"));
-    let databases = local.get_setting("databases").await.ok().and_then(|count| count.parse().ok());
-    let (mut server, server_info, own) =
-        connect_and_validate(&locator, &mut local, databases).await?;
-    let original_min_replicas =
-        match server_info.replication.version < MIN_REDIS_VERSION && !server_info.valkey {
-            true => {
-                let current = server.get_setting(MIN_REPLICAS_TO_WRITE).await?;
-                // A cutover that failed has left this number.
-                Some(if current == IMPOSSIBLE_REPLICA_COUNT { "0".to_owned() } else { current })
-            }
-            false => None,
+impl OldServer {
+    /// Connects to a server outside of the hive. `ca` has the certificates that sign its own (PEM), for TLS.
+    ///
+    /// # Errors
+    ///
+    /// Why its data cannot be imported, as a sentence that says what to do. Contains no password.
+    pub async fn connect(
+        redis: &RedisSettings,
+        address: &OldServerAddress,
+        password: Option<SecretString>,
+        ca: Option<&[u8]>,
+    ) -> Result<OldServer, String> {
+        if address.tls && ca.is_none() {
+            return Err("give the CA that signed its certificate with --ca-file".to_owned());
+        }
+        let ca = ca.filter(|_| address.tls);
+        let access = |password| {
+            let access = redis.access.for_external_server(address.username.clone(), password, ca);
+            access.map_err(|reason| format!("--ca-file: {reason}"))
         };
-    let in_hive = false;
-    Ok(ExternalServer {
-        locator,
-        server,
-        local,
-        server_info,
-        local_info: own,
-        databases,
-        in_hive,
-        original_min_replicas,
-    })
-}
-
-/// Connects to the server, and checks that the local Redis can take its data.
-async fn connect_and_validate(
-    locator: &ServerLocator,
-    local: &mut ControlConnection,
-    databases: Option<u32>,
-) -> Result<(ControlConnection, RedisInfo, RedisInfo), String> {
-    let mut server = ControlConnection::new(locator.resolve().await?);
-    let (server_info, local_info) = (server.info().await?, local.info().await?);
-    server.pinned_run_id = Some(server_info.replication.run_id);
-    check_source(&server_info, &local_info, databases)?;
-    Ok((server, server_info, local_info))
-}
-
-/// Whether the local Redis can copy from this server.
-fn check_source(
-    source: &RedisInfo,
-    local_info: &RedisInfo,
-    databases: Option<u32>,
-) -> Result<(), String> {
-    if source.replication.role == RedisRole::Replica {
-        return Err(match source.replication.upstream {
-            Some(RedisAddr::DETACHED | RedisAddr::HANDED_OVER) => {
-                "it accepts no writes since an earlier import: if it has the newest data, \
-                                        run REPLICAOF NO ONE there first"
-                    .to_owned()
-            }
-            Some(master) => format!("it is a replica: import from its master, redis://{master}"),
-            None => {
-                "it is a replica: import from its master, which INFO replication names".to_owned()
-            }
-        });
+        let connector = redis.connector(address.endpoint.clone(), "import-");
+        let locator = ServerLocator {
+            connector: Connector { access: access(password)?, ..connector },
+            anonymous_access: access(None)?,
+            address: address.clone(),
+        };
+        let local = redis.local.clone().ok_or("this node has no Redis")?;
+        let mut local = ControlConnection::new(redis.connector(local, "import-"));
+        let databases =
+            local.get_setting("databases").await.ok().and_then(|count| count.parse().ok());
+        let (mut server, server_info, local_info) =
+            connect_and_validate(&locator, &mut local, databases).await?;
+        let original_min_replicas =
+            match server_info.replication.version < MIN_REDIS_VERSION && !server_info.valkey {
+                true => {
+                    let current = server.get_setting(MIN_REPLICAS_TO_WRITE).await?;
+                    // A cutover that failed has left this number.
+                    Some(if current == IMPOSSIBLE_REPLICA_COUNT { "0".to_owned() } else { current })
+                }
+                false => None,
+            };
+        Ok(OldServer {
+            locator,
+            server,
+            local,
+            server_info,
+            local_info,
+            databases,
+            in_hive: false,
+            original_min_replicas,
+        })
     }
-    if source.replication.run_id == local_info.replication.run_id {
-        return Err("it is the Redis of this node".to_owned());
-    }
-    check_compatible(source, local_info, databases)
-}
 
-/// Whether `maxmemory` allows the data. A replica ignores that limit, and a master refuses writes or deletes keys.
-fn check_memory(source: &RedisInfo, local_info: &RedisInfo) -> Result<(), String> {
-    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    let (data, max) = (data_bytes(source.memory, source.buffer_bytes), local_info.memory.max);
-    if max > 0 && data > max {
-        return Err(format!(
-            "the data of the old server takes {} MiB of memory, and maxmemory of this node is {} MiB: \
-             raise it on all nodes, during an import with CONFIG SET, because a restart ends the import",
-            mib(data),
-            mib(max)
-        ));
-    }
-    Ok(())
-}
-
-/// Whether the local Redis can load a whole copy. If it cannot, it notices that when it has discarded its own data.
-/// `databases`: how many it has.
-pub(crate) fn check_compatible(
-    source: &RedisInfo,
-    local_info: &RedisInfo,
-    databases: Option<u32>,
-) -> Result<(), String> {
-    if let Some(count) = databases.filter(|count| source.databases > *count) {
-        let last = source.databases - 1;
-        return Err(format!(
-            "the old server has keys in database {last}, and the Redis of this node has only {count} databases: raise \
-             `databases` on all nodes, and import again"
-        ));
-    }
-    if rdb::can_load_from(local_info, source) {
-        return Ok(());
-    }
-    Err(format!(
-        "it is {}, whose data the {} of this node cannot read: use the same version in the hive, or a newer one",
-        rdb::server_label(source),
-        rdb::server_label(local_info)
-    ))
-}
-
-/// What the data of a server takes, without the buffers of its connections. Beyond its `maxmemory` there are only buffers:
-/// otherwise it would evict keys, or refuse writes.
-fn data_bytes(memory: MemoryInfo, buffers: u64) -> u64 {
-    let data = memory.used.saturating_sub(buffers);
-    if memory.max > 0 { data.min(memory.max) } else { data }
-}
-
-impl ExternalServer {
     /// What it reported last.
     pub fn last_replication(&self) -> &ReplicationInfo {
         &self.server_info.replication
@@ -251,16 +155,16 @@ impl ExternalServer {
         let connector = Connector { access, ..self.local.connector.clone() };
         let query = connector.connect_and_info();
         let denied = matches!(
-            timeout(EXTERNAL_REPLY_TIMEOUT, query).await,
+            timeout(REPLY_TIMEOUT, query).await,
             Ok(Ok((_, RedisReply::Denied(_))) | Err(ConnectError::Failed(RedisReply::Denied(_))))
         );
         denied && self.locator.address.username.is_none()
     }
 
     /// Its own address, also if a Sentinel named it.
-    pub fn address(&self) -> ExternalAddress {
+    pub fn address(&self) -> OldServerAddress {
         let endpoint = self.server.connector.endpoint.clone();
-        ExternalAddress { endpoint, master_name: None, ..self.locator.address.clone() }
+        OldServerAddress { endpoint, master_name: None, ..self.locator.address.clone() }
     }
 
     /// Whether it refuses writes since a cutover.
@@ -278,15 +182,15 @@ impl ExternalServer {
     ///
     /// One of them does not answer, or another server has taken its place.
     pub async fn query_both(&mut self) -> Result<(ReplicationInfo, ReplicationInfo), String> {
-        let remote = self.server.info().await?;
+        let old = self.server.info().await?;
         if self.server.is_replaced() {
             return Err("the old server has restarted, or another one has taken over".to_owned());
         }
-        self.server_info = remote;
+        self.server_info = old;
         Ok((self.server_info.replication, self.query_local().await?))
     }
 
-    /// As [`ExternalServer::query_both`]. If the server has restarted or is no master any more, the one that has taken its place
+    /// As [`OldServer::query_both`]. If the server has restarted or is no master any more, the one that has taken its place
     /// counts from now on.
     ///
     /// # Errors
@@ -296,7 +200,7 @@ impl ExternalServer {
         &mut self,
     ) -> Result<(ReplicationInfo, ReplicationInfo), String> {
         match self.query_both().await {
-            Ok((remote, local)) if remote.role == RedisRole::Master => Ok((remote, local)),
+            Ok((old, local)) if old.role == RedisRole::Master => Ok((old, local)),
             _ => {
                 let connected =
                     connect_and_validate(&self.locator, &mut self.local, self.databases).await?;
@@ -315,26 +219,7 @@ impl ExternalServer {
         self.local_info = self.local.info().await?;
         Ok(self.local_info.replication)
     }
-}
 
-/// Sentinels subscribe to this channel at each master that they watch.
-const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
-
-/// The setting with which a master refuses writes if it has fewer replicas, and a number that no server has.
-pub(super) const MIN_REPLICAS_TO_WRITE: &str = "min-replicas-to-write";
-pub(super) const IMPOSSIBLE_REPLICA_COUNT: &str = "2147483647";
-
-/// The setting with which a replica refuses writes.
-const READ_ONLY_SETTING: &str = "replica-read-only";
-
-/// With these commands an old server accepts writes again, whatever a cutover has left there.
-pub const REOPEN_COMMANDS: &str =
-    "REPLICAOF NO ONE, then CLIENT UNPAUSE (before Redis 6.2: CONFIG SET min-replicas-to-write 0)";
-
-/// The setting that refuses writes is only in memory.
-pub const UNTIL_RESTART_NOTE: &str = " until it restarts, so stop it soon";
-
-impl ExternalServer {
     /// Whether the server would execute the commands of a cutover. Changes nothing there, except that it ends what a cutover that
     /// failed may have left.
     ///
@@ -380,7 +265,7 @@ impl ExternalServer {
 
     /// Ends the writes to this server. Its writers wait until the local Redis has everything. Then the server is a
     /// replica of nothing: it refuses writes, and still answers reads. If its writers are `held`, they wait instead until
-    /// [`ExternalServer::release_clients`]. Returns the state of the server, which the local copy has too.
+    /// [`OldServer::release_clients`]. Returns the state of the server, which the local copy has too.
     ///
     /// # Errors
     ///
@@ -394,7 +279,7 @@ impl ExternalServer {
             Err(reason) => Err(reason),
         };
         match result {
-            Ok(remote) => Ok(remote),
+            Ok(old) => Ok(old),
             Err(reason) => Err(self.roll_back(reason).await),
         }
     }
@@ -406,7 +291,7 @@ impl ExternalServer {
     }
 
     /// Lets the writers wait.
-    pub(super) async fn pause_writes(&mut self, duration: Duration) -> Result<RedisReply, String> {
+    async fn pause_writes(&mut self, duration: Duration) -> Result<RedisReply, String> {
         if !self.supports_write_pause() {
             return self
                 .server
@@ -439,7 +324,7 @@ impl ExternalServer {
         self.set_read_only(!hold_writers).await?;
         self.server.query(&replicaof_command(RedisAddr::DETACHED)).await?;
         // A ping to its replicas may have come in between.
-        let remote = self.wait_for_catch_up(|_| true).await?;
+        let old = self.wait_for_catch_up(|_| true).await?;
         let elapsed = self
             .server_info
             .uptime
@@ -451,26 +336,26 @@ impl ExternalServer {
                         cutover"
                 .to_owned());
         }
-        if remote.role == RedisRole::Replica {
-            Ok(remote)
+        if old.role == RedisRole::Replica {
+            Ok(old)
         } else {
             Err("it is still a master".to_owned())
         }
     }
 
     /// Waits until the local Redis is `fit` and has everything that the server has. Returns the state of the server.
-    pub(super) async fn wait_for_catch_up(
+    async fn wait_for_catch_up(
         &mut self,
         is_ready: fn(&ReplicationInfo) -> bool,
     ) -> Result<ReplicationInfo, String> {
         let started = Instant::now();
         loop {
-            let (remote, local) = self.query_both().await?;
-            if remote.offset == local.offset && remote.replid == local.replid && is_ready(&local) {
-                return Ok(remote);
+            let (old, local) = self.query_both().await?;
+            if old.offset == local.offset && old.replid == local.replid && is_ready(&local) {
+                return Ok(old);
             }
             if started.elapsed() >= CATCH_UP_TIMEOUT {
-                let missing = remote.offset.saturating_sub(local.offset);
+                let missing = old.offset.saturating_sub(local.offset);
                 return Err(format!(
                     "the hive still lacks {missing} bytes after {} s",
                     CATCH_UP_TIMEOUT.as_secs()
@@ -574,21 +459,7 @@ impl ExternalServer {
         }
         let _ = self.unpause_writes().await;
     }
-}
 
-// that this hive takes over (ELECTION 2.14).
-
-/// What a new client of that hive finds.
-enum OldHiveState {
-    /// The nodes refuse it, because they have no master.
-    NoMaster,
-    /// The connection leads to the old master itself, which is detached.
-    Detached,
-    /// A master.
-    HasMaster,
-}
-
-impl ExternalServer {
     /// Whether this server belongs to another hive.
     ///
     /// # Errors
@@ -612,10 +483,10 @@ impl ExternalServer {
     /// # Errors
     ///
     /// Why not. The hive continues to serve its clients; otherwise the text says so.
-    pub async fn hand_over(&mut self) -> Result<ReplicationInfo, String> {
+    async fn hand_over(&mut self) -> Result<ReplicationInfo, String> {
         self.pause_writes(CUTOVER_PAUSE_DURATION).await?;
-        let remote = match self.wait_for_catch_up(|local| local.link_up).await {
-            Ok(remote) => remote,
+        let old = match self.wait_for_catch_up(|local| local.link_up).await {
+            Ok(old) => old,
             Err(reason) => {
                 self.resume_writes().await;
                 return Err(reason);
@@ -624,7 +495,7 @@ impl ExternalServer {
         // The reply may get lost, because the clients of that hive are disconnected.
         let result = self.server.query(&replicaof_command(RedisAddr::HANDED_OVER)).await;
         match (self.confirm_handover().await, result) {
-            (Some(true), _) => Ok(remote),
+            (Some(true), _) => Ok(old),
             (Some(false), result) => {
                 self.resume_writes().await;
                 let update_advice = "the old server belongs to a hive that continues with another master: update its nodes to the \
@@ -663,7 +534,7 @@ impl ExternalServer {
     async fn probe_hive(&mut self) -> Option<OldHiveState> {
         let query = self.server.connector.connect_and_info();
         let (Ok((_, reply)) | Err(ConnectError::Failed(reply))) =
-            timeout(EXTERNAL_REPLY_TIMEOUT, query).await.ok()?
+            timeout(REPLY_TIMEOUT, query).await.ok()?
         else {
             return None;
         };
@@ -675,13 +546,97 @@ impl ExternalServer {
             }
             _ => {}
         }
-        let remote = classify_reply(&reply).1?.replication;
-        Some(if remote.role == RedisRole::Master {
+        let old = classify_reply(&reply).1?.replication;
+        Some(if old.role == RedisRole::Master {
             OldHiveState::HasMaster
         } else {
             OldHiveState::Detached
         })
     }
+}
+
+/// Connects to the server, and checks that the local Redis can take its data.
+async fn connect_and_validate(
+    locator: &ServerLocator,
+    local: &mut ControlConnection,
+    databases: Option<u32>,
+) -> Result<(ControlConnection, RedisInfo, RedisInfo), String> {
+    let mut server = ControlConnection::new(locator.resolve().await?);
+    let (server_info, local_info) = (server.info().await?, local.info().await?);
+    server.pinned_run_id = Some(server_info.replication.run_id);
+    check_source(&server_info, &local_info, databases)?;
+    Ok((server, server_info, local_info))
+}
+
+/// Whether the local Redis can copy from this server.
+fn check_source(
+    old: &RedisInfo,
+    local_info: &RedisInfo,
+    databases: Option<u32>,
+) -> Result<(), String> {
+    if old.replication.role == RedisRole::Replica {
+        return Err(match old.replication.upstream {
+            Some(RedisAddr::DETACHED | RedisAddr::HANDED_OVER) => {
+                "it accepts no writes since an earlier import: if it has the newest data, \
+                                        run REPLICAOF NO ONE there first"
+                    .to_owned()
+            }
+            Some(master) => format!("it is a replica: import from its master, redis://{master}"),
+            None => {
+                "it is a replica: import from its master, which INFO replication names".to_owned()
+            }
+        });
+    }
+    if old.replication.run_id == local_info.replication.run_id {
+        return Err("it is the Redis of this node".to_owned());
+    }
+    check_compatible(old, local_info, databases)
+}
+
+/// Whether the local Redis can load a whole copy. If it cannot, it notices that when it has discarded its own data.
+/// `databases`: how many it has.
+pub(crate) fn check_compatible(
+    old: &RedisInfo,
+    local_info: &RedisInfo,
+    databases: Option<u32>,
+) -> Result<(), String> {
+    if let Some(count) = databases.filter(|count| old.databases > *count) {
+        let last = old.databases - 1;
+        return Err(format!(
+            "the old server has keys in database {last}, and the Redis of this node has only {count} databases: raise \
+             `databases` on all nodes, and import again"
+        ));
+    }
+    if rdb::can_load_from(local_info, old) {
+        return Ok(());
+    }
+    Err(format!(
+        "it is {}, whose data the {} of this node cannot read: use the same version in the hive, or a newer one",
+        rdb::server_label(old),
+        rdb::server_label(local_info)
+    ))
+}
+
+/// Whether `maxmemory` allows the data. A replica ignores that limit, and a master refuses writes or deletes keys.
+fn check_memory(old: &RedisInfo, local_info: &RedisInfo) -> Result<(), String> {
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+    let (data, max) = (data_bytes(old.memory, old.buffer_bytes), local_info.memory.max);
+    if max > 0 && data > max {
+        return Err(format!(
+            "the data of the old server takes {} MiB of memory, and maxmemory of this node is {} MiB: \
+             raise it on all nodes, during an import with CONFIG SET, because a restart ends the import",
+            mib(data),
+            mib(max)
+        ));
+    }
+    Ok(())
+}
+
+/// What the data of a server takes, without the buffers of its connections. Beyond its `maxmemory` there are only buffers:
+/// otherwise it would evict keys, or refuse writes.
+fn data_bytes(memory: MemoryInfo, buffers: u64) -> u64 {
+    let data = memory.used.saturating_sub(buffers);
+    if memory.max > 0 { data.min(memory.max) } else { data }
 }
 
 #[cfg(test)]
@@ -692,7 +647,7 @@ mod tests {
     #[test]
     fn writes_stay_paused_until_the_cutover_is_complete() {
         assert!(CATCH_UP_POLL_INTERVAL * 10 < CATCH_UP_TIMEOUT);
-        assert!(CATCH_UP_TIMEOUT + EXTERNAL_REPLY_TIMEOUT < CUTOVER_PAUSE_DURATION);
+        assert!(CATCH_UP_TIMEOUT + REPLY_TIMEOUT < CUTOVER_PAUSE_DURATION);
         assert!(
             CATCH_UP_TIMEOUT + HANDOVER_CONFIRM_TIMEOUT < CUTOVER_PAUSE_DURATION
                 && HANDOVER_STABLE_AFTER < HANDOVER_CONFIRM_TIMEOUT

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::{HexId, RedisAddr, ReplId};
+use hive_election::{HexId, ReplId};
 use hive_redis::RedisInfo;
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::connection::{ControlConnection, ServerLocator};
-use super::old_server::{ExternalServer, check_compatible};
-use crate::loader::{FakeMaster, PsyncRequest};
+use super::old_server::{OldServer, check_compatible};
+use crate::fake_master::{FakeMaster, PsyncRequest};
 
 /// After this number of whole copies that the local Redis has not loaded, it will not load the next one either.
 const MAX_LOAD_ATTEMPTS: u32 = 3;
@@ -45,103 +45,26 @@ pub struct ImportRelay {
     disconnect: CancellationToken,
 }
 
-/// What the local Redis has been sent.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RelayProgress {
-    /// The number of bytes.
-    pub bytes: u64,
-    /// The number of whole copies.
-    pub full_syncs: u32,
-    /// The last of them that the local Redis has certainly loaded, because it asked for the writes after it; 0: none.
-    pub loaded_syncs: u32,
-    /// The replication id that the data has now. It changes when the server restarts or another one takes over.
-    pub replid: ReplId,
-    /// Why nothing is sent at present.
-    pub stream_error: Option<String>,
-    /// Why the local Redis gets no copy for a while, although the old server is there.
-    pub load_error: Option<String>,
-}
-
-/// A stream that the old server has begun.
-struct ReplicationStream {
-    stream: BufReader<RedisStream>,
-    /// Its first line.
-    first_line: String,
-    replid: ReplId,
-}
-
-impl ReplicationStream {
-    /// Whether it begins with a whole copy, and does not continue an earlier one.
-    fn is_full_sync(&self) -> bool {
-        self.first_line.starts_with("+FULLRESYNC")
-    }
-}
-
-impl RelayProgress {
-    /// Whether the local Redis has certainly loaded the last whole copy.
-    pub fn is_loaded(&self) -> bool {
-        self.full_syncs > 0 && self.loaded_syncs == self.full_syncs
-    }
-
-    /// Notes with which replication id the local Redis asks for data. Only one that has loaded a copy knows the id of that copy.
-    fn record_psync(&mut self, id: Option<ReplId>) {
-        if self.full_syncs > 0 && id == Some(self.replid) {
-            self.loaded_syncs = self.full_syncs;
-        }
-    }
-}
-
-/// Counts the whole copies in a row that the local Redis has not loaded.
-#[derive(Debug, Default)]
-struct LoadAttempts {
-    failed: u32,
-    /// It has closed the connection of the last one.
-    last_rejected: bool,
-}
-
-/// What follows a request of the local Redis.
-#[derive(Debug, PartialEq, Eq)]
-enum RelayAction {
-    /// It gets the data.
-    Send,
-    /// The import waits, and then sends one more copy: Redis may still have an earlier one, which would be lost with the import.
-    BackOff,
-    /// The import ends.
-    Abort,
-}
-
-impl LoadAttempts {
-    /// `lacks`: Redis asks for a whole copy. `has_copy`: it has loaded one before.
-    fn next_action(&mut self, needs_full_sync: bool, has_copy: bool) -> RelayAction {
-        self.failed = if needs_full_sync { self.failed + u32::from(self.last_rejected) } else { 0 };
-        match has_copy {
-            _ if self.failed < MAX_LOAD_ATTEMPTS => RelayAction::Send,
-            false => RelayAction::Abort,
-            true => {
-                *self = LoadAttempts { failed: MAX_LOAD_ATTEMPTS - 1, last_rejected: false };
-                RelayAction::BackOff
-            }
-        }
-    }
-}
-
-impl ExternalServer {
+impl ImportRelay {
     /// Asks the server for its data. The local Redis will get it at `source`.
     ///
     /// # Errors
     ///
     /// Why the server does not send it, as a sentence.
-    pub async fn open_relay(&self, fake_master: FakeMaster) -> Result<ImportRelay, String> {
-        let first_stream = open_replication_stream(&self.server.connector, "?", "-1").await?;
-        let local = ControlConnection::new(self.local.connector.clone());
+    pub async fn open(
+        old_server: &OldServer,
+        fake_master: FakeMaster,
+    ) -> Result<ImportRelay, String> {
+        let first_stream = open_replication_stream(&old_server.server.connector, "?", "-1").await?;
+        let local = ControlConnection::new(old_server.local.connector.clone());
         let progress = watch::Sender::new(RelayProgress {
             replid: first_stream.replid,
             ..RelayProgress::default()
         });
         Ok(ImportRelay {
-            locator: self.locator.clone(),
+            locator: old_server.locator.clone(),
             local,
-            databases: self.databases,
+            databases: old_server.databases,
             fake_master,
             first_stream: Some(first_stream),
             progress,
@@ -149,17 +72,6 @@ impl ExternalServer {
             data_loss: None,
             disconnect: CancellationToken::new(),
         })
-    }
-}
-
-impl ImportRelay {
-    /// Where the local Redis gets the data.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
-    pub fn addr(&self) -> Result<RedisAddr, String> {
-        self.fake_master.addr().map_err(|error| error.to_string())
     }
 
     /// What has been sent.
@@ -242,37 +154,83 @@ impl ImportRelay {
         if self.progress.borrow().loaded_syncs == 0 {
             return open_replication_stream(&connector, id, offset).await;
         }
-        let (remote, local) =
+        let (old, local) =
             (ControlConnection::new(connector.clone()).info().await?, self.local.info().await?);
-        let remote_ids = replids(&remote);
+        let old_ids = replids(&old);
         // Each request for a whole copy costs that server a fork, so none is sent in vain.
-        if !remote_ids.contains(&local.replication.replid)
-            || self.data_loss.is_some_and(|it| it.matches(remote_ids))
+        if !old_ids.contains(&local.replication.replid)
+            || self.data_loss.is_some_and(|it| it.matches(old_ids))
         {
-            self.check_replaceable(&remote, &local)?;
+            self.check_replaceable(&old, &local)?;
         }
         let stream = open_replication_stream(&connector, id, offset).await?;
         if stream.is_full_sync() {
-            if remote.replication.replid != stream.replid {
+            if old.replication.replid != stream.replid {
                 return Err("the old server is changing its role".to_owned());
             }
-            self.check_replaceable(&remote, &local)?;
+            self.check_replaceable(&old, &local)?;
         }
         Ok(stream)
     }
 
     /// Whether a whole copy of the server may replace the one that the local Redis has, which may be the last one.
-    fn check_replaceable(&mut self, remote: &RedisInfo, local: &RedisInfo) -> Result<(), String> {
-        let compatible = check_compatible(remote, local, self.databases);
+    fn check_replaceable(&mut self, old: &RedisInfo, local: &RedisInfo) -> Result<(), String> {
+        let compatible = check_compatible(old, local, self.databases);
         compatible.map_err(|reason| format!("the old server has changed: {reason}"))?;
         let local_keys = local.replication.keys;
         self.data_loss =
-            DataLoss::detect(self.data_loss, replids(remote), remote.replication.keys, local_keys);
+            DataLoss::detect(self.data_loss, replids(old), old.replication.keys, local_keys);
         let Some(DataLoss { keys, .. }) = self.data_loss else { return Ok(()) };
         Err(format!(
             "the old server has lost data: it returned with {keys} keys, and the copy has {local_keys}. The copy is kept. To copy \
              that server anew, run `redis-hive import abort` and start again"
         ))
+    }
+}
+
+/// What the local Redis has been sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RelayProgress {
+    /// The number of bytes.
+    pub bytes: u64,
+    /// The number of whole copies.
+    pub full_syncs: u32,
+    /// The last of them that the local Redis has certainly loaded, because it asked for the writes after it; 0: none.
+    pub loaded_syncs: u32,
+    /// The replication id that the data has now. It changes when the server restarts or another one takes over.
+    pub replid: ReplId,
+    /// Why nothing is sent at present.
+    pub stream_error: Option<String>,
+    /// Why the local Redis gets no copy for a while, although the old server is there.
+    pub load_error: Option<String>,
+}
+
+impl RelayProgress {
+    /// Whether the local Redis has certainly loaded the last whole copy.
+    pub fn is_loaded(&self) -> bool {
+        self.full_syncs > 0 && self.loaded_syncs == self.full_syncs
+    }
+
+    /// Notes with which replication id the local Redis asks for data. Only one that has loaded a copy knows the id of that copy.
+    fn record_psync(&mut self, id: Option<ReplId>) {
+        if self.full_syncs > 0 && id == Some(self.replid) {
+            self.loaded_syncs = self.full_syncs;
+        }
+    }
+}
+
+/// A stream that the old server has begun.
+struct ReplicationStream {
+    stream: BufReader<RedisStream>,
+    /// Its first line.
+    first_line: String,
+    replid: ReplId,
+}
+
+impl ReplicationStream {
+    /// Whether it begins with a whole copy, and does not continue an earlier one.
+    fn is_full_sync(&self) -> bool {
+        self.first_line.starts_with("+FULLRESYNC")
     }
 }
 
@@ -340,28 +298,57 @@ async fn relay_stream(
     tokio::select! { local_closed = to_replica => local_closed, () = to_master => true }
 }
 
-/// A server that has lost the data. It stays refused when clients fill it again.
-#[derive(Clone, Copy)]
-pub(super) struct DataLoss {
-    replid: ReplId,
-    /// The number of its keys when that was last noticed.
-    pub keys: u64,
+/// Counts the whole copies in a row that the local Redis has not loaded.
+#[derive(Debug, Default)]
+struct LoadAttempts {
+    failed: u32,
+    /// It has closed the connection of the last one.
+    last_rejected: bool,
 }
 
-/// The replication ids of a server: the present one, and the one before its last failover.
-pub(super) fn replids(server: &RedisInfo) -> [ReplId; 2] {
-    [server.replication.replid, server.replication.replid2]
+/// What follows a request of the local Redis.
+#[derive(Debug, PartialEq, Eq)]
+enum RelayAction {
+    /// It gets the data.
+    Send,
+    /// The import waits, and then sends one more copy: Redis may still have an earlier one, which would be lost with the import.
+    BackOff,
+    /// The import ends.
+    Abort,
+}
+
+impl LoadAttempts {
+    /// `lacks`: Redis asks for a whole copy. `has_copy`: it has loaded one before.
+    fn next_action(&mut self, needs_full_sync: bool, has_copy: bool) -> RelayAction {
+        self.failed = if needs_full_sync { self.failed + u32::from(self.last_rejected) } else { 0 };
+        match has_copy {
+            _ if self.failed < MAX_LOAD_ATTEMPTS => RelayAction::Send,
+            false => RelayAction::Abort,
+            true => {
+                *self = LoadAttempts { failed: MAX_LOAD_ATTEMPTS - 1, last_rejected: false };
+                RelayAction::BackOff
+            }
+        }
+    }
+}
+
+/// A server that has lost the data. It stays refused when clients fill it again.
+#[derive(Clone, Copy)]
+struct DataLoss {
+    replid: ReplId,
+    /// The number of its keys when that was last noticed.
+    keys: u64,
 }
 
 impl DataLoss {
     /// Whether the server with these replication ids is the one that has lost the data, perhaps after a failover.
-    pub fn matches(self, replids: [ReplId; 2]) -> bool {
+    fn matches(self, replids: [ReplId; 2]) -> bool {
         replids.contains(&self.replid)
     }
 
     /// Whether a server with this number of keys has lost data that the local Redis still has: less than half of them is left, or
     /// was left when it was noticed `before`.
-    pub fn detect(
+    fn detect(
         previous: Option<DataLoss>,
         replids: [ReplId; 2],
         keys: u64,
@@ -375,9 +362,13 @@ impl DataLoss {
     }
 }
 
+/// The replication ids of a server: the present one, and the one before its last failover.
+fn replids(server: &RedisInfo) -> [ReplId; 2] {
+    [server.replication.replid, server.replication.replid2]
+}
+
 #[cfg(test)]
 mod tests {
-    use hive_election::HexId;
 
     use super::*;
 

@@ -4,20 +4,22 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hive_election::AdminResult;
-use hive_http::{AdminError, client};
+use hive_http::client;
+use hive_redis::client::{ConnectError, Endpoint};
+use hive_redis::{RedisInfo, classify_reply};
 use hive_secrets::Keyring;
 use hive_status::Status;
 use hive_status::problem::{Code, Problem};
 use secrecy::ExposeSecret;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 use zeroize::Zeroizing;
 
-use super::old_server::{ExternalAddress, ExternalServer, ImportedCopyState, REOPEN_COMMANDS};
-use super::{DataReplacer, ImportTask, old_server};
-use crate::import::api::{ImportPhase, ImportStatus, StartImport, WATCH_PATH, WatchCutover};
+use super::api::WATCH_PATH;
+use super::connection::{OldServerAddress, REPLY_TIMEOUT};
+use super::messages::{ImportPhase, ImportStatus, StartImport, WatchCutover};
+use super::old_server::{OldServer, REOPEN_COMMANDS};
+use crate::replacer::DataReplacer;
 
 /// How long another node may take to connect to the old server. Nobody waits yet.
 const WATCH_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +50,7 @@ impl PeerHttpClient {
         &self,
         status: &Status,
         options: &StartImport,
-        old_address: &ExternalAddress,
+        old_address: &OldServerAddress,
         hold: Duration,
     ) -> Result<IpAddr, String> {
         let local = status.redis.addr.zip(status.redis.run_id.clone());
@@ -93,7 +95,7 @@ pub(super) struct CutoverWatcher {
     replacer: DataReplacer,
     status: watch::Sender<ImportStatus>,
     problem: watch::Sender<Option<Problem>>,
-    old_server: ExternalServer,
+    old_server: OldServer,
     from: String,
     /// The Redis that has the imported data.
     redis: SocketAddr,
@@ -103,46 +105,46 @@ pub(super) struct CutoverWatcher {
     restores_before: u64,
 }
 
-impl ImportTask {
-    /// Begins to watch the cutover of another node.
-    pub(super) async fn start_watcher(
-        &self,
+/// What is left of a copy whose node was lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ImportedCopyState {
+    /// That Redis has ended, or has other data.
+    Lost,
+    /// It is there.
+    Present,
+    /// That Redis does not answer.
+    Unknown,
+}
+
+impl CutoverWatcher {
+    /// Connects to the old server. The watcher reports a failed cutover to `status` and `problem`.
+    pub async fn connect(
+        replacer: DataReplacer,
+        status: watch::Sender<ImportStatus>,
+        problem: watch::Sender<Option<Problem>>,
         request: WatchCutover,
-    ) -> Result<(String, AbortOnDropHandle<()>), AdminError> {
-        let unusable = |reason: String| (AdminResult::Ineligible, reason);
-        let address = ExternalAddress::parse(&request.old.from).map_err(unusable)?;
-        let ca = request.old.ca.as_deref().map(str::as_bytes);
-        let connected = old_server::connect_external(
-            &self.replacer.loader,
-            &address,
-            request.old.password.clone(),
-            ca,
-        )
-        .await;
-        let watcher = CutoverWatcher {
-            replacer: self.replacer.clone(),
-            status: self.status.clone(),
-            problem: self.problem.clone(),
-            old_server: connected.map_err(unusable)?,
+    ) -> Result<CutoverWatcher, String> {
+        let StartImport { from, password, ca, .. } = request.old;
+        let address = OldServerAddress::parse(&from)?;
+        let ca = ca.as_deref().map(str::as_bytes);
+        let old_server = OldServer::connect(&replacer.redis, &address, password, ca).await?;
+        let restores_before =
+            replacer.status.borrow().master_server().map_or(0, |master| master.restores);
+        Ok(CutoverWatcher {
+            replacer,
+            status,
+            problem,
+            old_server,
             from: address.to_string(),
             redis: request.redis,
             run_id: request.run_id,
             hold: Duration::from_secs(request.hold),
-            restores_before: self
-                .replacer
-                .status
-                .borrow()
-                .master_server()
-                .map_or(0, |master| master.restores),
-        };
-        let task = AbortOnDropHandle::new(tokio::spawn(watcher.run()));
-        Ok((format!("watching the cutover of {}", request.redis.ip()), task))
+            restores_before,
+        })
     }
-}
 
-impl CutoverWatcher {
     /// Watches until the hive has the data twice, or the import has ended otherwise.
-    async fn run(mut self) {
+    pub async fn run(mut self) {
         let started_at = Instant::now();
         let (mut closed_since, mut answered_at) = (None, Instant::now());
         loop {
@@ -155,13 +157,7 @@ impl CutoverWatcher {
                     continue;
                 }
             }
-            let remains = old_server::probe_imported_copy(
-                &self.replacer.loader,
-                self.redis,
-                &self.run_id,
-                self.old_server.last_replication(),
-            )
-            .await;
+            let copy_state = self.probe_imported_copy().await;
             let is_closed = self.old_server.is_detached().await;
             if is_closed.is_ok() {
                 answered_at = Instant::now();
@@ -174,7 +170,7 @@ impl CutoverWatcher {
                 Err(_) => {}
                 // The importing node may have failed to end the pause of the writers.
                 Ok(false)
-                    if remains == ImportedCopyState::Lost
+                    if copy_state == ImportedCopyState::Lost
                         || started_at.elapsed() >= CUTOVER_TIMEOUT =>
                 {
                     break self.old_server.resume_writes().await;
@@ -182,13 +178,29 @@ impl CutoverWatcher {
                 Ok(false) => closed_since = None,
                 Ok(true) => {
                     let since = *closed_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() >= ELECTION_GRACE && self.try_undo_cutover(remains).await {
+                    if since.elapsed() >= ELECTION_GRACE && self.try_undo_cutover(copy_state).await
+                    {
                         break;
                     }
                 }
             }
         }
         self.problem.send_replace(None);
+    }
+
+    /// Asks the importing Redis whether it still has the data of the old server.
+    async fn probe_imported_copy(&self) -> ImportedCopyState {
+        let endpoint = Endpoint { host: self.redis.ip().to_string(), port: self.redis.port() };
+        let connector = self.replacer.redis.connector(endpoint, "import-");
+        let info = match timeout(REPLY_TIMEOUT, connector.connect_and_info()).await {
+            Ok(Err(ConnectError::Refused)) => return ImportedCopyState::Lost,
+            Ok(Ok((_, reply))) => classify_reply(&reply).1,
+            _ => None,
+        };
+        let Some(RedisInfo { replication, .. }) = info else { return ImportedCopyState::Unknown };
+        let is_same = replication.run_id.to_string() == self.run_id
+            && replication.shares_replid(self.old_server.last_replication());
+        if is_same { ImportedCopyState::Present } else { ImportedCopyState::Lost }
     }
 
     /// The importing node may have died while the clients of the old server waited.
@@ -211,12 +223,12 @@ impl CutoverWatcher {
 
     /// The old server refuses writes, and the hive does not have its data. Lets that server accept writes again if no node can
     /// have the data any more: even a node that was only stopped for a while. Returns whether that is done.
-    async fn try_undo_cutover(&mut self, remains: ImportedCopyState) -> bool {
+    async fn try_undo_cutover(&mut self, copy_state: ImportedCopyState) -> bool {
         let (node, from) = (self.redis.ip(), &self.from);
         let mut text = format!(
             "{node} was lost in the cutover, and the hive does not have the data of {from}"
         );
-        if remains == ImportedCopyState::Lost {
+        if copy_state == ImportedCopyState::Lost {
             text = self.old_server.roll_back(text).await;
             if self.old_server.is_detached().await == Ok(false) {
                 text.push_str(". That server accepts writes again: import again");

@@ -8,42 +8,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_http::serve::HttpContext;
-use hive_http::{HttpResponse, RoutedReply, asks, query_parameter};
+use hive_http::{HttpResponse, asks, query_parameter};
 use hive_redis::rdb::RdbChunk;
-use hive_status::requester::Requester;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{interval, timeout};
 
-/// The path of the request.
+use super::RestoreRequest;
+
 pub const RESTORE_PATH: &str = "/restore";
 /// A client that sends nothing for this long has left.
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the connection is marked as used: more often than the server checks it.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// Number of pieces of the file between the client and Redis.
-const UPLOAD_QUEUE_CHUNKS: usize = 4;
 /// The longest name of a file that is written to the log and the journal.
 const MAX_FILE_NAME_CHARS: usize = 100;
-
-/// A file for the node.
-#[derive(Debug)]
-pub struct RestoreRequest {
-    /// The hive for which it is meant.
-    pub hive: String,
-    /// Its name, for people.
-    pub file: String,
-    /// The person or program behind it.
-    pub requester: Requester,
-    /// The present data may be discarded without a copy.
-    pub discard: bool,
-    /// Takes the channel into which the content is written. Until then the client waits.
-    pub start_upload: oneshot::Sender<mpsc::Sender<RdbChunk>>,
-    /// The channel for the result. It is closed when the client no longer waits.
-    pub reply: oneshot::Sender<RoutedReply>,
-}
 
 /// Forwards files to the node, one at a time.
 #[derive(Clone, Debug)]
@@ -130,9 +111,4 @@ async fn forward_body(mut body: Incoming, sender: mpsc::Sender<RdbChunk>) {
             Ok(Some(Err(_))) | Err(_) => return,
         }
     }
-}
-
-/// The queue for the content of a file.
-pub fn upload_channel() -> (mpsc::Sender<RdbChunk>, mpsc::Receiver<RdbChunk>) {
-    mpsc::channel(UPLOAD_QUEUE_CHUNKS)
 }

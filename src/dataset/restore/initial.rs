@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, InitialData};
@@ -16,12 +15,11 @@ use hive_status::{RedisStatus, ReportedCopyState, ReportedRole, RestoreFromStatu
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
-use super::{DataReplacer, RestoreTask, flatten_reply, read_file_head};
+use super::{check_loadable, load_file, read_file_head, upload_channel};
 use crate::backup::store::{BackupFile, BackupStore};
-use crate::replacer::DataChange;
-use crate::restore::api::upload_channel;
+use crate::fake_master::FakeMaster;
+use crate::replacer::{DataChange, DataReplacer, flatten_reply};
 
 /// How often the nodes are compared while the hive is empty.
 const BACKUP_SEARCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,55 +30,8 @@ const LOAD_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// It doubles this often.
 const MAX_RETRY_DOUBLINGS: u32 = 4;
 
-/// The search for the first data of an empty hive. It lasts as long as the node, because all servers may restart empty.
 pub struct InitialRestore {
-    status: watch::Receiver<Option<RestoreFromStatus>>,
-    problem: watch::Receiver<Option<Problem>>,
-    _task: Option<AbortOnDropHandle<()>>,
-}
-
-impl InitialRestore {
-    /// `dir`: `--restore-from`; `port`: where all nodes answer HTTP.
-    pub fn start(
-        replacer: DataReplacer,
-        dir: Option<&Path>,
-        name: &str,
-        port: u16,
-    ) -> InitialRestore {
-        let (status_tx, status_rx) = watch::channel(dir.map(|_| RestoreFromStatus::default()));
-        let (problem_tx, problem) = watch::channel(None);
-        let task = dir.map(|dir| {
-            let store = BackupStore::new(dir.to_owned(), name, "", 1);
-            let (task, failures) = (RestoreTask(replacer), BTreeMap::new());
-            let (had_backup, last_logged) = (false, String::new());
-            let search = InitialRestoreTask {
-                restorer: task,
-                store,
-                port,
-                status: status_tx,
-                problem: problem_tx,
-                failures,
-                had_backup,
-                last_logged,
-            };
-            AbortOnDropHandle::new(tokio::spawn(search.run()))
-        });
-        InitialRestore { status: status_rx, problem, _task: task }
-    }
-
-    /// What this node reports to the others.
-    pub fn status(&self) -> Option<RestoreFromStatus> {
-        self.status.borrow().clone()
-    }
-
-    /// Why the hive does not begin, if people have to decide.
-    pub fn problem(&self) -> Option<Problem> {
-        self.problem.borrow().clone()
-    }
-}
-
-struct InitialRestoreTask {
-    restorer: RestoreTask,
+    replacer: DataReplacer,
     store: BackupStore,
     port: u16,
     status: watch::Sender<Option<RestoreFromStatus>>,
@@ -113,11 +64,33 @@ struct DiskData {
     keys: u64,
 }
 
-impl InitialRestoreTask {
-    async fn run(mut self) {
+impl InitialRestore {
+    /// `port` is the HTTP port of all nodes. The search reports to `status` and `problem`.
+    pub fn new(
+        replacer: DataReplacer,
+        store: BackupStore,
+        port: u16,
+        status: watch::Sender<Option<RestoreFromStatus>>,
+        problem: watch::Sender<Option<Problem>>,
+    ) -> InitialRestore {
+        status.send_replace(Some(RestoreFromStatus::default()));
+        InitialRestore {
+            replacer,
+            store,
+            port,
+            status,
+            problem,
+            failures: BTreeMap::new(),
+            had_backup: false,
+            last_logged: String::new(),
+        }
+    }
+
+    /// Runs as long as the node, because all Redis servers may restart empty at any time.
+    pub async fn run(mut self) {
         loop {
             sleep(BACKUP_SEARCH_INTERVAL).await;
-            let status = self.restorer.0.status.borrow().clone();
+            let status = self.replacer.status.borrow().clone();
             if status.master.is_some() || hive_has_data(&status) {
                 self.had_backup = false;
                 self.failures.clear();
@@ -218,7 +191,7 @@ impl InitialRestoreTask {
 
     /// Lets the hive begin without a backup.
     async fn bootstrap_without_backup(&self, first_data: InitialData) -> Result<(), String> {
-        let result = self.restorer.0.submit(AdminRequest::Bootstrap(first_data)).await;
+        let result = self.replacer.submit(AdminRequest::Bootstrap(first_data)).await;
         let reply = result.map_err(|(_, reason)| reason)?.await;
         flatten_reply(reply).map(drop).map_err(|(_, reason)| reason)
     }
@@ -300,13 +273,14 @@ impl InitialRestoreTask {
     }
 
     async fn bootstrap_from_backup(&self, status: &Status, backup: BackupFile) -> AdminReply {
-        if BackupStore::age(&backup).is_none() {
-            let reason = "its time is in the future: correct the clock, or write the right time into the name of the file";
+        if backup.age().is_none() {
+            let reason = "its time is in the future: correct the clock, or write the right time \
+                          into the name of the file";
             return Err((AdminResult::Failed, reason.to_owned()));
         }
         let conflict = |reason: String| (AdminResult::Conflict, reason);
-        let replacer = &self.restorer.0;
-        let source = replacer.loader.listen().await.map_err(conflict)?;
+        let replacer = &self.replacer;
+        let fake_master = FakeMaster::listen(&replacer.redis.access).await.map_err(conflict)?;
         let (parts_tx, mut parts) = upload_channel();
         let (store, name) = (self.store.clone(), backup.name.clone());
         let sent = spawn_blocking(move || store.send(&backup, &parts_tx));
@@ -318,13 +292,11 @@ impl InitialRestoreTask {
         let metadata =
             RdbMetadata::parse(head.bytes.get(..MAX_METADATA_BYTES).unwrap_or(&head.bytes));
         let metadata = metadata.map_err(|error| (AdminResult::Ineligible, error.to_string()))?;
-        replacer
-            .loader
-            .check_loadable(&metadata, true)
+        check_loadable(&replacer.redis_status.borrow(), &metadata, true)
             .map_err(|reason| (AdminResult::Failed, reason))?;
         let make_request =
             |from, replid| AdminRequest::Bootstrap(InitialData::Backup { from, replid });
-        self.restorer.load(source, head, parts, make_request).await?;
+        load_file(replacer, fake_master, head, parts, make_request).await?;
         let description =
             format!("{} loaded {name} into the empty hive (--restore-from)", status.node);
         let change = DataChange { kind: "restored", description, requester: Requester::default() };

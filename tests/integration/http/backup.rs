@@ -1,6 +1,6 @@
 //! `GET /backup`: needs the secret, and never looks complete if the copy is not.
 
-use hive_dataset::backup::api::{BackupDownload, BackupLookup};
+use hive_dataset::backup::{BackupDownload, BackupLookup};
 use hive_redis::rdb::RdbChunk;
 
 use super::*;

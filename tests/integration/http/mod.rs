@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_dataset::backup::api::BackupRequest;
+use hive_dataset::backup::BackupRequest;
 use hive_election::{AdminRequest, AdminResult};
 use hive_http::{AdminCall, AdminResponseBody, HttpServer, Liveness};
 use hive_secrets::{Keyring, Secrets};

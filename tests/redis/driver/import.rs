@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::spawn;
 
-use hive_dataset::import::old_server::ExternalAddress;
-use hive_dataset::loader::RdbLoader;
+use hive_dataset::import::{OldServer, OldServerAddress};
 use hive_election::{RedisAddr, RedisRole};
 use hive_test_support::redis_driver::{RedisDriverHarness, soon};
 use hive_test_support::redis_server::{RedisServer, unused_address};
@@ -22,16 +21,10 @@ async fn a_cutover_that_was_suspended_does_not_hold_writers() {
     own.query(&["REPLICAOF", &old.addr.ip.to_string(), &old.addr.port.to_string()]);
     soon("its copy is complete", || own.replication_info().link_up.then_some(())).await;
     let driver = RedisDriverHarness::for_addr(own.addr);
-    let address = ExternalAddress::parse(&format!("redis://{}", relay_with_uptime_jump(&old)))
+    let address = OldServerAddress::parse(&format!("redis://{}", relay_with_uptime_jump(&old)))
         .expect("an address");
-    let mut met = hive_dataset::import::old_server::connect_external(
-        &RdbLoader::new(&driver.redis),
-        &address,
-        None,
-        None,
-    )
-    .await
-    .expect("a server");
+    let mut met =
+        OldServer::connect(driver.redis.settings(), &address, None, None).await.expect("a server");
     let reason = met.stop_writes(true).await.expect_err("it took too long");
     assert!(reason.contains("this node was suspended"), "{reason}");
     assert_eq!(old.replication_info().role, RedisRole::Master);
