@@ -8,7 +8,8 @@ mod client;
 #[allow(dead_code)]
 mod figures;
 use hive_test_support::chaos::network;
-use hive_test_support::process;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{process, wait};
 #[path = "../proxy/load.rs"]
 #[allow(dead_code)]
 mod requests;
@@ -23,7 +24,7 @@ mod ways;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Parser;
 use client::WriterClient;
@@ -33,8 +34,6 @@ use hive_test_support::dns::SERVICE;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, find_redis_server};
 use redis_hive::cli::dev::process::ChildProcess;
 
-/// The longest wait for anything that should take a second or two.
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// Writes of a client before its machine vanishes, and after it.
 const WRITES_PER_PHASE: u64 = 100;
 
@@ -105,7 +104,7 @@ fn start_proxy(hive: &ChaosHive, dir: &Path) -> Result<(ChildProcess, SocketAddr
     let args = ["proxy", "--service", SERVICE, "--dns-server", &dns];
     let process =
         ChildProcess::start(exe, exe, args, dir.join("proxy.log")).map_err(|e| e.to_string())?;
-    wait("the proxy listens", || TcpStream::connect(addr).is_ok())?;
+    wait::try_within("the proxy listens", TIMEOUT, || TcpStream::connect(addr).is_ok())?;
     Ok((process, addr))
 }
 
@@ -134,17 +133,6 @@ fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], St
 fn wait_for_writes(clients: &[WriterClient]) -> Result<(), String> {
     clients.iter().try_for_each(|client| {
         let target = client.acked_count() + WRITES_PER_PHASE;
-        wait("writes go on", || client.acked_count() >= target)
+        wait::try_within("writes go on", TIMEOUT, || client.acked_count() >= target)
     })
-}
-
-fn wait(description: &str, mut condition: impl FnMut() -> bool) -> Result<(), String> {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        if Instant::now() >= deadline {
-            return Err(format!("{TIMEOUT:?} have passed without: {description}"));
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    Ok(())
 }

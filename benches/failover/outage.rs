@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hive_test_support::clients::missing_keys_at;
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::client::{WriteHistory, WriterClient};
@@ -58,15 +58,15 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
     fault.inject(hive, host);
     let injection_time = fault_at.elapsed();
     wait_for_writes(&clients);
-    let after = wait_until("the others agree on another leader", TIMEOUT, || {
+    let after = wait::until("the others agree on another leader", || {
         hive.agreement(&others)
             .filter(|agreed| agreed.epoch > before.epoch && agreed.leader != host)
     });
     assert_eq!(after.master == before.master, !fault.changes_master(), "{}", fault.description);
     if fault.exits_after_drain() {
-        wait_until("the stopping hive has ended", TIMEOUT, || {
+        wait::until("the stopping hive has ended", || {
             let node = hive.node(host).expect("the node exists");
-            (!node.is_running(NodePart::Sidecar)).then_some(())
+            !node.is_running(NodePart::Sidecar)
         });
     }
     wait_for_writes(&clients);
@@ -107,7 +107,7 @@ pub fn reset_hive(hive: &mut TestHive) -> Agreement {
 
 /// Waits until all agree, all copies are current, and the leader is beside its master.
 pub fn wait_until_healthy(hive: &mut TestHive) -> Agreement {
-    wait_until("a leader beside its master", TIMEOUT, || {
+    wait::until("a leader beside its master", || {
         let agreed = hive.wait_until_stable();
         (agreed.leader == agreed.master).then_some(agreed)
     })
@@ -118,7 +118,7 @@ fn flush_all(hive: &TestHive, agreed: Agreement) {
     let mut connection =
         hive.connect(hive.redis_addr(agreed.master)).expect("connect to the master");
     redis::cmd("FLUSHALL").exec(&mut connection).expect("FLUSHALL");
-    wait_until("both replicas are empty", TIMEOUT, || {
+    wait::until("both replicas are empty", || {
         let replica_count =
             redis::cmd("WAIT").arg(2).arg(500).query::<usize>(&mut connection).ok()?;
         (replica_count == 2).then_some(())
@@ -129,12 +129,8 @@ fn flush_all(hive: &TestHive, agreed: Agreement) {
 pub fn wait_for_writes(clients: &[WriterClient]) {
     let targets: Vec<u64> =
         clients.iter().map(|client| client.acked_count() + WRITES_PER_PHASE).collect();
-    wait_until("every client writes", TIMEOUT, || {
-        clients
-            .iter()
-            .zip(&targets)
-            .all(|(client, target)| client.acked_count() >= *target)
-            .then_some(())
+    wait::until("every client writes", || {
+        clients.iter().zip(&targets).all(|(client, target)| client.acked_count() >= *target)
     });
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::hive::{HiveOptions, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{HiveOptions, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::client::WriterClient;
@@ -23,8 +23,8 @@ pub fn measure_first_write(options: &dyn Fn(&mut HiveOptions)) -> (Duration, Dur
     let mut clients: Vec<WriterClient> = (1..=3)
         .map(|host| WriterClient::start(&format!("c{host}"), vec![hive.write_addr(host)]))
         .collect();
-    wait_until("every proxy takes writes", TIMEOUT, || {
-        clients.iter().all(|client| client.acked_count() > 0).then_some(())
+    wait::until("every proxy takes writes", || {
+        clients.iter().all(|client| client.acked_count() > 0)
     });
     let first_acks = clients.iter_mut().filter_map(|client| client.stop().acked.first().copied());
     let delays: Vec<Duration> = first_acks.map(|(at, _)| at - started).collect();

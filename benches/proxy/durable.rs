@@ -4,8 +4,9 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{
     LocalHive, LocalHiveOptions, PROXY_PORT, REDIS_PORT, find_redis_server,
 };
@@ -165,23 +166,17 @@ impl RunningHive {
         for host in HOSTS {
             hive.start_with(host, &[&format!("--member-name=n{host}")], &[])?;
         }
-        let deadline = Instant::now() + STARTUP_TIMEOUT;
-        while Instant::now() < deadline {
-            for host in HOSTS {
-                let node = hive.node(host)?;
-                let (redis, proxy) = (node.addr(REDIS_PORT), node.addr(PROXY_PORT));
-                let has_both_replicas =
-                    talk::info_number(redis, "connected_slaves").is_ok_and(|count| count == 2);
-                if has_both_replicas && Exchange::set(SMALL_VALUE_BYTES).run_once(proxy).is_ok() {
-                    let replica = if host == HOSTS[0] { HOSTS[1] } else { HOSTS[0] };
-                    return Ok(Ok(RunningHive { paths, hive, master: host, replica }));
-                }
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        Err(io::Error::other(format!(
-            "{flags}: no master with two replicas after {STARTUP_TIMEOUT:?}"
-        )))
+        let is_master = |host: &u8| {
+            let addr = |port| std::net::SocketAddr::from((hive.ip(*host), port));
+            talk::info_number(addr(REDIS_PORT), "connected_slaves").is_ok_and(|count| count == 2)
+                && Exchange::set(SMALL_VALUE_BYTES).run_once(addr(PROXY_PORT)).is_ok()
+        };
+        let description = format!("{flags}: a master with two replicas");
+        let master =
+            wait::try_within(&description, STARTUP_TIMEOUT, || HOSTS.into_iter().find(is_master))
+                .map_err(io::Error::other)?;
+        let replica = if master == HOSTS[0] { HOSTS[1] } else { HOSTS[0] };
+        Ok(Ok(RunningHive { paths, hive, master, replica }))
     }
 
     /// All loads on this way.

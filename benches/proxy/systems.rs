@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{
     LocalHive, LocalHiveOptions, NodePart, PROXY_PORT, REDIS_PORT, find_redis_server,
 };
@@ -26,8 +26,6 @@ pub const BARE: &str = "bare";
 /// The hive with a lease, and a witness beside it.
 pub const LEASED: &str = "hive-quorum";
 
-/// How long a system may take to serve.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Where the first peer listens; each has the next port.
 const FIRST_PORT: u16 = 7001;
 /// Connections beside the idle ones.
@@ -234,16 +232,9 @@ impl System {
     }
 
     fn wait_until_serving(&mut self) -> io::Result<()> {
-        let deadline = Instant::now() + STARTUP_TIMEOUT;
-        while let Err(error) = Exchange::ping().run_once(self.addr) {
-            if Instant::now() > deadline {
-                let log = self.log_tail();
-                let message = format!("{} does not serve: {error}\n{log}", self.name);
-                return Err(io::Error::other(message));
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        Ok(())
+        let description = format!("{} serves", self.name);
+        wait::try_within(&description, wait::TIMEOUT, || Exchange::ping().run_once(self.addr))
+            .map_err(|message| io::Error::other(format!("{message}\n{}", self.log_tail())))
     }
 
     /// The end of its log.

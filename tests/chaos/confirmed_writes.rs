@@ -2,12 +2,13 @@
 //! meanwhile.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_test_support::chaos::hive::connect;
 use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::wait;
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
@@ -100,18 +101,10 @@ fn wait_for_successor(chaos: &ChaosRun, nodes: &[u8]) -> Result<(u8, u8), String
             .status(*host)
             .is_some_and(|s| s["role"] == "follower" && s["redis"]["current"] == true)
     };
-    let start = Instant::now();
-    while start.elapsed() < RECOVERY_TIMEOUT {
-        if let [one, two] = *nodes {
-            for (leader, other) in [(one, two), (two, one)] {
-                if leads(&leader) && in_sync(&other) {
-                    return Ok((leader, other));
-                }
-            }
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Err(format!("none of {nodes:?} leads with a replica after {RECOVERY_TIMEOUT:?}"))
+    wait::try_within(&format!("one of {nodes:?} leads with a replica"), RECOVERY_TIMEOUT, || {
+        let [one, two] = *nodes else { return None };
+        [(one, two), (two, one)].into_iter().find(|(leader, other)| leads(leader) && in_sync(other))
+    })
 }
 
 fn replication_offset(chaos: &ChaosRun, host: u8) -> Result<u64, String> {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use hive_test_support::chaos::hive::launch;
 use hive_test_support::chaos::monitor;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use crate::step::{
@@ -254,17 +255,9 @@ fn foreign_redis_takes_address(chaos: &mut ChaosRun) -> StepResult {
     let args = ["--port", "6379", "--bind", "0.0.0.0", "--protected-mode", "no", "--save", ""];
     let args = args.iter().map(std::ffi::OsString::from).collect();
     let foreign_redis = stringify_error(launch(host, Path::new(&server), args, log))?;
-    let start = Instant::now();
-    let set = |chaos: &ChaosRun| -> redis::RedisResult<()> {
-        let mut redis = chaos.hive.redis(host)?;
-        redis::cmd("SET").arg("of a stranger").arg(1).exec(&mut redis)
-    };
-    while let Err(e) = set(chaos) {
-        if start.elapsed() > RECOVERY_TIMEOUT {
-            return Err(format!("the stranger does not start: {e}"));
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait::try_within("the foreign Redis starts", RECOVERY_TIMEOUT, || {
+        redis::cmd("SET").arg("of a stranger").arg(1).exec(&mut chaos.hive.redis(host)?)
+    })?;
     chaos.sleep_between(1500, 2500);
     chaos.hive.wait_until_stable(RECOVERY_TIMEOUT)?;
     let mut redis = chaos.hive.redis(host).map_err(|e| e.to_string())?;

@@ -1,7 +1,7 @@
 //! Partitions, loss, delay, and a DNS that is wrong, late or silent.
 
 use std::ffi::OsString;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_test_support::chaos::history::now_us;
 use hive_test_support::chaos::hive::launch;
@@ -9,6 +9,7 @@ use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::{Ports, nft};
 use hive_test_support::chaos::workload::writer_uses_shared_pool;
 use hive_test_support::dns::DnsFault;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -207,22 +208,12 @@ fn block_leader_redis_port(chaos: &mut ChaosRun) -> StepResult {
         }
     }))?;
     let old_master = format!("{}:", network::node_ip(before.master));
-    let start = Instant::now();
-    let mut moved = false;
-    while !moved && start.elapsed() < UNREACHABLE_MASTER_TIMEOUT {
-        chaos.sleep_between(50, 50);
+    let moved = wait::try_within("a reachable master", UNREACHABLE_MASTER_TIMEOUT, || {
         let status = chaos.hive.status(before.leader);
-        moved = status
-            .is_some_and(|s| s["master"].as_str().is_some_and(|m| !m.starts_with(&old_master)));
-    }
+        status.is_some_and(|s| s["master"].as_str().is_some_and(|m| !m.starts_with(&old_master)))
+    });
     stringify_error(chaos.hive.network.update(|net| net.heal()))?;
-    if moved {
-        Ok(())
-    } else {
-        Err(format!(
-            "after {UNREACHABLE_MASTER_TIMEOUT:?} the master is still the one that nobody reaches"
-        ))
-    }
+    moved
 }
 
 fn block_follower_redis_port(chaos: &mut ChaosRun) -> StepResult {

@@ -1,6 +1,8 @@
 //! Planned changes: pods that are told to stop and are replaced. They may cost nothing.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use hive_test_support::wait;
 
 use crate::step::{
     AllowedLoss, ChaosRun, ChaosStep, RECOVERY_TIMEOUT, SLOW_RECOVERY_TIMEOUT, StepResult,
@@ -60,14 +62,9 @@ fn stop_pod(chaos: &mut ChaosRun, host: u8) -> StepResult {
 
 /// Waits for the pod's readiness.
 fn wait_until_ready(chaos: &ChaosRun, host: u8) -> StepResult {
-    let start = Instant::now();
-    while !chaos.hive.is_ready(host) {
-        if start.elapsed() > SLOW_RECOVERY_TIMEOUT {
-            return Err(format!("the pod {host} is not ready after {SLOW_RECOVERY_TIMEOUT:?}"));
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
+    wait::try_within(&format!("pod {host} is ready"), SLOW_RECOVERY_TIMEOUT, || {
+        chaos.hive.is_ready(host)
+    })
 }
 
 fn repeat_switchover(chaos: &mut ChaosRun) -> StepResult {
@@ -86,17 +83,12 @@ fn repeat_switchover(chaos: &mut ChaosRun) -> StepResult {
 
 /// A follower that has not yet got a value of 1 MiB is refused; a moment later it has.
 fn request_switchover(chaos: &mut ChaosRun, host: u8) -> StepResult {
-    let start = Instant::now();
-    loop {
+    wait::try_within("a follower has caught up", RECOVERY_TIMEOUT, || {
         match chaos.hive.run_cli(host, &["switchover"]) {
-            Err(reason)
-                if reason.contains("bytes behind") && start.elapsed() < RECOVERY_TIMEOUT =>
-            {
-                chaos.sleep_between(50, 100)
-            }
-            other => return other.map(|_| ()),
+            Err(reason) if reason.contains("bytes behind") => Err(reason),
+            other => Ok(other.map(|_| ())),
         }
-    }
+    })?
 }
 
 fn stop_and_replace_leader(chaos: &mut ChaosRun) -> StepResult {

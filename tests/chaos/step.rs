@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_test_support::chaos::history::{AckedWrite, FaultRecord, Observations, now_us};
 use hive_test_support::chaos::hive::{Agreement, ChaosHive, HiveSettings, connect};
@@ -12,6 +12,7 @@ use hive_test_support::chaos::registers::REGISTERS;
 use hive_test_support::chaos::workload::{LoadConfig, Workload};
 use hive_test_support::chaos::{history, network, registers};
 use hive_test_support::rng::Rng;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
 
 use crate::summary::Counters;
@@ -129,17 +130,13 @@ impl ChaosRun {
 
     /// Waits until all is well and the hive beside the master leads.
     pub fn wait_until_ready(&mut self) -> Result<Agreement, String> {
-        let start = Instant::now();
-        loop {
-            let (agreed, _) = self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT)?;
-            if agreed.leader == agreed.master {
-                return Ok(agreed);
+        // The inner result ends the wait at once if the hive is not even stable.
+        wait::try_within("the leadership returns to the master", SLOW_RECOVERY_TIMEOUT, || {
+            match self.hive.wait_until_stable(SLOW_RECOVERY_TIMEOUT) {
+                Ok((agreed, _)) if agreed.leader != agreed.master => Err(format!("{agreed:?}")),
+                result => Ok(result.map(|(agreed, _)| agreed)),
             }
-            if start.elapsed() > SLOW_RECOVERY_TIMEOUT {
-                return Err(format!("the leadership does not return to the master: {agreed:?}"));
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        })?
     }
 
     /// Whether there is time.
@@ -421,27 +418,18 @@ impl ChaosRun {
 
     /// A replica may be a moment behind.
     fn check_replica(&self, host: u8, until: u64, lost: &[(u8, AckedWrite)]) -> Option<String> {
-        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        loop {
+        wait::try_within(&format!("the replica {host} catches up"), CATCH_UP_TIMEOUT, || {
             let missing = self
                 .hive
                 .redis(host)
-                .and_then(|mut copy| self.load.history.missing_writes(&mut copy, until, false));
-            let reason = match missing {
-                Ok(mut missing) => {
-                    missing.retain(|m| !lost.contains(m));
-                    if missing.is_empty() {
-                        return None;
-                    }
-                    format!("the copy of {host} lacks {} writes that the master has", missing.len())
-                }
-                Err(e) => format!("the copy of {host} does not tell its keys: {e}"),
-            };
-            if Instant::now() > deadline {
-                return Some(reason);
+                .and_then(|mut copy| self.load.history.missing_writes(&mut copy, until, false))
+                .map_err(|error| error.to_string())?;
+            match missing.iter().filter(|write| !lost.contains(write)).count() {
+                0 => Ok(()),
+                count => Err(format!("it lacks {count} writes that the master has")),
             }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        })
+        .err()
     }
 
     /// Everything that was ever acknowledged and not lost before is still there.
@@ -467,19 +455,14 @@ impl ChaosRun {
         let count =
             || [history.received.load(Ordering::Relaxed), history.popped.load(Ordering::Relaxed)];
         let before = count();
-        let deadline = Instant::now() + RECOVERY_TIMEOUT;
-        while Instant::now() < deadline {
-            if count().iter().zip(before).all(|(now, earlier)| *now > earlier) {
-                return None;
+        wait::try_within("the subscriber and BLPOP receive something", RECOVERY_TIMEOUT, || {
+            let [received, popped] = count();
+            match (received - before[0], popped - before[1]) {
+                (1.., 1..) => Ok(()),
+                (messages, elements) => Err(format!("{messages} messages, {elements} elements")),
             }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        let [received, popped] = count();
-        Some(format!(
-            "within {RECOVERY_TIMEOUT:?} the subscriber heard {} messages, and BLPOP got {} elements",
-            received - before[0],
-            popped - before[1]
-        ))
+        })
+        .err()
     }
 
     pub fn check_resource_growth(&self) -> Option<String> {

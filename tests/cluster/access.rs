@@ -12,9 +12,10 @@ use hive_test_support::certificates::{
 use hive_test_support::clients::{
     WriterGroup, assert_all_have_keys, assert_has_keys, connect, put_with_retry, write_keys,
 };
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive, redis_server};
+use hive_test_support::hive::{Agreement, TestHive, redis_server};
 use hive_test_support::secret_mount::SecretMount;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis::{ClientTlsConfig, RedisResult, TlsCertificates};
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use serde_json::Value;
@@ -74,11 +75,8 @@ fn access_problems(hive: &TestHive, host: u8) -> Option<Vec<String>> {
 /// Waits until the hive of every node is content with what is in its files.
 #[track_caller]
 fn wait_for_no_access_problems(hive: &TestHive, hosts: &[u8]) {
-    wait_until("no hive has a word about its files", TIMEOUT, || {
-        hosts
-            .iter()
-            .all(|host| access_problems(hive, *host).is_some_and(|it| it.is_empty()))
-            .then_some(())
+    wait::until("no hive has a word about its files", || {
+        hosts.iter().all(|host| access_problems(hive, *host).is_some_and(|it| it.is_empty()))
     });
 }
 
@@ -86,9 +84,9 @@ fn wait_for_no_access_problems(hive: &TestHive, hosts: &[u8]) {
 #[track_caller]
 fn wait_for_reloads(hive: &mut TestHive, hosts: &[u8], count: usize) {
     for host in hosts {
-        wait_until("the change is in use", TIMEOUT, || {
+        wait::until("the change is in use", || {
             let log = hive.sidecar_log(*host);
-            (log.matches("credentials_accepted").count() >= count).then_some(())
+            log.matches("credentials_accepted").count() >= count
         });
     }
 }
@@ -99,9 +97,7 @@ fn break_replication_links(hive: &TestHive, master: u8) {
     let (full_syncs, partials) = (hive.info_counter(master, "sync_full"), "sync_partial_ok");
     let before = hive.info_counter(master, partials);
     query_redis(hive, master, &["CLIENT", "KILL", "TYPE", "replica"]);
-    wait_until("both replicas are back", TIMEOUT, || {
-        (hive.info_counter(master, partials) >= before + 2).then_some(())
-    });
+    wait::until("both replicas are back", || hive.info_counter(master, partials) >= before + 2);
     assert_eq!(hive.info_counter(master, "sync_full"), full_syncs, "a full copy was made");
 }
 
@@ -141,7 +137,7 @@ fn a_password_is_changed_while_clients_write() {
     let writers = WriterGroup::start(&hive, "w", &hosts, 6);
     file.swap(&[("password", "new-password\n")]);
     for host in hosts {
-        wait_until("it is told that the new password comes too early", TIMEOUT, || {
+        wait::until("it is told that the new password comes too early", || {
             let problems = access_problems(&hive, host)?;
             problems.iter().any(|it| it.contains("does not accept the new content")).then_some(())
         });
@@ -152,8 +148,8 @@ fn a_password_is_changed_while_clients_write() {
     }
     wait_for_no_access_problems(&hive, &hosts);
     for host in hosts {
-        wait_until("replicas log in with the new one", TIMEOUT, || {
-            (masterauth(&hive, host) == "new-password").then_some(())
+        wait::until("replicas log in with the new one", || {
+            masterauth(&hive, host) == "new-password"
         });
     }
     for host in hosts {
@@ -233,15 +229,15 @@ fn block_clients(hive: &TestHive, master: u8) -> Vec<BlockedClient> {
         std::thread::spawn(move || request.query(&mut client))
     };
     let blocked: Vec<_> = clients.map(block).collect();
-    wait_until("all are blocked", TIMEOUT, || {
-        (hive.info_counter(master, "blocked_clients") == blocked.len() as u64).then_some(())
+    wait::until("all are blocked", || {
+        hive.info_counter(master, "blocked_clients") == blocked.len() as u64
     });
     blocked
 }
 
 /// No client has received an error of Redis, such as `-UNBLOCKED`.
 fn assert_cut_or_continued(hive: &TestHive, blocked: Vec<BlockedClient>) {
-    wait_until("no client waits any more", TIMEOUT, || {
+    wait::until("no client waits any more", || {
         let mut wake = redis::pipe();
         wake.cmd("RPUSH").arg(&["list", "item"]).cmd("XADD").arg(&["stream", "*", "a", "b"]);
         wake.exec(&mut hive.connect(hive.write_addr(1)).ok()?).ok()?;
@@ -301,7 +297,7 @@ fn certificates_are_changed_while_clients_write() {
     // From here on only what belongs to the new CA counts, on all servers.
     hive.use_tls(client_certificates(&new.pem, &second));
     for host in hosts {
-        let redis = wait_until("the server shows the new one", TIMEOUT, || {
+        let redis = wait::until("the server shows the new one", || {
             hive.connect(hive.redis_addr(host)).ok()
         });
         drop(redis);

@@ -3,10 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::http;
+use hive_test_support::hive::TestHive;
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{http, wait};
 use serde_json::Value;
 
 use super::beside::AppProxyProcess;
@@ -52,7 +52,7 @@ fn the_clients_of_an_application_are_seen() {
     let connected = hive.info_counter(1, "connected_clients");
     assert!(connected < 20, "{connected} connections to the master");
     redis::cmd("MULTI").exec(&mut clients[0]).expect("a transaction");
-    wait_until("it has its own connection", TIMEOUT, || {
-        (shared(&app_proxy_clients(&addr.to_string())) == 19).then_some(())
+    wait::until("it has its own connection", || {
+        shared(&app_proxy_clients(&addr.to_string())) == 19
     });
 }

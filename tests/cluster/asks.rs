@@ -5,9 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
+use hive_test_support::hive::{Agreement, TestHive};
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 use serde_json::Value;
 
@@ -36,7 +37,7 @@ pub fn run_cli(hive: &TestHive, host: u8, args: &[&str]) -> CliOutput {
 /// long.
 #[track_caller]
 pub fn switch_over(hive: &mut TestHive, before: Agreement) -> Agreement {
-    wait_until("a switchover", 2 * TIMEOUT, || {
+    wait::within("a switchover", 2 * TIMEOUT, || {
         let output = run_cli(hive, before.leader, &["switchover"]);
         let after = hive.wait_until_stable_for(2 * TIMEOUT);
         if output.code != Some(0) {

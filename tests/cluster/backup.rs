@@ -8,9 +8,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, missing_keys_at, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::hive::TestHive;
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use serde_json::Value;
 
@@ -54,7 +55,7 @@ fn slow_down_saving(hive: &TestHive, host: u8) {
 /// Waits for an unfinished file.
 #[track_caller]
 fn wait_for_partial_file(dir: &Path) -> PathBuf {
-    wait_until("a file is being written", TIMEOUT, || {
+    wait::until("a file is being written", || {
         sorted_files(dir).into_iter().find(|it| it.extension().is_some_and(|end| end == "part"))
     })
 }
@@ -115,9 +116,7 @@ fn a_copy_that_is_made_while_a_client_writes_has_no_gaps() {
     let before = writer.acked();
     let offset = |host| hive.info_counter(host, "master_repl_offset");
     let reached = offset(1).max(offset(2));
-    wait_until("the replica has them", TIMEOUT, || {
-        (offset(1).min(offset(2)) >= reached).then_some(())
-    });
+    wait::until("the replica has them", || offset(1).min(offset(2)) >= reached);
     let file = hive.dir().join("dump.rdb");
     let mut command = Command::new(exe());
     command.args(["backup", file.to_str().expect("a path"), "--http", &hive.ip(1).to_string()]);
@@ -140,12 +139,13 @@ fn one_replica_writes_and_a_plain_server_has_exactly_the_data() {
     let before = hive.full_sync_counts(&[1, 2, 3]);
     write_keys(&hive, 1, "kept", 500, 2);
     write_mixed_types(&hive, 1);
-    wait_until("a backup", TIMEOUT, || finished_backups(&dir).pop());
-    let file = wait_until("another one", 2 * TIMEOUT, || finished_backups(&dir).into_iter().nth(1));
+    wait::until("a backup", || finished_backups(&dir).pop());
+    let file =
+        wait::within("another one", 2 * TIMEOUT, || finished_backups(&dir).into_iter().nth(1));
     let name = file.file_name().expect("a name").to_string_lossy().into_owned();
     assert!(name.starts_with("backup_"), "{name}");
-    wait_until("all nodes know it", TIMEOUT, || {
-        (1..=3).all(|host| backup_status(&hive, host)["file"] == *name).then_some(())
+    wait::until("all nodes know it", || {
+        (1..=3).all(|host| backup_status(&hive, host)["file"] == *name)
     });
     let after = hive.full_sync_counts(&[1, 2, 3]);
     let new_syncs: Vec<u64> =
@@ -189,8 +189,8 @@ fn the_command_writes_a_new_copy_with_exactly_the_data() {
     let keys = write_keys(&hive, 1, "kept", 500, 1);
     write_mixed_types(&hive, 1);
     let replica = 3 - agreed.master;
-    wait_until("the replica has all", TIMEOUT, || {
-        (dump_keys(&hive, replica) == dump_keys(&hive, agreed.master)).then_some(())
+    wait::until("the replica has all", || {
+        dump_keys(&hive, replica) == dump_keys(&hive, agreed.master)
     });
     let file = hive.dir().join("dump.rdb");
     let path = file.to_str().expect("a path");
@@ -249,33 +249,31 @@ fn another_node_takes_over_and_every_node_leads_to_the_newest_file() {
     }
     let agreed = hive.wait_until_stable();
     write_keys(&hive, 1, "kept", 100, 2);
-    let writer = wait_until("a backup", TIMEOUT, || {
+    let writer = wait::until("a backup", || {
         (1..=3).find(|host| !finished_backups(&dirs[usize::from(*host) - 1]).is_empty())
     });
     let replicas = [1, 2, 3].into_iter().filter(|host| *host != agreed.master);
     assert_eq!(Some(writer), replicas.clone().min(), "the first replica");
     let file =
         std::fs::read(&finished_backups(&dirs[usize::from(writer) - 1])[0]).expect("the file");
-    let sent = wait_until("the writer sends it", TIMEOUT, || {
+    let sent = wait::until("the writer sends it", || {
         let (code, _, body) = http_get_backup(&hive, writer, BACKUP_SECRET);
         (code == 200).then_some(body)
     });
     assert!(sent == file, "{} bytes of {}", sent.len(), file.len());
     let other = replicas.max().expect("another replica");
-    wait_until("the other nodes lead there", TIMEOUT, || {
+    wait::until("the other nodes lead there", || {
         let (code, head, _) = http_get_backup(&hive, other, BACKUP_SECRET);
-        (code == 307 && head.contains(&format!("http://{}:", hive.ip(writer)))).then_some(())
+        code == 307 && head.contains(&format!("http://{}:", hive.ip(writer)))
     });
     assert_eq!(http_get_backup(&hive, writer, "another-secret-that-is-wrong").0, 401);
 
     hive.kill(writer, NodePart::Both).expect("kill");
-    let next = wait_until("another node has written one", 2 * TIMEOUT, || {
+    let next = wait::within("another node has written one", 2 * TIMEOUT, || {
         let others = (1..=3).filter(|host| *host != writer);
         others.into_iter().find(|host| !finished_backups(&dirs[usize::from(*host) - 1]).is_empty())
     });
-    wait_until("it sends that", TIMEOUT, || {
-        (http_get_backup(&hive, next, BACKUP_SECRET).0 == 200).then_some(())
-    });
+    wait::until("it sends that", || http_get_backup(&hive, next, BACKUP_SECRET).0 == 200);
 }
 
 /// The writer is killed in the middle of a file. Another node writes a backup, and deletes the rest.
@@ -291,11 +289,11 @@ fn a_killed_writer_leaves_no_broken_file() {
     hive.kill(writer, NodePart::Both).expect("kill");
     assert!(finished_backups(&dir).is_empty(), "no file is complete");
     let file =
-        wait_until("another node has written one", 3 * TIMEOUT, || finished_backups(&dir).pop());
+        wait::within("another node has written one", 3 * TIMEOUT, || finished_backups(&dir).pop());
     let _server = hive.start_server_from_file(&file, 200);
     assert_eq!(missing_keys_at(&hive, hive.redis_addr(200), &keys), [""; 0]);
-    wait_until("the broken file is gone", Duration::from_secs(90), || {
-        (sorted_files(&dir) == [file.clone()]).then_some(())
+    wait::within("the broken file is gone", Duration::from_secs(90), || {
+        sorted_files(&dir) == [file.clone()]
     });
 }
 
@@ -309,13 +307,12 @@ fn a_backup_is_no_replica() {
     let mut client = hive.connect(hive.redis_addr(1)).expect("connect");
     let needed = redis::cmd("CONFIG").arg("SET").arg("min-replicas-to-write").arg(1).clone();
     needed.exec(&mut client).expect("a setting");
-    while finished_backups(&dir).is_empty() {
+    wait::within("the backup is finished", 3 * TIMEOUT, || {
+        let finished = !finished_backups(&dir).is_empty();
         let refused = redis::cmd("SET").arg("late").arg(1).exec(&mut client);
         assert_eq!(refused.expect_err("a write").code(), Some("NOREPLICAS"));
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    let refused = redis::cmd("SET").arg("late").arg(1).exec(&mut client);
-    assert_eq!(refused.expect_err("a write").code(), Some("NOREPLICAS"));
+        finished
+    });
     let status = hive.status(1).expect("a status");
     assert_eq!(status["role"], "leader");
 }
@@ -330,7 +327,7 @@ fn a_copy_that_breaks_off_harms_nothing() {
     let mut connection = hive.connect(hive.redis_addr(1)).expect("connect");
     let cut = redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("replica").clone();
     cut.exec(&mut connection).expect("the connection is cut");
-    wait_until("the problem is reported", TIMEOUT, || {
+    wait::until("the problem is reported", || {
         let status = hive.status(1)?;
         let all = status["diagnosis"].as_array()?.clone();
         all.iter().any(|it| it["code"] == "backup-fails").then_some(())
@@ -353,18 +350,16 @@ fn an_unusable_directory_is_one_problem_and_another_node_writes() {
     }
     hive.wait_until_stable();
     write_keys(&hive, 1, "kept", 100, 2);
-    wait_until("the third node writes", TIMEOUT, || finished_backups(&good).pop());
+    wait::until("the third node writes", || finished_backups(&good).pop());
     let codes = |host: u8| -> Vec<String> {
         let status = hive.status(host).unwrap_or_default();
         let all = status["diagnosis"].as_array().cloned().unwrap_or_default();
         all.iter().filter_map(|it| Some(it["code"].as_str()?.to_owned())).collect()
     };
-    wait_until("one problem at the first node", TIMEOUT, || {
-        (codes(1) == ["backup-fails", "backup-elsewhere"]).then_some(())
+    wait::until("one problem at the first node", || {
+        codes(1) == ["backup-fails", "backup-elsewhere"]
     });
-    wait_until("the third one names the others", TIMEOUT, || {
-        (codes(3) == ["backup-elsewhere"]).then_some(())
-    });
+    wait::until("the third one names the others", || codes(3) == ["backup-elsewhere"]);
 }
 
 /// As on a file server that is out of reach.
@@ -385,8 +380,8 @@ fn a_directory_that_does_not_respond_is_a_problem_and_another_node_writes() {
     }
     hive.wait_until_stable();
     write_keys(&hive, 1, "kept", 100, 2);
-    wait_until("the third node writes", 2 * TIMEOUT, || finished_backups(&good).pop());
-    wait_until("the first one says why it does not", TIMEOUT, || {
+    wait::within("the third node writes", 2 * TIMEOUT, || finished_backups(&good).pop());
+    wait::until("the first one says why it does not", || {
         let status = hive.status(1)?.to_string();
         status.contains("the directory does not respond").then_some(())
     });

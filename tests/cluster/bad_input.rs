@@ -5,12 +5,12 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_test_support::clients::{Writer, missing_keys_at, put};
-use hive_test_support::hive::{TIMEOUT, TestHive, http_code};
+use hive_test_support::hive::{TestHive, http_code};
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{LocalHive, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -23,18 +23,10 @@ fn run_to_exit(args: &[&str]) -> (Option<i32>, String) {
         .stderr(Stdio::piped())
         .spawn()
         .expect("spawn");
-    let deadline = Instant::now() + Duration::from_secs(10);
-    let status = loop {
-        if let Some(status) = child.try_wait().expect("wait") {
-            break status;
-        }
-        if Instant::now() > deadline {
-            let _ = child.kill();
-            let _ = child.wait();
-            panic!("{args:?} hangs");
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    };
+    let exited = || child.try_wait().expect("wait");
+    let status = wait::try_within(&format!("{args:?} exits"), Duration::from_secs(10), exited);
+    let _ = child.kill();
+    let status = status.expect("the program does not hang");
     let mut output = String::new();
     child.stdout.take().expect("stdout").read_to_string(&mut output).expect("read");
     child.stderr.take().expect("stderr").read_to_string(&mut output).expect("read");
@@ -84,9 +76,7 @@ fn a_service_name_that_never_resolves() {
     // The last of two names counts as well as the first: neither has an address.
     let log = hive.dir().join("lonely.log");
     let mut sidecar = ChildProcess::start(&exe(), &exe(), args, log.clone()).expect("start");
-    wait_until("it names the name", TIMEOUT, || {
-        read_log(&log).contains("nowhere.example").then_some(())
-    });
+    wait::until("it names the name", || read_log(&log).contains("nowhere.example"));
     assert_eq!(http_code(ip, "/livez"), 200);
     assert_ne!(http_code(ip, "/readyz"), 200);
     assert_not_repeated(&log, "nowhere.example");
@@ -146,10 +136,10 @@ fn assert_bad_redis_reported(expected: &str, bad: impl FnOnce(&LocalHive, Ipv4Ad
     let log = hive.dir().join("bad.log");
     let args = hive.sidecar_args(ip);
     let mut sidecar = ChildProcess::start(&exe(), &exe(), args, log.clone()).expect("start");
-    wait_until(&format!("{expected} in its log"), TIMEOUT, || {
+    wait::until(&format!("{expected} in its log"), || {
         let is_warning = |l: &str| l.contains("WARN") || l.contains("ERROR");
         let output = read_log(&log);
-        output.lines().any(|l| is_warning(l) && l.contains(expected)).then_some(())
+        output.lines().any(|l| is_warning(l) && l.contains(expected))
     });
     assert_not_repeated(&log, expected);
     assert_eq!(http_code(ip, "/livez"), 200, "{}", read_log(&log));
@@ -157,9 +147,7 @@ fn assert_bad_redis_reported(expected: &str, bad: impl FnOnce(&LocalHive, Ipv4Ad
     assert!(sidecar.exit_status().is_none(), "{}", read_log(&log));
     // It still takes clients for the others.
     let proxy_addr = std::net::SocketAddr::from((ip, PROXY_PORT));
-    wait_until("its proxy reaches the master", TIMEOUT, || {
-        put(&hive, proxy_addr, "through:4", "yes").ok()
-    });
+    wait::until("its proxy reaches the master", || put(&hive, proxy_addr, "through:4", "yes").ok());
     hive.assert_stable_as(before);
     let written = writer.stop();
     assert_eq!(written.errors, 0, "{:?}", written.first_error);

@@ -6,14 +6,14 @@ use hive_test_support::clients::{
     Auth, Writer, assert_all_have_keys, assert_has_keys, get, missing_keys_at, put, put_with_retry,
     write_keys,
 };
-use hive_test_support::hive::{MAX_OUTAGE, TIMEOUT, TestHive, http_code};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{MAX_OUTAGE, TestHive, http_code};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Every proxy takes a write that every Redis then has, and probes say what is true.
 #[track_caller]
 pub fn assert_hive_works(hive: &mut TestHive) {
-    let agreed = wait_until("the leader is beside the master", TIMEOUT, || {
+    let agreed = wait::until("the leader is beside the master", || {
         Some(hive.wait_until_stable()).filter(|now| now.leader == now.master)
     });
     let hosts = hive.running_hosts();
@@ -93,7 +93,7 @@ fn a_node_returns_with_a_new_address() {
     }
     let hosts = hive.running_hosts();
     // Half a minute: whoever is only cut off for a moment stays known.
-    wait_until("the old addresses are forgotten", Duration::from_secs(60), || {
+    wait::within("the old addresses are forgotten", Duration::from_secs(60), || {
         let known = |host: &u8| hive.status(*host).map(|s| s["peers"].to_string());
         let all: String = hosts.iter().map(known).collect::<Option<_>>()?;
         let old = |gone: u8| format!("\"{}:", hive.ip(gone));

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use hive_app_proxy::route_protocol::{ROUTE_PATH, ROUTE_PROTOCOL};
 use hive_test_support::clients::{Writer, WriterGroup, assert_all_have_keys, get, put};
 use hive_test_support::dns::SERVICE;
-use hive_test_support::hive::{HiveOptions, TIMEOUT, TestHive, choose_pool_mode, http_code};
+use hive_test_support::hive::{HiveOptions, TestHive, choose_pool_mode, http_code};
 use hive_test_support::process::exe;
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -47,7 +48,7 @@ impl AppProxyProcess {
         let mut all: Vec<String> = all.map(str::to_owned).collect();
         choose_pool_mode(&exe(), &mut all);
         let process = ChildProcess::start(&exe(), &exe(), all, log).expect("start the proxy");
-        wait_until("it listens", TIMEOUT, || TcpStream::connect(addr).ok());
+        wait::until("it listens", || TcpStream::connect(addr).ok());
         AppProxyProcess { process, addr }
     }
 
@@ -153,7 +154,7 @@ fn a_rollout_is_not_noticed() {
         for host in &old {
             let new = if *host < 100 { host + 100 } else { host - 100 };
             hive.start(new).expect("start");
-            wait_until("its copy is current", TIMEOUT, || hive.is_in_sync(new).then_some(()));
+            wait::until("its copy is current", || hive.is_in_sync(new));
             assert!(hive.stop(*host, NodePart::Both, TIMEOUT).expect("stop"), "{host} stays");
             hive.remove(*host).expect("remove");
             writer.wait_for(50);
@@ -224,15 +225,15 @@ fn without_a_lease_clients_wait() {
     for host in 1..=3 {
         hive.freeze(host, NodePart::Sidecar).expect("freeze");
     }
-    wait_until("the lease is over", TIMEOUT, || {
+    wait::until("the lease is over", || {
         let started = Instant::now();
         let refused = put(&hive, app_proxy.addr, "too", "late").is_err();
-        (refused && started.elapsed() >= Duration::from_millis(500)).then_some(())
+        refused && started.elapsed() >= Duration::from_millis(500)
     });
     for host in 1..=3 {
         hive.thaw(host, NodePart::Sidecar).expect("thaw");
     }
-    wait_until("it is renewed", TIMEOUT, || put(&hive, app_proxy.addr, "again", "1").ok());
+    wait::until("it is renewed", || put(&hive, app_proxy.addr, "again", "1").ok());
 }
 
 /// Nodes with a client secret, and proxies without it, with a wrong one, and with the right one.
@@ -262,7 +263,7 @@ fn only_the_client_secret_opens_routes_and_it_opens_nothing_else() {
         (&[][..], "this node wants a client secret"),
     ] {
         let refused = AppProxyProcess::start(&hive, args);
-        let answer = wait_until("clients are told", TIMEOUT, || {
+        let answer = wait::until("clients are told", || {
             Some(refused.ping()).filter(|answer| answer.starts_with("-MASTERDOWN"))
         });
         assert!(answer.contains(reason), "{answer}");
@@ -279,7 +280,7 @@ fn a_service_that_does_not_exist_is_named() {
     let dns = hive.dns().addr().to_string();
     let args = ["--service", "no-such-name.", "--dns-server", &dns, "--hold-timeout", "200ms"];
     let app_proxy = AppProxyProcess::spawn(hive.dir(), args.into());
-    let answer = wait_until("clients are told", TIMEOUT, || {
+    let answer = wait::until("clients are told", || {
         Some(app_proxy.ping()).filter(|answer| answer.contains("no-such-name"))
     });
     assert!(
@@ -297,8 +298,8 @@ fn nodes_with_a_longer_timeout_are_not_taken_for_silent() {
     };
     let Some(hive) = TestHive::with_options(3, slow) else { return };
     let app_proxy = AppProxyProcess::start(&hive, &["--log-level", "debug"]);
-    wait_until("a write", TIMEOUT, || put(&hive, app_proxy.addr, "key", "1").ok());
-    holds_for("all nodes stay", Duration::from_secs(4), || {
+    wait::until("a write", || put(&hive, app_proxy.addr, "key", "1").ok());
+    wait::holds_for("all nodes stay", Duration::from_secs(4), || {
         !app_proxy.log().contains("a node is lost")
     });
 }
@@ -340,12 +341,10 @@ fn released_nodes_are_asked_for_their_status() {
         return;
     };
     let app_proxy = AppProxyProcess::start(&hive, &[]);
-    wait_until("a write", TIMEOUT, || put(&hive, app_proxy.addr, "key", "1").ok());
+    wait::until("a write", || put(&hive, app_proxy.addr, "key", "1").ok());
     let before = hive.wait_until_stable();
     hive.kill(before.master, NodePart::Both).expect("kill");
-    wait_until("a write at the next master", TIMEOUT, || {
-        put(&hive, app_proxy.addr, "key", "2").ok()
-    });
+    wait::until("a write at the next master", || put(&hive, app_proxy.addr, "key", "2").ok());
     let after = hive.wait_until_stable();
     assert_eq!(
         get(&hive, hive.redis_addr(after.master), "key").expect("a read").as_deref(),
@@ -360,9 +359,7 @@ fn released_nodes_are_asked_for_their_status() {
     hive.kill(after.master, NodePart::Both).expect("kill");
     let last = hive.wait_until_stable();
     assert_ne!(last.master, after.master);
-    wait_until("a write at the last master", TIMEOUT, || {
-        put(&hive, app_proxy.addr, "key", "3").ok()
-    });
+    wait::until("a write at the last master", || put(&hive, app_proxy.addr, "key", "3").ok());
     assert_eq!(
         get(&hive, hive.redis_addr(last.master), "key").expect("a read").as_deref(),
         Some("3")
@@ -395,7 +392,7 @@ fn many_proxies_delay_no_failover() {
         let writer = Writer::start(&hive, "crowd", &[app_proxy.addr]);
         writer.wait_for(500);
         let same = || (hive.agreement(&[1, 2, 3]) == Some(before)).then_some(());
-        wait_until("nobody took a busy node for a dead one", TIMEOUT, same);
+        wait::until("nobody took a busy node for a dead one", same);
         hive.kill(before.master, NodePart::Both).expect("kill");
         writer.wait_for(50);
         done.store(true, Ordering::Relaxed);

@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until, within};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 
 use super::asks::switch_over;
 use super::beside::AppProxyProcess;
@@ -83,8 +83,8 @@ fn the_last_connections_of_the_master_are_not_for_clients() {
         assert!(clients.len() + 15 >= CLIENT_BUDGET, "only {} clients found room", clients.len());
         hive.assert_stable_as(agreed);
         drop(clients);
-        wait_until("they have gone", TIMEOUT, || {
-            (hive.info_counter(agreed.master, "connected_clients") < 30).then_some(())
+        wait::until("they have gone", || {
+            hive.info_counter(agreed.master, "connected_clients") < 30
         });
     }
 }
@@ -135,7 +135,7 @@ fn idle_clients_that_share_connections_keep_no_new_one_out() {
     };
     let before = hive.wait_until_stable();
     let mut idle: Vec<TcpStream> = Vec::new();
-    wait_until("more clients than connections have found room", TIMEOUT, || {
+    wait::until("more clients than connections have found room", || {
         while idle.len() < MAX_CLIENTS + 50 {
             idle.push(try_connect_pooled(hive.write_addr(before.leader))?);
         }
@@ -143,7 +143,7 @@ fn idle_clients_that_share_connections_keep_no_new_one_out() {
     });
     switch_over(&mut hive, before);
     // The limit changes with every reading of the numbers of the new master.
-    holds_for("new clients find room", Duration::from_secs(2), || {
+    wait::holds_for("new clients find room", Duration::from_secs(2), || {
         try_connect_pooled(hive.write_addr(before.leader)).is_some()
     });
 }
@@ -157,7 +157,7 @@ fn idle_clients_keep_no_new_one_out_after_a_switchover() {
     let full_host = hive.follower(before);
     // Its share of the room grows with its clients.
     let mut idle: Vec<TcpStream> = Vec::new();
-    wait_until("200 clients have found room", TIMEOUT, || {
+    wait::until("200 clients have found room", || {
         while idle.len() < 200 {
             idle.push(try_connect(hive.write_addr(full_host))?);
         }
@@ -165,12 +165,8 @@ fn idle_clients_keep_no_new_one_out_after_a_switchover() {
     });
     switch_over(&mut hive, before);
     for host in 1..=3 {
-        let admitted = within(Duration::from_secs(2), || try_connect(hive.write_addr(host)));
-        assert!(
-            admitted.is_some(),
-            "node {host} refuses new clients while {} are idle",
-            idle.len()
-        );
+        let description = format!("node {host} admits a new client while {} are idle", idle.len());
+        wait::within(&description, Duration::from_secs(2), || try_connect(hive.write_addr(host)));
     }
     for mut stream in &idle {
         let mut answer = [0; 7];

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, assert_has_keys, connect, get, put, write_keys};
-use hive_test_support::hive::{SILENT_LOAD_REASON, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{SILENT_LOAD_REASON, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::access::query_redis;
@@ -126,7 +126,7 @@ fn the_master_dies_while_the_only_replica_loads() {
     let slow_load_args =
         ["--key-load-delay", "1000", "--loading-process-events-interval-bytes", "1024"];
     hive.start_with(2, &[], &slow_load_args).expect("start");
-    wait_until("the replica loads", TIMEOUT, || {
+    wait::until("the replica loads", || {
         (hive.info_field(2, "loading")? == "1" || hive.info_field(2, "async_loading")? == "1")
             .then_some(())
     });

@@ -8,10 +8,11 @@ use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::hive::{TIMEOUT, TestHive, redis_server};
+use hive_test_support::hive::{TestHive, redis_server};
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -123,7 +124,7 @@ impl DevProcess {
 
     #[track_caller]
     fn wait(&mut self) -> Option<i32> {
-        wait_until("dev ends", Duration::from_secs(5), || {
+        wait::within("dev ends", Duration::from_secs(5), || {
             self.child.try_wait().expect("wait").map(|status| status.code())
         })
     }
@@ -147,8 +148,8 @@ fn parent_pid(id: u32) -> Option<u32> {
 
 #[track_caller]
 fn assert_exited(ids: &[u32]) {
-    wait_until(&format!("{ids:?} are gone"), Duration::from_secs(5), || {
-        ids.iter().all(|id| parent_pid(*id).is_none()).then_some(())
+    wait::within(&format!("{ids:?} are gone"), Duration::from_secs(5), || {
+        ids.iter().all(|id| parent_pid(*id).is_none())
     });
 }
 
@@ -171,15 +172,15 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
         let mut connection = connect(write, &Auth::None).ok()?;
         redis::cmd("SET").arg(key).arg("value").exec(&mut connection).ok()
     };
-    wait_until("a write", TIMEOUT, || put("one"));
-    wait_until("a read", TIMEOUT, || {
+    wait::until("a write", || put("one"));
+    wait::until("a read", || {
         let mut connection = connect(read, &Auth::None).ok()?;
         let value: Option<String> = redis::cmd("GET").arg("one").query(&mut connection).ok()?;
         (value.as_deref() == Some("value")).then_some(())
     });
     let line = dev.expect_line(&["hive leader"]);
     let leader = line.split_whitespace().nth(1).expect("a number").to_owned();
-    wait_until("three copies", TIMEOUT, || {
+    wait::until("three copies", || {
         let mut connection = connect(write, &Auth::None).ok()?;
         let have: u8 = redis::cmd("WAIT").arg(2).arg(100).query(&mut connection).ok()?;
         (have == 2).then_some(())
@@ -187,9 +188,9 @@ fn dev_serves_survives_a_kill_and_leaves_nothing_behind() {
 
     dev.send_line(&format!("kill {leader}"));
     dev.expect_line(&["killed node", &leader]);
-    wait_until("a write after the kill", TIMEOUT, || put("two"));
+    wait::until("a write after the kill", || put("two"));
     dev.expect_line(&["hive leader"]);
-    wait_until("the first key is still there", TIMEOUT, || {
+    wait::until("the first key is still there", || {
         let mut connection = connect(write, &Auth::None).ok()?;
         let value: Option<String> = redis::cmd("GET").arg("one").query(&mut connection).ok()?;
         (value.as_deref() == Some("value")).then_some(())
@@ -214,7 +215,7 @@ fn no_process_survives_a_killed_dev() {
     let mut dev = DevProcess::start(2);
     dev.expect_line(&["node 2"]);
     let four = || Some(dev.children()).filter(|ids| ids.len() == 4);
-    let children = wait_until("four processes", TIMEOUT, four);
+    let children = wait::until("four processes", four);
     dev.signal(Signal::KILL);
     dev.wait();
     assert_exited(&children);
@@ -316,7 +317,7 @@ fn nodes_obey_commands() {
     assert!(hive.start(1).is_err(), "twice at one address");
     // Not PING: behind the boot fence nearly everything is refused, INFO is not.
     let ping = |hive: &TestHive| hive.info_field(1, "run_id");
-    wait_until("Redis answers", TIMEOUT, || ping(&hive));
+    wait::until("Redis answers", || ping(&hive));
     // The node is alone, so its Redis is promoted soon.
     let log = std::fs::read_to_string(hive.node(1).expect("node").redis_log()).expect("a log");
     let (before, _) = log.split_once("MASTER MODE").unwrap_or((&log, ""));
@@ -329,12 +330,12 @@ fn nodes_obey_commands() {
     assert!(hive.node(1).expect("node").is_running(NodePart::Sidecar));
     assert!(ping(&hive).is_none());
     hive.restart(1, NodePart::Redis).expect("revive");
-    wait_until("Redis answers again", TIMEOUT, || ping(&hive));
+    wait::until("Redis answers again", || ping(&hive));
     assert_ne!(ping(&hive), first);
     hive.freeze(1, NodePart::Redis).expect("freeze");
     assert!(hive.node(1).expect("node").is_frozen(NodePart::Both));
     hive.thaw(1, NodePart::Redis).expect("thaw");
-    wait_until("Redis woke", TIMEOUT, || ping(&hive));
+    wait::until("Redis woke", || ping(&hive));
     assert!(hive.stop(1, NodePart::Redis, TIMEOUT).expect("stop"), "Redis stays after SIGTERM");
     let (dir, ip) = (hive.dir().to_owned(), hive.ip(1));
     assert_eq!(hive.dns().listed(), [std::net::IpAddr::V4(ip)]);

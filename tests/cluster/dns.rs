@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_all_have_keys, write_keys};
 use hive_test_support::dns::DnsFault;
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::health::wait_for_cause;
@@ -23,14 +24,14 @@ fn dns_fails_for_a_minute_with_no_effect() {
     let keys = write_keys(&hive, before.leader, "kept", 100, 2);
     let full_syncs = hive.full_sync_counts(&[1, 2, 3]);
     let unchanged = |hive: &TestHive| hive.still_agrees(&[1, 2, 3], before);
-    holds_for("nothing happens", Duration::from_secs(5), || unchanged(&hive));
+    wait::holds_for("nothing happens", Duration::from_secs(5), || unchanged(&hive));
     let writers: Vec<Writer> = (1..=3)
         .map(|host| Writer::start_slow(&hive, &format!("by{host}"), &[hive.write_addr(host)]))
         .collect();
     for fault in [DnsFault::ServFail, DnsFault::Drop] {
         hive.dns().set_fault(fault);
         let queries_before = hive.dns().query_count();
-        holds_for("nobody notices", Duration::from_secs(30), || unchanged(&hive));
+        wait::holds_for("nobody notices", Duration::from_secs(30), || unchanged(&hive));
         assert!(hive.dns().query_count() > queries_before, "nobody even asked");
     }
     hive.assert_stable_as(before);
@@ -51,10 +52,8 @@ fn empty_nodes_wait_for_dns() {
     let Some(mut hive) = TestHive::empty(|_| {}) else { return };
     hive.dns().set_fault(DnsFault::ServFail);
     (1..=3).for_each(|host| hive.start(host).expect("start"));
-    wait_until("all answer", TIMEOUT, || {
-        (1..=3).all(|host| hive.status(host).is_some()).then_some(())
-    });
-    holds_for("nobody leads", Duration::from_secs(2), || {
+    wait::until("all answer", || (1..=3).all(|host| hive.status(host).is_some()));
+    wait::holds_for("nobody leads", Duration::from_secs(2), || {
         (1..=3).all(|host| hive.status_text(host, "/role") != "leader")
     });
     wait_for_cause(&hive, 1, "DNS: the last lookup");
@@ -75,7 +74,7 @@ fn a_resolver_without_aaaa_delays_no_leader() {
             hive.dns().set_fault(fault);
             (1..=3).for_each(|host| hive.start(host).expect("start"));
             let started = Instant::now();
-            wait_until("a leader", TIMEOUT, || hive.agreement(&[1, 2, 3]));
+            wait::until("a leader", || hive.agreement(&[1, 2, 3]));
             times.push(started.elapsed());
             hive.wait_until_stable();
         }
@@ -111,7 +110,7 @@ fn dns_lists_a_dead_address() {
     assert_ne!(after.master, before.master);
     assert_all_have_keys(&mut hive, after.leader, &keys);
     let silent = format!("{dead}:6390 has been silent");
-    wait_until("the dead address is named", TIMEOUT, || {
+    wait::until("the dead address is named", || {
         hive.status(after.leader)?.to_string().contains(&silent).then_some(())
     });
 }
@@ -142,7 +141,7 @@ fn of_equal_timestamps_9_beats_10() {
             }
             continue;
         }
-        wait_until("both copies are equal", TIMEOUT, || {
+        wait::until("both copies are equal", || {
             let offset = |host| hive.info_field(host, "master_repl_offset");
             (offset(9)? == offset(11)? && offset(10)? == offset(11)?).then_some(())
         });

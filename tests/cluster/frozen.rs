@@ -8,8 +8,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive hangs while its Redis lives: it is replaced, the master stays, and when it
@@ -88,7 +88,7 @@ fn a_hung_leader_redis_is_replaced() {
     let keys = write_keys(&hive, before.leader, "kept", 200, 2);
     hive.freeze(before.master, NodePart::Redis).expect("freeze");
     let others: Vec<u8> = (1..=3).filter(|h| *h != before.master).collect();
-    let after = wait_until("another Redis is master", TIMEOUT, || {
+    let after = wait::until("another Redis is master", || {
         hive.agreement(&[1, 2, 3]).filter(|now| now.master != before.master)
     });
     assert_has_keys(&hive, others[0], &others, &keys);
@@ -114,12 +114,12 @@ fn assert_follower_freeze_is_harmless(hive: &mut TestHive, part: NodePart) {
     let running: Vec<u8> = (1..=3).filter(|h| *h != frozen).collect();
     let writer = Writer::start_slow(hive, &format!("{part:?}"), &[hive.write_addr(running[0])]);
     hive.freeze(frozen, part).expect("freeze");
-    holds_for("the others stay in place", Duration::from_secs(2), || {
+    wait::holds_for("the others stay in place", Duration::from_secs(2), || {
         hive.still_agrees(&running, before)
     });
     hive.thaw(frozen, part).expect("thaw");
     assert!(hive.wait_until_stable().is_unchanged_from(before));
-    holds_for("all stay in place", Duration::from_secs(2), || {
+    wait::holds_for("all stay in place", Duration::from_secs(2), || {
         hive.still_agrees(&[1, 2, 3], before)
     });
     let written = writer.stop();
@@ -135,10 +135,10 @@ fn assert_steps_down_after_thaw(hive: &TestHive, before: Agreement) {
         let status = hive.status(before.leader)?;
         Some(status["role"] == "leader" && status["epoch"] == before.epoch)
     };
-    wait_until("the woken hive is humble", Duration::from_secs(1), || {
-        (leads_as_before() == Some(false)).then_some(())
+    wait::within("the woken hive is humble", Duration::from_secs(1), || {
+        leads_as_before() == Some(false)
     });
-    holds_for("it stays humble", Duration::from_secs(2), || leads_as_before() != Some(true));
+    wait::holds_for("it stays humble", Duration::from_secs(2), || leads_as_before() != Some(true));
 }
 
 /// Connects anew for every write and sends it in one go, without waiting for anything first.
@@ -177,9 +177,7 @@ impl OneShotWriter {
 
     #[track_caller]
     fn wait_for_tries(&self, tries: u64) {
-        wait_until("clients knock", TIMEOUT, || {
-            (self.tries.load(Ordering::Relaxed) >= tries).then_some(())
-        });
+        wait::until("clients knock", || self.tries.load(Ordering::Relaxed) >= tries);
     }
 
     /// The keys that were acknowledged.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until, within};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::Value;
 
@@ -14,20 +15,17 @@ use super::basics::assert_hive_works;
 #[track_caller]
 pub fn wait_until_healthy(hive: &TestHive, hosts: &[u8]) {
     for host in hosts {
-        let mut last = String::new();
-        let healthy = within(TIMEOUT, || {
+        wait::until(&format!("{host} is healthy"), || {
             let output = run_cli(hive, *host, &["status"]);
-            last = output.text;
-            (output.code == Some(0)).then_some(())
+            if output.code == Some(0) { Ok(()) } else { Err(output.text) }
         });
-        assert!(healthy.is_some(), "{host} is not healthy:\n{last}");
     }
 }
 
 /// Waits until the first line of `status` at this node has these words.
 #[track_caller]
 pub fn wait_for_cause(hive: &TestHive, host: u8, expected: &str) {
-    wait_until(&format!("{host} reports first: {expected}"), TIMEOUT, || {
+    wait::until(&format!("{host} reports first: {expected}"), || {
         let output = run_cli(hive, host, &["status"]);
         // Lines are broken for people.
         let first = output.text.split("\n  ").next()?.to_owned();
@@ -55,7 +53,7 @@ fn hives_of_every_size_are_healthy() {
     wait_until_healthy(&hive, &[1, 2, 3, 4]);
     // DNS lists it for a while.
     assert!(hive.stop(4, NodePart::Both, TIMEOUT).expect("stop"), "it stays");
-    holds_for("nobody misses it", Duration::from_secs(3), || {
+    wait::holds_for("nobody misses it", Duration::from_secs(3), || {
         (1..=3).all(|host| run_cli(&hive, host, &["status"]).code == Some(0))
     });
     hive.remove(4).expect("remove");
@@ -93,7 +91,7 @@ fn a_dead_master_is_silent_as_soon_as_there_is_a_new_one() {
     let before = hive.wait_until_stable();
     let (dead, other) = (hive.ip(before.master).to_string(), hive.follower(before));
     hive.kill(before.master, NodePart::Both).expect("kill");
-    let table = wait_until("status has another master", TIMEOUT, || {
+    let table = wait::until("status has another master", || {
         let output = run_cli(&hive, other, &["status", "--all"]);
         let master = output.text.lines().find(|line| line.starts_with("master "))?;
         let has_new_master = !master.contains(&dead) && !master.starts_with("master none");

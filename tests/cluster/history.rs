@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_has_keys, put, write_keys};
-use hive_test_support::hive::{MAX_OUTAGE, TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::{MAX_OUTAGE, TestHive};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive dies and stays away: its regent moves the master to a living pair, as a
@@ -17,11 +18,11 @@ fn the_leaders_sidecar_dies_and_stays_away() {
     let others: Vec<u8> = (1..=3).filter(|h| *h != before.leader).collect();
     let writers = WriterGroup::start(&hive, "meanwhile", &others, 4);
     hive.kill(before.leader, NodePart::Sidecar).expect("kill");
-    wait_until("a regent leads with the same master", TIMEOUT, || {
+    wait::until("a regent leads with the same master", || {
         let now = hive.agreement(&others)?;
         (now.leader != before.leader).then_some(())
     });
-    let moved = wait_until("the regent moves the master", TIMEOUT, || {
+    let moved = wait::until("the regent moves the master", || {
         hive.agreement(&others).filter(|now| now.master != before.master)
     });
     assert_eq!(moved.leader, moved.master, "{moved:?}");
@@ -47,11 +48,11 @@ fn a_sidecar_that_keeps_dying_loses_the_master() {
     let writers = WriterGroup::start(&hive, "meanwhile", &others, 3);
     for death in 1..=3 {
         hive.kill(before.leader, NodePart::Sidecar).expect("kill");
-        wait_until("a regent leads", TIMEOUT, || {
+        wait::until("a regent leads", || {
             hive.agreement(&others).filter(|n| n.leader != before.leader)
         });
         hive.restart(before.leader, NodePart::Sidecar).expect("revive");
-        wait_until(&format!("the end of death {death}"), TIMEOUT, || {
+        wait::until(&format!("the end of death {death}"), || {
             let now = hive.agreement(&[1, 2, 3])?;
             (now.leader == now.master && (death < 3 || now.master != before.master)).then_some(())
         });
@@ -80,15 +81,15 @@ fn a_master_is_never_its_own_successor() {
         }
         hive.kill(before.leader, NodePart::Sidecar).expect("kill");
         let acting = || hive.agreement(&others).filter(|now| now.leader != before.leader);
-        wait_until("a regent leads", TIMEOUT, acting);
+        wait::until("a regent leads", acting);
         hive.restart(before.leader, NodePart::Sidecar).expect("revive");
         if death < 3 {
             let returned = || hive.agreement(&[1, 2, 3]).filter(|now| now.leader == before.leader);
-            wait_until("the leadership is back beside the master", TIMEOUT, returned);
+            wait::until("the leadership is back beside the master", returned);
         }
     }
     let own = hive.ip(before.master).to_string();
-    holds_for("it does not replicate itself", Duration::from_secs(2), || {
+    wait::holds_for("it does not replicate itself", Duration::from_secs(2), || {
         hive.info_field(before.master, "master_host") != Some(own.clone())
     });
     others.iter().for_each(|h| hive.thaw(*h, NodePart::Redis).expect("thaw"));
@@ -148,7 +149,7 @@ fn a_woken_leader_serves_nothing_stale() {
         .map(|session| std::thread::spawn(move || read_value(Some(session))))
         .collect();
     // The questions are in the sockets of a hive that sleeps.
-    holds_for("nobody is answered", Duration::from_millis(300), || {
+    wait::holds_for("nobody is answered", Duration::from_millis(300), || {
         early.iter().chain(&late).all(|reader| !reader.is_finished())
     });
     hive.thaw(old, NodePart::Both).expect("thaw");

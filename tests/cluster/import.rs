@@ -9,9 +9,9 @@ use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
 use hive_test_support::clients::{
     Auth, Writer, assert_has_keys, connect, missing_keys_at, write_keys,
 };
-use hive_test_support::hive::TIMEOUT;
 use hive_test_support::redis_server::binary;
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -41,10 +41,8 @@ fn the_hive_takes_over_while_clients_write() {
         .exec(&mut old.connect())
         .expect("cut");
     writer.wait_for(200);
-    wait_until("it follows again", TIMEOUT, || {
-        assert_succeeds(import_command(&hive, 1, &["status"]))
-            .contains("follows its writes")
-            .then_some(())
+    wait::until("it follows again", || {
+        assert_succeeds(import_command(&hive, 1, &["status"])).contains("follows its writes")
     });
     assert!(hive.still_agrees(&[1, 2, 3], before), "the hive works as before");
 
@@ -53,7 +51,7 @@ fn the_hive_takes_over_while_clients_write() {
     address.set_target(hive.write_addr(2));
     assert!(ended.contains("ada at") && ended.contains("Writes waited for"), "{ended}");
     // Its clients are just being disconnected.
-    wait_until("the old server refuses writes", TIMEOUT, || {
+    wait::until("the old server refuses writes", || {
         let mut client = connect(old.addr, &old.auth).ok()?;
         let written = redis::cmd("SET").arg("late").arg("late").exec(&mut client);
         let refusal = written.expect_err("it accepts no write");
@@ -178,10 +176,10 @@ fn deaths_before_the_cutover_lose_nothing() {
     assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
     let importing_host = importing_node(&hive);
     hive.kill(importing_host, NodePart::Redis).expect("kill");
-    wait_until("the import has ended", TIMEOUT, || {
+    wait::until("the import has ended", || {
         let output =
             import_command(&hive, importing_host, &["status"]).output().expect("the command");
-        output_text(&output).contains("nothing was imported").then_some(())
+        output_text(&output).contains("nothing was imported")
     });
     hive.restart(importing_host, NodePart::Redis).expect("start");
     assert!(hive.wait_until_stable().is_unchanged_from(before));
@@ -189,7 +187,7 @@ fn deaths_before_the_cutover_lose_nothing() {
     assert_succeeds(import_command(&hive, 1, &["start", &old.url()]));
     hive.kill(before.master, NodePart::Both).expect("kill");
     let survivors: Vec<u8> = (1..=3).filter(|host| *host != before.master).collect();
-    wait_until("another node leads", TIMEOUT, || hive.agreement(&survivors));
+    wait::until("another node leads", || hive.agreement(&survivors));
     old.set("later").expect("the old server works");
     assert_succeeds(import_command(&hive, survivors[0], &["cutover"]));
     let after = hive.wait_until_stable_for(2 * TIMEOUT);
@@ -232,9 +230,9 @@ pub fn run_importer_crash_in_cutover(program: Option<&Path>) {
         "{}",
         output_text(&ended)
     );
-    wait_until("the old server accepts writes again", 2 * TIMEOUT, || old.set("later").ok());
+    wait::within("the old server accepts writes again", 2 * TIMEOUT, || old.set("later").ok());
     let survivors: Vec<u8> = (1..=3).filter(|host| *host != importing_host).collect();
-    wait_until("the others lead", TIMEOUT, || hive.agreement(&survivors));
+    wait::until("the others lead", || hive.agreement(&survivors));
     assert_has_keys(&hive, survivors[0], &survivors, &own);
     assert_eq!(missing_keys_at(&hive, old.addr, &keys), [""; 0]);
     let output = import_command(&hive, survivors[0], &["status"]).output().expect("the command");
@@ -273,7 +271,7 @@ fn the_address_of_the_old_server_may_lead_to_the_hive_while_clients_wait() {
     let written = redis::cmd("SET").arg("moved").arg(1).exec(&mut moved);
     written.expect("the hive accepts writes");
     // Both nodes end the wait of the old clients meanwhile.
-    holds_for("the client stays connected", Duration::from_secs(10), || {
+    wait::holds_for("the client stays connected", Duration::from_secs(10), || {
         redis::cmd("PING").exec(&mut moved).is_ok()
     });
     let refused = old.set("late").expect_err("it accepts no write");
@@ -349,7 +347,7 @@ fn a_server_is_found_through_its_sentinel() {
     let _sentinel =
         ChildProcess::start(&options.exe, &options.redis_server, args, log).expect("start");
     let sentinel = SocketAddr::from((ip, port));
-    wait_until("the Sentinel watches the server", TIMEOUT, || {
+    wait::until("the Sentinel watches the server", || {
         let mut query = redis::cmd("PUBSUB");
         let query = query.arg("CHANNELS").arg("__sentinel__:*");
         let found: Vec<String> = query.query(&mut old.connect()).ok()?;
@@ -365,12 +363,8 @@ fn a_server_is_found_through_its_sentinel() {
         .arg("mymaster")
         .exec(&mut sentinel_client)
         .expect("removed");
-    wait_until("nothing watches the old server", TIMEOUT, || {
-        import_command(&hive, 1, &["cutover"])
-            .status()
-            .expect("the command")
-            .success()
-            .then_some(())
+    wait::until("nothing watches the old server", || {
+        import_command(&hive, 1, &["cutover"]).status().expect("the command").success()
     });
     hive.wait_until_stable_for(2 * TIMEOUT);
     assert_has_keys(&hive, 1, &[1, 2], &keys);
@@ -446,7 +440,9 @@ fn what_cannot_be_imported_is_refused_at_once() {
     assert!(usage.status.code() == Some(64) && output_text(&usage).contains("--password-file"));
     assert_refused(import_command(&hive, 1, &["status"]), "no import runs");
     assert!(hive.wait_until_stable().is_unchanged_from(before));
-    holds_for("nothing changes", Duration::from_millis(500), || hive.still_agrees(&[1, 2], before));
+    wait::holds_for("nothing changes", Duration::from_millis(500), || {
+        hive.still_agrees(&[1, 2], before)
+    });
 }
 
 /// Every installed server: the ones that are not newer than that of the hive are imported, the others refused.

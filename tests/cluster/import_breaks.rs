@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at};
-use hive_test_support::hive::{SILENT_LOAD_REASON, TIMEOUT};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::SILENT_LOAD_REASON;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::old_server::{
@@ -18,7 +19,7 @@ use super::restore::{
 /// What `import status` prints, in one line.
 macro_rules! shows {
     ($hive:expr, $text:expr) => {
-        wait_until($text, TIMEOUT, || {
+        wait::until($text, || {
             let shown =
                 output_text(&import_command(&$hive, 1, &["status"]).output().expect("the command"));
             shown.contains($text).then_some(shown)
@@ -108,12 +109,12 @@ fn the_old_server_returns_without_its_data_after_a_copy_that_broke_off() {
     redis::cmd("SAVE").exec(&mut old.connect()).expect("saved");
     old.set("later").expect("a write");
     keys.push("later".to_owned());
-    wait_until("the copy has it", TIMEOUT, || {
-        missing_keys_at(&hive, hive.redis_addr(importing_host), &keys).is_empty().then_some(())
+    wait::until("the copy has it", || {
+        missing_keys_at(&hive, hive.redis_addr(importing_host), &keys).is_empty()
     });
     old.process.kill();
     old.restart();
-    wait_until("a new copy begins", TIMEOUT, || {
+    wait::until("a new copy begins", || {
         (hive.info_field(importing_host, "master_sync_in_progress")? == "1").then_some(())
     });
     old.process.kill();
@@ -143,7 +144,7 @@ fn a_newer_old_server_does_not_destroy_the_copy() {
     let (newer, _) = SourceServer::start(&hive, newer.as_ref(), SOURCE_HOST, &[], 600);
     shows!(hive, "use the same version in the hive");
     // Redis asks for data once a second.
-    holds_for("no copy is requested", Duration::from_secs(3), || {
+    wait::holds_for("no copy is requested", Duration::from_secs(3), || {
         let stats: String = redis::cmd("INFO").query(&mut newer.connect()).expect("an answer");
         stats.contains("sync_full:0\r\n")
     });
@@ -176,10 +177,8 @@ fn the_old_server_is_a_hive_that_changes_its_master() {
     }
     let written = writer.stop();
     let importing_host = importing_node(&hive);
-    wait_until("the copy has all writes", TIMEOUT, || {
-        missing_keys_at(&hive, hive.redis_addr(importing_host), &written.acked)
-            .is_empty()
-            .then_some(())
+    wait::until("the copy has all writes", || {
+        missing_keys_at(&hive, hive.redis_addr(importing_host), &written.acked).is_empty()
     });
     assert_succeeds(import_command(&hive, 1, &["abort"]));
 }

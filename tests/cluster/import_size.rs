@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 
 use super::old_server::{SourceServer, assert_refused, import_command};
 use super::restore::{assert_succeeds, output_text, start_with_rescue_dir};
@@ -40,7 +40,7 @@ fn a_full_cache_is_imported_by_servers_of_its_size() {
         let found = all.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         found?.trim_end().parse::<u64>().ok()
     };
-    wait_until("its copy is on the way", TIMEOUT, || {
+    wait::until("its copy is on the way", || {
         (info("connected_slaves")? == 1 && info("rdb_bgsave_in_progress")? == 0).then_some(())
     });
     fill();
@@ -63,9 +63,9 @@ fn data_that_has_outgrown_the_hive_is_not_taken_over() {
     let (mut pipe, value) = (redis::pipe(), "x".repeat(10_000));
     (0..1_500).for_each(|n| _ = pipe.cmd("SET").arg(n).arg(&value).ignore());
     pipe.exec(&mut old.connect()).expect("fill");
-    wait_until("the status names the cure", TIMEOUT, || {
+    wait::until("the status names the cure", || {
         let output = import_command(&hive, 1, &["status"]).output().expect("the command");
-        output_text(&output).contains("raise it on all nodes").then_some(())
+        output_text(&output).contains("raise it on all nodes")
     });
     assert_refused(import_command(&hive, 1, &["cutover"]), "maxmemory");
     old.set("later").expect("the old server accepts writes");

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_has_keys};
-use hive_test_support::hive::{MAX_OUTAGE, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{MAX_OUTAGE, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The hive is back before its regent moves the master, which it does after two seconds.
@@ -38,7 +38,7 @@ fn the_leaders_sidecar_dies_under_load() {
     assert!(acting.epoch > before.epoch);
     moved.wait_for(10);
     hive.restart(before.leader, NodePart::Sidecar).expect("revive");
-    let after = wait_until("the leadership is back beside the master", TIMEOUT, || {
+    let after = wait::until("the leadership is back beside the master", || {
         hive.agreement(&[1, 2, 3]).filter(|now| now.leader == now.master)
     });
     if killed.elapsed() < MAX_SIDECAR_DOWNTIME {

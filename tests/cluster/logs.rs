@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use hive_test_support::clients::{Auth, connect, write_keys};
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive, password_auth};
-use hive_test_support::log_events;
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{Agreement, TestHive, password_auth};
+use hive_test_support::{log_events, wait};
 use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::{Map, Value};
 
@@ -58,7 +57,7 @@ fn wait_for_events(
     positions: [usize; 3],
     final_events: &[&str],
 ) -> Vec<LogLine> {
-    let logged = wait_until(&format!("{host} has told {final_events:?}"), TIMEOUT, || {
+    let logged = wait::until(&format!("{host} has told {final_events:?}"), || {
         let mut logged = log_lines(hive, host).split_off(positions[usize::from(host) - 1]);
         logged.retain(|line| !SETTINGS_EVENTS.contains(&line.text("event")));
         final_events

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hive_status::Status;
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -29,7 +29,7 @@ fn common_status_text(page: &str) -> String {
 fn every_node_shows_the_same_status_and_problems() {
     let Some(mut hive) = TestHive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
-    let healthy = wait_until("all are healthy and say the same", TIMEOUT, || {
+    let healthy = wait::until("all are healthy and say the same", || {
         let output = [1, 2, 3].map(|host| run_cli(&hive, host, &["status", "--all"]));
         let same = output
             .iter()
@@ -52,7 +52,7 @@ fn every_node_shows_the_same_status_and_problems() {
     let lost = hive.follower(before);
     let ip = hive.ip(lost);
     hive.kill(lost, NodePart::Both).expect("kill");
-    let unhealthy = wait_until("one hive is missed", DETECTION_TIMEOUT, || {
+    let unhealthy = wait::within("one hive is missed", DETECTION_TIMEOUT, || {
         let output = run_cli(&hive, before.leader, &["status", "--all"]);
         let missed = output.text.contains(&format!("{ip}  silent"));
         let cause = output.text.starts_with(&format!("! {ip}:6390 has been silent for "));
@@ -67,7 +67,7 @@ fn every_node_shows_the_same_status_and_problems() {
     let running = hive.running_hosts();
     wait_until_healthy(&hive, &running);
     // The new node would report an address that it has never heard after ten seconds.
-    holds_for("the new node does not miss the dead one", Duration::from_secs(11), || {
+    wait::holds_for("the new node does not miss the dead one", Duration::from_secs(11), || {
         hive.status(4).is_some_and(|status| !status["problems"].to_string().contains("silent"))
     });
 }
@@ -81,7 +81,7 @@ fn every_node_reports_the_problem_of_one_node() {
     let sentence = format!("the Redis of {} has no boot fence", hive.ip(3));
     let third = format!("{}:6390", hive.ip(3));
     for host in 1..=3 {
-        wait_until(&format!("{host} says it, and nothing of the others"), TIMEOUT, || {
+        wait::until(&format!("{host} says it, and nothing of the others"), || {
             let status = hive.status(host)?;
             let mut problems = status["problems"].as_array()?.iter().filter_map(|it| it.as_str());
             let output = problems.any(|it| it.starts_with(&sentence));

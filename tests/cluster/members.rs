@@ -1,11 +1,9 @@
 //! `--members`: the list comes to a running hive, and then names count instead of addresses.
 
-use std::time::Duration;
-
 use hive_test_support::clients::{WriterGroup, assert_has_keys, put_with_retry};
-use hive_test_support::hive::TestHive;
+use hive_test_support::hive::{QUORUM_TIMEOUT, TestHive};
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -13,8 +11,6 @@ use super::health::wait_until_healthy;
 use super::versions::released_exe;
 
 const MEMBERS_FLAG: &str = "--members=n1,n2,n3";
-/// Without a hurry: an election under quorum waits for leases and silence.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Whether the list is in force at this node, and how many nodes count.
 fn members_status(hive: &TestHive, host: u8) -> (Option<bool>, Option<u64>) {
@@ -41,8 +37,8 @@ fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
         hive.start_with(old + 10, &[MEMBERS_FLAG, &name], &[]).expect("start");
         hive.wait_until_stable_for(QUORUM_TIMEOUT);
         let expected = (Some(old == 3), Some(3));
-        wait_until(&format!("{old} sees {expected:?}"), QUORUM_TIMEOUT, || {
-            (members_status(&hive, old + 10) == expected).then_some(())
+        wait::within(&format!("{old} sees {expected:?}"), QUORUM_TIMEOUT, || {
+            members_status(&hive, old + 10) == expected
         });
         writers.wait_for(10);
     }
@@ -66,7 +62,7 @@ fn a_running_hive_gets_members_and_survives_an_address_that_stays() {
 
     // It wakes, and two nodes have one name.
     hive.thaw(before.leader, NodePart::Both).expect("thaw");
-    wait_until("both are named", QUORUM_TIMEOUT, || {
+    wait::within("both are named", QUORUM_TIMEOUT, || {
         let problems = hive.status(after.leader)?["problems"].to_string();
         (problems.matches("and so has another node").count() == 2).then_some(())
     });

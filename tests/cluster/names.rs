@@ -2,9 +2,9 @@
 
 use std::process::{Command, Stdio};
 
-use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::hive::TestHive;
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
 use super::asks::run_cli;
@@ -19,12 +19,12 @@ fn nodes_are_seen_and_addressed_by_their_names() {
     }
     let before = hive.wait_until_stable();
     let names = |host: u8| (format!("redis-{host}"), format!("worker-{host}"));
-    wait_until("every node knows all names", TIMEOUT, || {
+    wait::until("every node knows all names", || {
         let knows_names = |host: u8| {
             let all = run_cli(&hive, host, &["status", "--json"]).text;
             (1..=3).all(|it| all.contains(&names(it).0) && all.contains(&names(it).1))
         };
-        (1..=3).all(knows_names).then_some(())
+        (1..=3).all(knows_names)
     });
     let status = run_cli(&hive, 1, &["status", "--all"]).text;
     let master = hive.redis_addr(before.master);

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 use redis::Connection;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
@@ -95,7 +95,7 @@ impl SourceServer {
 
     #[track_caller]
     fn wait_until_up(&self) {
-        wait_until("the old server answers", TIMEOUT, || {
+        wait::until("the old server answers", || {
             redis::cmd("PING").exec(&mut connect(self.addr, &self.auth).ok()?).ok()
         });
     }

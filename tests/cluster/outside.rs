@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::hive::{TIMEOUT, TestHive, http_code, password_auth};
+use hive_test_support::hive::{TestHive, http_code, password_auth};
 use hive_test_support::process::exe;
 use hive_test_support::secret_mount::SecretMount;
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::access::query_redis;
@@ -77,31 +77,29 @@ fn what_only_its_own_pod_can_use_is_not_ready_and_no_master() {
         hive.start_with(*host, &["--redis", &local], &redis).expect("start a node");
     }
     for (host, _, _, expected) in &restricted {
-        wait_until("its copy is current", TIMEOUT, || hive.is_in_sync(*host).then_some(()));
-        wait_until(expected, TIMEOUT, || {
-            unwrapped_status(&hive, *host).contains(expected).then_some(())
-        });
+        wait::until("its copy is current", || hive.is_in_sync(*host));
+        wait::until(expected, || unwrapped_status(&hive, *host).contains(expected));
         let found = run_check(hive.ip(*host), &format!("127.0.0.{host}:6379"));
         assert!(found.contains(expected), "{expected}: {found}");
     }
     // As a rollout sees it: the first such pod ends it.
     let all = |hive: &TestHive| (1..=5).map(|host| is_ready(hive, host)).collect::<Vec<_>>();
-    holds_for("only the others are ready", Duration::from_secs(4), || {
+    wait::holds_for("only the others are ready", Duration::from_secs(4), || {
         all(&hive) == [true, true, false, false, false]
     });
     let before = hive.agreement(&[1, 2]).expect("a leader");
     let refused = run_cli(&hive, 3, &["switchover", "--to", "10.77.0.4"]);
     assert!(refused.text.contains("other nodes cannot use the Redis of"), "{refused:?}");
     assert_eq!(run_cli(&hive, 5, &["switchover"]).code, Some(0));
-    let moved = wait_until("the other one leads", TIMEOUT, || {
+    let moved = wait::until("the other one leads", || {
         hive.agreement(&[1, 2]).filter(|now| now.master == 3 - before.master)
     });
     hive.kill(moved.master, NodePart::Both).expect("kill");
     let last = 3 - moved.master;
-    wait_until("the last one that is fit leads", TIMEOUT, || {
+    wait::until("the last one that is fit leads", || {
         hive.agreement(&[last, 3, 4, 5]).filter(|now| now.master == last)
     });
-    holds_for("and stays", Duration::from_secs(3), || {
+    wait::holds_for("and stays", Duration::from_secs(3), || {
         is_ready(&hive, last)
             && hive.agreement(&[last, 3, 4, 5]).is_some_and(|now| now.master == last)
     });
@@ -122,17 +120,17 @@ fn a_master_whose_password_was_changed_by_hand_is_replaced() {
     };
     set("changed-by-hand");
     let others: Vec<u8> = (1..=3).filter(|host| *host != before.master).collect();
-    wait_until("another one is master", Duration::from_secs(40), || {
+    wait::within("another one is master", Duration::from_secs(40), || {
         hive.agreement(&[1, 2, 3]).filter(|now| others.contains(&now.master))
     });
-    wait_until("the reason is told", TIMEOUT, || {
+    wait::until("the reason is told", || {
         let reported = unwrapped_status(&hive, before.master);
-        (reported.contains("only its own pod") && reported.contains("requirepass")).then_some(())
+        reported.contains("only its own pod") && reported.contains("requirepass")
     });
     assert!(!is_ready(&hive, before.master));
     assert!(others.iter().all(|host| is_ready(&hive, *host)));
     set("correct-horse");
-    wait_until("it is ready again", TIMEOUT, || is_ready(&hive, before.master).then_some(()));
+    wait::until("it is ready again", || is_ready(&hive, before.master));
 }
 
 #[test]
@@ -147,7 +145,7 @@ fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
     let acl_without_sync = [&usable[..], &["-psync", "-sync"]].concat();
     let reason = "may not run PSYNC";
     hive.start_with(1, &[], &[&usable[..], &["-replconf"]].concat()).expect("start");
-    wait_until("a single node is ready", TIMEOUT, || is_ready(&hive, 1).then_some(()));
+    wait::until("a single node is ready", || is_ready(&hive, 1));
     wait_for_cause(&hive, 1, "no replica can copy");
     assert!(unwrapped_status(&hive, 1).contains("may not run REPLCONF") && is_ready(&hive, 1));
     query_redis(&hive, 1, &["ACL", "SETUSER", "hive", "+replconf"]);
@@ -157,14 +155,11 @@ fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
     // Node 2 would win an election against node 3 by its priority.
     hive.start_with(2, &[], &acl_without_sync).expect("start");
     let before = hive.wait_until_stable();
-    wait_until(reason, TIMEOUT, || unwrapped_status(&hive, 2).contains(reason).then_some(()));
+    wait::until(reason, || unwrapped_status(&hive, 2).contains(reason));
     let only_two = || (1..=3).all(|host| is_ready(&hive, host) == (host != 2));
-    wait_until("only node 2 is not ready", TIMEOUT, || only_two().then_some(()));
-    wait_until("the others know it", TIMEOUT, || {
-        [1, 3]
-            .iter()
-            .all(|host| unwrapped_status(&hive, *host).contains("needs attention"))
-            .then_some(())
+    wait::until("only node 2 is not ready", || only_two());
+    wait::until("the others know it", || {
+        [1, 3].iter().all(|host| unwrapped_status(&hive, *host).contains("needs attention"))
     });
     let refused = run_cli(&hive, 1, &["switchover", "--to", &hive.ip(2).to_string()]);
     assert!(refused.text.contains("other nodes cannot use the Redis of"), "{refused:?}");
@@ -183,5 +178,5 @@ fn a_redis_that_refuses_replicas_serves_only_while_no_other_can() {
     assert_ne!(usable, 2);
     hive.kill(usable, NodePart::Both).expect("kill");
     assert_eq!(hive.wait_until_stable().master, 2);
-    wait_until("the last node is ready", TIMEOUT, || is_ready(&hive, 2).then_some(()));
+    wait::until("the last node is ready", || is_ready(&hive, 2));
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use hive_test_support::browser::Browser;
 use hive_test_support::clients::ClientConfig;
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 /// Writes until it is dropped, as well as it can.
@@ -67,7 +67,7 @@ fn wait_until_page_shows(browser: &mut Browser, hive: &TestHive, own: u8, agreed
         expected.push(format!("{}; {role}{own_suffix}; {redis}; {drain}", hive.ip(host)));
     }
     let expected = serde_json::to_string(&expected).expect("JSON");
-    browser.wait_until(&format!("JSON.stringify({TABLE_SCRIPT}) === {expected:?}"), TIMEOUT);
+    browser.wait_until(&format!("JSON.stringify({TABLE_SCRIPT}) === {expected:?}"));
     let master = hive.redis_addr(agreed.master);
     assert_eq!(browser.text("#master"), master.to_string());
     assert_eq!(browser.text("#live"), "live");
@@ -90,22 +90,21 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     let writer = BestEffortWriter::start_writing(hive.login(), hive.write_addr(own));
     browser.set_screen(1200, 900, "light");
     browser.open(&page_url(&hive, own));
-    browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", TIMEOUT);
+    browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
     wait_until_page_shows(&mut browser, &hive, own, before);
     let rate =
         "/^[1-9].* k?B.s$/.test(document.querySelector('[data-key=writes] .legend').innerText)";
-    browser.wait_until(rate, TIMEOUT);
+    browser.wait_until(rate);
     browser.eval("globalThis.marker = 'the same page'");
     // By keyboard: the first stop leads past the head.
     browser.press_key("Tab");
     browser.wait_until(
         "document.activeElement.getBoundingClientRect().left >= 0 \
          && document.activeElement.className === 'skip'",
-        TIMEOUT,
     );
     browser.screenshot("settled");
     browser.set_screen(320, 640, "dark");
-    browser.wait_until("document.documentElement.scrollWidth <= 320", TIMEOUT);
+    browser.wait_until("document.documentElement.scrollWidth <= 320");
     browser.screenshot("settled-phone-dark");
     browser.set_screen(1200, 900, "light");
 
@@ -115,14 +114,14 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     let reported = format!(
         "document.querySelector('#timeline .failover .what')?.innerText === '{from} → {to}'"
     );
-    browser.wait_until(&reported, TIMEOUT);
-    browser.wait_until(&format!("document.querySelector('#master').innerText === '{to}'"), TIMEOUT);
+    browser.wait_until(&reported);
+    browser.wait_until(&format!("document.querySelector('#master').innerText === '{to}'"));
     let old_master = hive.ip(before.master);
     let silent = format!("document.querySelector('#problems').innerText.includes('{old_master}')");
-    browser.wait_until(&silent, TIMEOUT);
+    browser.wait_until(&silent);
     let reason = browser.text("#why");
     assert!(reason.starts_with(&format!("failover from {from}, within ")), "{reason}");
-    browser.wait_until("!document.querySelector('#loss').innerText.includes('unknown')", TIMEOUT);
+    browser.wait_until("!document.querySelector('#loss').innerText.includes('unknown')");
     let lost = browser.text("#loss");
     assert!(lost.contains("that the old master had reported"), "{lost}");
     let table = browser.eval(TABLE_SCRIPT).to_string();
@@ -136,7 +135,7 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     drop(writer);
 
     hive.kill(own, NodePart::Sidecar).expect("kill");
-    browser.wait_until("!document.querySelector('#lost').hidden", TIMEOUT);
+    browser.wait_until("!document.querySelector('#lost').hidden");
     assert_eq!(browser.text("#live"), "no answer");
     let links = "[...document.querySelectorAll('#lost-links a')].map((it) => it.href).join()";
     let others = (1..=3).filter(|host| *host != own).map(|host| page_url(&hive, host));
@@ -147,7 +146,7 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     browser.screenshot("lost");
     hive.restart(own, NodePart::Sidecar).expect("revive");
     hive.wait_until_stable();
-    browser.wait_until("document.querySelector('#lost').hidden", TIMEOUT);
-    wait_until("it is live again", TIMEOUT, || (browser.text("#live") == "live").then_some(()));
+    browser.wait_until("document.querySelector('#lost').hidden");
+    wait::until("it is live again", || browser.text("#live") == "live");
     assert_eq!(browser.errors(), [] as [&str; 0]);
 }

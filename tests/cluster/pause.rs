@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_has_keys, put_with_retry, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -12,9 +12,9 @@ use super::asks::run_cli;
 #[track_caller]
 fn wait_for_pause(hive: &mut TestHive, paused: bool) {
     let hosts = hive.running_hosts();
-    wait_until(&format!("paused: {paused} at {hosts:?}"), TIMEOUT, || {
+    wait::until(&format!("paused: {paused} at {hosts:?}"), || {
         let reports_pause = |host: &u8| hive.status(*host).is_some_and(|s| s["paused"] == paused);
-        hosts.iter().all(reports_pause).then_some(())
+        hosts.iter().all(reports_pause)
     });
 }
 
@@ -34,7 +34,7 @@ fn nobody_fails_over_in_pause_mode() {
     }
     hive.kill(before.leader, NodePart::Both).expect("kill");
     let others: Vec<u8> = (1..=3).filter(|h| *h != before.leader).collect();
-    holds_for("nobody takes over", Duration::from_secs(4), || {
+    wait::holds_for("nobody takes over", Duration::from_secs(4), || {
         let leads = |host: &u8| hive.status_text(*host, "/role") == "leader";
         let master = |host: &u8| hive.info_field(*host, "role").as_deref() == Some("master");
         !others.iter().any(|host| leads(host) || master(host))
@@ -92,10 +92,10 @@ fn pause_mode_outlives_restarts() {
         undisturbed.iter().for_each(|w| w.wait_for(50));
         hive.restart(host, NodePart::Sidecar).expect("revive");
         // An acting leader needs a moment to hand back.
-        wait_until("the node with the master leads", TIMEOUT, || {
+        wait::until("the node with the master leads", || {
             let now = hive.wait_until_stable();
             assert_eq!(now.master, before.master, "after {host}");
-            (now.leader == before.leader).then_some(())
+            now.leader == before.leader
         });
         wait_for_pause(&mut hive, true);
         for writer in undisturbed {
@@ -110,7 +110,7 @@ fn pause_mode_outlives_restarts() {
 
     // Now the pause is the cause of an outage, and `status` begins with it and with its cure.
     hive.kill(before.leader, NodePart::Both).expect("kill");
-    let output = wait_until("there is no leader", TIMEOUT, || {
+    let output = wait::until("there is no leader", || {
         Some(run_cli(&hive, others[0], &["status"]).text)
             .filter(|output| output.contains("no leader"))
     });

@@ -7,8 +7,8 @@ use std::time::Duration;
 use hive_test_support::clients::{
     Writer, WriterGroup, assert_has_keys, put, put_with_retry, write_keys,
 };
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use super::asks::{post, post_to, run_cli};
@@ -48,25 +48,23 @@ fn switchovers_lose_nothing() {
     let all = [1, 2, 3];
     let mut named = 0;
     for (round, request) in SWITCHOVER_METHODS.into_iter().enumerate() {
-        let (before, to, full_syncs, writers, text) =
-            wait_until("a leader is asked", TIMEOUT, || {
-                let before = hive.wait_until_stable();
-                let full_syncs = hive.full_sync_counts(&all);
-                let to = all.into_iter().find(|h| *h != before.leader && *h != named);
-                let to = to.expect("a node");
-                let writers = WriterGroup::start(&hive, &format!("round{round}"), &all, 10);
-                writers.wait_for(50);
-                let (done, text) = request(&mut hive, before, to);
-                if !done
-                    && ["there is no leader now", "was undone"].iter().any(|it| text.contains(it))
-                {
-                    // The machine stood still, or had no time to spare.
-                    writers.stop();
-                    return None;
-                }
-                assert!(done, "{text}");
-                Some((before, to, full_syncs, writers, text))
-            });
+        let (before, to, full_syncs, writers, text) = wait::until("a leader is asked", || {
+            let before = hive.wait_until_stable();
+            let full_syncs = hive.full_sync_counts(&all);
+            let to = all.into_iter().find(|h| *h != before.leader && *h != named);
+            let to = to.expect("a node");
+            let writers = WriterGroup::start(&hive, &format!("round{round}"), &all, 10);
+            writers.wait_for(50);
+            let (done, text) = request(&mut hive, before, to);
+            if !done && ["there is no leader now", "was undone"].iter().any(|it| text.contains(it))
+            {
+                // The machine stood still, or had no time to spare.
+                writers.stop();
+                return None;
+            }
+            assert!(done, "{text}");
+            Some((before, to, full_syncs, writers, text))
+        });
         named = to;
         assert!(text.contains("leads since epoch"), "{text}");
         writers.wait_for(50);
@@ -114,7 +112,7 @@ fn switchover_is_refused_with_the_reason() {
     }
 
     assert_eq!(run_cli(&hive, follower, &["pause"]).code, Some(0));
-    wait_until("all are paused", TIMEOUT, || all_paused(&hive, true));
+    wait::until("all are paused", || all_paused(&hive, true));
     for at in [before.leader, follower] {
         let output = run_cli(&hive, at, &["switchover"]);
         assert_eq!(output.code, Some(1), "{output:?}");
@@ -122,14 +120,14 @@ fn switchover_is_refused_with_the_reason() {
         assert_eq!(post(&hive, at, "/switchover").0, 409);
     }
     assert_eq!(run_cli(&hive, follower, &["resume"]).code, Some(0));
-    wait_until("nobody is paused", TIMEOUT, || all_paused(&hive, false));
+    wait::until("nobody is paused", || all_paused(&hive, false));
 
     // The subscriber keeps the stopping follower running. The master must not move there.
     let mut connection = hive.connect(hive.write_addr(follower)).expect("a connection");
     let mut subscriber = connection.as_pubsub();
     subscriber.subscribe("channel").expect("subscribe");
     hive.stop(follower, NodePart::Sidecar, Duration::ZERO).expect("stop");
-    wait_until("the leader knows that it stops", TIMEOUT, || {
+    wait::until("the leader knows that it stops", || {
         let status = hive.status(before.leader)?;
         status["peers"].as_array()?.iter().any(|peer| peer["role"] == "draining").then_some(())
     });
@@ -155,13 +153,13 @@ fn a_stopping_node_stays_when_it_has_the_last_copy() {
     subscriber.subscribe("channel").expect("subscribe");
     hive.stop(stopping, NodePart::Sidecar, Duration::ZERO).expect("stop");
     let accepts = |hive: &TestHive| TcpStream::connect(hive.write_addr(stopping)).is_ok();
-    wait_until("it refuses new clients", TIMEOUT, || (!accepts(&hive)).then_some(()));
+    wait::until("it refuses new clients", || !accepts(&hive));
     hive.kill(before.leader, NodePart::Both).expect("kill");
     put_with_retry(&hive, stopping, "again", "written");
     drop(subscriber);
-    holds_for("it stays", Duration::from_secs(16), || accepts(&hive));
+    wait::holds_for("it stays", Duration::from_secs(16), || accepts(&hive));
     hive.restart(before.leader, NodePart::Both).expect("revive");
-    wait_until("it has ended", TIMEOUT, || hive.status(stopping).is_none().then_some(()));
+    wait::until("it has ended", || hive.status(stopping).is_none());
     assert_has_keys(&hive, before.leader, &[before.leader], &keys);
 }
 
@@ -297,7 +295,7 @@ fn a_switchover_right_after_a_start_is_not_undone() {
         hive.start_with(new, &[], &["--dir", "/dev/shm", "--dbfilename", &file]).expect("start");
         let old = hive.wait_until_stable().leader;
         let writer = Writer::start(&hive, &format!("for{new}"), &[hive.write_addr(old)]);
-        wait_until("the master has moved", TIMEOUT, || {
+        wait::until("the master has moved", || {
             let (_, _, text) = post(&hive, old, &format!("/switchover?to={}", hive.ip(new)));
             undone.extend(text.contains("did not catch up in time").then_some(text));
             hive.agreement(&[old, new]).filter(|now| now.master == new)

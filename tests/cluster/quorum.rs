@@ -3,16 +3,14 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_has_keys, put, put_with_retry};
-use hive_test_support::hive::TestHive;
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::{QUORUM_TIMEOUT, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::{run_cli, switch_over};
 
 /// The lease is 0.6 s; whatever was on its way had its time too.
 const LEASE_EXPIRY: Duration = Duration::from_secs(2);
-/// Without a hurry: an election under quorum waits for leases and silence.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
 
 fn hive_with_quorum_two(hosts: u8) -> Option<TestHive> {
     TestHive::with_options(hosts, |o| o.sidecar_args = ["--quorum", "2"].map(String::from).into())
@@ -23,7 +21,7 @@ fn hive_with_quorum_two(hosts: u8) -> Option<TestHive> {
 fn assert_writes_stop(description: &str, writer: &Writer) {
     let lost = Instant::now();
     let mut last = (writer.acked(), Duration::ZERO);
-    holds_for("time passes", LEASE_EXPIRY, || {
+    wait::holds_for("time passes", LEASE_EXPIRY, || {
         let now = writer.acked();
         if now != last.0 {
             last = (now, lost.elapsed());
@@ -32,7 +30,7 @@ fn assert_writes_stop(description: &str, writer: &Writer) {
     });
     println!("{description}: the last write {:?} after the loss", last.1);
     let acked = writer.acked();
-    holds_for("no write is acknowledged", Duration::from_secs(2), || writer.acked() == acked);
+    wait::holds_for("no write is acknowledged", Duration::from_secs(2), || writer.acked() == acked);
 }
 
 #[test]
@@ -89,7 +87,7 @@ fn two_and_a_witness() {
             let offset = |host| hive.info_field(host, "master_repl_offset");
             (offset(1)? == offset(2)?).then_some(())
         };
-        wait_until("both have every write", QUORUM_TIMEOUT, both);
+        wait::within("both have every write", QUORUM_TIMEOUT, both);
         hive.kill(lost, NodePart::Both).expect("kill");
         let since = Instant::now();
         let key = format!("without {lost}");
@@ -149,7 +147,7 @@ fn no_write_is_refused_when_the_only_replica_wakes() {
     wait_for_min_replicas(&hive, before.master, "1");
     hive.freeze(follower, NodePart::Both).expect("freeze");
     wait_for_min_replicas(&hive, before.master, "0");
-    wait_until("the master does not count the replica", QUORUM_TIMEOUT, || {
+    wait::within("the master does not count the replica", QUORUM_TIMEOUT, || {
         let lag: u32 = hive
             .info_field(before.master, "slave0")?
             .split("lag=")
@@ -200,7 +198,7 @@ fn a_new_master_refuses_no_write() {
 
 #[track_caller]
 fn wait_for_min_replicas(hive: &TestHive, host: u8, minimum: &str) {
-    wait_until(&format!("a write needs {minimum} replicas"), QUORUM_TIMEOUT, || {
+    wait::within(&format!("a write needs {minimum} replicas"), QUORUM_TIMEOUT, || {
         let mut connection = hive.connect(hive.redis_addr(host)).ok()?;
         let get = redis::cmd("CONFIG").arg("GET").arg("min-replicas-to-write").to_owned();
         let pair: Vec<String> = get.query(&mut connection).ok()?;

@@ -8,8 +8,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{put, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::NodePart;
 
@@ -81,9 +82,9 @@ impl Reader {
     #[track_caller]
     fn wait_for(&self, more: u64) {
         let target = self.reads.load(Ordering::Relaxed) + more;
-        wait_until("more reads", TIMEOUT, || {
+        wait::until("more reads", || {
             let finished = self.thread.as_ref().is_none_or(JoinHandle::is_finished);
-            (finished || self.reads.load(Ordering::Relaxed) >= target).then_some(())
+            finished || self.reads.load(Ordering::Relaxed) >= target
         });
     }
 
@@ -111,7 +112,7 @@ fn every_node_reads_from_its_own_redis() {
     let own: Vec<_> =
         (0..5).map(|_| connect_reader(&hive, hive.read_addr(1)).expect("connect")).collect();
     let write = connect_reader(&hive, hive.write_addr(1)).expect("connect");
-    wait_until("both endpoints are counted", TIMEOUT, || {
+    wait::until("both endpoints are counted", || {
         let status = hive.status(1)?;
         let count = |pointer| status.pointer(pointer).and_then(serde_json::Value::as_u64);
         (count("/proxy/read/clients") == Some(5) && count("/proxy/clients") == Some(1))
@@ -163,9 +164,7 @@ fn sessions_at_a_local_master_stay_there_when_it_becomes_a_replica() {
     listener.subscribe("channel").expect("SUBSCRIBE");
 
     switch_over(&mut hive, before);
-    wait_until("the old master serves reads", TIMEOUT, || {
-        reads_are_served_by(&hive, host, host).then_some(())
-    });
+    wait::until("the old master serves reads", || reads_are_served_by(&hive, host, host));
     assert_eq!(id(&mut session).expect("the same connection"), old_id);
     assert_eq!(get(&mut session).expect("in the same database"), "written");
     assert_eq!(set(&mut session).expect_err("a replica").code(), Some("READONLY"));
@@ -243,34 +242,32 @@ fn reads_leave_a_lost_copy_at_once_and_come_back_gently() {
     hive.kill(follower, NodePart::Redis).expect("kill");
     let killed = Instant::now();
     assert!(run_id_of(&mut early).is_err(), "its connection went with the Redis");
-    wait_until("another Redis answers", TIMEOUT, || {
-        reads_are_served_by(&hive, agreed.master, follower).then_some(())
-    });
+    wait::until("another Redis answers", || reads_are_served_by(&hive, agreed.master, follower));
     assert!(killed.elapsed() < Duration::from_millis(1_700), "{:?}", killed.elapsed());
     let mut readers: Vec<_> = (0..READERS)
         .map(|_| connect_reader(&hive, hive.read_addr(follower)).expect("connect"))
         .collect();
     readers.iter_mut().for_each(|reader| drop(run_id_of(reader).expect("an answer")));
-    wait_until("all are counted", TIMEOUT, || {
+    wait::until("all are counted", || {
         (reader_count(&hive, follower)? == READERS as u64).then_some(())
     });
     assert_eq!(reads_locally(&hive, follower), Some(false));
 
     hive.restart(follower, NodePart::Redis).expect("revive");
-    wait_until("the copy is current", TIMEOUT, || hive.is_in_sync(follower).then_some(()));
+    wait::until("the copy is current", || hive.is_in_sync(follower));
     let current = Instant::now();
-    holds_for("a copy that has just come back is not read from", Duration::from_secs(3), || {
-        reads_locally(&hive, follower) == Some(false)
-    });
-    wait_until("new clients go there", TIMEOUT, || {
-        reads_are_served_by(&hive, follower, follower).then_some(())
-    });
+    wait::holds_for(
+        "a copy that has just come back is not read from",
+        Duration::from_secs(3),
+        || reads_locally(&hive, follower) == Some(false),
+    );
+    wait::until("new clients go there", || reads_are_served_by(&hive, follower, follower));
     let returned_at = Instant::now();
     assert!(returned_at - current > Duration::from_secs(4), "{:?}", returned_at - current);
     // The others go in the next ten seconds, never many at a time.
     let mut remaining = READERS as u64;
     let mut steps = 0;
-    wait_until("all have come back", TIMEOUT, || {
+    wait::until("all have come back", || {
         // The connection that asked above may still be counted.
         let now = reader_count(&hive, follower)?.min(remaining);
         assert!(remaining - now <= 10, "{} of {READERS} went at once", remaining - now);
@@ -292,9 +289,7 @@ fn readers_of_a_hung_copy_wait_for_two_seconds() {
     let mut waits = Vec::new();
     // A busy machine may add to one wait, but hardly to three.
     for follower in (1..=3).filter(|host| *host != agreed.master).cycle().take(3) {
-        wait_until("its own Redis answers", TIMEOUT, || {
-            reads_are_served_by(&hive, follower, follower).then_some(())
-        });
+        wait::until("its own Redis answers", || reads_are_served_by(&hive, follower, follower));
         let mut reader = connect_reader(&hive, hive.read_addr(follower)).expect("connect");
         reader.set_read_timeout(Some(TIMEOUT)).expect("timeout");
         run_id_of(&mut reader).expect("an answer");
@@ -337,10 +332,10 @@ fn a_woken_copy_answers_nothing_old() {
         redis::cmd("GET").arg("value").query(&mut reader).ok()
     };
     let third = (1..=3).find(|host| ![follower, agreed.master].contains(host)).expect("three");
-    wait_until("the third one has it", TIMEOUT, || (value(&hive, third)? == "new").then_some(()));
+    wait::until("the third one has it", || (value(&hive, third)? == "new").then_some(()));
     // When it wakes, it cannot copy from the old master, and does not know the new one yet.
     hive.kill(agreed.master, NodePart::Both).expect("kill");
-    wait_until("the third one leads", TIMEOUT, || hive.agreement(&[third]));
+    wait::until("the third one leads", || hive.agreement(&[third]));
     // Longer than the grace for a copy that has lost its master.
     std::thread::sleep(Duration::from_secs(3));
     hive.thaw(follower, NodePart::Both).expect("thaw");
@@ -354,7 +349,7 @@ fn a_woken_copy_answers_nothing_old() {
         let value = reader.join().expect("a reader").ok();
         assert_ne!(value.as_deref(), Some("old"));
     }
-    wait_until("it has the new one", TIMEOUT, || (value(&hive, follower)? == "new").then_some(()));
+    wait::until("it has the new one", || (value(&hive, follower)? == "new").then_some(()));
 }
 
 /// A hive without a Redis reads from the master, whoever that is.
@@ -398,7 +393,7 @@ fn a_master_without_a_lease_is_not_read_from() {
     for host in (1..=3).filter(|host| *host != agreed.leader) {
         hive.freeze(host, NodePart::Sidecar).expect("freeze");
     }
-    wait_until("the lease is over", TIMEOUT, || {
+    wait::until("the lease is over", || {
         let status = hive.status(agreed.leader)?;
         status["lease_ms"].as_u64().is_none_or(|remaining| remaining == 0).then_some(())
     });

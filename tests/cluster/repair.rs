@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, WriterGroup, assert_has_keys, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 
 /// A follower's Redis is pointed elsewhere by hand, and is made a master.
 #[test]
@@ -39,13 +39,12 @@ fn a_standby_hands_over() {
     hive.start(2).expect("start");
     let mut after = hive.wait_until_stable();
     if after.master != 2 {
-        after = wait_until("it hands over", TIMEOUT, || {
-            hive.agreement(&[1, 2]).filter(|now| now.master == 2)
-        });
+        after =
+            wait::until("it hands over", || hive.agreement(&[1, 2]).filter(|now| now.master == 2));
     }
     assert_eq!((after.leader, after.master), (2, 2));
     writers.wait_for(20);
-    holds_for("it takes nothing back", Duration::from_secs(1), || {
+    wait::holds_for("it takes nothing back", Duration::from_secs(1), || {
         hive.agreement(&[1, 2]) == Some(after)
     });
     let (acked, errors, pauses) = writers.stop();

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use hive_test_support::clients::{assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::dns::DnsFault;
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Two nodes that do not know of each other, so that both lead, and the folder in which they save copies.
@@ -20,10 +20,10 @@ fn start_split_brain() -> Option<(TestHive, PathBuf)> {
     hive.freeze(1, NodePart::Both).expect("freeze");
     hive.dns().unlist(hive.ip(1));
     hive.start_with(2, &args, &[]).expect("start");
-    wait_until("the second one leads", TIMEOUT, || is_leader(&hive, 2));
+    wait::until("the second one leads", || is_leader(&hive, 2));
     hive.dns().set_fault(DnsFault::ServFail);
     hive.thaw(1, NodePart::Both).expect("thaw");
-    wait_until("the first one leads", TIMEOUT, || is_leader(&hive, 1));
+    wait::until("the first one leads", || is_leader(&hive, 1));
     Some((hive, rescue_dir))
 }
 
@@ -33,7 +33,7 @@ fn is_leader(hive: &TestHive, host: u8) -> Option<()> {
 
 /// They find each other. Returns whose data is left.
 fn resolve_split_brain(hive: &mut TestHive) -> u8 {
-    wait_until("both lead", TIMEOUT, || is_leader(hive, 1).and_then(|()| is_leader(hive, 2)));
+    wait::until("both lead", || is_leader(hive, 1).and_then(|()| is_leader(hive, 2)));
     hive.dns().set([hive.ip(1).into(), hive.ip(2).into()]);
     hive.dns().set_fault(DnsFault::None);
     hive.wait_until_stable().master

@@ -6,9 +6,10 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
-use hive_test_support::hive::{Agreement, SILENT_LOAD_REASON, TIMEOUT, TestHive};
+use hive_test_support::hive::{Agreement, SILENT_LOAD_REASON, TestHive};
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 
 const RESTORE_SECRET: &str = "a-secret-for-restores";
@@ -88,7 +89,7 @@ pub fn slow_down_loading(hive: &TestHive, hosts: &[u8]) {
 /// The replica that loads the file.
 #[track_caller]
 pub fn wait_for_loading_replica(hive: &TestHive, hosts: &[u8]) -> u8 {
-    wait_until("a replica loads the file", TIMEOUT, || {
+    wait::until("a replica loads the file", || {
         hosts.iter().copied().find(|host| hive.info_field(*host, "loading").as_deref() == Some("1"))
     })
 }
@@ -178,7 +179,7 @@ fn what_cannot_be_restored_changes_nothing() {
 
     for host in [1, 2] {
         config_set(&hive, host, "maxmemory", 500_000);
-        wait_until("its node knows the limit", TIMEOUT, || {
+        wait::until("its node knows the limit", || {
             (hive.status(host)?["redis"]["memory"]["max"] == 500_000).then_some(())
         });
     }

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use hive_test_support::clients::{assert_has_keys, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -87,7 +88,7 @@ fn an_empty_hive_begins_with_the_newest_good_backup_of_any_node() {
     add_backup(&hive, agreed.master, 4, &older);
     hive.kill(agreed.master, NodePart::Both).expect("kill");
     let survivors: Vec<u8> = (1..=3).filter(|host| *host != agreed.master).collect();
-    wait_until("another node leads", TIMEOUT, || hive.agreement(&survivors));
+    wait::until("another node leads", || hive.agreement(&survivors));
     hive.restart(agreed.master, NodePart::Both).expect("start");
     hive.wait_until_stable_for(2 * TIMEOUT);
     let all = [all, later_keys].concat();
@@ -112,7 +113,7 @@ fn backup_with_extra_database(hive: &TestHive) -> Vec<u8> {
     let options = hive.options();
     let server = ChildProcess::start(&options.exe, &options.redis_server, args, dir.join("log"));
     let _server = server.expect("a plain server");
-    let mut client = wait_until("it answers", TIMEOUT, || hive.connect(hive.redis_addr(200)).ok());
+    let mut client = wait::until("it answers", || hive.connect(hive.redis_addr(200)).ok());
     for command in ["SELECT 20", "SET new value", "SAVE"] {
         let mut args = command.split(' ');
         let mut command = redis::cmd(args.next().expect("a name"));
@@ -135,12 +136,12 @@ fn a_sound_backup_that_ends_redis_is_not_passed_over() {
     add_backup(&hive, 1, 2, &backup_with_extra_database(&hive));
     hive.restart(1, NodePart::Both).expect("start");
     for _ in 0..3 {
-        wait_until("Redis has ended", 2 * TIMEOUT, || {
+        wait::within("Redis has ended", 2 * TIMEOUT, || {
             (!hive.node(1).ok()?.is_running(NodePart::Redis)).then_some(())
         });
         hive.restart(1, NodePart::Redis).expect("start");
     }
-    wait_until("the file is named", TIMEOUT, || {
+    wait::until("the file is named", || {
         let status = hive.status(1)?;
         let all = status["diagnosis"].as_array()?;
         let awaited = all.iter().find(|it| it["code"] == "backup-awaited")?;

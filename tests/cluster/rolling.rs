@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, WriterGroup, assert_has_keys, put, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::basics::assert_hive_works;
@@ -38,15 +38,13 @@ fn send_sigterm(hive: &mut TestHive, host: u8) {
 
 #[track_caller]
 fn wait_until_in_sync(hive: &TestHive, host: u8) {
-    wait_until(&format!("{host} holds a current copy"), TIMEOUT, || {
-        hive.is_in_sync(host).then_some(())
-    });
+    wait::until(&format!("{host} holds a current copy"), || hive.is_in_sync(host));
 }
 
 /// Waits until the hive of a lonely master has heard of the last write.
 #[track_caller]
 fn wait_until_offset_seen(hive: &TestHive, host: u8) {
-    wait_until("the hive knows what its Redis holds", TIMEOUT, || {
+    wait::until("the hive knows what its Redis holds", || {
         let offset: u64 = hive.info_field(host, "master_repl_offset")?.parse().ok()?;
         (hive.status(host)?["redis"]["offset"] == offset).then_some(())
     });
@@ -82,8 +80,8 @@ fn the_last_copy_waits_for_a_slow_first_sync() {
     hive.start(14).expect("start");
     (1..=3).filter(|h| *h != before.leader).for_each(|host| delete_pod(&mut hive, host));
     send_sigterm(&mut hive, before.leader);
-    wait_until("it says why it stays", TIMEOUT, || {
-        hive.status_text(before.leader, "/change").contains("keeps running").then_some(())
+    wait::until("it says why it stays", || {
+        hive.status_text(before.leader, "/change").contains("keeps running")
     });
     assert_exits_after_sync(&mut hive, &[before.leader]);
     assert_eq!(hive.wait_until_stable().master, 14);
@@ -131,13 +129,13 @@ fn assert_exits_after_sync_with(
     mut extra_check: impl FnMut(&TestHive),
 ) {
     let signalled_at = Instant::now();
-    wait_until("the old ones end", TIMEOUT, || {
+    wait::until("the old ones end", || {
         extra_check(hive);
         let current = hive.is_in_sync(14);
         let ended =
             old.iter().all(|host| !hive.node(*host).is_ok_and(|n| n.is_running(NodePart::Sidecar)));
         assert!(!ended || current || hive.is_in_sync(14), "the last copy left");
-        ended.then_some(())
+        ended
     });
     println!("stayed for {:?}", signalled_at.elapsed());
     old.iter().for_each(|host| delete_pod(hive, *host));
@@ -158,7 +156,7 @@ fn the_last_copy_waits_while_it_is_being_copied() {
     }
     pipe.exec(&mut hive.connect(hive.write_addr(1)).expect("connect")).expect("fill");
     hive.start(14).expect("start");
-    wait_until("the copy begins", TIMEOUT, || {
+    wait::until("the copy begins", || {
         (hive.info_field(14, "master_sync_in_progress")? == "1").then_some(())
     });
     let signalled_at = Instant::now();
@@ -190,7 +188,7 @@ fn a_second_sigterm_ends_the_last_copy() {
     write_keys(&hive, 1, "lost", 10, 0);
     wait_until_offset_seen(&hive, 1);
     send_sigterm(&mut hive, 1);
-    holds_for("the last copy stays", Duration::from_secs(3), || {
+    wait::holds_for("the last copy stays", Duration::from_secs(3), || {
         hive.node(1).is_ok_and(|node| node.is_running(NodePart::Sidecar))
     });
     assert!(hive.status_text(1, "/change").contains("keeps running"));

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_all_have_keys, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 
 use super::basics::{assert_failover_works, assert_secret_not_leaked};
 use super::health::wait_for_cause;
@@ -41,9 +41,9 @@ fn rotate_secrets(hive: &mut TestHive, secrets: &str, changes: usize) {
         std::fs::rename(&next, &file).expect("a swap");
     }
     for host in 1..=3 {
-        wait_until(&format!("{host} reads its new secrets"), TIMEOUT, || {
+        wait::until(&format!("{host} reads its new secrets"), || {
             let log = hive.sidecar_log(host);
-            (log.matches("secrets_changed").count() == changes).then_some(())
+            log.matches("secrets_changed").count() == changes
         });
     }
 }
@@ -77,7 +77,7 @@ fn rotate_and_check(hive: &mut TestHive, writers: &WriterGroup, secrets: &str, c
     rotate_secrets(hive, secrets, changes);
     writers.wait_for(20);
     for host in 1..=3 {
-        wait_until(&format!("{host} hears all and is content"), TIMEOUT, || {
+        wait::until(&format!("{host} hears all and is content"), || {
             let status = hive.status(host)?;
             let reachable = status["peers"].as_array()?.iter().filter(|it| it["reachable"] == true);
             let content = status["problems"].as_array()?.is_empty();
@@ -101,21 +101,20 @@ fn nodes_without_the_secret_are_refused() {
         (4, "has a secret and this hive has none"),
         (5, "has another secret (--secret-file) or another --name"),
     ] {
-        wait_until(&format!("{host} says why it waits"), TIMEOUT, || {
-            hive.sidecar_log(host).contains(reason).then_some(())
+        wait::until(&format!("{host} says why it waits"), || {
+            hive.sidecar_log(host).contains(reason)
         });
     }
-    wait_until("they are told off", TIMEOUT, || {
+    wait::until("they are told off", || {
         let log = hive.sidecar_log(before.leader);
         ["has no secret, as this hive has", "has another secret"]
             .iter()
             .all(|line| log.contains(line))
-            .then_some(())
     });
     for host in [before.leader, 5] {
         wait_for_cause(&hive, host, "answers, but is not a node of this hive");
     }
-    holds_for("nobody leads or follows but the three", Duration::from_secs(3), || {
+    wait::holds_for("nobody leads or follows but the three", Duration::from_secs(3), || {
         let waits = |host: u8| {
             let role = hive.status_text(host, "/role");
             role != "leader" && role != "follower"

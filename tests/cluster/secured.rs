@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use hive_test_support::clients::{assert_has_keys, write_keys};
-use hive_test_support::hive::TIMEOUT;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use super::access::{TlsHive, client_certificates, query_redis};
 use super::old_server::{SourceServer, import_command};
@@ -59,9 +59,9 @@ fn data_of_files_and_other_servers_reaches_servers_with_tls() {
     let [sidecar, redis] = [&sidecar, &redis].map(|it| it.iter().map(String::as_str).collect());
     let (sidecar, redis): (Vec<&str>, Vec<&str>) = (sidecar, redis);
     (1..=2).for_each(|host| site.start_with(host, &sidecar, &redis).expect("start"));
-    wait_until("it follows the first site", 2 * TIMEOUT, || {
+    wait::within("it follows the first site", 2 * TIMEOUT, || {
         let output = import_command(&site, 1, &["status"]).output().expect("the command");
-        output_text(&output).contains("follows its writes").then_some(())
+        output_text(&output).contains("follows its writes")
     });
     assert_succeeds(import_command(&site, 1, &["cutover"]));
     site.wait_until_stable_for(2 * TIMEOUT);

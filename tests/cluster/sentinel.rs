@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::hive::{Agreement, IDLE_SESSION_AGE, TIMEOUT, TestHive, password_auth};
+use hive_test_support::hive::{Agreement, IDLE_SESSION_AGE, TestHive, password_auth};
 use hive_test_support::secret_mount::SecretMount;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT, READ_PORT, REDIS_PORT};
 
 use super::asks::switch_over;
@@ -68,15 +69,13 @@ fn assert_sentinel_follows_master(announce: &str, master_port: u16, replica_port
     let addr_of = |hive: &TestHive, host, port| SocketAddr::from((hive.ip(host), port));
     let all = [1, 2, 3];
     let expected = vec![Some(addr_of(&hive, first.master, master_port)); 3];
-    wait_until("all name the master", TIMEOUT, || {
-        (announced_masters(&hive, &all) == expected).then_some(())
-    });
+    wait::until("all name the master", || announced_masters(&hive, &all) == expected);
     for host in all {
         let others = |excluded: u8| all.into_iter().filter(move |other| *other != excluded);
         let replicas: Vec<_> =
             others(first.master).map(|other| addr_of(&hive, other, replica_port)).collect();
-        wait_until("both replicas are listed", TIMEOUT, || {
-            (listed_addrs(&hive, host, "REPLICAS") == replicas).then_some(())
+        wait::until("both replicas are listed", || {
+            listed_addrs(&hive, host, "REPLICAS") == replicas
         });
         let hives: Vec<_> =
             others(host).map(|other| addr_of(&hive, other, SENTINEL_PORT)).collect();
@@ -110,7 +109,7 @@ fn direct_clients_leave_the_old_master(hive: &mut TestHive, first: Agreement) ->
     ping(&mut direct).expect("a reply");
     std::thread::sleep(IDLE_SESSION_AGE);
     let second = switch_over(hive, first);
-    wait_until("the direct client is disconnected", TIMEOUT, || ping(&mut direct).err());
+    wait::until("the direct client is disconnected", || ping(&mut direct).err());
     let ended = listener.get_message().expect_err("no message");
     assert!(!ended.is_timeout(), "the direct subscriber is disconnected: {ended}");
     proxied.iter_mut().for_each(|client| ping(client).expect("the same session"));
@@ -140,9 +139,7 @@ fn assert_failover_is_published(
     let (old, new) = (addr_of(hive, master), addr_of(hive, next));
     let place = |addr: SocketAddr| format!("{} {}", addr.ip(), addr.port());
     assert_eq!(payload, format!("mymaster {} {}", place(old), place(new)));
-    wait_until("both name it", TIMEOUT, || {
-        (announced_masters(hive, &hosts) == vec![Some(new); 2]).then_some(())
-    });
+    wait::until("both name it", || announced_masters(hive, &hosts) == vec![Some(new); 2]);
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::hive::{IDLE_SESSION_AGE, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{IDLE_SESSION_AGE, TestHive};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis::Connection;
 use redis_hive::cli::dev::nodes::NodePart;
 
@@ -134,12 +135,12 @@ fn assert_changes_unnoticed(mut hive: TestHive, shared: bool) {
             let (errors, target) =
                 (counters.errors.load(Ordering::SeqCst), counters.increments() + 200);
             let output = run_cli(&hive, before.leader, &["switchover"]);
-            wait_until("they go on", TIMEOUT, || (counters.increments() > target).then_some(()));
+            wait::until("they go on", || counters.increments() > target);
             let job = change.to_string();
             let mut pushed = open_session(hive.write_addr(before.leader));
             query::<()>(&mut pushed, &["RPUSH", "queue", &job]).expect("RPUSH");
-            wait_until("every job is done once", TIMEOUT, || {
-                (counters.jobs.load(Ordering::SeqCst) == change + 1).then_some(())
+            wait::until("every job is done once", || {
+                counters.jobs.load(Ordering::SeqCst) == change + 1
             });
             let errors = counters.errors.load(Ordering::SeqCst) - errors;
             println!("{errors} errors: {}", output.text.trim_end());
@@ -151,17 +152,17 @@ fn assert_changes_unnoticed(mut hive: TestHive, shared: bool) {
         }
     });
     println!("{} INCR", counters.increments());
-    wait_until("every one of them was moved every time", TIMEOUT, || {
+    wait::until("every one of them was moved every time", || {
         let moved = |host| hive.status(host)?["proxy"]["migrated"].as_u64();
         let all: u64 = HOSTS.into_iter().filter_map(moved).sum();
-        (all >= UNNOTICED_CHANGES as u64 * 6).then_some(())
+        all >= UNNOTICED_CHANGES as u64 * 6
     });
 }
 
 /// A connection that does not wait for ever, but longer than a blocking command. While there is no master, clients wait for
 /// it longer than one try to connect takes.
 fn open_session(proxy: SocketAddr) -> Connection {
-    let connection = wait_until("a connection", TIMEOUT, || connect(proxy, &Auth::None).ok());
+    let connection = wait::until("a connection", || connect(proxy, &Auth::None).ok());
     connection.set_read_timeout(Some(TIMEOUT)).expect("a deadline");
     connection
 }
@@ -188,7 +189,7 @@ fn idle_sessions_outlive_the_death_of_the_master() {
         for (host, client) in &mut idle {
             let value: String = query(client, &["GET", &format!("of{host}")]).expect("GET");
             assert_eq!(value, "mine");
-            wait_until("it is shown", TIMEOUT, || {
+            wait::until("it is shown", || {
                 (hive.status(*host)?["proxy"]["migrated"] == 1).then_some(())
             });
         }
@@ -211,7 +212,7 @@ fn scripts_are_everywhere_before_the_master_changes() {
     assert_eq!(count(&mut runner).expect("EVALSHA"), 2);
     for host in HOSTS {
         let mut direct = open_session(hive.redis_addr(host));
-        wait_until("it is there", TIMEOUT, || {
+        wait::until("it is there", || {
             let known: Vec<bool> = query(&mut direct, &["SCRIPT", "EXISTS", &sha]).ok()?;
             (known == [true]).then_some(())
         });

@@ -1,8 +1,8 @@
 //! What clients set at run time on the master is at the next one before that takes clients.
 
 use hive_test_support::clients::put_with_retry;
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
 use redis::RedisResult;
 use redis_hive::cli::dev::nodes::NodePart;
 
@@ -29,8 +29,8 @@ fn set_keyspace_events(hive: &TestHive, host: u8, value: &str) {
 fn keyspace_events_survive_a_switchover_a_kill_and_a_restart() {
     let Some(mut hive) = TestHive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
-    wait_until("all copies are current", TIMEOUT, || {
-        (1..=3).all(|host| host == before.master || hive.is_in_sync(host)).then_some(())
+    wait::until("all copies are current", || {
+        (1..=3).all(|host| host == before.master || hive.is_in_sync(host))
     });
 
     // A switchover takes it along however soon it comes.
@@ -45,20 +45,16 @@ fn keyspace_events_survive_a_switchover_a_kill_and_a_restart() {
 
     // A master that is killed has given it away, here the value that it had at first.
     set_keyspace_events(&hive, second.leader, "");
-    wait_until("every copy has it", TIMEOUT, || {
-        (1..=3)
-            .all(|host| {
-                get_keyspace_events(&hive, hive.redis_addr(host)).is_ok_and(|it| it.is_empty())
-            })
-            .then_some(())
+    wait::until("every copy has it", || {
+        (1..=3).all(|host| {
+            get_keyspace_events(&hive, hive.redis_addr(host)).is_ok_and(|it| it.is_empty())
+        })
     });
     set_keyspace_events(&hive, second.leader, "KEA");
-    wait_until("every copy has it", TIMEOUT, || {
-        (1..=3)
-            .all(|host| {
-                get_keyspace_events(&hive, hive.redis_addr(host)).is_ok_and(|it| it == written)
-            })
-            .then_some(())
+    wait::until("every copy has it", || {
+        (1..=3).all(|host| {
+            get_keyspace_events(&hive, hive.redis_addr(host)).is_ok_and(|it| it == written)
+        })
     });
     hive.kill(second.master, NodePart::Redis).expect("kill");
     let third = hive.wait_until_stable();
@@ -70,9 +66,7 @@ fn keyspace_events_survive_a_switchover_a_kill_and_a_restart() {
 
     // The one that died comes back with what its configuration says, and gets it again.
     hive.restart(second.master, NodePart::Redis).expect("revive");
-    wait_until("the restarted one has it", TIMEOUT, || {
-        get_keyspace_events(&hive, hive.redis_addr(second.master))
-            .is_ok_and(|it| it == written)
-            .then_some(())
+    wait::until("the restarted one has it", || {
+        get_keyspace_events(&hive, hive.redis_addr(second.master)).is_ok_and(|it| it == written)
     });
 }

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::TestHive;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::health::{wait_for_cause, wait_until_healthy};
@@ -26,9 +27,9 @@ fn start_standby_site(first: &TestHive, endpoint: u8, nodes: u8) -> TestHive {
 
 #[track_caller]
 fn wait_until_following(site: &TestHive, through: u8) {
-    wait_until("it follows the first site", 2 * TIMEOUT, || {
+    wait::within("it follows the first site", 2 * TIMEOUT, || {
         let output = import_command(site, through, &["status"]).output().expect("the command");
-        output_text(&output).contains("follows its writes").then_some(())
+        output_text(&output).contains("follows its writes")
     });
 }
 
@@ -68,10 +69,10 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     writer.wait_for(200);
     let written = writer.stop();
     eprintln!("the longest pause of the writer: {:?}", written.longest_outage);
-    wait_until("the first site says why it refuses clients", TIMEOUT, || {
+    wait::until("the first site says why it refuses clients", || {
         write_reply(&first, 2).filter(|error| error.contains("another hive has taken over"))
     });
-    wait_until("its status says so too", TIMEOUT, || {
+    wait::until("its status says so too", || {
         let status = first.status(2)?;
         let problems = status["problems"].to_string();
         (status["route"] == "refuse" && problems.contains("refuses its clients")).then_some(())
@@ -100,7 +101,7 @@ fn a_standby_site_takes_over_from_a_running_hive() {
     );
     assert_refused(cli_command(&first, other, &["resume"]), "another hive has taken over the data");
     assert_succeeds(cli_command(&first, other, &["resume", "--take-back"]));
-    wait_until("the first site works again", TIMEOUT, || {
+    wait::until("the first site works again", || {
         write_reply(&first, other).filter(|line| line.starts_with("+OK"))
     });
 }
@@ -127,10 +128,10 @@ fn a_standby_site_reports_what_it_waits_for() {
     let Some(mut site) = TestHive::empty(|_| {}) else { return };
     let source_url = format!("redis://{}", site.redis_addr(SOURCE_HOST));
     let waits_for = |site: &TestHive, description: &str| {
-        wait_until(description, TIMEOUT, || {
+        wait::until(description, || {
             let output =
                 output_text(&import_command(site, 1, &["status"]).output().expect("the command"));
-            (output.contains(&source_url) && output.contains(description)).then_some(())
+            output.contains(&source_url) && output.contains(description)
         });
         wait_for_cause(site, 1, "is not current");
     };
@@ -167,15 +168,15 @@ fn a_standby_site_that_cannot_begin_spares_the_first_one() {
     let saved = start_with_rescue_dir(&mut site, 2, &["--standby-of", &source_url]);
     site.wait_until_stable();
     assert_succeeds(cli_command(&site, 1, &["pause"]));
-    wait_until("it says why it does not begin", TIMEOUT, || {
+    wait::until("it says why it does not begin", || {
         let output = [1, 2].map(|host| site.status(host).unwrap_or_default().to_string());
-        output.concat().contains("nothing is imported: failovers are paused").then_some(())
+        output.concat().contains("nothing is imported: failovers are paused")
     });
     (1..=2).for_each(|host| first.start(host).expect("start"));
     first.wait_until_stable();
     let full_syncs = first.full_sync_counts(&[1, 2]);
     // It tries every two seconds.
-    holds_for("the first site sends no copy", Duration::from_secs(5), || {
+    wait::holds_for("the first site sends no copy", Duration::from_secs(5), || {
         first.full_sync_counts(&[1, 2]) == full_syncs
     });
     assert_succeeds(cli_command(&site, 1, &["resume"]));

@@ -7,9 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_has_keys, write_keys};
-use hive_test_support::hive::{TIMEOUT, TestHive};
+use hive_test_support::hive::TestHive;
 use hive_test_support::prerequisites::write_script;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Sends its arguments to the test and prints what the test answers.
@@ -134,13 +135,11 @@ impl FakeCluster {
     fn wait_for_stateful_set(&mut self) {
         for host in self.stateful_set.clone().expect("it was applied") {
             let hive = &self.hive;
-            wait_until("a copy is in sync", TIMEOUT, || hive.is_in_sync(host).then_some(()));
+            wait::until("a copy is in sync", || hive.is_in_sync(host));
         }
         for host in std::mem::take(&mut self.stopping) {
             let hive = &mut self.hive;
-            wait_until("it ends", TIMEOUT, || {
-                (!hive.running_hosts().contains(&host)).then_some(())
-            });
+            wait::until("it ends", || !hive.running_hosts().contains(&host));
             assert!(hive.stop(host, NodePart::Redis, TIMEOUT).expect("stop"), "its Redis stays");
             hive.remove(host).expect("remove");
         }

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use hive_status::problem::{Code, ProblemInfo};
 use hive_test_support::clients::write_keys;
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
-use hive_test_support::{http, metrics, prerequisites, promql};
+use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::{http, metrics, prerequisites, promql, wait};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use super::asks::run_cli;
@@ -80,7 +79,7 @@ fn wait_for_explanation(
 ) -> String {
     let (from, to) = (hive.redis_addr(before.master), hive.redis_addr(after.master));
     let moved = format!("the master moved from {from} to {to}");
-    wait_until(&format!("{host} tells of a {kind} to {to}"), TIMEOUT, || {
+    wait::until(&format!("{host} tells of a {kind} to {to}"), || {
         let output = run_cli(hive, host, &[&["explain"], args].concat());
         // Lines are broken for people.
         let text = output.text.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -5,9 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use hive_test_support::clients::{Writer, assert_all_have_keys, missing_keys_at, write_keys};
-use hive_test_support::hive::{Agreement, TIMEOUT, TestHive, http_code};
-use hive_test_support::process;
-use hive_test_support::wait::{holds_for, wait_until};
+use hive_test_support::hive::{Agreement, TestHive, http_code};
+use hive_test_support::{process, wait};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, PEER_PORT, PROXY_PORT, READ_PORT};
 
 /// What happens to a hive of three while somebody misbehaves: nothing.
@@ -22,7 +21,7 @@ fn assert_undisturbed(
         .collect();
     misbehave(hive);
     // A fourth node may run that belongs to another hive.
-    wait_until("all is as before", TIMEOUT, || {
+    wait::until("all is as before", || {
         hive.agreement(&[1, 2, 3]).filter(|now| now.is_unchanged_from(before))
     });
     for host in 1..=3 {
@@ -45,12 +44,12 @@ fn a_hive_of_another_name() {
     let before = hive.wait_until_stable();
     assert_undisturbed(&mut hive, before, |hive| {
         hive.start_with(4, &["--name", "another"], &[]).expect("start");
-        wait_until("the stranger says why it waits", TIMEOUT, || {
+        wait::until("the stranger says why it waits", || {
             let log = hive.sidecar_log(4);
-            log.lines().any(|l| l.contains("WARN") && l.contains("--name")).then_some(())
+            log.lines().any(|l| l.contains("WARN") && l.contains("--name"))
         });
-        wait_until("its Redis has started", TIMEOUT, || hive.info_field(4, "role"));
-        holds_for("it follows and leads nobody", Duration::from_secs(3), || {
+        wait::until("its Redis has started", || hive.info_field(4, "role"));
+        wait::holds_for("it follows and leads nobody", Duration::from_secs(3), || {
             let role = hive.status_text(4, "/role");
             role != "leader"
                 && role != "follower"
@@ -73,9 +72,9 @@ fn a_peer_of_another_protocol_version() {
             let _ = peer.write_all(b"RH\xfa\x01\0\0\0\x100123456789abcdef");
             assert!(is_closed_within(&mut peer, Duration::from_secs(5)), "the link stays open");
         }
-        wait_until("the version is named in the log", TIMEOUT, || {
+        wait::until("the version is named in the log", || {
             let log = hive.sidecar_log(1);
-            log.lines().any(|l| l.contains("250")).then_some(())
+            log.lines().any(|l| l.contains("250"))
         });
         let lines = hive.sidecar_log(1).lines().filter(|l| l.contains("250")).count();
         assert!(lines <= 20, "{lines} lines for 20 strangers");
@@ -141,7 +140,7 @@ fn a_thousand_connections_that_send_nothing() {
         let idle_connections: Vec<TcpStream> =
             ports.into_iter().cycle().take(4_000).map(connect).collect();
         // On a busy machine an answer may come late, but none says anything else.
-        holds_for("nothing changes", Duration::from_secs(2), || {
+        wait::holds_for("nothing changes", Duration::from_secs(2), || {
             hive.agreement(&[1, 2, 3]).is_none_or(|now| now.is_unchanged_from(before))
         });
         hive.assert_stable_as(before);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use hive_test_support::clients::{
     Writer, WriterStats, assert_has_keys, get, missing_keys_at, put_with_retry, write_keys,
 };
-use hive_test_support::hive::{Agreement, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{Agreement, QUORUM_TIMEOUT, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::switch_over;
@@ -14,8 +14,6 @@ use super::beside::AppProxyProcess;
 use super::old_server::{SourceServer, import_command};
 use super::restore::{assert_succeeds, cli_command};
 
-/// Without a hurry: an election under quorum waits for leases and silence.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
 /// More than the kernel keeps for two replicas that do not read.
 const BULK_WRITES: usize = 24;
 
@@ -30,8 +28,8 @@ fn hive_with_sync_replicas(replicas: &str, more: &[&str]) -> Option<(TestHive, A
     }
     let agreed = hive.wait_until_stable_for(QUORUM_TIMEOUT);
     if replicas != "0" {
-        wait_until("writes are confirmed", QUORUM_TIMEOUT, || {
-            (1..=3).all(|host| has_confirming_copies(&hive, host, 2)).then_some(())
+        wait::within("writes are confirmed", QUORUM_TIMEOUT, || {
+            (1..=3).all(|host| has_confirming_copies(&hive, host, 2))
         });
     }
     Some((hive, agreed))
@@ -98,20 +96,18 @@ fn read_before_the_master_is_killed(sync_reads: &str) -> Option<[Option<String>;
     let reader = std::thread::spawn(move || {
         redis::cmd("GET").arg("late").query::<Option<String>>(&mut client)
     });
-    wait_until("the master executes the read", QUORUM_TIMEOUT, || {
-        (hive.info_counter(before.master, "keyspace_hits") > hits).then_some(())
+    wait::within("the master executes the read", QUORUM_TIMEOUT, || {
+        hive.info_counter(before.master, "keyspace_hits") > hits
     });
     if sync_reads == "off" {
-        wait_until("the client has its reply", QUORUM_TIMEOUT, || {
-            reader.is_finished().then_some(())
-        });
+        wait::within("the client has its reply", QUORUM_TIMEOUT, || reader.is_finished());
     }
     hive.kill(before.master, NodePart::Both).expect("kill");
     others.iter().for_each(|host| hive.thaw(*host, NodePart::Redis).expect("thaw"));
     let read = reader.join().expect("the reader");
     println!("--sync-reads {sync_reads}: {read:?}");
     let after = hive.wait_until_stable_for(QUORUM_TIMEOUT);
-    let after_failover = wait_until("a read through the new leader", QUORUM_TIMEOUT, || {
+    let after_failover = wait::within("a read through the new leader", QUORUM_TIMEOUT, || {
         get(&hive, hive.write_addr(after.leader), "late").ok()
     });
     Some([read.ok().flatten(), after_failover])
@@ -154,8 +150,8 @@ fn a_file_and_another_server_replace_the_data() {
     hive.restart(restored.master, NodePart::Both).expect("start");
     hive.wait_until_stable_for(QUORUM_TIMEOUT);
     assert_has_keys(&hive, 1, &[1, 2, 3], &all);
-    wait_until("writes are confirmed", QUORUM_TIMEOUT, || {
-        (1..=3).all(|host| has_confirming_copies(&hive, host, 2)).then_some(())
+    wait::within("writes are confirmed", QUORUM_TIMEOUT, || {
+        (1..=3).all(|host| has_confirming_copies(&hive, host, 2))
     });
 
     let (old, keys) = SourceServer::start_default(&hive, &[], 300);
@@ -188,7 +184,7 @@ fn one_silent_replica_blocks_no_write_and_two_are_reported() {
     redis::cmd("PING").exec(&mut other).expect("it shows no data");
     others.iter().for_each(|host| hive.thaw(*host, NodePart::Redis).expect("thaw"));
     // The same connection goes on, and nothing was done twice.
-    assert_eq!(wait_until("writes are confirmed again", QUORUM_TIMEOUT, || incr().ok()), 51);
+    assert_eq!(wait::within("writes are confirmed again", QUORUM_TIMEOUT, || incr().ok()), 51);
 }
 
 #[test]
@@ -251,10 +247,10 @@ fn a_copy_declared_lost_is_not_waited_for() {
     let mut incr = || redis::cmd("INCR").arg("n").query::<u64>(&mut client);
     assert_eq!(incr().expect("two copies confirm"), 1);
     assert!(hive.stop(others[0], NodePart::Both, QUORUM_TIMEOUT).expect("stop"), "it ends");
-    wait_until("one copy is enough", QUORUM_TIMEOUT, || {
+    wait::within("one copy is enough", QUORUM_TIMEOUT, || {
         (hive.status(before.leader)?["sync"]["needed"].as_u64() == Some(1)).then_some(())
     });
-    let number = wait_until("writes are confirmed", QUORUM_TIMEOUT, || incr().ok());
+    let number = wait::within("writes are confirmed", QUORUM_TIMEOUT, || incr().ok());
     assert_eq!(incr().expect("one copy confirms"), number + 1);
     hive.kill(others[1], NodePart::Both).expect("kill");
     let error = incr().expect_err("a silent copy is waited for");

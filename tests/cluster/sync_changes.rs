@@ -2,17 +2,14 @@
 //! write through every node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use hive_test_support::clients::{Writer, assert_has_keys};
-use hive_test_support::hive::{Agreement, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{Agreement, QUORUM_TIMEOUT, TestHive};
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
 
-/// Without a hurry: an election under quorum waits for leases and silence.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
 const ROLLOUT_FLAGS: [&str; 4] =
     ["--quorum=2", "--members=n1,n2,n3", "--hold-timeout=1s", "--drain-timeout=1s"];
 /// The setting at first, and after each rollout.
@@ -69,13 +66,13 @@ impl SyncRollout {
     /// Every node reports this in `redis-hive status`; `None`: nothing about copies of writes.
     #[track_caller]
     fn assert_reported(&self, hosts: &[u8], copies: Option<&str>) {
-        wait_until(&format!("{hosts:?} report {copies:?}"), QUORUM_TIMEOUT, || {
+        wait::within(&format!("{hosts:?} report {copies:?}"), QUORUM_TIMEOUT, || {
             let reports = |host: &u8| {
                 let output = run_cli(&self.hive, *host, &["status", "--all"]).text;
                 let line = output.lines().find_map(|line| line.strip_prefix("sync "));
                 line.map(str::trim) == copies
             };
-            hosts.iter().all(reports).then_some(())
+            hosts.iter().all(reports)
         });
     }
 

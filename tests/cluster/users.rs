@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use hive_test_support::clients::{Auth, connect};
-use hive_test_support::hive::{IDLE_SESSION_AGE, TIMEOUT, TestHive};
-use hive_test_support::wait::wait_until;
+use hive_test_support::hive::{IDLE_SESSION_AGE, TestHive};
+use hive_test_support::wait;
 use redis::Connection;
 use serde_json::Value;
 
@@ -63,7 +63,7 @@ fn clients_of_several_users_are_listed_through_a_switchover() {
     assert_eq!(describe_client(&clients, "cron").as_deref(), Some("default write forwarded"));
     std::thread::sleep(IDLE_SESSION_AGE);
     switch_over(&mut hive, before);
-    wait_until("the idle session has no master", TIMEOUT, || {
+    wait::until("the idle session has no master", || {
         (describe_client(&listed_clients(&hive, host), "cart")? == "shop write waiting")
             .then_some(())
     });
@@ -94,7 +94,5 @@ fn an_application_that_leaks_connections_does_not_lock_others_out() {
         redis::cmd("SET").arg("key").arg("value").exec(&mut other).expect("it is served");
     }
     drop(leaked);
-    wait_until("the places are free", TIMEOUT, || {
-        connect(hive.write_addr(1), &user_auth("shop")).ok()
-    });
+    wait::until("the places are free", || connect(hive.write_addr(1), &user_auth("shop")).ok());
 }

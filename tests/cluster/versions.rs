@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hive_test_support::clients::{WriterGroup, assert_all_have_keys, assert_has_keys, write_keys};
-use hive_test_support::hive::{HiveOptions, TIMEOUT, TestHive};
+use hive_test_support::hive::{HiveOptions, TestHive};
 use hive_test_support::process::exe;
-use hive_test_support::wait::wait_until;
+use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -91,19 +91,17 @@ fn roll_out_version(hive: &mut TestHive, old: [u8; 3], new: [u8; 3]) -> Vec<Stri
 
 fn add_node(hive: &mut TestHive, new: u8) {
     hive.start(new).expect("start");
-    wait_until(&format!("{new} holds a current copy"), TIMEOUT, || {
-        hive.is_in_sync(new).then_some(())
-    });
+    wait::until(&format!("{new} holds a current copy"), || hive.is_in_sync(new));
 }
 
 /// A planned change to this node, asked for at the leader.
 #[track_caller]
 fn switch_master_to(hive: &mut TestHive, to: u8) {
     let target = hive.ip(to).to_string();
-    wait_until(&format!("{to} leads"), TIMEOUT, || {
+    wait::until(&format!("{to} leads"), || {
         let now = hive.wait_until_stable();
         let moves = || run_cli(hive, now.leader, &["switchover", "--to", &target]).code == Some(0);
-        (now.master == to || moves()).then_some(())
+        now.master == to || moves()
     });
     assert_eq!(hive.wait_until_stable().master, to);
 }

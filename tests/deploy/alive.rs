@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
 use hive_test_support::prerequisites::write_script;
-use hive_test_support::redis_server::{RedisServer, binary, eventually};
+use hive_test_support::redis_server::{RedisServer, binary};
+use hive_test_support::wait;
 
 use super::render::{self, containers, workloads};
 
@@ -50,16 +51,12 @@ impl LivenessProbe {
 
     /// Whether the command ends well, before the server would count as silent.
     fn succeeds(&self, server: &RedisServer) -> bool {
-        let (mut child, started) = (self.start(server), Instant::now());
-        while started.elapsed() < PROBE_TIMEOUT {
-            if let Some(status) = child.try_wait().expect("it can be asked") {
-                return status.success();
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        child.kill().expect("it runs");
+        let mut child = self.start(server);
+        let exited = || child.try_wait().expect("it can be asked");
+        let status = wait::try_within("the probe exits", PROBE_TIMEOUT, exited);
+        let _ = child.kill();
         child.wait().expect("it ends");
-        false
+        status.is_ok_and(|status| status.success())
     }
 }
 
@@ -84,7 +81,7 @@ fn only_a_silent_server_fails_the_probe() {
     busy.query(&["CONFIG", "SET", "lua-time-limit", "100"]);
     std::thread::scope(|scope| {
         scope.spawn(|| busy.try_query(&["EVAL", "while true do end", "0"]));
-        eventually("it is busy", || busy.try_query(&["PING"]).err());
+        wait::until("it is busy", || busy.try_query(&["PING"]).err());
         assert!(probe.succeeds(&busy), "BUSY");
         busy.query(&["SCRIPT", "KILL"]);
     });

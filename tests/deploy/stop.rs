@@ -3,12 +3,12 @@
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_test_support::markdown::{code_blocks, documents};
 use hive_test_support::ports::free_ports;
 use hive_test_support::prerequisites::{repo_root, write_script};
-use hive_test_support::redis_server::eventually;
+use hive_test_support::wait;
 
 /// Ended when dropped.
 struct ChildGuard(Child);
@@ -41,10 +41,6 @@ impl ChildGuard {
     }
 }
 
-fn until(description: &str, mut done: impl FnMut() -> bool) {
-    eventually(description, || done().then_some(()));
-}
-
 fn port_of(listener: &TcpListener) -> u16 {
     listener.local_addr().expect("an address").port()
 }
@@ -61,14 +57,11 @@ fn the_pre_stop_waits_until_no_port_of_the_hive_listens() {
         ChildGuard::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", ports));
     let round = Duration::from_millis(500);
     for listener in [peer, http] {
-        let check_deadline = Instant::now() + round;
-        while Instant::now() < check_deadline {
-            assert!(!waiting.has_exited(), "port {} listens", port_of(&listener));
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let description = format!("the script waits for port {}", port_of(&listener));
+        wait::holds_for(&description, round, || !waiting.has_exited());
         drop(listener);
     }
-    until("it returns", || waiting.has_exited());
+    wait::until("it returns", || waiting.has_exited());
 }
 
 #[test]
@@ -77,7 +70,7 @@ fn the_pre_stop_returns_at_once_where_no_hive_is() {
     let [free] = free_ports::<1>();
     let mut waiting =
         ChildGuard::start(Command::new("sh").arg(&script).env("WATCHED_PORTS", free.to_string()));
-    until("it returns", || waiting.has_exited());
+    wait::until("it returns", || waiting.has_exited());
 }
 
 /// With `-x` a shell does this before each command.
@@ -118,7 +111,7 @@ impl FakeNode {
                 .env("HIVE", dir.join("hive")),
         );
         let node = FakeNode { dir, process };
-        until("both run", || node.pid("redis").is_some() && node.pid("hive").is_some());
+        wait::until("both run", || node.pid("redis").is_some() && node.pid("hive").is_some());
         node
     }
 
@@ -142,7 +135,7 @@ impl FakeNode {
 
     /// The hive stops first, and the node ends with the exit code of the hive.
     fn assert_stops_in_order(&mut self) {
-        until("it ends", || self.process.has_exited());
+        wait::until("it ends", || self.process.has_exited());
         assert_eq!(self.shutdown_events(), ["hive told", "hive ends", "redis told", "redis ends"]);
         let code = self.process.0.wait().expect("it ended").code();
         assert_eq!(code, Some(7), "the exit code of the hive");
@@ -188,7 +181,7 @@ fn a_node_in_one_container_ends_with_either_program() {
         let mut node = FakeNode::start(&format!("{dies}-dies"));
         let pid = node.pid(dies).expect("it runs");
         assert!(Command::new("kill").args(["-KILL", &pid]).status().expect("kill runs").success());
-        until("it ends", || node.process.has_exited());
+        wait::until("it ends", || node.process.has_exited());
         assert_eq!(node.shutdown_events(), [format!("{other} told"), format!("{other} ends")]);
     }
 }

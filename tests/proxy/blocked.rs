@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use hive_test_support::redis_server::on_every_server;
+use hive_test_support::wait;
 
 use crate::fake::{RespClient, encode_request};
 use crate::pair::{MasterChange, ReplicatedPair};
@@ -175,7 +176,7 @@ fn no_blocked_client_sees_an_error_in_a_switchover(binary: &Path) {
         }
     }
     let all = blocked.len().to_string();
-    wait_until("all wait", || pair.master.section_field("clients", "blocked_clients") == all);
+    wait::until("all wait", || pair.master.section_field("clients", "blocked_clients") == all);
     pair.change_master(MasterChange::Switchover);
     blocked.into_iter().for_each(|blocked| blocked.assert_outcome(&pair));
 }

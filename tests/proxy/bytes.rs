@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+
 use crate::fake::encode_request;
 use crate::support::*;
 
@@ -121,7 +124,7 @@ fn a_slow_reader_stops_its_own_sender_only() {
     let (mut slow, other) = (hive.client(), hive.client());
     slow.write_all(b"send\r\n").unwrap();
     let mut last = 0;
-    wait_until("the sender stands still", || {
+    wait::until("the sender stands still", || {
         (0..100).for_each(|_| ping(&other));
         let now = sent.load(Ordering::SeqCst);
         now > 0 && now == std::mem::replace(&mut last, now)
@@ -154,7 +157,7 @@ fn a_stuck_master_connection_blocks_nobody_else() {
     std::thread::scope(|scope| {
         scope.spawn(|| BytePattern::new(6).write(&stuck, 10_000_000).expect("write"));
         let mut up = 0;
-        wait_until("nothing moves any more", || {
+        wait::until("nothing moves any more", || {
             (0..100).for_each(|_| ping(&other));
             let now = hive.proxy.counters().bytes_up - 600;
             let stalled = now == up;

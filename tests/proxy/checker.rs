@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use hive_test_support::redis_server;
 use hive_test_support::rng::Rng;
+use hive_test_support::{redis_server, wait};
 
 use crate::fake::{RespClient, encode_request};
 use crate::pair::{CrashKind, MasterChange, ReplicatedPair};
@@ -119,7 +119,7 @@ fn run_checker(share: bool, next_change: fn(&mut Rng) -> MasterChange) -> Option
         }
         for _ in 0..ROUNDS {
             let requests_before = totals.requests.load(Ordering::Relaxed);
-            wait_until("they go on", || {
+            wait::until("they go on", || {
                 totals.requests.load(Ordering::Relaxed) > requests_before + 100
             });
             std::thread::sleep(Duration::from_millis(rng.between(0, 200)));

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::Route;
 use hive_proxy::{ClientInfo as Listed, ClientListing, ClientState, Proxy};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::fake::*;
 use crate::support::*;
@@ -28,7 +30,7 @@ fn entry_of(hive: &TestProxy, client: &RespClient) -> Listed {
 /// Waits until this client has this state.
 #[track_caller]
 fn await_state(hive: &TestProxy, client: &RespClient, state: ClientState) {
-    wait_until(&format!("{state:?}"), || {
+    wait::until(&format!("{state:?}"), || {
         find_entry(hive, client).is_some_and(|it| it.state == state)
     });
 }

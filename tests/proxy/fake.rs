@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::MovePolicy;
 use hive_proxy::ProxySettings;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::support::*;
 
@@ -151,7 +153,7 @@ impl FakeMaster {
 
     /// Waits until this was asked.
     pub fn await_request(&self, command: &str) {
-        wait_until(command, || self.requests().iter().any(|request| request == command));
+        wait::until(command, || self.requests().iter().any(|request| request == command));
     }
 
     /// Connections that are open now.

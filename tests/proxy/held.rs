@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hive_election::Route;
+use hive_test_support::wait;
 
 use crate::support::*;
 
@@ -91,17 +92,17 @@ fn nothing_is_forwarded_after_the_confirmation_and_all_go_on() {
                 while !stop.load(Ordering::SeqCst) && pattern.write(&client, 700).is_ok() {}
             });
         }
-        wait_until("all write", || each().len() == CLIENTS && each().iter().all(|&n| n > 0));
+        wait::until("all write", || each().len() == CLIENTS && each().iter().all(|&n| n > 0));
         for round in 0..40 {
             hive.set_route(held_route(1 + round, server.addr));
             let passed = hive.proxy.counters().bytes_up;
-            wait_until("what was passed on arrives", || each().iter().sum::<u64>() == passed);
+            wait::until("what was passed on arrives", || each().iter().sum::<u64>() == passed);
             let at_hold = each();
             std::thread::sleep(Duration::from_millis(round % 4));
             assert_eq!(hive.proxy.counters().bytes_up, passed, "round {round}");
             assert_eq!(each(), at_hold, "round {round}");
             hive.set_route(forward_route(1 + round, server.addr));
-            wait_until("every one of them goes on", || {
+            wait::until("every one of them goes on", || {
                 each().iter().zip(&at_hold).all(|(now, earlier)| now > earlier)
             });
         }
@@ -131,7 +132,7 @@ fn a_tail_waits_too() {
     std::thread::scope(|scope| {
         scope.spawn(|| BytePattern::new(1).write(&client, SIZE).unwrap());
         let (mut last, mut since) = (0, Instant::now());
-        wait_until("nothing more fits", || {
+        wait::until("nothing more fits", || {
             let now = hive.proxy.counters().bytes_up;
             if now != last {
                 (last, since) = (now, Instant::now());
@@ -141,13 +142,13 @@ fn a_tail_waits_too() {
         hive.set_route(held_route(1, server.addr));
         let passed = hive.proxy.counters().bytes_up;
         go_tx.send(()).unwrap();
-        wait_until("the master takes what it was sent", || {
+        wait::until("the master takes what it was sent", || {
             received.load(Ordering::SeqCst) >= passed / 10_000 * 10_000
         });
         std::thread::sleep(Duration::from_millis(50));
         assert_eq!(hive.proxy.counters().bytes_up, passed);
         hive.set_route(forward_route(1, server.addr));
-        wait_until("the rest follows", || received.load(Ordering::SeqCst) == SIZE as u64);
+        wait::until("the rest follows", || received.load(Ordering::SeqCst) == SIZE as u64);
     });
 }
 
@@ -230,7 +231,7 @@ fn half_closed_clients_get_their_replies() {
     answered_client.write_all(b"slow\r\n").unwrap();
     answered_client.shutdown(Shutdown::Write).unwrap();
     hive.wait_for("it is passed on", |c| c.bytes_up == 6);
-    wait_until("both are connected", || server.accepted() == 2);
+    wait::until("both are connected", || server.accepted() == 2);
     hive.set_route(held_route(1, server.addr));
     waiting_client.write_all(b"late\r\n").unwrap();
     waiting_client.shutdown(Shutdown::Write).unwrap();
@@ -272,7 +273,7 @@ fn no_wake_up_is_lost() {
                 if hold { held_route(1, server.addr) } else { forward_route(1, server.addr) }
             };
             hive.set_routes_at_once(steps.map(route).chain([forward_route(1, server.addr)]));
-            wait_until("every one of them goes on", || {
+            wait::until("every one of them goes on", || {
                 each().iter().zip(&before).all(|(now, earlier)| *now > earlier + 1)
             });
         }

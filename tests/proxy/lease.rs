@@ -4,6 +4,9 @@ use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+
 use crate::support::*;
 
 #[test]
@@ -19,7 +22,7 @@ fn nothing_passes_in_either_direction_after_its_end() {
         hive.wait_for("all is counted", |c| c.bytes_down == CLIENTS * (6 + 11 * round));
         let end = boot_time() + Duration::from_millis(round % 3 * 5);
         hive.proxy.set_lease(Some(end));
-        wait_until("it ends", || boot_time() >= end);
+        wait::until("it ends", || boot_time() >= end);
         let before = hive.proxy.counters();
         pusher.push(b"pushed");
         clients.iter_mut().for_each(|client| client.write_all(b"asked").unwrap());

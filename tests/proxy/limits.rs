@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hive_election::Route;
 use hive_proxy::ProxySettings;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::support::*;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hive_election::{MovePolicy, Route};
 use hive_proxy::CloseReason;
+use hive_test_support::wait;
 
 use crate::fake::*;
 use crate::pair::cut_count;
@@ -41,7 +42,7 @@ fn many_sessions_move_one_by_one_on_their_next_request() {
     let mut clients: Vec<_> =
         (0..max_clients_for_fds(10).min(1_000)).map(|_| pinged_client(&hive)).collect();
     hive.set_route_with_policy(forward_route(2, new.server.addr), switchover_policy(&hive));
-    wait_until("the old master is let go", || old.open_connections() == 0);
+    wait::until("the old master is let go", || old.open_connections() == 0);
     assert_eq!(new.server.accepted(), 0, "a stampede");
     for (n, client) in clients.iter_mut().enumerate() {
         assert_eq!(client.call(&["INCR", "count"]), (n + 1).to_string());
@@ -241,7 +242,7 @@ fn a_last_request_with_its_end_of_file_is_answered() {
     let (old, new) = (FakeMaster::start(), FakeMaster::start());
     let (hive, mut client) = proxy_with_client(&old);
     hive.set_route_with_policy(forward_route(2, new.server.addr), switchover_policy(&hive));
-    wait_until("the old master is let go", || old.open_connections() == 0);
+    wait::until("the old master is let go", || old.open_connections() == 0);
     client.send(&["INCR", "count"]);
     client.stream.shutdown(Shutdown::Write).unwrap();
     assert_eq!(client.read_frame().unwrap(), "1");
@@ -290,7 +291,7 @@ fn a_master_that_takes_connections_and_says_nothing_is_not_alive() {
     old.kill();
     let listener = std::net::TcpListener::bind(addr).expect("the port is still free");
     let dying = TestServer::start_on(listener, drop);
-    wait_until("it is asked", || dying.accepted() > 1);
+    wait::until("it is asked", || dying.accepted() > 1);
     client.expect_silence("it waits");
     hive.set_route_with_policy(forward_route(2, new.server.addr), failover_policy(&hive));
     assert_eq!(client.call(&["PING"]), "PONG");

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use hive_election::{MovePolicy, Route, Time};
 use hive_proxy::{CloseReason, ProxyCounters, ProxySettings};
-use hive_test_support::redis_server::{RedisServer, eventually};
+use hive_test_support::redis_server::RedisServer;
+use hive_test_support::wait;
 
 use crate::fake::RespClient;
 use crate::support::*;
@@ -86,8 +87,8 @@ impl ReplicatedPair {
     /// Those live on whose last reply came before this, which the replica has to know.
     pub fn crash(&mut self, before: Time, crash_kind: CrashKind) {
         let master_offset = self.master.replication_info().offset;
-        eventually("the replica has what was stated", || {
-            (self.replica.replication_info().offset >= master_offset).then_some(())
+        wait::until("the replica has what was stated", || {
+            self.replica.replication_info().offset >= master_offset
         });
         match crash_kind {
             CrashKind::Killed => self.master.kill(),

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::MovePolicy;
 use hive_proxy::CloseReason;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::fake::*;
 use crate::pair::cut_count;
@@ -140,7 +142,7 @@ fn a_slow_client_gets_all_replies_after_a_switchover() {
             request_count += 1;
             let sent = || hive.proxy.counters().bytes_down - bytes_before;
             let mut last = (sent(), Instant::now());
-            wait_until("the reply is sent, or has no room", || {
+            wait::until("the reply is sent, or has no room", || {
                 if sent() != last.0 {
                     last = (sent(), Instant::now());
                 }
@@ -297,7 +299,7 @@ fn refusals_without_a_change_of_master() {
     old.push(READONLY);
     hive.wait_for("it waits", |c| c.held == 1);
     hive.set_route(forward_route(1, old.server.addr));
-    wait_until("it is sent again", || old.requests().len() == 3);
+    wait::until("it is sent again", || old.requests().len() == 3);
     old.push("+OK\r\n");
     assert_eq!(client.read_frame().unwrap(), "OK");
     assert_eq!(hive.proxy.counters().cut_total, 0);

@@ -5,6 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use hive_test_support::wait;
+
 use crate::support::*;
 
 /// A Redis on a free port, without persistence; ends with this value and leaves nothing.
@@ -37,7 +39,7 @@ impl RedisProcess {
             .unwrap();
         let redis = RedisProcess { addr, process, dir };
         let client = redis_client(addr);
-        wait_until("Redis answers", || client.get_connection().is_ok());
+        wait::until("Redis answers", || client.get_connection().is_ok());
         Some(redis)
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use hive_election::MovePolicy;
 use hive_proxy::CloseReason;
 use hive_test_support::redis_server::on_every_server;
+use hive_test_support::wait;
 
 use crate::fake::{RespClient, encode_request, switchover_policy};
 use crate::pair::{ReplicatedPair, cut_count};
@@ -128,7 +129,9 @@ fn send_to_paused_master(pair: &ReplicatedPair, session: &mut RespClient, reques
     pair.master.query(&["CLIENT", "PAUSE", "5000", "WRITE"]);
     let bytes: Vec<u8> = requests.iter().flat_map(|args| encode_request(args)).collect();
     session.stream.write_all(&bytes).unwrap();
-    wait_until("it waits there", || pair.master.section_field("clients", "blocked_clients") == "1");
+    wait::until("it waits there", || {
+        pair.master.section_field("clients", "blocked_clients") == "1"
+    });
 }
 
 /// What the old master says of that is later than what it stated of its copy.
@@ -137,7 +140,7 @@ fn blocked_for_a_time_that_ends_in_the_hold(binary: &Path) {
     let mut session = pair.client();
     for args in [&["BLPOP", "queue", "0.3"][..], &["XREAD", "BLOCK", "300", "STREAMS", "s", "0"]] {
         session.send(args);
-        wait_until("it is blocked", || {
+        wait::until("it is blocked", || {
             pair.master.section_field("clients", "blocked_clients") == "1"
         });
         pair.hold();

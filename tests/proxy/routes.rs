@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use hive_election::{MovePolicy, Route};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::support::*;
 
@@ -109,7 +111,7 @@ fn many_clients_are_cut_at_once_and_served_by_the_new_master() {
     let elapsed = hive.set_route(forward_route(2, new.addr));
     let started = Instant::now();
     clients.iter().for_each(expect_reset);
-    wait_until("the old master sees all of them end", || {
+    wait::until("the old master sees all of them end", || {
         served.load(Ordering::SeqCst) == old.accepted()
     });
     println!(

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use hive_proxy::CloseReason;
 use hive_test_support::redis_server::on_every_server;
+use hive_test_support::wait;
 
 use crate::fake::RespClient;
 use crate::pair::{CrashKind, MasterChange, ReplicatedPair, cut_count};
@@ -252,7 +253,7 @@ fn blocked(binary: &Path) {
 }
 
 fn await_blocked(pair: &ReplicatedPair) {
-    wait_until(&format!("it is blocked: {:?}", pair.counters()), || {
+    wait::until(&format!("it is blocked: {:?}", pair.counters()), || {
         pair.master.section_field("clients", "blocked_clients") == "1"
     });
 }
@@ -263,7 +264,7 @@ fn a_reply_outstanding(binary: &Path) {
         pair.master.query(&["CLIENT", "PAUSE", "5000", "WRITE"]);
         session.send(&["SET", "key", "value"]);
         pair.hive.wait_for("it is passed on", |c| c.bytes_up > 0);
-        wait_until("it waits there", || {
+        wait::until("it waits there", || {
             pair.master.section_field("clients", "blocked_clients") == "1"
         });
     };
@@ -301,7 +302,7 @@ fn transaction_subscription_monitor_tracking_or_no_replies(binary: &Path) {
         pair.hive.wait_for("it is passed on", |c| c.bytes_up > 0);
         let key = pair.counters().bytes_up.to_string();
         session.send(&["SET", "muted", &key]);
-        wait_until("it is done", || {
+        wait::until("it is done", || {
             pair.master.query(&["GET", "muted"]) == redis::Value::BulkString(key.clone().into())
         });
     };

@@ -17,6 +17,7 @@ use std::time::Duration;
 use hive_proxy::{DedicatedReason, ProxySettings};
 use hive_test_support::redis_server::{RedisServer, on_every_server};
 use hive_test_support::rng::Rng;
+use hive_test_support::wait;
 
 use crate::fake::{
     FakeAction, FakeMaster, Keyspace, RespClient, encode_request, proxy_with_client_using, timed,
@@ -127,7 +128,7 @@ fn a_script_can_be_killed(binary: &Path) {
     let hive = shared_proxy_for(&server);
     let [mut runs, mut kills] = [(); 2].map(|()| crate::fake::pinged_client(&hive));
     runs.send(&["EVAL", "while true do end", "0"]);
-    wait_until("the script runs", || kills.call(&["GET", "a"]).starts_with("-BUSY"));
+    wait::until("the script runs", || kills.call(&["GET", "a"]).starts_with("-BUSY"));
     kills.call_ok(&["SCRIPT", "KILL"]);
     assert!(runs.read_frame().expect("a reply").contains("killed"));
 }
@@ -281,7 +282,7 @@ fn all_requests_of_a_client_that_left_are_executed() {
         client.write_all(&encode_request(&["INCR", "a"]).repeat(100)).expect("write");
         drop(client);
         let expected = (100 * round).to_string();
-        wait_until("all are executed", || {
+        wait::until("all are executed", || {
             master.data.lock().expect("no panic").get("a") == Some(&expected)
         });
     }
@@ -300,7 +301,9 @@ fn old_and_new_clients_use_the_same_connections_again() {
             client.call_ok(&["SET", "a", "1"]);
             assert_eq!(client.call(&["GET", "a"]), "1");
         }
-        wait_until(&format!("few connections in round {round}"), || master.open_connections() <= 3);
+        wait::until(&format!("few connections in round {round}"), || {
+            master.open_connections() <= 3
+        });
     }
 }
 

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use hive_test_support::wait;
+
 use crate::support::*;
 
 /// Connections, and the local ports that there are for those to the master.
@@ -110,7 +112,7 @@ fn child_with_few_ports() {
             });
         }
     });
-    wait_until("everything was done, asked for by whom ever", || {
+    wait::until("everything was done, asked for by whom ever", || {
         request_count.load(Ordering::SeqCst) == CONNECTIONS
     });
 }

@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use hive_election::Route;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::resp::*;
 use crate::support::*;
@@ -244,7 +246,7 @@ fn a_closed_gate_stops_a_value_in_the_middle() {
                 );
                 hive.proxy.refresh_gate(boot_time() + TIMEOUT);
                 let more = before.bytes_up + before.bytes_down + 5 * MAX_WRITE_BYTES;
-                wait_until("it goes on", || reader.is_finished() || bytes_relayed(&hive) > more);
+                wait::until("it goes on", || reader.is_finished() || bytes_relayed(&hive) > more);
             }
         });
         assert_eq!(hive.proxy.counters().bytes_spliced > 0, splice);
@@ -270,7 +272,7 @@ fn another_route_cuts_a_value_in_the_middle() {
         let client = hive.client();
         std::thread::scope(|scope| {
             scope.spawn(|| assert!(send_echo_request(&client, 3, 1_000_000_000).is_err()));
-            wait_until("it is under way", || received.load(Ordering::SeqCst) > 1_000_000);
+            wait::until("it is under way", || received.load(Ordering::SeqCst) > 1_000_000);
             hive.set_route(Route::Hold);
             let passed = hive.proxy.counters().bytes_up;
             hive.wait_for("it is cut", |c| (c.clients, c.cut_total) == (0, 1));
@@ -417,7 +419,7 @@ fn bytes_relayed(hive: &TestProxy) -> u64 {
 /// Waits until data has moved and then stopped, except for the requests of this client.
 fn wait_until_stalled(hive: &TestProxy, other: &TcpStream) {
     let mut since = Instant::now();
-    wait_until("nothing moves", || {
+    wait::until("nothing moves", || {
         let before = bytes_relayed(hive);
         (0..20).for_each(|_| round_trip(other));
         // Bytes are counted just after they are sent.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use hive_election::{HexId, RedisAddr};
 use hive_proxy::CloseReason;
 use hive_test_support::redis_server::on_every_server;
+use hive_test_support::wait;
 
 use crate::fake::*;
 use crate::pair::{MasterChange, ReplicatedPair, cut_count};
@@ -63,13 +64,13 @@ fn scripts_are_preloaded_once_for_all_sessions() {
     hive.proxy.set_successors(as_successors(&next, 1));
     let exists = format!("SCRIPT EXISTS {SCRIPT_SHA}");
     let preloaded = ["AUTH secret".to_owned(), exists, format!("SCRIPT LOAD {SCRIPT_TEXT}")];
-    wait_until("it is brought", || script_load_count(&next) == 1);
+    wait::until("it is brought", || script_load_count(&next) == 1);
     hive.proxy.set_successors(as_successors(&next, 1));
     let mut late = pinged_client(&hive);
     late.call_ok(&["AUTH", "secret"]);
     late.call_ok(&["EVALSHA", SCRIPT_SHA, "0"]);
     hive.proxy.set_successors(as_successors(&other, 2));
-    wait_until("it is brought to the other", || script_load_count(&other) == 1);
+    wait::until("it is brought to the other", || script_load_count(&other) == 1);
     assert_eq!(next.requests(), preloaded, "once, and for all");
     assert_eq!(other.requests(), preloaded);
     assert_eq!(script_load_count(&old), 1, "nothing but what the client itself has asked for");
@@ -90,7 +91,7 @@ fn without_scripts_or_successors_nothing_is_connected() {
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(next.server.accepted(), 0);
     client.call_ok(&["EVALSHA", SCRIPT_SHA, "0"]);
-    wait_until("it is brought", || script_load_count(&next) == 1);
+    wait::until("it is brought", || script_load_count(&next) == 1);
 }
 
 #[test]
@@ -121,7 +122,7 @@ fn a_text_that_comes_later_is_preloaded() {
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(next.server.accepted(), 0, "there is nothing to bring yet");
     client.call_ok(&["EVAL", SCRIPT_TEXT, "0"]);
-    wait_until("it is brought", || script_load_count(&next) == 1);
+    wait::until("it is brought", || script_load_count(&next) == 1);
 }
 
 /// ioredis runs a script by its SHA-1 when it has sent the text once on a connection. A session that never does so
@@ -164,14 +165,14 @@ fn another_user_preloads_what_one_could_not() {
     client.call_ok(&["EVAL", SCRIPT_TEXT, "0"]);
     client.call_ok(&["EVALSHA", SCRIPT_SHA, "0"]);
     let request = || next.requests().iter().filter(|request| request.starts_with("SCRIPT")).count();
-    wait_until("it was tried", || request() == TRIES);
+    wait::until("it was tried", || request() == TRIES);
     client.call_ok(&["EVALSHA", SCRIPT_SHA, "0"]);
     std::thread::sleep(Duration::from_millis(700));
     assert_eq!(request(), TRIES, "no more of that");
     let mut other = pinged_client(&hive);
     other.call_ok(&["AUTH", "secret"]);
     other.call_ok(&["EVALSHA", SCRIPT_SHA, "0"]);
-    wait_until("it is brought", || script_load_count(&next) == 1);
+    wait::until("it is brought", || script_load_count(&next) == 1);
 }
 
 /// The possible next masters may change at any time, even while scripts are being loaded.
@@ -185,7 +186,7 @@ fn each_change_preloads_the_scripts_again() {
     client.call(&["SCRIPT", "LOAD", SCRIPT_TEXT]);
     for run in 1..=50 {
         hive.proxy.set_successors(as_successors(&next, run));
-        wait_until("it is brought", || script_load_count(&next) == usize::from(run));
+        wait::until("it is brought", || script_load_count(&next) == usize::from(run));
         // Until about the moment at which the worker looks whether that was all.
         std::thread::sleep(Duration::from_micros(18_000 + 80 * u64::from(run)));
     }
@@ -206,19 +207,19 @@ fn scripts_are_at_a_replica_before_it_is_the_master(binary: &Path) {
     let mut session = pair.client();
     let sha = session.call(&["SCRIPT", "LOAD", SCRIPT]);
     assert_eq!(session.call(&["EVALSHA", &sha, "1", "count"]), "1");
-    wait_until("it is there", || replica_has_script(&pair, &sha));
+    wait::until("it is there", || replica_has_script(&pair, &sha));
     // 6.2 gives scripts to replicas by itself, so it has to lose it once.
     pair.replica.wait_for_sync_with(&pair.master);
     pair.replica.query(&["SCRIPT", "FLUSH"]);
     set_successor(&pair, 2);
-    wait_until("it is there again", || replica_has_script(&pair, &sha));
+    wait::until("it is there again", || replica_has_script(&pair, &sha));
     pair.change_master(MasterChange::Switchover);
     assert_eq!(session.call(&["EVALSHA", &sha, "1", "count"]), "2");
     assert_eq!(pair.counters().moved_total, 1);
     // Its replica is the next one.
     pair.replica.query(&["SCRIPT", "FLUSH"]);
     set_successor(&pair, 3);
-    wait_until("it is at the old master", || replica_has_script(&pair, &sha));
+    wait::until("it is at the old master", || replica_has_script(&pair, &sha));
 }
 
 /// The text was never seen here, but the next master has it.
@@ -237,7 +238,7 @@ fn scripts_preloaded_by_another_hive_are_enough(binary: &Path) {
     pair.replica.wait_for_sync_with(&pair.master);
     pair.replica.query(&["SCRIPT", "FLUSH"]);
     other.proxy.set_successors(vec![(pair.replica.addr, HexId([1; 20]))]);
-    wait_until("it is there", || replica_has_script(&pair, &sha));
+    wait::until("it is there", || replica_has_script(&pair, &sha));
     pair.change_master(MasterChange::Switchover);
     assert_eq!(session.call(&["EVALSHA", &sha, "1", "count"]), "3");
     let counters = pair.counters();
@@ -260,11 +261,11 @@ fn scripts_are_preloaded_as_the_user_who_runs_them(binary: &Path) {
     assert_eq!(refused.call(&["EVALSHA", &sha, "1", "count"]), "1");
     set_successor(&pair, 1);
     let log = || format!("{:?}", pair.replica.query(&["ACL", "LOG"]));
-    wait_until("it has tried", || log().contains("script"));
+    wait::until("it has tried", || log().contains("script"));
     assert!(!replica_has_script(&pair, &sha));
     let mut session = pair.client();
     session.call_ok(&["AUTH", "user", "secret"]);
     assert_eq!(session.call(&["EVALSHA", &sha, "1", "count"]), "2");
     set_successor(&pair, 2);
-    wait_until("it is there", || replica_has_script(&pair, &sha));
+    wait::until("it is there", || replica_has_script(&pair, &sha));
 }

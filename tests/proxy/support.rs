@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 
 use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, Time};
 use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use rustix::time::{ClockId, clock_gettime};
 use socket2::SockRef;
-
-/// Longest wait for anything in these tests.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Whether all tests run with `--pool-mode shared`.
 pub fn is_shared_mode() -> bool {
@@ -34,15 +33,6 @@ pub fn disable_sharing(settings: &mut ProxySettings) {
 pub fn boot_time() -> Time {
     let now = clock_gettime(ClockId::Boottime);
     Time(now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000)
-}
-
-/// Polls until `done`; fails with `what` when patience ends.
-pub fn wait_until(description: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !done() {
-        assert!(Instant::now() < deadline, "waited in vain: {description}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// This test binary, running one of its ignored tests as another process. Ends with this value.
@@ -192,12 +182,12 @@ impl TestProxy {
     }
 
     /// Waits for the counters to become so.
+    #[track_caller]
     pub fn wait_for(&self, description: &str, done: impl Fn(&ProxyCounters) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !done(&self.proxy.counters()) {
-            assert!(Instant::now() < deadline, "{description}: {:?}", self.proxy.counters());
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        wait::until(description, || {
+            let counters = self.proxy.counters();
+            if done(&counters) { Ok(()) } else { Err(format!("{counters:?}")) }
+        });
     }
 }
 

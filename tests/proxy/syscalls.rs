@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::process::Command;
 
+use hive_test_support::wait::TIMEOUT;
+
 use crate::support::*;
 
 const ROUND_TRIPS: u32 = 1_000;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use hive_election::Route;
+use hive_test_support::wait;
 
 use crate::support::*;
 
@@ -50,7 +51,7 @@ impl TlsRedis {
             .spawn()
             .unwrap();
         let mut redis = TlsRedis { addr, process, dir };
-        wait_until("Redis answers", || {
+        wait::until("Redis answers", || {
             let ended = redis.process.try_wait().unwrap();
             assert!(ended.is_none(), "{}", std::fs::read_to_string(redis.file("log")).unwrap());
             redis.cli(addr, &["PING"]).wait_with_output().unwrap().stdout == b"PONG\n"

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use hive_election::{MovePolicy, Route};
 use hive_proxy::{Proxy, ProxyCounters, ProxySettings};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 
 use crate::support::*;
 
@@ -65,7 +67,7 @@ impl BothEndpoints {
     }
 
     fn wait_for(&self, description: &str, done: impl Fn(ProxyCounters, ProxyCounters) -> bool) {
-        wait_until(description, || done(self.write.proxy.counters(), self.read.counters()));
+        wait::until(description, || done(self.write.proxy.counters(), self.read.counters()));
     }
 }
 

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::wait;
+use crate::wait::TIMEOUT;
+
 /// The longest wait for an answer of the browser.
 const BROWSER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a condition is looked at.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const BROWSER_NAMES: [&str; 2] = ["chromium-headless-shell", "chromium"];
 /// The pipe is on descriptors 3 and 4, where a shell can put it.
 const LAUNCH_SCRIPT: &str = r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
@@ -99,23 +100,15 @@ impl Browser {
         self.eval(&expression).as_str().unwrap_or_default().to_owned()
     }
 
-    /// Waits until an expression is true.
-    ///
-    /// # Panics
-    ///
-    /// It is not within `limit`; shows what the page has.
+    /// Waits until a JavaScript expression is true. A failure shows the text of the page.
     #[track_caller]
-    pub fn wait_until(&mut self, expression: &str, timeout: Duration) {
-        let deadline = Instant::now() + timeout;
-        // As long as the page is not there it throws.
+    pub fn wait_until(&mut self, expression: &str) {
+        // The expression throws while the page is still loading.
         let guarded =
             format!("(() => {{ try {{ return {expression} }} catch {{ return false }} }})()");
-        while self.eval(&guarded) != true {
-            if Instant::now() >= deadline {
-                let page = self.text("body");
-                panic!("not within {timeout:?}: {expression}\n{page}\n{:?}", self.errors);
-            }
-            std::thread::sleep(POLL_INTERVAL);
+        if let Err(message) = wait::try_within(expression, TIMEOUT, || self.eval(&guarded) == true)
+        {
+            panic!("{message}\n{}\n{:?}", self.text("body"), self.errors);
         }
     }
 
@@ -195,10 +188,8 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // It ends, with its children, when its pipe does.
         drop(self.input.take());
-        let deadline = Instant::now() + Duration::from_secs(5);
-        while Instant::now() < deadline && !matches!(self.child.try_wait(), Ok(Some(_))) {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let exited = || matches!(self.child.try_wait(), Ok(Some(_)));
+        let _ = wait::try_within("the browser exits", Duration::from_secs(5), exited);
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = std::fs::remove_dir_all(&self.profile);

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use redis::{Connection, RedisError, RedisResult, TlsCertificates};
 
-use crate::hive::{TIMEOUT, TestHive};
-use crate::keys;
-use crate::wait::wait_until;
+use crate::hive::TestHive;
+use crate::{keys, wait};
 
 /// A client that has no answer after this long gives its connection up.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,7 +117,7 @@ pub fn get(hive: &TestHive, addr: SocketAddr, key: &str) -> RedisResult<Option<S
 #[track_caller]
 pub fn put_with_retry(hive: &TestHive, host: u8, key: &str, value: &str) {
     let addr = hive.write_addr(host);
-    wait_until(&format!("a write through {addr}"), TIMEOUT, || put(hive, addr, key, value).ok());
+    wait::until(&format!("a write through {addr}"), || put(hive, addr, key, value).ok());
 }
 
 /// Writes `key:0` to `key:{count - 1}` through a node's proxy, and waits until `copies` replicas
@@ -140,7 +139,7 @@ pub fn write_keys(
         });
         pipe.exec(&mut connection).expect("fill");
     }
-    wait_until(&format!("{copies} replicas have {key}"), TIMEOUT, || {
+    wait::until(&format!("{copies} replicas have {key}"), || {
         let confirmations =
             redis::cmd("WAIT").arg(copies).arg(100).query::<usize>(&mut connection).ok()?;
         (confirmations >= copies).then_some(())
@@ -151,7 +150,7 @@ pub fn write_keys(
 /// Which of the keys a server does not have; fails the test if it does not answer.
 #[track_caller]
 pub fn missing_keys_at(hive: &TestHive, addr: SocketAddr, keys: &[String]) -> Vec<String> {
-    wait_until(&format!("{addr} tells its keys"), TIMEOUT, || {
+    wait::until(&format!("{addr} tells its keys"), || {
         keys::missing_keys(&mut hive.connect(addr).ok()?, keys).ok()
     })
 }
@@ -166,8 +165,8 @@ pub fn assert_has_keys(hive: &TestHive, through: u8, copies: &[u8], keys: &[Stri
     );
     for host in copies {
         // A replica may be a moment behind.
-        wait_until(&format!("the Redis of {host} has all {} keys", keys.len()), TIMEOUT, || {
-            missing_keys_at(hive, hive.redis_addr(*host), keys).is_empty().then_some(())
+        wait::until(&format!("the Redis of {host} has all {} keys", keys.len()), || {
+            missing_keys_at(hive, hive.redis_addr(*host), keys).is_empty()
         });
     }
 }
@@ -247,8 +246,8 @@ impl Writer {
     #[track_caller]
     pub fn wait_for(&self, more: u64) {
         let target = self.acked.load(Ordering::Relaxed) + more;
-        wait_until(&format!("{more} more acknowledged writes"), TIMEOUT, || {
-            (self.acked.load(Ordering::Relaxed) >= target).then_some(())
+        wait::until(&format!("{more} more acknowledged writes"), || {
+            self.acked.load(Ordering::Relaxed) >= target
         });
     }
 

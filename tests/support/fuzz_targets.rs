@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::peer_decoder::Decoded;
 use crate::resp_reference::Chunk;
+use crate::wait::TIMEOUT;
 use crate::{peer_decoder, resp_reference, settings};
 
 /// Takes any bytes, and panics if the code under test breaks a promise.
@@ -65,9 +66,6 @@ fn split_chunk_plan(bytes: &[u8]) -> (Vec<Chunk>, &[u8]) {
         (chunks, input)
     }
 }
-
-/// So long nobody takes to close a connection on which nothing more comes.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Begins something that goes on as long as this process, and gives what it begins with.
 fn spawn_forever<T, F>(init: impl FnOnce() -> F + Send + 'static) -> T

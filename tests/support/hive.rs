@@ -20,12 +20,12 @@ use serde_json::Value;
 
 use crate::clients::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
-use crate::http;
 use crate::process::exe;
-use crate::wait::wait_until;
+use crate::wait::TIMEOUT;
+use crate::{http, wait};
 
-/// The longest wait for anything that should take a second or two.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+/// The limit for waits in a hive with `--quorum`, where a lease must expire before a new leader starts.
+pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(40);
 /// No change of leader or master takes this long, as far as clients notice. A client waits for 3 s.
 pub const MAX_OUTAGE: Duration = Duration::from_millis(2_500);
 /// After so long without a request, a session continues at the next master, whatever happens to the old one. It takes two
@@ -254,7 +254,7 @@ impl TestHive {
         let log = plain.join("redis.log");
         let server = ChildProcess::start(&options.exe, &options.redis_server, args, log)
             .expect("a plain server");
-        wait_until("the plain server has loaded", TIMEOUT, || {
+        wait::until("the plain server has loaded", || {
             (self.info_field(host, "loading")? == "0").then_some(())
         });
         server
@@ -277,7 +277,7 @@ impl TestHive {
         };
         let copies: Vec<u8> =
             self.nodes_mut().iter_mut().filter_map(|n| running(n).then_some(n.host())).collect();
-        wait_until(&format!("{hosts:?} agree and {copies:?} are current"), timeout, || {
+        wait::within(&format!("{hosts:?} agree and {copies:?} are current"), timeout, || {
             let agreed = self.agreement(&hosts)?;
             if hosts.contains(&agreed.master) != copies.contains(&agreed.master) {
                 return None;
@@ -383,7 +383,7 @@ impl TestHive {
     /// A counter of `INFO`; fails the test if the Redis does not answer.
     #[track_caller]
     pub fn info_counter(&self, host: u8, field: &str) -> u64 {
-        let value = wait_until(field, TIMEOUT, || self.info_field(host, field));
+        let value = wait::until(field, || self.info_field(host, field));
         value.parse().unwrap_or_else(|_| panic!("{field}:{value}"))
     }
 }

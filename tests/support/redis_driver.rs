@@ -10,8 +10,9 @@ use hive_redis::{LocalRedisStatus, RedisClientCounts, RedisController, RedisSett
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::redis_server;
-use crate::redis_server::{RedisServer, TIMEOUT, send, unused_address};
+use crate::redis_server::{RedisServer, send, unused_address};
+use crate::wait::TIMEOUT;
+use crate::{redis_server, wait};
 
 /// A room under test with what comes out of it.
 pub struct RedisDriverHarness {
@@ -68,16 +69,14 @@ impl RedisDriverHarness {
 
     /// Probes this address until a Redis answers. On a busy machine, the first answer may be too late for its probe.
     pub async fn wait_reachable(&mut self, addr: RedisAddr) {
-        let started = Instant::now();
-        loop {
+        wait::until_async("a Redis answers the probe", async || {
             self.redis.probe(addr);
-            let state = self.expect_probe_result(addr).await;
-            if matches!(state, RedisState::Up(_)) {
-                return;
+            match self.expect_probe_result(addr).await {
+                RedisState::Up(_) => Ok(()),
+                state => Err(format!("{state:?}")),
             }
-            assert!(started.elapsed() < TIMEOUT, "{state:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        })
+        .await;
     }
 
     /// Waits for the first input of this kind.
@@ -164,16 +163,6 @@ impl RedisDriverHarness {
     }
 }
 
-/// Waits until `look` finds something, while the tasks run.
-pub async fn soon(description: &str, mut probe: impl FnMut() -> Option<()>) {
-    let found = timeout(TIMEOUT, async {
-        while probe().is_none() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    });
-    found.await.unwrap_or_else(|_| panic!("it never came to this: {description}"));
-}
-
 /// Lets clients take all connections of this room's Redis, and its own away from the room: as the local Redis and as
 /// the watched master it must count as alive.
 pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &RedisServer) {
@@ -186,13 +175,13 @@ pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &Red
 
     let mut client = server.client();
     send(&mut client, &["CONFIG", "SET", "maxclients", "1"]).expect("it is taken");
-    soon("both have seen it", || {
+    wait::until_async("both have seen it", async || {
         let status = driver.redis.status();
         let status = status.borrow();
         let full = |counts: Option<RedisClientCounts>| {
             counts.is_some_and(|counts| counts.clients.max == 1)
         };
-        (full(status.client_counts) && full(status.master_client_counts)).then_some(())
+        full(status.client_counts) && full(status.master_client_counts)
     })
     .await;
     driver.drain_inputs();
@@ -216,8 +205,10 @@ pub async fn assert_alive_when_full(mut driver: RedisDriverHarness, server: &Red
 
     send(&mut client, &["CONFIG", "SET", "maxclients", "100"]).expect("it is taken");
     driver.expect_up("the same run", |it| it.run_id == run_id).await;
-    soon("nothing is wrong", || driver.redis.status().borrow().problems.is_empty().then_some(()))
-        .await;
+    wait::until_async("nothing is wrong", async || {
+        driver.redis.status().borrow().problems.is_empty()
+    })
+    .await;
 }
 
 /// A server that sends the same answer to every client.

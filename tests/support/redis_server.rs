@@ -5,17 +5,18 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hive_election::{RedisAddr, ReplicationInfo};
 use hive_redis::RedisInfo;
 /// The flags with which every Redis of a hive starts.
 pub use redis_hive::cli::dev::nodes::BOOT_FENCE as BOOT_FLAGS;
 
+use crate::wait;
+use crate::wait::TIMEOUT;
+
 /// The port of every test server.
 pub const PORT: u16 = 6379;
-/// The longest that any step of a test may take.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// [`BOOT_FLAGS`] without `--replica-serve-stale-data no` on 6.2, where it costs replicas of a fenced
 /// server their backlog.
@@ -204,7 +205,7 @@ impl RedisServer {
     /// Opens a connection of its own.
     pub fn client(&self) -> redis::Connection {
         let client = self.redis_client();
-        let connection = eventually("the server takes a connection", || {
+        let connection = wait::until("the server takes a connection", || {
             client.get_connection_with_timeout(Duration::from_secs(5)).ok()
         });
         connection.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
@@ -260,13 +261,13 @@ impl RedisServer {
     pub fn follow(&self, master: &RedisServer) {
         let (ip, port) = (master.addr.ip.to_string(), master.addr.port.to_string());
         self.query(&["REPLICAOF", &ip, &port]);
-        eventually("the link is up", || self.replication_info().link_up.then_some(()));
+        wait::until("the link is up", || self.replication_info().link_up);
     }
 
     /// Waits until it has all that `master` has.
     pub fn wait_for_sync_with(&self, master: &RedisServer) {
-        eventually("the copy is whole", || {
-            (self.replication_info().offset == master.replication_info().offset).then_some(())
+        wait::until("the copy is whole", || {
+            self.replication_info().offset == master.replication_info().offset
         });
     }
 
@@ -281,17 +282,11 @@ impl RedisServer {
     }
 
     fn wait_until_up(&self) {
-        let start = Instant::now();
-        loop {
-            if let Ok(mut connection) = self.redis_client().get_connection_with_timeout(TIMEOUT)
-                && send(&mut connection, &["INFO"]).is_ok()
-            {
-                return;
-            }
-            let log = || std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-            assert!(start.elapsed() < TIMEOUT, "the server does not answer:\n{}", log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        wait::until("the server answers", || {
+            let connection = self.redis_client().get_connection_with_timeout(TIMEOUT);
+            let info = connection.and_then(|mut connection| send(&mut connection, &["INFO"]));
+            info.map_err(|_| std::fs::read_to_string(self.dir.join("log")).unwrap_or_default())
+        });
     }
 }
 
@@ -324,9 +319,9 @@ impl FreezeHandle {
     pub fn freeze(&self) {
         send_signal(self.0, "STOP");
         let stat = format!("/proc/{}/stat", self.0);
-        eventually("the server is stopped", || {
+        wait::until("the server is stopped", || {
             let stat = std::fs::read_to_string(&stat).unwrap_or_default();
-            stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T')).then_some(())
+            stat.rsplit(") ").next().is_some_and(|rest| rest.starts_with('T'))
         });
     }
 }
@@ -357,17 +352,4 @@ pub fn send(connection: &mut redis::Connection, args: &[&str]) -> redis::RedisRe
         command.arg(arg);
     }
     command.query(connection)
-}
-
-/// Waits, within [`TIMEOUT`], until `look` finds something.
-#[track_caller]
-pub fn eventually<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(found) = probe() {
-            return found;
-        }
-        assert!(start.elapsed() < TIMEOUT, "it never came to this: {description}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }

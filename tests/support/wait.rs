@@ -1,46 +1,136 @@
-//! Waiting for a condition, with a limit.
+//! Waiting for a condition. Tests and benches have no polling loops of their own.
+//!
+//! A test calls [`until`], whose limit is far longer than anything should take, so that the result
+//! does not depend on who gets the CPU. It calls [`within`] only if the limit is itself the
+//! assertion, or if the product needs longer by design.
 
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// Shortest and longest pause between two looks at a condition.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The limit for anything that should take a second or two: conditions, replies and sockets.
+///
+/// It must stay below 30 s. After that time a node forgets silent peers and gives up stalled
+/// transfers, so a wait would end even though the mechanism under test is broken.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until `condition` gives something.
-///
-/// # Panics
-///
-/// When it does not in time, naming `what`.
-#[track_caller]
-pub fn wait_until<T>(
-    description: &str,
-    timeout: Duration,
-    condition: impl FnMut() -> Option<T>,
-) -> T {
-    within(timeout, condition)
-        .unwrap_or_else(|| panic!("{timeout:?} have passed without: {description}"))
+/// What a condition returns: `bool`, `Option<T>` or `Result<T, E>`. If the wait fails, its message
+/// shows the last `E`.
+pub trait Outcome {
+    type Value;
+
+    /// The awaited value, or the text that is appended to the message of a failed wait.
+    fn into_result(self) -> Result<Self::Value, String>;
 }
 
-/// The same, giving up quietly. Neither a long wait nor a look that starts programs keeps a core busy.
-pub fn within<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
+impl Outcome for bool {
+    type Value = ();
+
+    fn into_result(self) -> Result<(), String> {
+        self.then_some(()).into_result()
+    }
+}
+
+impl<T> Outcome for Option<T> {
+    type Value = T;
+
+    fn into_result(self) -> Result<T, String> {
+        self.ok_or_else(String::new)
+    }
+}
+
+impl<T, E: Display> Outcome for Result<T, E> {
+    type Value = T;
+
+    fn into_result(self) -> Result<T, String> {
+        self.map_err(|error| format!(": {error}"))
+    }
+}
+
+/// Polls `condition` until it is met and returns its value. Panics after [`TIMEOUT`].
+#[track_caller]
+pub fn until<O: Outcome>(description: &str, condition: impl FnMut() -> O) -> O::Value {
+    within(description, TIMEOUT, condition)
+}
+
+/// Like [`until`], but panics after `limit`.
+#[track_caller]
+pub fn within<O: Outcome>(
+    description: &str,
+    limit: Duration,
+    condition: impl FnMut() -> O,
+) -> O::Value {
+    // A closure would hide the caller's location from the panic.
+    match try_within(description, limit, condition) {
+        Ok(value) => value,
+        Err(message) => panic!("{message}"),
+    }
+}
+
+/// Like [`within`], but returns the message instead of panicking.
+pub fn try_within<O: Outcome>(
+    description: &str,
+    limit: Duration,
+    mut condition: impl FnMut() -> O,
+) -> Result<O::Value, String> {
     let started = Instant::now();
     loop {
-        let polled_at = Instant::now();
-        if let Some(found) = condition() {
-            return Some(found);
+        let polled = Instant::now();
+        match condition().into_result() {
+            Ok(value) => return Ok(value),
+            Err(last) if started.elapsed() >= limit => {
+                return Err(timeout_message(description, limit, &last));
+            }
+            Err(_) => std::thread::sleep(poll_interval(started, polled)),
         }
-        if started.elapsed() >= timeout {
-            return None;
-        }
-        let pause = (polled_at.elapsed() * 3).max(started.elapsed() / 50);
-        std::thread::sleep(pause.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 
-/// Holds for the whole span: looks again and again.
+/// [`until`] for async tests: other tasks of the runtime run between two polls.
+pub async fn until_async<O: Outcome>(
+    description: &str,
+    condition: impl AsyncFnMut() -> O,
+) -> O::Value {
+    within_async(description, TIMEOUT, condition).await
+}
+
+/// [`within`] for async tests. The limit also ends a poll that hangs.
+pub async fn within_async<O: Outcome>(
+    description: &str,
+    limit: Duration,
+    mut condition: impl AsyncFnMut() -> O,
+) -> O::Value {
+    let (started, mut last) = (Instant::now(), String::new());
+    let polling = async {
+        loop {
+            let polled = Instant::now();
+            match condition().await.into_result() {
+                Ok(value) => return value,
+                Err(text) => last = text,
+            }
+            tokio::time::sleep(poll_interval(started, polled)).await;
+        }
+    };
+    let result = tokio::time::timeout(limit, polling).await;
+    result.unwrap_or_else(|_| panic!("{}", timeout_message(description, limit, &last)))
+}
+
+/// Polls `condition` for all of `duration`, and panics as soon as it is false.
 #[track_caller]
 pub fn holds_for(description: &str, duration: Duration, mut condition: impl FnMut() -> bool) {
-    if within(duration, || (!condition()).then_some(())).is_some() {
-        panic!("it did not hold: {description}");
-    }
+    let broken = try_within(description, duration, || !condition()).is_ok();
+    assert!(!broken, "this did not hold for {duration:?}: {description}");
+}
+
+/// A short wait ends promptly, while neither a long wait nor an expensive condition (one that
+/// starts a program) takes the CPU away from the nodes under test.
+fn poll_interval(started: Instant, polled: Instant) -> Duration {
+    let interval = (polled.elapsed() * 3).max(started.elapsed() / 25);
+    interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
+}
+
+fn timeout_message(description: &str, limit: Duration, last: &str) -> String {
+    format!("waited {limit:?} in vain for \"{description}\"{last}")
 }

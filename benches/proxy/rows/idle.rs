@@ -3,6 +3,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use hive_test_support::wait;
+
 use super::small::MANY_CLIENTS;
 use super::{LoadResults, RunParams, run_steady_load};
 use crate::load::LoadGenerator;
@@ -74,12 +76,9 @@ pub fn stable_memory_kib(system: &mut System) -> io::Result<f64> {
 
 /// Waits until Redis has forgotten the clients.
 fn wait_for_disconnects(system: &System) -> io::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while talk::info_number(system.redis, "connected_clients")? > MANY_CLIENTS as u64 {
-        if Instant::now() > deadline {
-            return Err(io::Error::other("connections to Redis outlive their clients"));
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
+    wait::try_within("connections to Redis end with their clients", TIMEOUT, || {
+        talk::info_number(system.redis, "connected_clients")
+            .is_ok_and(|count| count <= MANY_CLIENTS as u64)
+    })
+    .map_err(io::Error::other)
 }

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use hive_test_support::keys;
-use hive_test_support::redis_server::eventually;
+use hive_test_support::{keys, wait};
 use redis::{Connection, RedisResult};
 
 use super::site::Endpoints;
@@ -31,7 +30,7 @@ pub fn connect(addr: SocketAddr, password: &str) -> RedisResult<Connection> {
 
 /// Which of these keys a server does not have; waits until it answers.
 pub fn missing_keys(addr: SocketAddr, password: &str, keys: &[String]) -> Vec<String> {
-    eventually(&format!("{addr} tells its keys"), || {
+    wait::until(&format!("{addr} tells its keys"), || {
         keys::missing_keys(&mut connect(addr, password).ok()?, keys).ok()
     })
 }
@@ -90,8 +89,8 @@ impl WriterPool {
     #[track_caller]
     pub fn wait_for_writes(&self, count: u64) {
         let target = self.acked.load(Ordering::Relaxed) + count;
-        eventually(&format!("{count} more writes"), || {
-            (self.acked.load(Ordering::Relaxed) >= target).then_some(())
+        wait::until(&format!("{count} more writes"), || {
+            self.acked.load(Ordering::Relaxed) >= target
         });
     }
 

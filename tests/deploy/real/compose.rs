@@ -6,7 +6,8 @@ use std::process::Command;
 
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::{find_tool, repo_root, run_command, run_for_stdout};
-use hive_test_support::redis_server::{eventually, send};
+use hive_test_support::redis_server::send;
+use hive_test_support::wait;
 use serde_json::Value;
 
 use super::clients::{WriterPool, connect, missing_keys};
@@ -60,7 +61,7 @@ impl ComposeProject<'_> {
 
     /// The node that all of these nodes follow.
     fn wait_for_leader(&self, nodes: &[u16]) -> u16 {
-        eventually("they agree on a leader, and hold a copy", || {
+        wait::until("they agree on a leader, and hold a copy", || {
             let statuses: Vec<Value> =
                 nodes.iter().map(|node| self.status(*node)).collect::<Option<_>>()?;
             let leader = &statuses[0]["leader"];

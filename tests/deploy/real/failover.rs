@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use hive_test_support::prerequisites::repo_root;
-use hive_test_support::redis_server::eventually;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use serde_json::Value;
 
 use super::super::render::{self, parse_yaml, workloads};
@@ -50,19 +51,15 @@ impl<'a> Cluster<'a> {
 
     /// Waits until it is ready; then Services lead to it.
     fn add_when_ready(&mut self, pod: Pod<'a>) {
-        let started = Instant::now();
-        while !pod.is_ready() {
-            let limit = Duration::from_secs(60);
-            assert!(started.elapsed() < limit, "not ready: {:?}\n{}", pod.status(), pod.log());
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let ready = wait::try_within("the pod is ready", 3 * TIMEOUT, || pod.is_ready());
+        ready.unwrap_or_else(|message| panic!("{message}: {:?}\n{}", pod.status(), pod.log()));
         self.site.ready.add(pod.ip);
         self.pods.push(pod);
     }
 
     /// The index of the leader that all pods agree on.
     fn wait_for_leader(&self) -> usize {
-        eventually("all agree on a leader, and hold a copy", || {
+        wait::until("all agree on a leader, and hold a copy", || {
             let statuses: Vec<Value> = self.pods.iter().map(Pod::status).collect::<Option<_>>()?;
             let leader = statuses[0]["leader"].as_str()?;
             let agree = statuses.iter().all(|status| {
@@ -96,9 +93,9 @@ impl<'a> Cluster<'a> {
         }
         pipe.exec(&mut connection).expect("they are written");
         let replicas = self.pods.len() - 1;
-        eventually("all replicas have them", || {
+        wait::until("all replicas have them", || {
             let wait = redis::cmd("WAIT").arg(replicas).arg(100).query::<usize>(&mut connection);
-            wait.is_ok_and(|replica_count| replica_count == replicas).then_some(())
+            wait.is_ok_and(|replica_count| replica_count == replicas)
         });
         keys
     }
@@ -107,8 +104,8 @@ impl<'a> Cluster<'a> {
     fn assert_keys_present(&self, keys: &[String]) {
         assert!(!keys.is_empty());
         for pod in &self.pods {
-            eventually(&format!("{} has all {} keys", pod.ip, keys.len()), || {
-                missing_keys(self.redis_addr(pod), &self.password, keys).is_empty().then_some(())
+            wait::until(&format!("{} has all {} keys", pod.ip, keys.len()), || {
+                missing_keys(self.redis_addr(pod), &self.password, keys).is_empty()
             });
         }
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use hive_test_support::http;
+use hive_test_support::{http, wait};
 use serde_json::Value;
 
 use super::super::render::config_map;
@@ -328,16 +328,9 @@ impl<'a> Pod<'a> {
         let probe = &container["startupProbe"];
         let number = |name: &str| probe[name].as_u64().expect("a number");
         let limit = Duration::from_secs(number("periodSeconds") * number("failureThreshold"));
-        let started = Instant::now();
-        while !self.probe(probe) {
-            assert!(
-                started.elapsed() < limit,
-                "{} does not start\n{}",
-                container["name"],
-                self.log()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let description = format!("{} starts", container["name"]);
+        let started = wait::try_within(&description, limit, || self.probe(probe));
+        started.unwrap_or_else(|message| panic!("{message}\n{}", self.log()));
     }
 
     /// Asks once.

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use hive_test_support::prerequisites::repo_root;
-use hive_test_support::redis_server::{binary, eventually, send, unused_address};
+use hive_test_support::redis_server::{binary, send, unused_address};
+use hive_test_support::wait;
 
 const SERVERS: [(&str, &str); 4] = [
     ("redis-6.2", "redis-server"),
@@ -98,7 +99,7 @@ impl FakeContainer {
         let address = format!("redis://{}:{}/", self.ip, self.port);
         let client = redis::Client::open(address).expect("an address");
         let mut connection =
-            eventually("the server takes a connection", || client.get_connection().ok());
+            wait::until("the server takes a connection", || client.get_connection().ok());
         if !login.is_empty() {
             send(&mut connection, &[&["AUTH"], login].concat())?;
         }

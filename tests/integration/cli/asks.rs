@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use hive_status::journal::{Journal, Transition, TransitionPhase};
 use hive_test_support::settings::{follower_status, status_only_sources};
+use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 use super::witness::http_get;

@@ -1,5 +1,6 @@
 //! A backup that a person ends.
 
+use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt;
 

@@ -7,6 +7,8 @@ use hive_election::{Frame, Incarnation, Message, NodeId};
 use hive_peer::codec;
 use hive_peer::codec::{Hello, PROTOCOL_MINOR};
 use hive_test_support::process::raise_open_files;
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::stop::{SingleNode, send_command};
@@ -53,14 +55,11 @@ impl FloodedNode {
 
     /// Probes and clients are served.
     async fn assert_serving(&self) {
-        let ready = async {
-            while http_get(&self.node.http_addr, "/readyz").await.0 != 200 {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(TIMEOUT, ready)
-            .await
-            .unwrap_or_else(|_| panic!("not ready: {}", self.node.read_log()));
+        wait::until_async("the node is ready", async || {
+            let ready = http_get(&self.node.http_addr, "/readyz").await.0 == 200;
+            if ready { Ok(()) } else { Err(self.node.read_log()) }
+        })
+        .await;
         assert_eq!(
             send_command(&self.node.proxy_addr, "SET key value\r\n").await,
             "+OK\r\n",
@@ -96,12 +95,8 @@ async fn wait_until_at_most_open(connections: &[TcpStream], max_open: usize) {
         let read = stream.try_read(&mut [0; 64]);
         matches!(read, Err(error) if error.kind() == std::io::ErrorKind::WouldBlock)
     };
-    let closed = async {
-        while connections.iter().filter(open).count() > max_open {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(4), closed).await.expect("the others are closed");
+    let closed = async || connections.iter().filter(open).count() <= max_open;
+    wait::within_async("the others are closed", Duration::from_secs(4), closed).await;
 }
 
 #[tokio::test]
@@ -236,9 +231,7 @@ async fn endless_dns_answers() {
         for round in 0..6 {
             let before = answered();
             reply(round);
-            while answered() < before + 2 {
-                sleep(Duration::from_millis(20)).await;
-            }
+            wait::until_async("two more queries", async || answered() >= before + 2).await;
         }
     };
     timeout(TIMEOUT, query).await.expect("it asks every second");

@@ -5,14 +5,15 @@ use std::process::Stdio;
 
 use hive_status::Status;
 use hive_test_support::settings;
+use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{ChildStderr, ChildStdout};
 use tokio::time::timeout;
 
 use crate::cli::{
-    LOCALHOST, TIMEOUT, fixed_reply_server, free_ports, run_cli, serve_status,
-    serve_status_at_port, serve_status_on,
+    LOCALHOST, fixed_reply_server, free_ports, run_cli, serve_status, serve_status_at_port,
+    serve_status_on,
 };
 
 #[tokio::test]

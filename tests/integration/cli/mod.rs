@@ -15,6 +15,7 @@ use hive_http::HttpServer;
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
 use hive_test_support::ports::free_ports;
+use hive_test_support::wait::TIMEOUT;
 use hive_test_support::{dns, settings};
 use redis_hive::cli::dev::nodes::BOOT_FENCE;
 use redis_hive::node::api::HttpSources;
@@ -35,8 +36,6 @@ mod variables;
 mod witness;
 
 const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-/// Longest time for one run of the program.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct CliOutput {
     code: Option<i32>,

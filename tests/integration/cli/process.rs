@@ -3,6 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
 
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use rustix::process::{Pid, Signal, getuid, kill_process};
 
 use super::stop::SingleNode;
@@ -50,13 +52,11 @@ async fn a_hive_leaves_no_core_and_gains_no_rights() {
 
     // The same death of something else is seen to dump, or this has shown nothing.
     let mut other = shell_with_core_dumps(&dir).args(["sleep", "600"]).spawn().expect("sleep");
-    let became_sleep = async {
-        let comm = format!("/proc/{}/comm", other.id().expect("it runs"));
-        while !std::fs::read_to_string(&comm).is_ok_and(|name| name.trim() == "sleep") {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(TIMEOUT, became_sleep).await.expect("it is sleep");
+    let comm = format!("/proc/{}/comm", other.id().expect("it runs"));
+    wait::until_async("the shell has become sleep", async || {
+        std::fs::read_to_string(&comm).is_ok_and(|name| name.trim() == "sleep")
+    })
+    .await;
     if !dumps_core_on_abort(&mut other).await {
         eprintln!(
             "SKIPPED: no process of this machine leaves a core, so none of a hive shows little"
@@ -90,13 +90,12 @@ async fn other_processes_of_its_user_cannot_read_a_hive() {
     let silent = StdListener::bind((LOCALHOST, 0)).expect("a free port");
     let http = silent.local_addr().expect("bound").to_string();
     let mut hive = start(&program.0, &["pause", "--http", &http]);
-    let closed = async {
-        while owner(&hive) != 0 {
-            assert_eq!(hive.try_wait().expect("waited"), None, "it has ended");
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), closed).await.expect("it belongs to root");
+    wait::until_async("it belongs to root", async || {
+        let closed = owner(&hive) == 0;
+        assert!(closed || hive.try_wait().expect("waited").is_none(), "it has ended");
+        closed
+    })
+    .await;
 }
 
 /// The program where every user may run it.

@@ -1,5 +1,7 @@
 //! What a node reports if other machines can reach its peer port, with and without a secret.
 
+use hive_test_support::wait;
+
 use super::witness::http_get;
 use super::*;
 
@@ -21,19 +23,19 @@ pub async fn problems_and_log(variables: &[(&str, &str)]) -> (Vec<String>, Strin
         .spawn();
     let _hive = hive.expect("it starts");
     let addr = format!("127.0.0.2:{http}");
-    let poll_problems = async {
-        loop {
-            // The first status is there before the first turn.
+    let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
+    // The first status is there before the first turn.
+    let problems =
+        wait::until_async("a status with problems", async || {
             match serde_json::from_str::<Status>(&http_get(&addr, "/status").await.1) {
-                Ok(status) if !status.problems.is_empty() => return status.problems,
-                _ => sleep(Duration::from_millis(20)).await,
+                Ok(status) if !status.problems.is_empty() => Ok(status.problems),
+                _ => Err(read_log()),
             }
-        }
-    };
-    let problems = timeout(TIMEOUT, poll_problems).await;
-    let log_text = std::fs::read_to_string(&log).unwrap_or_default();
+        })
+        .await;
+    let log_text = read_log();
     let _ = std::fs::remove_file(&log);
-    (problems.unwrap_or_else(|_| panic!("no problems: {log_text}")), log_text)
+    (problems, log_text)
 }
 
 #[tokio::test]

@@ -1,5 +1,8 @@
 //! A node that receives requests, a first and a second stop signal, as a process with a real Redis.
 
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+
 use super::*;
 
 /// A single node with its Redis, and clients of both.
@@ -63,14 +66,10 @@ impl SingleNode {
 
     /// Waits until `/status` has this role or says this.
     async fn wait_for_status(&self, text: &str, description: &str) {
-        let reached = async {
-            while !self.status().await.contains(text) {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(TIMEOUT, reached)
-            .await
-            .unwrap_or_else(|_| panic!("{description}: {}", self.read_log()));
+        wait::until_async(description, async || {
+            if self.status().await.contains(text) { Ok(()) } else { Err(self.read_log()) }
+        })
+        .await;
     }
 
     /// Writes a key, and waits until the node knows that it holds data.
@@ -81,12 +80,7 @@ impl SingleNode {
         };
         let before = offset().await;
         assert_eq!(send_command(&self.proxy_addr, "SET key value\r\n").await, "+OK\r\n");
-        let offset_advanced = async {
-            while offset().await <= before {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(TIMEOUT, offset_advanced).await.expect("the hive sees the write");
+        wait::until_async("the node sees the write", async || offset().await > before).await;
     }
 
     fn terminate(&self) {

@@ -1,5 +1,8 @@
 //! A witness as a process, beside a node that has data.
 
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+
 use super::stop::SingleNode;
 use super::*;
 
@@ -21,27 +24,21 @@ async fn a_witness_is_ready_with_a_route_alone_and_passes_clients_on() {
         .spawn();
     let _witness = hive.expect("it starts");
     let witness = format!("127.0.0.2:{port}");
-    let ready = async {
-        while http_get(&witness, "/readyz").await.0 != 200 {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let ready = timeout(TIMEOUT, ready).await;
-    let log_text = std::fs::read_to_string(&log).unwrap_or_default();
+    let read_log = || std::fs::read_to_string(&log).unwrap_or_default();
+    wait::until_async("the witness is ready", async || {
+        if http_get(&witness, "/readyz").await.0 == 200 { Ok(()) } else { Err(read_log()) }
+    })
+    .await;
+    let log_text = read_log();
     let _ = std::fs::remove_file(&log);
-    assert!(ready.is_ok(), "not ready: {log_text}");
     assert!(log_text.contains("--redis is not used: a --witness has no Redis"), "{log_text}");
 
     // The first news of the master may come from before its promotion.
-    let page = async {
-        loop {
-            let page = super::run_cli(&["status", "--all", "--http", &witness], &[]).await;
-            if page.stdout.starts_with("! no replica is in sync") {
-                return page;
-            }
-        }
-    };
-    let page = timeout(TIMEOUT, page).await.expect("it misses a replica");
+    let page = wait::until_async("it misses a replica", async || {
+        let page = super::run_cli(&["status", "--all", "--http", &witness], &[]).await;
+        page.stdout.starts_with("! no replica is in sync").then_some(page)
+    })
+    .await;
     assert_eq!((page.code, page.stderr.as_str()), (Some(1), ""), "{}", page.stdout);
     assert_eq!(page.stdout.matches('!').count(), 1, "nothing else is wrong: {}", page.stdout);
     assert!(

@@ -1,6 +1,6 @@
 //! Discovery against a DNS server inside the test: every way to answer, and to fail to.
 
-use hive_test_support::dns;
+use hive_test_support::{dns, wait};
 mod resolvers;
 
 use std::net::IpAddr;
@@ -273,9 +273,7 @@ async fn a_node_waits_until_dns_lists_it() {
 
     let query_count = dns.queries().len();
     let later = tokio::spawn(async move { resolve_until_listed(&settings, LONG_INTERVAL).await });
-    while dns.queries().len() < query_count + 4 {
-        tokio::task::yield_now().await;
-    }
+    wait::until_async("more queries", async || dns.queries().len() >= query_count + 4).await;
     dns.set(SERVICE_NAME, Zone::with_addresses(&["192.0.2.7", "127.0.0.5"]));
     let listed = timeout(Duration::from_secs(5), later).await.expect("in time").expect("no panic");
     assert!(listed.contains(&IpAddr::from([127, 0, 0, 5])), "{listed:?}");

@@ -1,5 +1,8 @@
 //! Requests that change something over HTTP, and the ones that are refused.
 
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+
 use super::*;
 
 /// `POST`, with these lines more in its head and this body.
@@ -185,20 +188,12 @@ async fn a_hive_with_a_full_request_queue_refuses_at_once() {
     let mut waiting: Vec<_> =
         (0..5).map(|_| tokio::spawn(async move { post(addr, "/pause", "", "").await })).collect();
     // The channel has room for two: three requests are refused at once and have to be repeated.
-    let mut refused_count = 0;
-    let enough = async {
-        while refused_count < 3 {
-            let done = waiting.iter().position(tokio::task::JoinHandle::is_finished);
-            match done {
-                Some(at) => {
-                    assert_eq!(waiting.swap_remove(at).await.expect("answered").0, 503);
-                    refused_count += 1;
-                }
-                None => tokio::time::sleep(Duration::from_millis(5)).await,
-            }
-        }
-    };
-    timeout(Duration::from_secs(5), enough).await.expect("in time");
+    let refused = async || waiting.iter().filter(|request| request.is_finished()).count() >= 3;
+    wait::within_async("three refusals", Duration::from_secs(5), refused).await;
+    for _ in 0..3 {
+        let at = waiting.iter().position(|request| request.is_finished()).expect("a refusal");
+        assert_eq!(waiting.swap_remove(at).await.expect("answered").0, 503);
+    }
     for _ in 0..2 {
         assert_eq!(
             server.answer_admin_request(AdminResult::Done, "").await,
@@ -219,7 +214,7 @@ async fn a_client_that_leaves_withdraws_its_request() {
     let mut stream = TcpStream::connect(server.http.addr).await.expect("it listens");
     let head = b"POST /switchover HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n";
     stream.write_all(head).await.expect("written");
-    let request = timeout(Duration::from_secs(5), server.admin_rx.recv()).await.expect("in time");
+    let request = timeout(TIMEOUT, server.admin_rx.recv()).await.expect("in time");
     let mut reply = request.expect("the site lives").reply;
     drop(stream);
     timeout(Duration::from_secs(5), reply.closed()).await.expect("seen in time");

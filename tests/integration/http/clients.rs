@@ -114,7 +114,6 @@ async fn a_node_without_a_list_says_so() {
 }
 
 const ROW_COUNT_SCRIPT: &str = "document.querySelectorAll('#crowd tbody tr').length";
-const BROWSER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_has_a_table_of_clients() {
@@ -124,15 +123,14 @@ async fn the_page_has_a_table_of_clients() {
         for (width, scheme) in [(1200, "light"), (320, "dark")] {
             browser.set_screen(width, 900, scheme);
             browser.open(&format!("http://{}/", http.addr));
-            browser
-                .wait_until("document.querySelectorAll('#nodes tr').length === 3", BROWSER_TIMEOUT);
+            browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
             assert_eq!(
                 browser.eval(ROW_COUNT_SCRIPT),
                 0,
                 "nothing is asked before the table is open"
             );
             browser.eval("document.querySelector('#crowd').open = true");
-            browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 100"), BROWSER_TIMEOUT);
+            browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 100"));
             let text = browser.text("#crowd");
             assert!(text.contains("130 clients: shop 86, jobs 44. 30 are not listed"), "{text}");
             assert!(text.contains("cart <b>"), "a name stays text: {text}");
@@ -152,23 +150,21 @@ async fn the_page_asks_for_the_secret() {
     let (http, _status) = serve_with_clients(Some(secret), 3);
     let enter = |browser: &mut Browser, secret: &str| {
         let field = "document.querySelector('#crowd input')";
-        browser.wait_until("!document.querySelector('#crowd form').hidden", BROWSER_TIMEOUT);
+        browser.wait_until("!document.querySelector('#crowd form').hidden");
         browser.eval(&format!("{field}.value = '{secret}'"));
         browser.eval("document.querySelector('#crowd form').requestSubmit()");
         assert_eq!(browser.eval(&format!("{field}.value")), "", "it does not stay on the page");
     };
     tokio::task::block_in_place(|| {
         browser.open(&format!("http://{}/", http.addr));
-        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", BROWSER_TIMEOUT);
+        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
         browser.eval("document.querySelector('#crowd').open = true");
-        browser.wait_until(
-            "document.querySelector('#crowd').innerText.includes('enter the secret')",
-            BROWSER_TIMEOUT,
-        );
+        browser
+            .wait_until("document.querySelector('#crowd').innerText.includes('enter the secret')");
         browser.eval("document.querySelector('#crowd').scrollIntoView()");
         browser.screenshot("clients-locked");
         enter(&mut browser, "another-secret-of-this-test");
         enter(&mut browser, secret);
-        browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 3"), BROWSER_TIMEOUT);
+        browser.wait_until(&format!("{ROW_COUNT_SCRIPT} === 3"));
     });
 }

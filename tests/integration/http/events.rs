@@ -3,6 +3,7 @@
 
 use hive_status::journal::{CandidateCopy, Transition};
 use hive_test_support::settings::follower_status;
+use hive_test_support::wait;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
@@ -146,12 +147,10 @@ async fn event_streams_are_limited() {
     let (_, page) = server.get("/metrics").await;
     assert!(page.contains("redis_hive_event_listeners 128\n"), "{page}");
     streams.pop();
-    let free = async {
-        while !server.get("/metrics").await.1.contains("redis_hive_event_listeners 127\n") {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(5), free).await.expect("the seat is free");
+    wait::within_async("a listener has left", Duration::from_secs(5), async || {
+        server.get("/metrics").await.1.contains("redis_hive_event_listeners 127\n")
+    })
+    .await;
     EventStream::open(&server, "/events", "").await;
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use hive_test_support::wait::TIMEOUT;
+
 use super::asks::post;
 use super::*;
 
@@ -113,7 +115,7 @@ async fn silent_connections_keep_nobody_out() {
     let mut server = TestServer::start();
     let addr = server.http.addr;
     let pending_request = tokio::spawn(post(addr, "/pause", "", ""));
-    let request = timeout(Duration::from_secs(5), server.admin_rx.recv()).await.expect("in time");
+    let request = timeout(TIMEOUT, server.admin_rx.recv()).await.expect("in time");
     let mut silent = Vec::new();
     for _ in 0..1000 {
         silent.push(TcpStream::connect(addr).await.expect("it listens"));

@@ -3,6 +3,8 @@
 mod asks;
 mod backup;
 use hive_test_support::settings::{follower_status, status_only_sources};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 mod clients;
 mod events;
 mod limits;
@@ -74,8 +76,7 @@ impl TestServer {
 
     /// Answers the next question with this verdict, and says what it was.
     async fn answer_admin_request(&mut self, outcome: AdminResult, text: &str) -> AdminRequest {
-        let received =
-            timeout(Duration::from_secs(5), self.admin_rx.recv()).await.expect("in time");
+        let received = timeout(TIMEOUT, self.admin_rx.recv()).await.expect("in time");
         let AdminCall { request, reply, .. } = received.expect("the site lives");
         let text = text.to_owned();
         let result = if outcome == AdminResult::Done { Ok(text) } else { Err((outcome, text)) };
@@ -117,7 +118,7 @@ async fn exchange(addr: SocketAddr, bytes: &[u8]) -> String {
         let _ = stream.read_to_end(&mut response).await;
         String::from_utf8_lossy(&response).into_owned()
     };
-    timeout(Duration::from_secs(20), exchange).await.expect("in time")
+    timeout(TIMEOUT, exchange).await.expect("in time")
 }
 
 #[tokio::test]
@@ -276,12 +277,8 @@ async fn a_silent_control_loop_is_not_alive() {
     let server = TestServer::start();
     server.liveness.record_turn();
     assert_eq!(server.status_code("/livez").await, 200);
-    let dies = async {
-        while server.status_code("/livez").await == 200 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(Duration::from_secs(10), dies).await.expect("red after 5 s without a beat");
+    let dead = async || server.status_code("/livez").await != 200;
+    wait::within_async("red after 5 s without a beat", Duration::from_secs(10), dead).await;
     assert!(server.liveness.age() >= Duration::from_secs(5));
     assert_eq!(server.status_code("/readyz").await, 503);
     server.liveness.record_turn();

@@ -10,7 +10,6 @@ use hive_test_support::settings::follower_status;
 
 use super::*;
 
-pub const BROWSER_TIMEOUT: Duration = Duration::from_secs(15);
 /// What must not come to life, wherever it stands.
 const XSS_PAYLOAD: &str =
     "<img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>";
@@ -99,12 +98,8 @@ async fn what_comes_from_the_network_stays_text() {
     });
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&server));
-        browser
-            .wait_until("document.querySelectorAll('#timeline li').length === 1", BROWSER_TIMEOUT);
-        browser.wait_until(
-            "document.querySelector('#problems').innerText.includes('<img')",
-            BROWSER_TIMEOUT,
-        );
+        browser.wait_until("document.querySelectorAll('#timeline li').length === 1");
+        browser.wait_until("document.querySelector('#problems').innerText.includes('<img')");
         // All of it is there to be read, and opened, and nothing of it is more than text.
         for selector in ["#name", "#where", "#problem-list", "#why", "#timeline .what", "#timeline"]
         {
@@ -117,10 +112,7 @@ async fn what_comes_from_the_network_stays_text() {
         browser.eval("document.querySelector('#timeline summary').focus()");
         browser.press_key("Enter");
         browser.eval("document.querySelector('#timeline details').open = true");
-        browser.wait_until(
-            "document.querySelector('.more').innerText.includes('leader')",
-            BROWSER_TIMEOUT,
-        );
+        browser.wait_until("document.querySelector('.more').innerText.includes('leader')");
         let alive = "document.querySelectorAll('img, iframe, [onerror], body script').length";
         assert_eq!(browser.eval(alive), 0);
         let title = browser.eval("document.title").to_string();
@@ -159,10 +151,7 @@ async fn fifty_nodes_fit_a_desktop_and_a_phone() {
         for (width, scheme) in [(1200, "light"), (320, "dark")] {
             browser.set_screen(width, 800, scheme);
             browser.open(&page_url(&server));
-            browser.wait_until(
-                "document.querySelectorAll('#nodes tr').length === 52",
-                BROWSER_TIMEOUT,
-            );
+            browser.wait_until("document.querySelectorAll('#nodes tr').length === 52");
             let wide = browser.eval("document.documentElement.scrollWidth");
             assert!(wide.as_u64().is_some_and(|wide| wide <= u64::from(width)), "{wide}");
             // A master whose sidecar is unreachable is also drawn.
@@ -205,11 +194,11 @@ async fn the_charts_begin_with_the_last_minutes() {
             )
         };
         for (key, line) in [("lag", 0), ("lag", 1), ("writes", 0), ("traffic", 1)] {
-            browser.wait_until(&format!("{} >= 58", points(key, line)), BROWSER_TIMEOUT);
+            browser.wait_until(&format!("{} >= 58", points(key, line)));
         }
         let label_script =
             "document.querySelector('[data-key=traffic] svg').getAttribute('aria-label')";
-        browser.wait_until(&format!("{label_script}.includes('at most 10 kB/s')"), BROWSER_TIMEOUT);
+        browser.wait_until(&format!("{label_script}.includes('at most 10 kB/s')"));
         let label = browser.eval("document.querySelector('[data-key=writes] svg').ariaLabel");
         assert!(label.as_str().is_some_and(|it| it.contains("at most 2.0 kB/s")), "{label}");
         browser.screenshot("opened-just-now");
@@ -236,10 +225,7 @@ async fn without_events_the_page_polls() {
     }
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&server));
-        browser.wait_until(
-            "document.querySelector('#live').dataset.state === 'polling'",
-            BROWSER_TIMEOUT,
-        );
+        browser.wait_until("document.querySelector('#live').dataset.state === 'polling'");
         let cause = "paused: no failover until `redis-hive resume`";
         let shown_text = browser.text("#problems");
         let meaning = "if the master dies during a pause, no other Redis takes its place";
@@ -254,16 +240,10 @@ async fn without_events_the_page_polls() {
         assert_eq!(browser.text("#master"), "none");
         assert!(browser.eval("document.title").to_string().contains('✕'));
         server.set_status(|_| {});
-        browser.wait_until(
-            "document.querySelector('#master').innerText === '10.0.0.1:6379'",
-            BROWSER_TIMEOUT,
-        );
+        browser.wait_until("document.querySelector('#master').innerText === '10.0.0.1:6379'");
         assert_eq!(browser.eval("document.querySelectorAll('#timeline li').length"), 1);
         drop(streams);
-        browser.wait_until(
-            "document.querySelector('#live').dataset.state === 'live'",
-            BROWSER_TIMEOUT,
-        );
+        browser.wait_until("document.querySelector('#live').dataset.state === 'live'");
         assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }
@@ -286,7 +266,7 @@ async fn a_drain_is_called_safe_only_where_it_is() {
     let server = TestServer::start();
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&server));
-        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", BROWSER_TIMEOUT);
+        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
         let mut advice_for = |modify: fn(&mut Status)| drain_advice(&mut browser, modify);
         assert_eq!(advice_for(|_| {}), "yes, any one node at a time");
         assert_eq!(
@@ -389,7 +369,7 @@ async fn a_loss_is_described_correctly() {
     let server = TestServer::start();
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&server));
-        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3", BROWSER_TIMEOUT);
+        browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");
         let mut loss_text = |kind: &str, lost_bytes| {
             let from = "10.0.0.1:6379".parse().ok();
             let kind = kind.to_owned();

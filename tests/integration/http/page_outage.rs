@@ -4,7 +4,7 @@ use hive_status::RouteKind;
 use hive_status::problem::{Code, Problem};
 use hive_test_support::browser::Browser;
 
-use super::page::{BROWSER_TIMEOUT, diagnoses, page_url};
+use super::page::{diagnoses, page_url};
 use super::*;
 
 /// Without a quorum no election can succeed, so the page must not let people wait for one.
@@ -23,14 +23,10 @@ async fn a_missing_quorum_is_not_called_an_election() {
     without_master(&[no_leader.clone(), no_quorum.clone()]);
     tokio::task::block_in_place(|| {
         browser.open(&page_url(&server));
-        browser
-            .wait_until("document.querySelector('#master')?.innerText === 'none'", BROWSER_TIMEOUT);
+        browser.wait_until("document.querySelector('#master')?.innerText === 'none'");
         assert_eq!(browser.text("#why"), no_quorum.to_string());
         without_master(&[no_leader]);
-        browser.wait_until(
-            "document.querySelector('#why').innerText.includes('an election')",
-            BROWSER_TIMEOUT,
-        );
+        browser.wait_until("document.querySelector('#why').innerText.includes('an election')");
         assert_eq!(browser.errors(), [] as [&str; 0]);
     });
 }

@@ -2,6 +2,7 @@
 
 use hive_app_proxy::route_publisher::{RouteEndpoint, UpgradedConnection};
 use hive_test_support::settings::{follower_status, status_only_sources};
+use hive_test_support::wait::TIMEOUT;
 
 use super::*;
 
@@ -35,7 +36,7 @@ async fn the_connection_is_passed_on_with_what_was_read() {
     let (http, mut upgraded) = start_route_server(None);
     let mut stream = TcpStream::connect(http.addr).await.expect("it listens");
     stream.write_all((route_request(UPGRADE_HEADERS) + "12 3\n").as_bytes()).await.expect("sent");
-    let passed_on = timeout(Duration::from_secs(5), upgraded.recv()).await.expect("in time");
+    let passed_on = timeout(TIMEOUT, upgraded.recv()).await.expect("in time");
     let (other, read) = passed_on.expect("the server lives");
     assert_eq!(read, "12 3\n");
     let mut other = TcpStream::from_std(other).expect("it is one of a runtime");

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use hive_election::{DialResult, Input, NodeId};
 use hive_peer::codec;
+use hive_test_support::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use crate::peer::net::{
-    TestPeer, connect, exchange_heartbeats, fake_hello, read_until_closed, until,
-};
+use crate::peer::net::{TestPeer, connect, exchange_heartbeats, fake_hello, read_until_closed};
 use crate::peer::noise::{
     HANDSHAKE_INIT, HANDSHAKE_RESPONSE, NoiseConnection, NoiseParams, next_handshake_frame,
 };
@@ -62,7 +61,7 @@ async fn a_locked_hive_answers_nobody_without_the_secret() {
         let _ = stream.write_all(&bytes).await;
         assert_eq!(read_until_closed(&mut stream).await, b"", "{description} was answered");
         expected = std::array::from_fn(|at| expected[at] + more[at]);
-        until(description, || refusals(&a) == expected).await;
+        wait::until_async(description, async || refusals(&a) == expected).await;
     }
     assert!(a.drain_inputs().is_empty() && a.peers.linked_nodes().is_empty());
 }
@@ -99,7 +98,7 @@ async fn a_changed_record_ends_the_link() {
         let _ = raw.stream.shutdown().await;
         read_until_closed(&mut raw.stream).await;
         let ended = at as u64 + 1;
-        until("end", || {
+        wait::until_async("end", async || {
             let counts = a.peers.counters();
             counts.forged + counts.truncated == ended
         })
@@ -122,7 +121,7 @@ async fn a_replayed_connection_is_refused() {
     replay.write_all(&raw.sent).await.unwrap();
     let answered = read_until_closed(&mut replay).await;
     assert_eq!(answered.len(), 56, "no more than the answer to the first frame");
-    until("count", || a.peers.counters().forged == 1).await;
+    wait::until_async("count", async || a.peers.counters().forged == 1).await;
     let received = a.drain_inputs().into_iter().any(|input| matches!(input, Input::Frame(_)));
     assert!(!received, "a replayed frame was heard");
     assert_eq!(a.peers.linked_nodes().len(), 1, "the link of the real one lives");
@@ -141,7 +140,7 @@ async fn records_count_once_and_in_their_order() {
             let _ = raw.stream.write_all(&records[*at]).await;
         }
         read_until_closed(&mut raw.stream).await;
-        until("count", || a.peers.counters().forged == before + 1).await;
+        wait::until_async("count", async || a.peers.counters().forged == before + 1).await;
         let frames = a.drain_inputs().into_iter().filter(|input| matches!(input, Input::Frame(_)));
         assert_eq!(frames.count(), usize::from(order[0] == 0), "{order:?}");
     }
@@ -171,7 +170,7 @@ async fn reflected_bytes_prove_nothing() {
     let record = raw.receive_encrypted().await;
     raw.stream.write_all(&record).await.unwrap();
     read_until_closed(&mut raw.stream).await;
-    until("count", || a.peers.counters().forged == 1).await;
+    wait::until_async("count", async || a.peers.counters().forged == 1).await;
 }
 
 #[tokio::test]
@@ -188,7 +187,7 @@ async fn nothing_comes_behind_the_end() {
         }
         let _ = raw.stream.write_all(&more).await;
         read_until_closed(&mut raw.stream).await;
-        until("count", || a.peers.counters().forged == before + 1).await;
+        wait::until_async("count", async || a.peers.counters().forged == before + 1).await;
     }
     assert!(!a.drain_inputs().into_iter().any(|input| matches!(input, Input::Frame(_))));
 }
@@ -215,19 +214,22 @@ async fn what_is_sealed_obeys_the_format_too() {
         raw.send(&content).await;
         assert_eq!(read_until_closed(&mut raw.stream).await, b"", "{description}");
         expected = [expected[0] + more[0], expected[1] + more[1]];
-        until(description, || counted() == expected).await;
+        wait::until_async(description, async || counted() == expected).await;
     }
     let mut raw = NoiseConnection::connect_with_hello(a.id, &me, SECRET).await;
     raw.send(&[&encoded_held_frame(&me, 1)[..4], &u32::MAX.to_be_bytes()].concat()).await;
     read_until_closed(&mut raw.stream).await;
-    until("a header beyond the limit", || counted() == [expected[0] + 1, expected[1]]).await;
+    wait::until_async("a header beyond the limit", async || {
+        counted() == [expected[0] + 1, expected[1]]
+    })
+    .await;
     for length in [0_u16, 15, u16::MAX] {
         let mut raw = NoiseConnection::connect_with_hello(a.id, &me, SECRET).await;
         let noise = [length.to_be_bytes().as_slice(), &vec![7; length.into()]].concat();
         let _ = raw.stream.write_all(&noise).await;
         read_until_closed(&mut raw.stream).await;
         expected[1] += 1;
-        until("a bad record", || counted()[1] == expected[1]).await;
+        wait::until_async("a bad record", async || counted()[1] == expected[1]).await;
     }
 }
 
@@ -245,7 +247,7 @@ async fn a_slow_handshake_is_closed_in_time() {
         let elapsed = start.elapsed();
         assert!(elapsed < Duration::from_secs(3), "closed after {elapsed:?}");
     }
-    until("count", || a.peers.counters().mute == 3).await;
+    wait::until_async("count", async || a.peers.counters().mute == 3).await;
 }
 
 /// Replayed first frames cost the hive an answer each, to so many as may wait, and keep nobody out.
@@ -261,7 +263,7 @@ async fn half_open_handshakes_are_bounded() {
         connections.push(connect(a.id).await);
     }
     let refused_count = || a.peers.counters().turned_away as usize;
-    until("room", || refused_count() == CONNECTIONS - MAX_PENDING).await;
+    wait::until_async("room", async || refused_count() == CONNECTIONS - MAX_PENDING).await;
     for stream in &mut connections {
         // Most are closed already.
         let _ = stream.write_all(&first).await;

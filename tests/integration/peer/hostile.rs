@@ -6,6 +6,7 @@ use std::time::Duration;
 use hive_election::{DialResult, Incarnation, Input, NodeId};
 use hive_peer::codec::{HEADER_LEN, PROTOCOL_MINOR};
 use hive_peer::{PeerSettings, codec};
+use hive_test_support::wait;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 use crate::peer::frames;
 use crate::peer::net::{
     TestPeer, connect, connect_with_hello, exchange_heartbeats, fake_hello, free_node_id,
-    peer_settings, read_hello, read_until_closed, until,
+    peer_settings, read_hello, read_until_closed,
 };
 use crate::peer::random::FrameGenerator;
 
@@ -38,7 +39,7 @@ async fn ten_megabytes_of_random_bytes_do_no_harm() {
         let _ = stream.write_all(&noise).await;
         read_until_closed(stream).await;
     }
-    until("count", || a.peers.counters().malformed == 2).await;
+    wait::until_async("count", async || a.peers.counters().malformed == 2).await;
     exchange_heartbeats(&mut a, &mut b).await;
     assert_eq!(a.peers.linked_nodes().len(), 1);
 }
@@ -51,7 +52,7 @@ async fn a_hive_of_another_name_is_foreign() {
     let mut b = TestPeer::start_with(other).await;
     a.peers.set_dial_targets(vec![id]);
     assert_eq!(a.next_dial_result(id).await, DialResult::Foreign);
-    until("count", || b.peers.counters().foreign > 0).await;
+    wait::until_async("count", async || b.peers.counters().foreign > 0).await;
     assert!(a.peers.linked_nodes().is_empty() && b.peers.linked_nodes().is_empty());
     assert!(b.drain_inputs().is_empty(), "nothing of another hive reaches the core");
 }
@@ -106,7 +107,7 @@ async fn a_hive_of_another_major_version_is_foreign() {
     let mut stream = connect(a.id).await;
     stream.write_all(&future).await.unwrap();
     assert!(!read_until_closed(&mut stream).await.is_empty(), "it is told which version this is");
-    until("count", || a.peers.counters().foreign == 1).await;
+    wait::until_async("count", async || a.peers.counters().foreign == 1).await;
 
     let listener = TcpListener::bind("127.71.3.2:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
@@ -191,7 +192,7 @@ async fn broken_rules_close_the_link_and_are_counted() {
         stream.write_all(&case).await.unwrap();
         read_until_closed(&mut stream).await;
         assert_eq!(a.next_frame().await.seq, 1, "what was right before is passed on");
-        until("count", || a.peers.counters().malformed == count).await;
+        wait::until_async("count", async || a.peers.counters().malformed == count).await;
     }
 }
 
@@ -231,14 +232,14 @@ async fn there_are_no_more_links_than_allowed() {
     for incarnation in 0..256 {
         streams.push(connect_with_hello(a.id, &fake_hello(8, 1000 + incarnation)).await);
     }
-    until("all links", || a.peers.linked_nodes().len() == 256).await;
+    wait::until_async("all links", async || a.peers.linked_nodes().len() == 256).await;
     let mut one_more = connect_with_hello(a.id, &fake_hello(8, 500)).await;
     read_until_closed(&mut one_more).await;
     assert_eq!(a.peers.counters().turned_away, 1);
     drop(streams.pop());
-    until("room", || a.peers.linked_nodes().len() == 255).await;
+    wait::until_async("room", async || a.peers.linked_nodes().len() == 255).await;
     let _reconnected = connect_with_hello(a.id, &fake_hello(8, 501)).await;
-    until("its link", || a.peers.linked_nodes().len() == 256).await;
+    wait::until_async("its link", async || a.peers.linked_nodes().len() == 256).await;
 }
 
 /// It says hello and closes, for ever: it is asked again, and not as fast as it can answer.

@@ -6,13 +6,15 @@ use std::time::Duration;
 use hive_election::frame::{Held, Message};
 use hive_election::{DialResult, Epoch, Frame, Input, NodeId};
 use hive_peer::{PeerListenError, start};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::peer::net::{
     TestPeer, connect, connect_with_hello, exchange_heartbeats, fake_hello, free_node_id,
-    peer_settings, read_until_closed, until,
+    peer_settings, read_until_closed,
 };
 
 #[tokio::test]
@@ -219,7 +221,7 @@ async fn a_peer_that_does_not_read_costs_nobody_else_anything() {
     a.peers.set_dial_targets(vec![b.id]);
     exchange_heartbeats(&mut a, &mut b).await;
     let non_reader = connect_with_hello(a.id, &fake_hello(9, 9)).await;
-    until("second link", || a.peers.linked_nodes().len() == 2).await;
+    wait::until_async("second link", async || a.peers.linked_nodes().len() == 2).await;
 
     let large = crate::peer::frames::largest_heartbeat();
     let (node, incarnation) = (a.id, a.incarnation);
@@ -251,7 +253,7 @@ async fn an_election_that_does_not_read_holds_its_links_back() {
     let peers = start(peer_settings(id, 1), sender).await.unwrap();
     let mut b = TestPeer::start(free_node_id([127, 70, 10, 2]), 2).await;
     b.peers.set_dial_targets(vec![id]);
-    until("link", || b.peers.linked_nodes().len() == 1).await;
+    wait::until_async("link", async || b.peers.linked_nodes().len() == 1).await;
     for _ in 0..50 {
         let frame = b.next_heartbeat();
         b.peers.broadcast(&frame);
@@ -260,7 +262,7 @@ async fn an_election_that_does_not_read_holds_its_links_back() {
     // The handle still answers.
     peers.set_dial_targets(vec![b.id]);
     assert_eq!(peers.linked_nodes().len(), 1);
-    let last = tokio::time::timeout(Duration::from_secs(5), async {
+    let last = tokio::time::timeout(TIMEOUT, async {
         loop {
             match inputs.recv().await {
                 Some(Input::Frame(frame)) if frame.seq == 50 => return frame,
@@ -299,7 +301,7 @@ async fn an_idle_link_is_closed() {
     let start = Instant::now();
     read_until_closed(&mut quiet).await;
     assert!(start.elapsed() >= Duration::from_millis(400), "closed after {:?}", start.elapsed());
-    until("count", || a.peers.counters().idle == 1).await;
+    wait::until_async("count", async || a.peers.counters().idle == 1).await;
 }
 
 #[tokio::test]

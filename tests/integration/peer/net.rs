@@ -8,15 +8,14 @@ use hive_election::{DialResult, Frame, Incarnation, Input, NodeId};
 use hive_peer::codec::{FrameHeader, HEADER_LEN, Hello, PROTOCOL_MINOR};
 use hive_peer::{PeerLinks, PeerSettings, codec, start};
 use hive_secrets::{Keyring, Secrets};
+use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::peer::frames;
-
-/// The longest a test waits for anything.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A hive without a core: its links, and what they report.
 pub struct TestPeer {
@@ -145,7 +144,7 @@ impl TestPeer {
 
     pub async fn wait_for_link(&self, other: &TestPeer) {
         let link = (other.id, other.incarnation);
-        until("link", || self.peers.linked_nodes().contains(&link)).await;
+        wait::until_async("link", async || self.peers.linked_nodes().contains(&link)).await;
     }
 }
 
@@ -158,15 +157,6 @@ pub async fn exchange_heartbeats(one: &mut TestPeer, two: &mut TestPeer) {
     two.peers.send(one.id, &second);
     two.expect_frame(&first).await;
     one.expect_frame(&second).await;
-}
-
-/// Waits until `reached`.
-pub async fn until(description: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < end, "no {description} in time");
-        sleep(Duration::from_millis(2)).await;
-    }
 }
 
 /// The hello of a hive that exists only in a test.

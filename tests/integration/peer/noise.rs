@@ -4,12 +4,13 @@ use blake2::{Blake2s256, Digest};
 use hive_election::NodeId;
 use hive_peer::codec;
 use hive_peer::codec::Hello;
+use hive_test_support::wait::TIMEOUT;
 use snow::{Builder, HandshakeState, TransportState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::peer::net::{TIMEOUT, connect};
+use crate::peer::net::connect;
 
 pub const HANDSHAKE_INIT: u8 = 0x02;
 pub const HANDSHAKE_RESPONSE: u8 = 0x03;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use hive_election::{DialResult, Input, NodeId};
 use hive_peer::PeerSettings;
 use hive_secrets::{Keyring, SecretKind, SecretSource, Secrets};
+use hive_test_support::wait;
 
-use crate::peer::net::{TestPeer, exchange_heartbeats, free_node_id, peer_settings, until};
+use crate::peer::net::{TestPeer, exchange_heartbeats, free_node_id, peer_settings};
 use crate::peer::sealed::settings_with_secrets;
 
 const OLD_SECRET: &str = "old-secret-of-these-tests";
@@ -53,7 +54,7 @@ impl RotatingPeer {
         std::fs::write(&next, secrets).expect("a file");
         std::fs::rename(&next, &self.file).expect("a swap");
         let expected = Secrets::parse(secrets).expect("secrets");
-        until("change", || *self.keyring.secrets() == expected).await;
+        wait::until_async("change", async || *self.keyring.secrets() == expected).await;
     }
 }
 
@@ -80,7 +81,7 @@ async fn no_link_is_lost_while_three_hives_change_their_secret() {
         nodes.iter().for_each(|node| node.peer.peers.set_dial_targets(ids.to_vec()));
         let everybody =
             |nodes: &[RotatingPeer]| nodes.iter().all(|it| it.peer.peers.linked_nodes().len() == 2);
-        until("all links", || everybody(&nodes)).await;
+        wait::until_async("all links", async || everybody(&nodes)).await;
 
         for (step, secrets) in rotation_steps().iter().enumerate().skip(1) {
             for at in order {
@@ -91,7 +92,7 @@ async fn no_link_is_lost_while_three_hives_change_their_secret() {
                 exchange_without_loss(two, three).await;
             }
             if step == 2 {
-                until("three new links", || renewed_links(&nodes) >= 3).await;
+                wait::until_async("three new links", async || renewed_links(&nodes) >= 3).await;
             }
         }
         for node in &mut nodes {
@@ -181,7 +182,7 @@ async fn a_broken_file_costs_no_link() {
     a.peer.peers.set_dial_targets(vec![b.peer.id]);
     exchange_heartbeats(&mut a.peer, &mut b.peer).await;
     std::fs::write(&a.file, "short").expect("a file");
-    until("problem", || a.keyring.problem().is_some()).await;
+    wait::until_async("problem", async || a.keyring.problem().is_some()).await;
     exchange_without_loss(&mut a, &mut b).await;
     assert_eq!(a.peer.peers.counters().old_secret, 0);
 }

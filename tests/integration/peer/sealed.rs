@@ -7,13 +7,14 @@ use hive_election::{DialResult, Epoch, Frame, Input, NodeId};
 use hive_peer::codec::Hello;
 use hive_peer::{PeerSettings, codec};
 use hive_secrets::{Keyring, Secrets};
+use hive_test_support::wait;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::peer::frames;
 use crate::peer::net::{
     TestPeer, connect, exchange_heartbeats, fake_hello, free_node_id, peer_settings,
-    read_until_closed, until,
+    read_until_closed,
 };
 use crate::peer::noise::NoiseConnection;
 
@@ -116,7 +117,7 @@ async fn a_connection_that_is_cut_off_is_a_loss() {
     let (half, _) = frame.split_at(20);
     for (count, cut) in (1..).zip(["record", "frame", "between", "said"]) {
         let mut raw = NoiseConnection::connect_with_hello(a.id, &me, SECRET).await;
-        until("link", || a.peers.linked_nodes().len() == 1).await;
+        wait::until_async("link", async || a.peers.linked_nodes().len() == 1).await;
         match cut {
             "record" => {
                 let record = raw.encrypt(&frame);
@@ -140,11 +141,11 @@ async fn a_hive_without_the_secret_stays_outside() {
     let mut open = TestPeer::start(free_node_id([127, 72, 15, 2]), 2).await;
     a.peers.set_dial_targets(vec![open.id]);
     assert_eq!(a.next_dial_result(open.id).await, DialResult::Foreign);
-    until("count", || open.peers.counters().has_secret > 0).await;
+    wait::until_async("count", async || open.peers.counters().has_secret > 0).await;
     a.peers.set_dial_targets(vec![]);
     open.peers.set_dial_targets(vec![a.id]);
     assert_eq!(open.next_dial_result(a.id).await, DialResult::Foreign);
-    until("count", || a.peers.counters().no_secret > 0).await;
+    wait::until_async("count", async || a.peers.counters().no_secret > 0).await;
     assert!(a.peers.linked_nodes().is_empty() && open.peers.linked_nodes().is_empty());
 }
 
@@ -193,5 +194,5 @@ async fn a_sealed_link_without_frames_is_idle() {
             .await;
     let mut raw = NoiseConnection::connect_with_hello(id, &fake_hello(18, 9), SECRET).await;
     read_until_closed(&mut raw.stream).await;
-    until("count", || a.peers.counters().idle == 1).await;
+    wait::until_async("count", async || a.peers.counters().idle == 1).await;
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hive_resp::{Request, Requests, args};
 use hive_test_support::resp_reference;
+use hive_test_support::wait::TIMEOUT;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -16,9 +17,6 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
 use super::requests::{QUOTED_REQUESTS, REFUSED_REQUESTS};
-
-/// Everything here takes milliseconds.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A Redis on a free port, without persistence; ends with this value.
 struct RedisProcess {

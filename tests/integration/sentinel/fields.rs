@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use hive_test_support::ports::free_ports;
+use hive_test_support::wait;
 use redis::Value;
 use redis_hive::cli::dev::nodes::find_redis_server;
 
-use super::talk::{TestSentinel, eventually, healthy_topology, topology_without_master};
+use super::talk::{TestSentinel, healthy_topology, topology_without_master};
 
 /// A server that ends with the test.
 struct ChildGuard(Child);
@@ -59,7 +60,7 @@ impl RealSentinel {
             ),
         ];
         // A Sentinel that asks the master before the replica is there asks again after 10 s.
-        eventually("the replica has its copy", || {
+        wait::until("the replica has its copy", || {
             let replication = query(master, &["INFO", "replication"]);
             let text: String = redis::from_redis_value(replication).unwrap_or_default();
             text.contains("state=online")
@@ -147,7 +148,7 @@ fn the_fields_are_those_of_a_real_sentinel() {
     let port = TestSentinel::start();
     port.sentinel.publish(healthy_topology(1));
     let our_port = port.sentinel.addr.port();
-    eventually("the Sentinels know each other and the replica", || {
+    wait::until("the Sentinels know each other and the replica", || {
         let master = real.query(&["SENTINEL", "MASTER", "mymaster"]);
         let count = |name| field_value(&master, name).is_some_and(|count| count == "1");
         let flags = |request| {
@@ -202,7 +203,7 @@ fn assert_same_fields_when_down(real: &RealSentinel, port: &TestSentinel) {
     query(real.ports[0], &["SHUTDOWN", "NOSAVE"]);
     port.sentinel.publish(topology_without_master());
     let request = ["SENTINEL", "MASTER", "mymaster"];
-    eventually("the real one is down", || {
+    wait::until("the real one is down", || {
         field_value(&real.query(&request), "o-down-time").is_some()
     });
     let (mut theirs, ours) = (

@@ -8,7 +8,10 @@ use hive_sentinel::SentinelLimits;
 use proptest::prelude::*;
 use socket2::SockRef;
 
-use super::talk::{TIMEOUT, TestSentinel, healthy_topology, topology_without_master};
+use super::talk::{TestSentinel, healthy_topology, topology_without_master};
+
+/// The port must close a client within this time, once the limit that the test has set is over.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Short ones, so that the tests are.
 fn start_with_short_timeouts() -> TestSentinel {
@@ -78,7 +81,7 @@ fn silent_and_slow_clients_are_closed() {
     let server = start_with_short_timeouts();
     let mut silent = server.client();
     let started = Instant::now();
-    assert!(silent.closes_within(TIMEOUT));
+    assert!(silent.closes_within(CLOSE_TIMEOUT));
     assert!(started.elapsed() >= Duration::from_millis(300));
     let mut slow = server.client();
     slow.send(b"PING\r\n");
@@ -98,11 +101,11 @@ fn an_idle_client_is_closed_unless_it_has_subscribed() {
     let (mut idle, mut subscriber) = (server.client(), server.client());
     idle.send(b"PING\r\n");
     subscriber.send(b"SUBSCRIBE +switch-master\r\n");
-    assert!(idle.closes_within(TIMEOUT));
+    assert!(idle.closes_within(CLOSE_TIMEOUT));
     assert!(!subscriber.closes_within(Duration::from_millis(1500)));
     // But not in the middle of a request.
     subscriber.send(b"*1\r\n");
-    assert!(subscriber.closes_within(TIMEOUT));
+    assert!(subscriber.closes_within(CLOSE_TIMEOUT));
 }
 
 /// Its requests stay unread at the port once its replies fill the kernel's buffers.
@@ -114,7 +117,7 @@ fn a_client_that_reads_no_replies_is_closed() {
     let request = b"SENTINEL SENTINELS mymaster\r\n".repeat(100);
     let started = Instant::now();
     while client.stream.write_all(&request).is_ok() {
-        assert!(started.elapsed() < TIMEOUT, "it goes on for ever");
+        assert!(started.elapsed() < CLOSE_TIMEOUT, "it goes on for ever");
     }
     assert_still_answers(&server);
 }
@@ -142,7 +145,7 @@ fn a_subscriber_that_does_not_read_is_closed() {
         if round % 16 == 0 && non_reader.stream.write_all(b"PING\r\n").is_err() {
             break;
         }
-        assert!(started.elapsed() < 3 * TIMEOUT, "it is never closed");
+        assert!(started.elapsed() < 3 * CLOSE_TIMEOUT, "it is never closed");
     }
     assert_still_answers(&server);
 }

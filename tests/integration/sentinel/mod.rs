@@ -7,6 +7,7 @@ mod talk;
 
 use hive_secrets::{Keyring, Secrets};
 use hive_sentinel::{RedisPasswordCheck, SentinelLimits, Topology};
+use hive_test_support::wait;
 use talk::{TestSentinel, healthy_topology, topology_without_master};
 
 /// What a client says, and what it is answered.
@@ -251,7 +252,7 @@ fn one_connection_too_many_gets_an_error() {
     }
     assert_eq!(server.client().read_to_end(), "-ERR max number of clients reached\r\n");
     drop(one);
-    talk::eventually("there is room again", || {
+    wait::until("there is room again", || {
         let mut client = server.client();
         client.send(b"PING\r\n");
         client.first_line() == "+PONG"

@@ -10,9 +10,7 @@ use hive_sentinel::{
     RedisPasswordCheck, SentinelLimits, SentinelServer, SentinelSettings, Topology,
     TopologyInstance, TopologyMaster, TopologyReplica,
 };
-
-/// The longest that any answer may take.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+use hive_test_support::wait::TIMEOUT;
 
 /// A running port, for a hive of three nodes with `--quorum 2`.
 pub struct TestSentinel {
@@ -143,16 +141,6 @@ impl RawClient {
 
 fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut)
-}
-
-/// Waits until this holds.
-#[track_caller]
-pub fn eventually(description: &str, mut holds: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !holds() {
-        assert!(start.elapsed() < TIMEOUT, "it never came to this: {description}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// Three nodes, 10.0.0.1 to 10.0.0.3. The master is the Redis of `leader`.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hive_proxy::CloseReason;
+use hive_test_support::wait;
 
 use super::{MIN_HOLD_WAIT, race_reply_with_route_change};
 use crate::fake::*;
@@ -33,7 +34,7 @@ fn a_blocked_request_is_sent_again_with_what_is_left_of_its_time() {
     old.close_all();
     client.expect_silence("it does not learn of it");
     hive.set_route_with_policy(forward_route(2, new.server.addr), switchover_policy(&hive));
-    wait_until("it is sent again", || new.requests().len() == 1);
+    wait::until("it is sent again", || new.requests().len() == 1);
     let received = new.requests().remove(0);
     let left: f64 = received.strip_prefix("BLPOP queue ").unwrap().parse().unwrap();
     assert!((25.0..29.8).contains(&left), "{received}");
@@ -51,7 +52,7 @@ fn race_blocked_reply(old_reply: &str) -> (TestProxy, RespClient, [FakeMaster; 2
 #[test]
 fn a_refused_blocked_request_survives_a_race_with_the_route_change() {
     let (hive, _client, [_old, new]) = race_blocked_reply(UNBLOCKED);
-    wait_until("it is sent again", || new.requests().contains(&"BLPOP queue 0".to_owned()));
+    wait::until("it is sent again", || new.requests().contains(&"BLPOP queue 0".to_owned()));
     assert_eq!(hive.proxy.counters().cut_total, 0);
 }
 
@@ -112,7 +113,7 @@ fn a_blocked_request_goes_back_to_its_master_if_that_stays() {
     old.close_all();
     hive.wait_for("it waits", |c| c.held == 1);
     hive.set_route(forward_route(1, old.server.addr));
-    wait_until("it is sent again", || old.requests().len() == 3);
+    wait::until("it is sent again", || old.requests().len() == 3);
     old.push("*2\r\n$5\r\nqueue\r\n$3\r\njob\r\n");
     assert_eq!(client.read_frame().unwrap(), "[queue job]");
     assert_eq!(hive.proxy.counters().cut_total, 0);

@@ -12,7 +12,8 @@ use blocking::{
     the_null_reply_is_that_of_a_timeout,
 };
 use hive_proxy::protocol::CloseReason;
-use hive_test_support::redis_server::{RedisServer, TIMEOUT, on_every_server};
+use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::wait::TIMEOUT;
 
 use super::conversation::*;
 

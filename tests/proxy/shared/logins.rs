@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use hive_test_support::redis_server::{RedisServer, on_every_server};
+use hive_test_support::wait;
 
 use super::{create_users, dedicated_count, enable_sharing, shared_proxy_for, socket_addr};
 use crate::fake::{
@@ -170,7 +171,7 @@ fn logins_that_hang_do_not_stop_others() {
     let mut clients = [(); 20].map(|()| RespClient::new(hive.client()));
     clients.iter_mut().for_each(|client| client.send(&["AUTH", "hangs"]));
     let request = || master.requests().iter().filter(|request| *request == "AUTH hangs").count();
-    wait_until("the master has all logins", || request() == clients.len());
+    wait::until("the master has all logins", || request() == clients.len());
     other.call_ok(&["AUTH", "secret"]);
 }
 
@@ -230,7 +231,7 @@ fn readers_outlive_a_new_password(binary: &Path) {
         let id = idle.trim_start_matches("id=").split(' ').next().expect("an id");
         assert_eq!(direct.call(&["CLIENT", "KILL", "ID", id]), "1");
     }
-    wait_until("the new connection is refused", || direct.call(&["ACL", "LOG"]).contains("auth"));
+    wait::until("the new connection is refused", || direct.call(&["ACL", "LOG"]).contains("auth"));
     for client in &mut clients {
         assert_eq!(client.call(&["GET", "common:one"]), "0");
     }
@@ -251,7 +252,7 @@ fn the_sessions_of_a_deleted_user_end(binary: &Path) {
     let mut direct = RespClient::new(dial(socket_addr(&server)));
     direct.call(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]);
     // Two connections of each user, and those of this test.
-    wait_until("the logins are checked", || server.info_field("connected_clients") == "6");
+    wait::until("the logins are checked", || server.info_field("connected_clients") == "6");
     for client in &mut clients {
         assert_eq!(client.call(&["GET", "common:one"]), "0");
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hive_election::Route;
 use hive_proxy::DedicatedReason;
+use hive_test_support::wait;
 
 use super::{dedicated_count, dedicated_reasons, enable_sharing};
 use crate::fake::{
@@ -52,7 +53,7 @@ fn fill_socket_buffer(hive: &TestProxy, mut client: &TcpStream, max_batches: usi
         client.write_all(&gets).expect("write");
         let expected = bytes_before + ((times + 1) * BATCH_SIZE * REPLY_LEN) as u64;
         let mut is_slow = false;
-        wait_until("the replies are sent, or have no room", || {
+        wait::until("the replies are sent, or have no room", || {
             is_slow = hive.proxy.counters().dedicated > 0;
             is_slow || hive.proxy.counters().bytes_down >= expected
         });

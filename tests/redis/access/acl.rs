@@ -6,10 +6,10 @@ use std::time::Duration;
 use hive_election::{Input, NodeId, OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::{RedisSettings, Rescue, check_marker_rights};
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::{redis_server, wait};
 use redis::Value;
 use secrecy::SecretString;
 
@@ -113,8 +113,8 @@ async fn run_all_commands(local: &RedisServer, other: &RedisServer) -> Result<()
     driver.redis.send_order(4, Target::Local, run_id, RedisOrder::Follow(other.addr));
     driver.expect_order_result(4).await?;
     driver.expect_up("the link is up", |it| it.link_up).await;
-    soon("the replica acknowledges what it has", || {
-        other.info().contains("state=online").then_some(())
+    wait::until_async("the replica acknowledges what it has", async || {
+        other.info().contains("state=online")
     })
     .await;
     driver.redis.send_order(5, Target::Local, run_id, RedisOrder::Rescue);

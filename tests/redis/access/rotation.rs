@@ -10,9 +10,10 @@ use hive_secrets::reading::RELOAD_INTERVAL;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{PORT, RedisServer};
 use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::wait;
 use redis::Value;
 
 use crate::access::{master_of, system_redis};
@@ -86,11 +87,11 @@ async fn a_password_is_changed_in_two_steps_without_a_cut_connection() {
     driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Follow(master.addr));
     driver.expect_order_result(1).await.expect("it follows");
     driver.expect_up("the link is up", |it| it.link_up).await;
-    soon("masterauth is set", || (masterauth(&own) == "old-password").then_some(())).await;
+    wait::until_async("masterauth is set", async || masterauth(&own) == "old-password").await;
     let before = (persistent_connection_ids(&own), persistent_connection_ids(&master));
 
     file.swap(&[("password", "new-password\n")]);
-    soon("both refuse it", || (access_problems(&driver).len() == 2).then_some(())).await;
+    wait::until_async("both refuse it", async || access_problems(&driver).len() == 2).await;
     let reported = access_problems(&driver);
     assert!(
         reported.iter().all(|it| it.contains("WRONGPASS") && !it.contains("new-password")),
@@ -101,12 +102,13 @@ async fn a_password_is_changed_in_two_steps_without_a_cut_connection() {
     driver.wait_reachable(own.addr).await;
 
     add_password(&own, "new-password");
-    soon("the local Redis takes it", || (access_problems(&driver).len() == 1).then_some(())).await;
+    wait::until_async("the local Redis takes it", async || access_problems(&driver).len() == 1)
+        .await;
     assert_eq!(masterauth(&own), "old-password", "the master would refuse the new one");
     add_password(&master, "new-password");
-    soon("both take it", || access_problems(&driver).is_empty().then_some(())).await;
+    wait::until_async("both take it", async || access_problems(&driver).is_empty()).await;
     assert!(!driver.redis.access().metrics().refused);
-    soon("replicas use it", || (masterauth(&own) == "new-password").then_some(())).await;
+    wait::until_async("replicas use it", async || masterauth(&own) == "new-password").await;
 
     [&own, &master].into_iter().for_each(|server| remove_password(server, "old-password"));
     driver.drain_inputs();
@@ -121,8 +123,10 @@ async fn a_password_is_changed_in_two_steps_without_a_cut_connection() {
 
     // A link that breaks now comes back with the new password, and needs no copy.
     master.query(&["CLIENT", "KILL", "TYPE", "replica"]);
-    soon("it is back", || (master.section_field("stats", "sync_partial_ok") != "0").then_some(()))
-        .await;
+    wait::until_async("it is back", async || {
+        master.section_field("stats", "sync_partial_ok") != "0"
+    })
+    .await;
     assert_eq!(master.section_field("stats", "sync_full"), "1");
     driver.wait_reachable(master.addr).await;
 }
@@ -147,7 +151,7 @@ async fn of_several_passwords_the_first_that_is_accepted_is_used() {
     let Some(binary) = system_redis() else { return };
     let (_file, server, mut driver) =
         start_with_passwords(&binary, "new-password\nold-password\n").await;
-    soon("replicas use it", || (masterauth(&server) == "old-password").then_some(())).await;
+    wait::until_async("replicas use it", async || masterauth(&server) == "old-password").await;
     let reported = access_problems(&driver);
     assert!(
         reported.len() == 1 && reported[0].contains("refuses the first password"),
@@ -156,7 +160,7 @@ async fn of_several_passwords_the_first_that_is_accepted_is_used() {
     let before = persistent_connection_ids(&server);
 
     add_password(&server, "new-password");
-    soon("replicas use it", || (masterauth(&server) == "new-password").then_some(())).await;
+    wait::until_async("replicas use it", async || masterauth(&server) == "new-password").await;
     remove_password(&server, "old-password");
     assert_eq!(access_problems(&driver), [""; 0]);
     driver.drain_inputs();
@@ -173,9 +177,9 @@ async fn failing_new_connections_are_reported_until_they_work() {
     let reported = |text: &'static str| {
         let driver = &driver;
         async move {
-            soon(text, || {
+            wait::until_async(text, async || {
                 let reported = access_problems(driver);
-                (reported.len() == 1 && reported[0].contains(text)).then_some(())
+                reported.len() == 1 && reported[0].contains(text)
             })
             .await;
         }
@@ -186,7 +190,7 @@ async fn failing_new_connections_are_reported_until_they_work() {
     add_password(&server, "old-password");
     reported("refuses the first password").await;
     add_password(&server, "new-password");
-    soon("nothing is left to say", || access_problems(&driver).is_empty().then_some(())).await;
+    wait::until_async("nothing is left to say", async || access_problems(&driver).is_empty()).await;
 }
 
 #[tokio::test]
@@ -194,11 +198,8 @@ async fn a_broken_file_changes_nothing_and_is_reported() {
     let Some(binary) = system_redis() else { return };
     let (file, server, mut driver) = start_with_passwords(&binary, "old-password\n").await;
     file.swap(&[("password", "\n")]);
-    soon("it is told", || {
-        access_problems(&driver)
-            .iter()
-            .any(|it| it.starts_with("--redis-password-file"))
-            .then_some(())
+    wait::until_async("it is told", async || {
+        access_problems(&driver).iter().any(|it| it.starts_with("--redis-password-file"))
     })
     .await;
     // It is told when it was found broken twice.
@@ -206,7 +207,7 @@ async fn a_broken_file_changes_nothing_and_is_reported() {
     assert!(broken.since_read >= Some(RELOAD_INTERVAL), "{broken:?}");
     driver.wait_reachable(server.addr).await;
     file.swap(&[("password", "old-password\n")]);
-    soon("it is mended", || access_problems(&driver).is_empty().then_some(())).await;
+    wait::until_async("it is mended", async || access_problems(&driver).is_empty()).await;
     let after_repair = driver.redis.access().metrics();
     assert!(
         after_repair.since_read < broken.since_read
@@ -243,7 +244,7 @@ async fn a_server_is_let_read_its_certificates_once_for_each_change() {
     let mut driver =
         RedisDriverHarness::start(RedisSettings { access, ..driver_settings(server.addr) });
     driver.expect_up("the server", |_| true).await;
-    soon("its settings are put right", || (!masterauth(&server).is_empty()).then_some(())).await;
+    wait::until_async("its settings are put right", async || !masterauth(&server).is_empty()).await;
     driver.expect_status("the run", |it| it.run_id.is_some()).await;
     let before = command_calls(&server, "config|set");
 
@@ -254,7 +255,8 @@ async fn a_server_is_let_read_its_certificates_once_for_each_change() {
     };
     driver.expect_status("it cannot read them", unread).await;
     let tried = command_calls(&server, "auth");
-    soon("it is tried again", || (command_calls(&server, "auth") > tried + 1).then_some(())).await;
+    wait::until_async("it is tried again", async || command_calls(&server, "auth") > tried + 1)
+        .await;
     assert_eq!(command_calls(&server, "config|set"), before + 1);
 
     server_files.swap(&good);
@@ -264,7 +266,7 @@ async fn a_server_is_let_read_its_certificates_once_for_each_change() {
         !redis_status.warnings.iter().any(|it| it.contains("certificates")),
         "{redis_status:?}"
     );
-    soon("nothing is left to say", || access_problems(&driver).is_empty().then_some(())).await;
+    wait::until_async("nothing is left to say", async || access_problems(&driver).is_empty()).await;
 }
 
 /// First both CAs, then the new certificates, then only the new CA, as docs/security.md says. The
@@ -294,7 +296,7 @@ async fn certificates_are_changed_without_a_cut_connection() {
     for (number, step) in (1..).zip(steps) {
         mount.swap(&step);
         let is_stable = || driver.redis.access().accepted_generation();
-        soon("the change is in use", || (is_stable() == Some(number)).then_some(())).await;
+        wait::until_async("the change is in use", async || is_stable() == Some(number)).await;
         assert_eq!(access_problems(&driver), [""; 0]);
     }
     let mut late = RedisDriverHarness::start(RedisSettings {
@@ -309,11 +311,10 @@ async fn certificates_are_changed_without_a_cut_connection() {
     let broken =
         [("ca.pem", new.pem.as_str()), ("cert.pem", &second.cert), ("key.pem", &first.key)];
     mount.swap(&broken);
-    soon("it is told", || {
+    wait::until_async("it is told", async || {
         access_problems(&driver)
             .iter()
             .any(|it| it.starts_with("--redis-key: ") && it.contains("key.pem does not belong"))
-            .then_some(())
     })
     .await;
     driver.wait_reachable(server.addr).await;

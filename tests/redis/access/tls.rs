@@ -10,10 +10,11 @@ use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, SERVER_NAME, cert_file_contents,
 };
 use hive_test_support::redis_driver::{
-    RedisDriverHarness, assert_alive_when_full, driver_settings, soon,
+    RedisDriverHarness, assert_alive_when_full, driver_settings,
 };
 use hive_test_support::redis_server::{PORT, RedisServer};
 use hive_test_support::secret_mount::SecretMount;
+use hive_test_support::wait;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
 use crate::access::{master_of, system_redis};
@@ -143,9 +144,9 @@ async fn a_fence_works_over_tls() {
     driver.redis.watch(None);
     driver.expect_up("own views go on", |_| true).await;
     other.thaw();
-    soon("the fence works", || {
+    wait::until_async("the fence works", async || {
         let info = other.replication_info();
-        (info.role == RedisRole::Replica && info.upstream == Some(own.addr)).then_some(())
+        info.role == RedisRole::Replica && info.upstream == Some(own.addr)
     })
     .await;
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use hive_election::{OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
 use hive_redis::{BootFenceState, RedisSettings};
-use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness, driver_settings, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::{CannedServer, RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer};
+use hive_test_support::{redis_server, wait};
 use secrecy::SecretString;
 
 use crate::driver::system_redis;
@@ -134,8 +134,8 @@ async fn settings_are_put_right_and_missing_flags_are_told() {
         assert_eq!(redis_status.warnings, [""; 0], "{name}");
         assert_eq!(redis_status.busy_threshold, Some(Duration::from_secs(5)), "{name}");
         driver.redis.serve_stale();
-        soon("stale data are served", || {
-            (fenced.try_query(&["GET", "key"]) == Ok(redis::Value::Nil)).then_some(())
+        wait::until_async("stale data are served", async || {
+            fenced.try_query(&["GET", "key"]) == Ok(redis::Value::Nil)
         })
         .await;
     }

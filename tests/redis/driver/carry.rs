@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{RedisAddr, RedisOrder, RunId, Target};
-use hive_test_support::redis_driver::{RedisDriverHarness, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::{redis_server, wait};
 
 const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 fn config_get(server: &RedisServer, name: &str) -> String {
@@ -39,7 +39,7 @@ async fn master_and_replica(
 }
 
 async fn wait_for_setting(server: &RedisServer, name: &str, value: &str) {
-    soon(&format!("{name} is '{value}'"), || (config_get(server, name) == value).then_some(()))
+    wait::until_async(&format!("{name} is '{value}'"), async || config_get(server, name) == value)
         .await;
 }
 

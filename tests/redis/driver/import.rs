@@ -8,8 +8,9 @@ use std::thread::spawn;
 
 use hive_dataset::import::{OldServer, OldServerAddress};
 use hive_election::{RedisAddr, RedisRole};
-use hive_test_support::redis_driver::{RedisDriverHarness, soon};
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, unused_address};
+use hive_test_support::wait;
 
 use crate::driver::system_redis;
 
@@ -19,7 +20,7 @@ async fn a_cutover_that_was_suspended_does_not_hold_writers() {
     let Some(binary) = system_redis() else { return };
     let (old, own) = (RedisServer::master(&binary), RedisServer::fenced(&binary));
     own.query(&["REPLICAOF", &old.addr.ip.to_string(), &old.addr.port.to_string()]);
-    soon("its copy is complete", || own.replication_info().link_up.then_some(())).await;
+    wait::until_async("its copy is complete", async || own.replication_info().link_up).await;
     let driver = RedisDriverHarness::for_addr(own.addr);
     let address = OldServerAddress::parse(&format!("redis://{}", relay_with_uptime_jump(&old)))
         .expect("an address");

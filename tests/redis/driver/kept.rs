@@ -1,9 +1,9 @@
 //! What the election keeps in a Redis is there for the next sidecar, and gone with the process.
 
 use hive_election::{Epoch, Input, RedisOrder, RunId, StoredCopy, StoredMetadata, Target, Term};
-use hive_test_support::redis_driver::{RedisDriverHarness, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::RedisServer;
+use hive_test_support::{redis_server, wait};
 
 async fn next_metadata(driver: &mut RedisDriverHarness) -> (RunId, Option<StoredMetadata>) {
     driver
@@ -32,7 +32,7 @@ async fn a_sidecar_that_restarts_finds_the_stored_metadata() {
         let metadata =
             StoredMetadata { epoch: Epoch(7), copy: Some(copy), next_copy: Some(next), sync: None };
         driver.redis.store_metadata(Target::Local, run_id, metadata);
-        soon("it is kept", || stored_text(&server).contains("epoch-7").then_some(())).await;
+        wait::until_async("it is kept", async || stored_text(&server).contains("epoch-7")).await;
 
         // It stays through what happens to the copy.
         driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Promote { was_empty: true });

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use hive_election::{HexId, Master, OrderError, RedisOrder, RedisRole, RedisState, Target};
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings, soon};
-use hive_test_support::redis_server;
-use hive_test_support::redis_server::{RedisServer, TIMEOUT, send, unused_address};
+use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings};
+use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{redis_server, wait};
 
 use crate::driver::{PROMOTE, is_up, master_of, system_redis};
 
@@ -135,8 +136,10 @@ async fn a_fence_stands_on_a_stopped_master_and_works_when_it_wakes() {
     });
     driver.expect_up("own views go on", |_| true).await;
     server.thaw();
-    soon("the fence works", || (server.replication_info().upstream == Some(winner)).then_some(()))
-        .await;
+    wait::until_async("the fence works", async || {
+        server.replication_info().upstream == Some(winner)
+    })
+    .await;
     assert_eq!(&late.join().expect("a late client"), b"-READONLY");
 
     // Lifted, nothing holds it any more; standing, its connection is kept.
@@ -144,7 +147,7 @@ async fn a_fence_stands_on_a_stopped_master_and_works_when_it_wakes() {
         || format!("{:?}", server.query(&["CLIENT", "LIST"])).contains("redis-hive-watch-");
     assert!(watchers());
     driver.redis.lift_fence();
-    soon("the fence's connection is closed", || (!watchers()).then_some(())).await;
+    wait::until_async("the fence's connection is closed", async || !watchers()).await;
 }
 
 #[tokio::test]

@@ -7,9 +7,9 @@ use hive_election::{
     HexId, Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, RunId, Target,
 };
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::{FreezingRelay, RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{RedisServer, send, unused_address};
+use hive_test_support::{redis_server, wait};
 
 use super::{PROMOTE, is_up, master_of, system_redis};
 
@@ -65,9 +65,9 @@ async fn an_order_whose_master_is_no_longer_watched_has_failed_and_is_undone() {
     driver.redis.watch(None);
     assert_eq!(driver.expect_order_result(1).await, Err(OrderError::Gone));
     server.thaw();
-    soon("the promotion is undone", || {
+    wait::until_async("the promotion is undone", async || {
         let info = server.replication_info();
-        (info.is_detached() && !info.replid2.is_none()).then_some(())
+        info.is_detached() && !info.replid2.is_none()
     })
     .await;
     send(&mut client, &["SET", "key", "value"]).expect_err("it takes no writes");
@@ -88,9 +88,9 @@ async fn an_old_master_is_attached_although_it_is_no_longer_watched() {
         driver.expect_order_result(1).await.expect("it follows").upstream,
         Some(successor.addr)
     );
-    soon("its connection is closed", || {
+    wait::until_async("its connection is closed", async || {
         let clients = format!("{:?}", server.query(&["CLIENT", "LIST"]));
-        (!clients.contains("redis-hive-watch")).then_some(())
+        !clients.contains("redis-hive-watch")
     })
     .await;
 }
@@ -129,8 +129,8 @@ async fn writes_are_paused_and_go_on() {
         assert_eq!(driver.expect_order_result(2).await.expect("it goes on").run_id, run_id);
         assert!(sent_at.elapsed() < Duration::from_secs(1), "{name}: {:?}", sent_at.elapsed());
         server.query(&["SET", "free", "value"]);
-        soon("the changes are known", || {
-            (driver.redis.status().borrow().changes_since_save > 0).then_some(())
+        wait::until_async("the changes are known", async || {
+            driver.redis.status().borrow().changes_since_save > 0
         })
         .await;
     }
@@ -146,8 +146,10 @@ async fn detach_with_waiting_writer(
     driver.expect_order_result(1).await.expect("it pauses");
     let mut client = server.client();
     let waiting = std::thread::spawn(move || send(&mut client, &["SET", "held", "value"]));
-    soon("it waits", || (server.section_field("clients", "blocked_clients") == "1").then_some(()))
-        .await;
+    wait::until_async("it waits", async || {
+        server.section_field("clients", "blocked_clients") == "1"
+    })
+    .await;
     driver.redis.send_order(2, Target::Local, run_id, RedisOrder::Detach);
     assert!(driver.expect_order_result(2).await.expect("it is parked").is_detached());
     waiting

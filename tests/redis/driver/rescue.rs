@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use hive_election::{OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
 use hive_redis::{RedisSettings, Rescue};
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::{redis_server, wait};
 
 use super::{is_up, master_of, system_redis};
 
@@ -116,7 +116,7 @@ async fn a_master_is_saved_whole_and_a_plain_server_loads_it() {
             start_driver_with_keys(&server, &folder.path, 1 << 30, 200).await;
         server.query(&["CONFIG", "SET", "repl-diskless-sync", diskless]);
         let writer = write_until_an_error(&server);
-        soon("it is written to", || (server.replication_info().keys > 300).then_some(())).await;
+        wait::until_async("it is written to", async || server.replication_info().keys > 300).await;
 
         driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
         let detached = driver.expect_order_result(1).await.expect("it is parked");
@@ -151,8 +151,10 @@ async fn polling_continues_while_a_copy_is_saved_and_a_newer_order_ends_it() {
     server.query(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
     let writer = write_until_an_error(&server);
     driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
-    soon("a file is begun", || folder.files().iter().any(|it| it.ends_with(".part")).then_some(()))
-        .await;
+    wait::until_async("a file is begun", async || {
+        folder.files().iter().any(|it| it.ends_with(".part"))
+    })
+    .await;
     driver.drain_inputs();
     for _ in 0..8 {
         driver.expect_up("a master that is being saved", |it| it.role == RedisRole::Master).await;
@@ -161,7 +163,7 @@ async fn polling_continues_while_a_copy_is_saved_and_a_newer_order_ends_it() {
     driver.redis.send_order(2, Target::Local, run_id, RedisOrder::Detach);
     assert!(driver.expect_order_result(2).await.expect("it is parked").is_detached());
     assert!(sent_at.elapsed().as_secs() < 5, "{:?}", sent_at.elapsed());
-    soon("nothing of it stays", || folder.files().is_empty().then_some(())).await;
+    wait::until_async("nothing of it stays", async || folder.files().is_empty()).await;
     writer.join().expect("who waited was told");
     assert!(driver.redis.status().borrow().rescue_files.is_empty());
 }
@@ -174,7 +176,7 @@ async fn a_save_that_stands_still_is_given_up() {
     server.query(&["CONFIG", "SET", "rdbcompression", "no"]);
     server.query(&["CONFIG", "SET", "rdb-key-save-delay", "100000"]);
     driver.redis.send_order(1, Target::Local, run_id, RedisOrder::Rescue);
-    soon("a file is begun", || (!folder.files().is_empty()).then_some(())).await;
+    wait::until_async("a file is begun", async || !folder.files().is_empty()).await;
     server.freeze();
     // It is given up after ten seconds: the order of one that is silent takes that long here.
     for _ in 0..20 {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use hive_election::{RedisOrder, RedisState, Target};
 use hive_redis::LocalRedisStatus;
-use hive_test_support::redis_driver::{RedisDriverHarness, soon};
-use hive_test_support::redis_server;
+use hive_test_support::redis_driver::RedisDriverHarness;
 use hive_test_support::redis_server::{RedisServer, boot_flags, send};
+use hive_test_support::{redis_server, wait};
 
 /// Ends a writer when dropped, also by a test that fails.
 struct BackgroundWriter {
@@ -94,7 +94,7 @@ async fn a_resync_that_can_never_end_is_explained_and_tuned(name: &str) {
         "{name}: nothing here mends it: {redis_status:?}"
     );
     wait_for_problem(&own, "next attempt after 1 min").await;
-    soon("it pauses", || replica.replication_info().is_detached().then_some(())).await;
+    wait::until_async("it pauses", async || replica.replication_info().is_detached()).await;
 
     drop(own);
     let (driver, own) =
@@ -109,7 +109,7 @@ async fn a_resync_that_can_never_end_is_explained_and_tuned(name: &str) {
             redis_status.changed_settings.iter().any(|it| it.starts_with(raised)),
             "{name}: {redis_status:?}"
         );
-        soon("the link is up", || replica.replication_info().link_up.then_some(())).await;
+        wait::until_async("the link is up", async || replica.replication_info().link_up).await;
         let synced = full_syncs(&master);
         // Both forget what was wrong once the link has stood for a while.
         own.expect_status("the end of it", |it| it.problems.is_empty()).await;

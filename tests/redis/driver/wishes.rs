@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use hive_election::{HexId, Input, NodeId, RedisAddr, RedisOrder, RedisState, Target};
 use hive_redis::RedisSettings;
-use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings, soon};
+use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{BOOT_FLAGS, RedisServer, send};
+use hive_test_support::wait;
 
 use super::{is_up, master_of, system_redis};
 
@@ -16,7 +17,7 @@ fn min_replicas(server: &RedisServer) -> String {
 }
 
 async fn wait_for_min_replicas(server: &RedisServer, number: &str) {
-    soon("the number is set", || (min_replicas(server) == number).then_some(())).await;
+    wait::until_async("the number is set", async || min_replicas(server) == number).await;
 }
 
 #[tokio::test]

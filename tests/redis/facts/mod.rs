@@ -8,8 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{RedisRole, ReplicationInfo};
-use hive_test_support::redis_server;
-use hive_test_support::redis_server::{RedisServer, eventually, on_every_server, send};
+use hive_test_support::redis_server::{RedisServer, on_every_server, send};
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::{redis_server, wait};
 use planned::{
     a_detached_master_feeds_its_replicas_from_7_0_on,
     a_master_pointed_at_a_successor_that_is_behind_loses_its_writes,
@@ -63,7 +64,7 @@ fn master_with_keys(binary: &Path) -> RedisServer {
 /// A raw connection to a server, for what no client library does.
 fn raw_connection(server: &RedisServer) -> TcpStream {
     let stream = TcpStream::connect((server.addr.ip, server.addr.port)).expect("it listens");
-    stream.set_read_timeout(Some(redis_server::TIMEOUT)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     // What is written has arrived when the call returns.
     stream.set_nodelay(true).expect("a live socket");
     SockRef::from(&stream).set_linger(Some(Duration::ZERO)).expect("a live socket");
@@ -82,7 +83,7 @@ fn create_backlog(master: &RedisServer) {
     // PSYNC is refused while an answer is still to be sent.
     assert_eq!(read_reply(&mut fake_replica), "+OK\r\n");
     fake_replica.write_all(b"PSYNC ? -1\r\n").expect("it is sent");
-    eventually("there is a backlog", || master.replication_info().has_backlog.then_some(()));
+    wait::until("there is a backlog", || master.replication_info().has_backlog);
 }
 
 fn an_empty_replica_shows_an_offset_that_means_nothing(binary: &Path) {
@@ -126,7 +127,7 @@ fn a_restarted_fenced_master_costs_its_replicas_nothing(binary: &Path) {
     let before = replicas.each_ref().map(|it| stable_fields(it.replication_info()));
     master.kill();
     master.restart();
-    eventually("both have tried again", || (refused_sync_count(&master) >= 4).then_some(()));
+    wait::until("both have tried again", || refused_sync_count(&master) >= 4);
     assert_eq!(replicas.each_ref().map(|it| stable_fields(it.replication_info())), before);
 
     let [next, other] = &replicas;
@@ -163,7 +164,7 @@ fn a_fenced_redis_6_2_that_refuses_stale_data_costs_replicas_their_backlog() {
     let fenced = RedisServer::fenced(&binary);
     fenced.query(&["CONFIG", "SET", "replica-serve-stale-data", "no"]);
     replica.query(&["REPLICAOF", &fenced.addr.ip.to_string(), &fenced.addr.port.to_string()]);
-    eventually("the backlog is gone", || (!replica.replication_info().has_backlog).then_some(()));
+    wait::until("the backlog is gone", || !replica.replication_info().has_backlog);
     assert_eq!(replica.replication_info().keys, 100);
 }
 
@@ -197,7 +198,7 @@ fn detaching_keeps_the_copy_and_the_way_back_is_partial(binary: &Path) {
     let (full, partial) = (syncs("sync_full"), syncs("sync_partial_ok"));
 
     replica.query(&["REPLICAOF", "127.0.0.1", "1"]);
-    eventually("the link is down", || (!replica.replication_info().link_up).then_some(()));
+    wait::until("the link is down", || !replica.replication_info().link_up);
     let detached = replica.replication_info();
     let stable_fields =
         |it: ReplicationInfo| (it.run_id, it.replid, it.offset, it.keys, it.has_backlog);
@@ -246,9 +247,7 @@ fn a_promoted_empty_server_counts_writes_only_with_a_backlog(binary: &Path) {
     let counted = server.replication_info();
     assert!(counted.offset > started.offset);
     assert_eq!(counted.replid, started.replid);
-    eventually("the copier is forgotten", || {
-        (server.replication_info().replicas == 0).then_some(())
-    });
+    wait::until("the copier is forgotten", || server.replication_info().replicas == 0);
     assert!(server.replication_info().has_backlog, "and the backlog stays");
 }
 
@@ -271,16 +270,16 @@ fn a_loading_server_answers_info_and_says_so(binary: &Path) {
     replica.query(&["REPLICAOF", &ip, &port]);
 
     let loading =
-        eventually("it loads", || Some(replica.replication_info()).filter(|it| it.loading));
+        wait::until("it loads", || Some(replica.replication_info()).filter(|it| it.loading));
     assert!(!loading.link_up);
     assert_eq!(replica.error_code(&["REPLICAOF", "127.0.0.1", "1"]), "LOADING");
     let moved = |it: &ReplicationInfo| it.loading && it.loaded_bytes > loading.loaded_bytes;
-    eventually("the load moves", || Some(replica.replication_info()).filter(moved));
+    wait::until("the load moves", || Some(replica.replication_info()).filter(moved));
 
     // The whole file is there: it becomes complete though the master is gone.
     drop(master);
     let loaded =
-        eventually("it is loaded", || Some(replica.replication_info()).filter(|it| !it.loading));
+        wait::until("it is loaded", || Some(replica.replication_info()).filter(|it| !it.loading));
     assert_eq!((loaded.has_backlog, loaded.keys), (true, 200));
 }
 
@@ -292,8 +291,8 @@ fn keep_busy(server: &RedisServer) -> std::thread::JoinHandle<()> {
     let script = std::thread::spawn(move || {
         let _ = send(&mut client, &["EVAL", "while true do end", "0"]);
     });
-    eventually("it is busy", || {
-        server.try_query(&["INFO"]).is_err_and(|error| error.code() == Some("BUSY")).then_some(())
+    wait::until("it is busy", || {
+        server.try_query(&["INFO"]).is_err_and(|error| error.code() == Some("BUSY"))
     });
     script
 }
@@ -318,9 +317,7 @@ fn a_reset_does_not_take_back_what_a_stopped_server_has_received(binary: &Path) 
     connection.write_all(b"REPLICAOF 127.0.0.1 1\r\n").expect("it is sent");
     drop(connection);
     server.thaw();
-    eventually("both orders are executed", || {
-        server.replication_info().is_detached().then_some(())
-    });
+    wait::until("both orders are executed", || server.replication_info().is_detached());
 }
 
 fn orders_sent_together_are_executed_with_nobody_in_between(binary: &Path) {

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use hive_test_support::redis_server::{RedisServer, eventually, send};
+use hive_test_support::redis_server::{RedisServer, send};
+use hive_test_support::wait;
 
 use super::master_with_keys;
 
@@ -99,7 +100,7 @@ fn key_count(server: &RedisServer) -> u64 {
 
 /// Waits until this server has more keys than that.
 fn await_writes(server: &RedisServer, more_than: u64) {
-    eventually("the writers write", || (key_count(server) > more_than).then_some(()));
+    wait::until("the writers write", || key_count(server) > more_than);
 }
 
 /// How many clients wait for the end of a pause.
@@ -113,17 +114,13 @@ fn paused_client_count(master: &RedisServer) -> usize {
 fn pause_and_demote(master: &RedisServer, successor: &RedisServer, ms: &str) {
     master.query(&["CLIENT", "PAUSE", ms, "WRITE"]);
     // A write that arrives after the demotion is not held: it gets -READONLY at once.
-    eventually("all writers wait", || (paused_client_count(master) == WRITERS).then_some(()));
+    wait::until("all writers wait", || paused_client_count(master) == WRITERS);
     let paused_at = master.replication_info().offset;
-    eventually("the successor is near", || {
-        (successor.replication_info().offset >= paused_at).then_some(())
-    });
+    wait::until("the successor is near", || successor.replication_info().offset >= paused_at);
     master.query(&DETACH);
     // A PING of the master may have come in between: it is what is read now that counts.
     let last = master.replication_info().offset;
-    eventually("the successor has it", || {
-        (successor.replication_info().offset >= last).then_some(())
-    });
+    wait::until("the successor has it", || successor.replication_info().offset >= last);
 }
 
 pub fn a_pause_holds_writes_and_neither_info_nor_replication(binary: &Path) {
@@ -140,12 +137,12 @@ pub fn a_pause_holds_writes_and_neither_info_nor_replication(binary: &Path) {
     assert!(sent_at.elapsed() < Duration::from_secs(1), "{:?}", sent_at.elapsed());
     let writer = std::thread::spawn(move || send(&mut client, &["SET", "held", "value"]).is_ok());
     replica.thaw();
-    eventually("it has what was written before the pause", || {
-        (replica.replication_info().offset >= paused_at.offset).then_some(())
+    wait::until("it has what was written before the pause", || {
+        replica.replication_info().offset >= paused_at.offset
     });
     assert_eq!(replica.replication_info().keys, paused_at.keys);
-    eventually("the pause does not keep a PING out of the stream", || {
-        (master.replication_info().offset > paused_at.offset).then_some(())
+    wait::until("the pause does not keep a PING out of the stream", || {
+        master.replication_info().offset > paused_at.offset
     });
     assert_eq!(master.replication_info().keys, paused_at.keys, "the write waits");
     assert!(!writer.is_finished());
@@ -205,7 +202,7 @@ pub fn the_way_back_from_a_demotion_costs_nobody_anything(binary: &Path) {
     let outcomes = writers.stop();
     assert!(outcomes.iter().all(|it| it.error.is_none()), "nobody got an error");
     for replica in [b, c] {
-        eventually("the link is up again", || replica.replication_info().link_up.then_some(()));
+        wait::until("the link is up again", || replica.replication_info().link_up);
         replica.wait_for_sync_with(a);
         assert_eq!(key_count(replica), key_count(a));
     }
@@ -222,8 +219,8 @@ pub fn a_pause_ends_by_itself_and_waiting_writers_learn_of_the_demotion(binary: 
         !writers.threads.iter().any(JoinHandle::is_finished),
         "the demotion alone tells nobody"
     );
-    eventually("every writer has its error", || {
-        writers.threads.iter().all(JoinHandle::is_finished).then_some(())
+    wait::until("every writer has its error", || {
+        writers.threads.iter().all(JoinHandle::is_finished)
     });
     for outcome in writers.stop() {
         assert_eq!(outcome.error.as_deref(), Some("READONLY"));
@@ -250,13 +247,11 @@ pub fn a_detached_master_feeds_its_replicas_from_7_0_on(binary: &Path) {
     b.thaw();
     if binary.ends_with("redis-6.2") {
         assert_eq!(fed, 0, "6.2 disconnects them: what they lack then, they never get");
-        eventually("its link is down", || (!b.replication_info().link_up).then_some(()));
+        wait::until("its link is down", || !b.replication_info().link_up);
         assert!(b.replication_info().offset < last.offset);
     } else {
         assert_eq!(fed, 2);
-        eventually("it has the rest", || {
-            (b.replication_info().offset >= last.offset).then_some(())
-        });
+        wait::until("it has the rest", || b.replication_info().offset >= last.offset);
         assert_eq!(b.replication_info().keys, last.keys);
     }
     assert_eq!((a.replication_info().offset, a.replication_info().keys), (last.offset, last.keys));
@@ -276,8 +271,8 @@ pub fn a_master_pointed_at_a_successor_that_is_behind_loses_its_writes(binary: &
     let written = a.replication_info().keys;
     replicate_from(&a, &b);
     b.thaw();
-    eventually("it took a whole copy of what is behind", || {
-        (a.try_query(&["PING"]).is_ok() && a.replication_info().keys < written).then_some(())
+    wait::until("it took a whole copy of what is behind", || {
+        a.try_query(&["PING"]).is_ok() && a.replication_info().keys < written
     });
     assert_ne!(b.info_field("sync_full"), before);
 }

@@ -16,8 +16,8 @@ use super::network;
 use super::network::VirtualNetwork;
 use super::workload::WriteService;
 use crate::dns::{SERVICE, ServiceDns};
-use crate::http;
 use crate::process::exe;
+use crate::{http, wait};
 
 /// What every hive and every Redis of a run is started with.
 #[derive(Clone, Debug)]
@@ -338,21 +338,16 @@ impl ChaosHive {
         timeout: Duration,
     ) -> Result<(Agreement, Duration), String> {
         let start = Instant::now();
-        loop {
-            let found = self.agreement().and_then(|agreed| {
-                let hosts = self.hosts();
-                let served = hosts.into_iter().filter(|h| self.is_running(*h, NodePart::Sidecar));
-                served.collect::<Vec<_>>().into_iter().try_for_each(|h| self.check_write(h))?;
-                Ok(agreed)
-            });
-            match found {
-                Ok(agreed) => return Ok((agreed, start.elapsed())),
-                Err(reason) if start.elapsed() >= timeout => {
-                    return Err(format!("not settled after {timeout:?}: {reason}"));
+        let agreed = wait::try_within("the hive is stable", timeout, || {
+            let agreed = self.agreement()?;
+            for host in self.hosts() {
+                if self.is_running(host, NodePart::Sidecar) {
+                    self.check_write(host)?;
                 }
-                Err(_) => std::thread::sleep(Duration::from_millis(20)),
             }
-        }
+            Ok::<_, String>(agreed)
+        })?;
+        Ok((agreed, start.elapsed()))
     }
 
     /// Whether a write through this hive is taken.

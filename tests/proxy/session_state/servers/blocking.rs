@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::path::Path;
 
-use hive_test_support::redis_server::{RedisServer, eventually};
+use hive_test_support::redis_server::RedisServer;
+use hive_test_support::wait;
 
 use super::TrackedClient;
 use crate::session_state::conversation::*;
@@ -70,9 +71,7 @@ pub fn a_demoted_master_undoes_and_another_goes_on(binary: &Path) {
             let mut client = TrackedClient::with_protocol(&old, version);
             client.harness.to_client.clear();
             client.send(&encode_command(&line));
-            eventually("it blocks", || {
-                (old.section_field("clients", "blocked_clients") == "1").then_some(())
-            });
+            wait::until("it blocks", || old.section_field("clients", "blocked_clients") == "1");
             client.harness.held = true;
             client.harness.now += 1000;
             old.query(&["REPLICAOF", "127.0.0.1", "1"]);
