@@ -1,11 +1,10 @@
 //! What nodes and proxies beside applications report about their clients.
 
-use hive_http::clients::{
-    ClientListEntry, ClientListRequest, ClientsEndpoint, ClientsSnapshot, UserClientCount,
-};
+use hive_http::admin::ClientsEndpoint;
 use hive_proxy::{
     ClientLister, CloseReason, DedicatedReason, ERROR_CODES, LATENCY_BUCKETS, ProxyCounters,
 };
+use hive_status::admin::{ClientListEntry, ClientListRequest, ClientsSnapshot, UserClientCount};
 use hive_status::metrics::{
     HistogramBuckets, Labels, MetricFamily, MetricsPage, by_label, to_labels,
 };

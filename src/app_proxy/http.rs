@@ -3,13 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use hive_http::answer::{method_not_allowed, not_found, probe_response};
-use hive_http::clients::ClientsEndpoint;
-use hive_http::serve::{HttpContext, HttpHandler};
-use hive_http::{HttpResponse, HttpServer, Liveness, clients, door};
+use hive_http::admin::ClientsEndpoint;
+use hive_http::response::{HttpResponse, method_not_allowed, not_found, probe_response};
+use hive_http::server::{HttpContext, HttpHandler, HttpServer};
+use hive_http::{admin, auth};
 use hive_proxy::{ClientLister, Proxy};
-use hive_status::metrics;
 use hive_status::metrics::{MetricsPage, MetricsSource};
+use hive_status::{Liveness, metrics};
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 
@@ -27,7 +27,7 @@ pub(crate) fn start(
 ) -> anyhow::Result<HttpServer> {
     let clients = start_client_lister(proxy.lister(), None);
     let metrics = Arc::new(AppProxyMetrics(proxy.lister()));
-    hive_http::listen(addr.ip(), addr.port(), AppProxyRouter { liveness, metrics, clients })
+    hive_http::server::listen(addr.ip(), addr.port(), AppProxyRouter { liveness, metrics, clients })
         .map_err(|error| anyhow::anyhow!("--http-listen {addr}: cannot listen: {error}"))
 }
 
@@ -45,7 +45,7 @@ struct AppProxyRouter {
 impl HttpHandler for AppProxyRouter {
     async fn handle(&self, context: &HttpContext, request: Request<Incoming>) -> HttpResponse {
         let (path, headers) = (request.uri().path(), request.headers());
-        if !["/livez", "/metrics", clients::CLIENTS_PATH].contains(&path) {
+        if !["/livez", "/metrics", admin::CLIENTS_PATH].contains(&path) {
             return not_found();
         }
         if ![Method::GET, Method::HEAD].contains(request.method()) {
@@ -53,11 +53,11 @@ impl HttpHandler for AppProxyRouter {
         }
         match path {
             "/livez" => probe_response(self.liveness.check()),
-            "/metrics" => hive_http::metrics::metrics_response(
+            "/metrics" => hive_http::response::metrics_response(
                 &metrics::AppProxyScrape(self.metrics.clone()),
                 headers,
             ),
-            _ => match door::authorize_without_secret(context, headers) {
+            _ => match auth::authorize_without_secret(context, headers) {
                 Ok(()) => {
                     let own_ip =
                         context.local.map_or(IpAddr::from(Ipv4Addr::LOCALHOST), |it| it.ip());

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hive_election::{MovePolicy, RedisAddr, Route, RunId, Time};
-use hive_http::door::bearer_token;
-use hive_http::serve::HttpContext;
-use hive_http::{HttpResponse, build_response, text_response};
+use hive_http::auth::bearer_token;
+use hive_http::response::{HttpResponse, build_response, text_response};
+use hive_http::server::HttpContext;
 use hive_net::boot_time_us;
 use hive_secrets::{Keyring, Secrets};
 use hyper::StatusCode;

@@ -2,7 +2,8 @@
 
 use std::io::{self, IsTerminal};
 
-use hive_http::clients::{CLIENTS_PATH, ClientList, ClientListEntry};
+use hive_http::admin::CLIENTS_PATH;
+use hive_status::admin::{ClientList, ClientListEntry};
 
 use super::args::ClientsArgs;
 use super::error::CommandError;
@@ -102,7 +103,7 @@ fn format_seconds(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hive_http::clients::UserClientCount;
+    use hive_status::admin::UserClientCount;
 
     use super::*;
 

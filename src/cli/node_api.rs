@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use hive_http::client;
 pub(super) use hive_http::client::FetchedResponse;
-use hive_http::{AdminResponseBody, client};
 use hive_secrets::Secrets;
 use hive_status::Status;
+use hive_status::admin::AdminResponseBody;
 use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 

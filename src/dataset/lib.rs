@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 use hive_config::Config;
 use hive_election::NodeId;
-use hive_http::AdminCall;
 use hive_redis::RedisController;
 use hive_secrets::Keyring;
+use hive_status::admin::AdminCall;
 use hive_status::journal::Journal;
 use hive_status::problem::Problem;
 use hive_status::{RestoreFromStatus, StandbyStatus, Status};

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult};
-use hive_http::{AdminCall, AdminError, AdminReply};
 use hive_redis::{LocalRedisStatus, RedisSettings, Rescuer};
+use hive_status::admin::{AdminCall, AdminError, AdminReply, Requester};
 use hive_status::journal::{Journal, Transition};
-use hive_status::requester::Requester;
 use hive_status::{RedisStatus, ReportedRedisRole, Status, timestamp_now};
 use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{DataCopy, ElectionStatus, MovePolicy, Route};
-use hive_http::RoutedReply;
 use hive_redis::client::PasswordList;
-use hive_secrets::reading::read_small_file;
-use hive_secrets::secret_from_env;
-use hive_status::requester::Requester;
+use hive_secrets::{read_small_file, secret_from_env};
+use hive_status::admin::{Requester, RoutedReply};
 use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, StandbyStatus, Status};
 use secrecy::SecretString;
 use tokio::sync::{mpsc, oneshot, watch};

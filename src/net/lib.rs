@@ -1,19 +1,17 @@
 //! What all ports and connections of a process need: listeners that accept, a timer that wakes its
 //! thread once, and a limit on repeated log lines.
 
-mod alarm;
-mod limiter;
 mod listener;
-mod waiting;
+mod log_limiter;
+mod timer;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use alarm::DeadlineTimer;
-pub use limiter::LogLimiter;
 pub use listener::{Listener, bind_socket, fallback_ip, open_listener};
+pub use log_limiter::LogLimiter;
 use rustix::time::{ClockId, clock_gettime};
-pub use waiting::yield_to_readers;
+pub use timer::{DeadlineTimer, yield_to_readers};
 
 /// Locks a mutex, also after a panic of another thread that held it: all values behind a mutex are
 /// valid at any moment.

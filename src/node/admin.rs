@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use hive_election::{AdminRequest, AdminResult, Epoch, Input};
-use hive_http::{AdminCall, AdminReply};
-use hive_status::requester::Requester;
+use hive_status::admin::{AdminCall, AdminReply, Requester};
 use tokio::sync::oneshot;
 
 /// Maximum number of waiting requests.

@@ -13,20 +13,21 @@ use hive_dataset::import::api::ImportEndpoint;
 use hive_dataset::import::{self};
 use hive_dataset::restore::api::RestoreEndpoint;
 use hive_dataset::restore::{self};
-use hive_http::answer::{
-    HttpResponse, build_response, compact_json_response, json_response, method_not_allowed,
-    not_found, probe_response, query_parameter, text_response,
-};
-use hive_http::asks::AdminEndpoint;
-use hive_http::door::Authorizer;
+use hive_http::admin::AdminEndpoint;
+use hive_http::auth::Authorizer;
 use hive_http::events::EventsEndpoint;
-use hive_http::serve::{HttpContext, HttpHandler};
-use hive_http::{AdminCall, HttpServer, Liveness, clients, help, page};
+use hive_http::response::{
+    HttpResponse, build_response, compact_json_response, json_response, method_not_allowed,
+    not_found, probe_response, text_response,
+};
+use hive_http::server::{HttpContext, HttpHandler, HttpServer, query_parameter};
+use hive_http::{admin, page};
 use hive_secrets::Keyring;
+use hive_status::admin::AdminCall;
 use hive_status::history::ChartHistory;
 use hive_status::journal::Journal;
 use hive_status::metrics::{MetricsSource, NodeScrape};
-use hive_status::{Status, ready};
+use hive_status::{Liveness, Status};
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use tokio::net::TcpStream;
@@ -71,7 +72,7 @@ pub struct HttpSources {
     /// Where the data of other servers is imported.
     pub imports: ImportEndpoint,
     /// For `/clients`.
-    pub clients: clients::ClientsEndpoint,
+    pub clients: admin::ClientsEndpoint,
     /// The view secrets, which allow reading but no changes.
     pub view_keyring: Keyring,
 }
@@ -95,7 +96,7 @@ pub fn start(
     let events = EventsEndpoint::new(sources.journal.clone(), sources.status.clone());
     let authorizer = Authorizer::new(keyring, sources.view_keyring.clone());
     let router = NodeRouter { sources, events, authorizer, admin: AdminEndpoint(admin_calls) };
-    hive_http::listen(bind, port, router).map_err(|source| HttpError { port, source })
+    hive_http::server::listen(bind, port, router).map_err(|source| HttpError { port, source })
 }
 
 /// What a request must have.
@@ -113,10 +114,10 @@ fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSec
         "/livez" | "/readyz" | "/readyz/read" | "/status" | "/metrics" | "/transitions" => {
             (READ_METHODS, RequiredSecret::None)
         }
-        "/events" | "/page/history" | help::HELP_PATH | ROUTE_PATH => {
+        "/events" | "/page/history" | page::HELP_PATH | ROUTE_PATH => {
             (READ_METHODS, RequiredSecret::None)
         }
-        clients::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
+        admin::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
         "/switchover" | "/pause" | "/resume" => ("POST", RequiredSecret::Hive),
         backup::api::BACKUP_PATH => ("GET", RequiredSecret::Hive),
         restore::api::RESTORE_PATH => ("PUT", RequiredSecret::Hive),
@@ -159,13 +160,13 @@ impl HttpHandler for NodeRouter {
         match path {
             "/livez" => probe_response(self.check_alive()),
             "/readyz" => probe_response(
-                self.check_alive().and_then(|()| ready::check_ready(&status().readiness)),
+                self.check_alive().and_then(|()| hive_status::check_ready(&status().readiness)),
             ),
             "/readyz/read" => {
                 match query_parameter(query, "max_lag_bytes").map(|max| max.parse()).transpose() {
                     Ok(max) => probe_response(
                         self.check_alive()
-                            .and_then(|()| ready::check_ready_to_read(&status(), max)),
+                            .and_then(|()| hive_status::check_ready_to_read(&status(), max)),
                     ),
                     Err(_) => {
                         let reason = "max_lag_bytes must be a whole number of bytes\n";
@@ -177,7 +178,7 @@ impl HttpHandler for NodeRouter {
             "/metrics" => {
                 let source = Arc::clone(&sources.metrics.borrow());
                 let event_subscribers = self.events.subscriber_count();
-                hive_http::metrics::metrics_response(
+                hive_http::response::metrics_response(
                     &NodeScrape { status: status(), source, event_subscribers },
                     headers,
                 )
@@ -187,13 +188,13 @@ impl HttpHandler for NodeRouter {
             "/page/history" => compact_json_response(
                 &sources.history.snapshot(&status().incarnation, Instant::now()),
             ),
-            help::HELP_PATH => {
-                help::help_response(&query_parameter(query, "problem").unwrap_or_default())
+            page::HELP_PATH => {
+                page::help_response(&query_parameter(query, "problem").unwrap_or_default())
             }
             ROUTE_PATH => {
                 sources.routes.handle(context, headers, &self.authorizer.keyring.secrets())
             }
-            clients::CLIENTS_PATH => {
+            admin::CLIENTS_PATH => {
                 let node = status().node;
                 sources.clients.handle(node, query).await
             }

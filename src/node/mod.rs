@@ -29,12 +29,14 @@ use hive_election::{
     Action, Clocks, DataCopy, Election, ElectionStatus, Input, MovePolicy, PeerState, RedisAddr,
     RedisRole, Route, RunId, Target, Time, WallTime,
 };
-use hive_http::{AdminCall, HttpServer, Liveness};
+use hive_http::server::HttpServer;
 use hive_net::{DeadlineTimer, boot_time_us, yield_to_readers};
 use hive_peer::PeerLinks;
 use hive_proxy::Proxy;
 use hive_redis::{LocalRedisStatus, RedisController};
 use hive_secrets::Keyring;
+use hive_status::Liveness;
+use hive_status::admin::AdminCall;
 use hive_status::history::ChartHistory;
 use journal::JournalRecorder;
 use markers::MarkerService;

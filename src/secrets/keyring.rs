@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use hive_status::problem::{Code, Problem};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use crate::reading::{RELOAD_INTERVAL, reload_periodically};
 use crate::{SecretSource, Secrets, SecretsError};
 
 /// What a secret allows.
@@ -168,6 +168,26 @@ fn log_reload_error(kind: SecretKind, error: &SecretsError) {
             what = message,
             "cannot use the new content of --view-secret-file"
         ),
+    }
+}
+
+// MERGED from src/secrets/reading.rs: Reads files repeatedly, because mounted files can change at run time.
+
+/// Interval between two reads. Kubernetes itself takes up to a minute to update a file.
+pub const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Calls `read` at this interval on a thread that may block, and passes the result to `take`, which
+/// returns whether to notify the subscribers. Ends when `sender` has no subscribers.
+pub async fn reload_periodically<S, T: Send + 'static>(
+    interval: Duration,
+    sender: watch::Sender<S>,
+    read: impl Fn() -> T + Clone + Send + 'static,
+    mut apply: impl FnMut(&mut S, T) -> bool,
+) {
+    while timeout(interval, sender.closed()).await.is_err() {
+        // A network volume may hang, and this thread has to send heartbeats.
+        let Ok(result) = tokio::task::spawn_blocking(read.clone()).await else { return };
+        sender.send_if_modified(|state| apply(state, result));
     }
 }
 

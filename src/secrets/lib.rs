@@ -10,18 +10,20 @@
 //! who records network traffic can test guesses offline: create it with `openssl rand -base64 32`.
 
 mod keyring;
-pub mod reading;
 pub mod text;
 
 use std::fmt;
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use blake2::{Blake2s256, Digest};
-pub use keyring::{Keyring, SecretKind};
+pub use keyring::{Keyring, RELOAD_INTERVAL, SecretKind, reload_periodically};
 use secrecy::SecretString;
 use subtle::ConstantTimeEq;
 use text::DecodedText;
+pub use text::NoText;
 use zeroize::Zeroizing;
 
 /// Minimum length of a secret, in bytes.
@@ -56,7 +58,7 @@ pub enum SecretsError {
     NoText(&'static str),
     /// The bytes are not text.
     #[error(transparent)]
-    NotRead(#[from] text::NoText),
+    NotRead(#[from] NoText),
     /// The content of this file is invalid.
     #[error("{}: {why}", path.display())]
     In {
@@ -161,7 +163,7 @@ impl Secrets {
     /// # Errors
     /// [`SecretsError`], which names the file.
     pub fn read(path: &Path) -> Result<Secrets, SecretsError> {
-        let bytes = reading::read_small_file(path, MAX_FILE_BYTES)?;
+        let bytes = read_small_file(path, MAX_FILE_BYTES)?;
         Secrets::decode(&bytes)
             .map_err(|reason| SecretsError::In { path: path.to_owned(), why: Box::new(reason) })
     }
@@ -239,6 +241,48 @@ fn derive_key(purpose: &[u8], text: &str) -> Zeroizing<[u8; 32]> {
     hash.update(purpose);
     hash.update(text.as_bytes());
     Zeroizing::new(hash.finalize().into())
+}
+
+/// The content of a regular file of at most `max` bytes. Symbolic links are followed. The buffer
+/// does not grow, and is wiped when dropped.
+///
+/// # Errors
+///
+/// [`SecretsError::Unreadable`], [`SecretsError::NoFile`], [`SecretsError::FileTooLong`].
+pub fn read_small_file(path: &Path, max: usize) -> Result<Zeroizing<Vec<u8>>, SecretsError> {
+    let unreadable = |error: std::io::Error| SecretsError::Unreadable {
+        path: path.to_owned(),
+        why: error.to_string(),
+    };
+    // Opening a pipe would block until it has a writer.
+    let metadata = std::fs::metadata(path).map_err(unreadable)?;
+    if !metadata.is_file() {
+        return Err(SecretsError::NoFile(path.to_owned()));
+    }
+    // The file may grow in the meantime, and some file systems report a size of 0 for all files.
+    let reported_size = usize::try_from(metadata.len()).map_or(max, |size| size.min(max));
+    for size in [reported_size, max] {
+        let bytes = read_at_most(path, size + 1).map_err(unreadable)?;
+        if bytes.len() <= size {
+            return Ok(bytes);
+        }
+    }
+    Err(SecretsError::FileTooLong(max))
+}
+
+/// The first `max` bytes of a file.
+fn read_at_most(path: &Path, max: usize) -> std::io::Result<Zeroizing<Vec<u8>>> {
+    let mut file = File::open(path)?;
+    let mut bytes = Zeroizing::new(vec![0; max]);
+    let mut len = 0;
+    while let Some(unfilled) = bytes.get_mut(len..).filter(|unfilled| !unfilled.is_empty()) {
+        match file.read(unfilled)? {
+            0 => break,
+            count => len += count,
+        }
+    }
+    bytes.truncate(len);
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -342,5 +386,14 @@ mod tests {
             assert_eq!(error, format!("{}: {expected}", file.display()));
         }
         std::fs::remove_file(&file).expect("the file");
+    }
+
+    /// As in /proc, where every size is 0.
+    #[test]
+    fn a_file_that_reports_no_size_is_read_completely_and_within_bounds() {
+        let path = Path::new("/proc/self/status");
+        let bytes = read_small_file(path, 64 << 10).expect("it can be read");
+        assert!(bytes.starts_with(b"Name:") && bytes.len() > 100);
+        assert_eq!(read_small_file(path, 100), Err(SecretsError::FileTooLong(100)));
     }
 }

@@ -11,7 +11,7 @@ use hive_net::lock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::requester::Requester;
+use crate::admin::Requester;
 
 /// Maximum number of entries.
 const MAX_JOURNAL_ENTRIES: usize = 256;

@@ -1,25 +1,25 @@
 //! The state of a node, as `/status` returns it and `redis-hive status` reads it.
 
-pub mod dates;
-mod diagnosis;
+pub mod admin;
 pub mod history;
 pub mod journal;
 pub mod metrics;
 pub mod names;
 pub mod problem;
-pub mod ready;
-pub mod requester;
-mod servers;
 mod time;
-use std::net::{IpAddr, SocketAddr};
 
-pub use diagnosis::Diagnosis;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
 use hive_election::string_enum;
 pub use journal::Transition;
 use names::{NodeDirectory, NodeNames};
-use serde::{Deserialize, Serialize};
-pub use servers::{MemoryStatus, RedisStatus, ReportedCopyState, ReportedRedisRole};
-pub use time::{format_timestamp, timestamp_now};
+pub use problem::Diagnosis;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+pub use time::{format_compact_utc, format_timestamp, parse_compact_utc, timestamp_now};
 
 /// What one node knows at one moment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -375,4 +375,274 @@ pub struct Readiness {
     /// Other nodes can use the local Redis, or no node has a better one.
     #[serde(default = "yes")]
     pub usable: bool,
+}
+
+// MERGED from src/status/servers.rs: The Redis servers in a status.
+
+impl Status {
+    /// The Redis servers of all nodes that this one knows.
+    pub fn servers(&self) -> impl Iterator<Item = &RedisStatus> {
+        self.peers.iter().filter_map(|peer| peer.redis.as_ref()).chain(self.own_server())
+    }
+
+    /// The Redis servers of this node and of the nodes in reach, with the IPs of their nodes.
+    pub fn reachable_servers(&self) -> impl Iterator<Item = (IpAddr, &RedisStatus)> {
+        let peers = self.peers.iter().filter(|peer| peer.reachable);
+        let peers = peers.filter_map(|peer| Some((peer.addr.ip(), peer.redis.as_ref()?)));
+        peers.chain(self.own_server().map(|redis| (self.node, redis)))
+    }
+
+    fn own_server(&self) -> Option<&RedisStatus> {
+        (self.role != ReportedRole::Witness).then_some(&self.redis)
+    }
+
+    /// The Redis that accepts writes, if its node is known.
+    pub fn master_server(&self) -> Option<&RedisStatus> {
+        self.servers().find(|redis| redis.addr.is_some() && redis.addr == self.master)
+    }
+}
+
+/// A node of a later version may use further words.
+fn known<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    let value = Option::<Value>::deserialize(deserializer)?;
+    Ok(value.and_then(|value| serde_json::from_value(value).ok()))
+}
+
+/// The Redis of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RedisStatus {
+    /// Its address for other nodes; `None` for a witness.
+    #[serde(default)]
+    pub addr: Option<SocketAddr>,
+    /// It answers.
+    pub up: bool,
+    /// `None` while unknown.
+    #[serde(default, deserialize_with = "known")]
+    pub role: Option<ReportedRedisRole>,
+    /// The state of its copy.
+    #[serde(default, deserialize_with = "known")]
+    pub state: Option<ReportedCopyState>,
+    /// Its version.
+    #[serde(default)]
+    pub version: Option<String>,
+    /// Its run id.
+    pub run_id: Option<String>,
+    /// Its replication id.
+    pub replid: Option<String>,
+    /// `master_repl_offset`, bytes.
+    pub offset: u64,
+    /// It receives data from outside of the hive: of a file, of another server, or of the first site.
+    #[serde(default)]
+    pub imports: bool,
+    /// Number of keys in all databases.
+    #[serde(default)]
+    pub keys: u64,
+    /// How often the data of the hive was replaced by a file or an import, up to this copy.
+    #[serde(default)]
+    pub restores: u64,
+    /// Its replication link is up; always false for a master.
+    pub link_up: bool,
+    /// Bytes that it has not received yet; 0 for the master, `None` if unknown.
+    pub lag_bytes: Option<u64>,
+    /// Its copy is complete.
+    pub complete: bool,
+    /// Its copy is in sync: complete, and as far as the leader reported after the link came up.
+    pub current: bool,
+    /// Its memory; `None` if unknown, and for other nodes.
+    #[serde(default)]
+    pub memory: Option<MemoryStatus>,
+}
+
+string_enum! {
+    /// The role of a Redis.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum ReportedRedisRole {
+        /// It accepts writes.
+        Master = "master",
+        /// It has a master.
+        Replica = "replica",
+    }
+}
+
+string_enum! {
+    /// The state of a copy.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum ReportedCopyState {
+        /// Empty.
+        Blank = "blank",
+        /// Syncing.
+        Coming = "coming",
+        /// It has all data of one moment.
+        Complete = "complete",
+    }
+}
+
+/// The memory of a Redis in bytes; 0 if `INFO` does not contain a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemoryStatus {
+    /// `used_memory`
+    pub used: u64,
+    /// `used_memory_rss`
+    pub resident: u64,
+    /// `maxmemory`; 0: no limit.
+    pub max: u64,
+    /// `total_system_memory`: the memory of the machine, even if the container has a lower limit.
+    pub system: u64,
+    /// `--redis-memory-limit`; 0 if not set.
+    #[serde(default)]
+    pub limit: u64,
+}
+
+// MERGED from src/status/ready.rs: Decides whether a pod may receive traffic: pure functions over [`Status`].
+
+/// How long a pod stays ready without a route. An election is no reason to remove pods from a
+/// Service.
+const MAX_ROUTELESS_MS: u64 = 30_000;
+
+/// `/readyz`: whether a Service may send clients of the write endpoint to this pod.
+///
+/// # Errors
+///
+/// The reason why not, as a sentence.
+pub fn check_ready(readiness: &Readiness) -> Result<(), String> {
+    let Some(routeless_ms) = readiness.routeless_ms else {
+        return Err("no master is known yet".to_owned());
+    };
+    if readiness.draining && routeless_ms > 0 {
+        return Err("stopping, and no master is known".to_owned());
+    }
+    if routeless_ms >= MAX_ROUTELESS_MS {
+        return Err(format!("no route to a live master for {} s", routeless_ms / 1000));
+    }
+    if !readiness.was_current {
+        return Err("the local Redis has not been current since it started".to_owned());
+    }
+    if !readiness.usable {
+        return Err(
+            "no other node can use the local Redis: `redis-hive status` says why".to_owned()
+        );
+    }
+    Ok(())
+}
+
+/// Whether the local Redis is in sync, and at most this many bytes behind.
+///
+/// # Errors
+///
+/// The reason why not, as a sentence.
+pub fn check_ready_to_read(status: &Status, max_lag_bytes: Option<u64>) -> Result<(), String> {
+    let redis = &status.redis;
+    if !redis.up {
+        return Err("the local Redis does not answer".to_owned());
+    }
+    if !redis.complete {
+        return Err("the local Redis has no complete copy".to_owned());
+    }
+    if !redis.current {
+        return Err("the local Redis is not in sync".to_owned());
+    }
+    match (max_lag_bytes, redis.lag_bytes) {
+        (None, _) => Ok(()),
+        (Some(_), None) => Err("the lag of the local Redis is unknown".to_owned()),
+        (Some(max), Some(lag)) if lag > max => {
+            Err(format!("the local Redis is {lag} bytes behind, allowed are {max}"))
+        }
+        (Some(_), Some(_)) => Ok(()),
+    }
+}
+
+// MERGED from src/status/pulse.rs: Whether the control loop of the node is alive.
+
+/// The control loop counts as hung after this time without a sign of life.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The sign of life of the control loop.
+#[derive(Debug)]
+pub struct Liveness {
+    created_at: Instant,
+    /// Milliseconds after `origin`.
+    last_turn_ms: AtomicU64,
+}
+
+impl Default for Liveness {
+    fn default() -> Liveness {
+        Liveness { created_at: Instant::now(), last_turn_ms: AtomicU64::new(0) }
+    }
+}
+
+impl Liveness {
+    /// The control loop has completed a turn.
+    pub fn record_turn(&self) {
+        let now = u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.last_turn_ms.store(now, Ordering::Relaxed);
+    }
+
+    /// Time since the last sign of life, or since the creation.
+    pub fn age(&self) -> Duration {
+        let last = Duration::from_millis(self.last_turn_ms.load(Ordering::Relaxed));
+        self.created_at.elapsed().saturating_sub(last)
+    }
+
+    /// Whether the control loop is alive; otherwise a sentence that says why not.
+    pub fn check(&self) -> Result<(), String> {
+        let age = self.age();
+        if age < LIVENESS_TIMEOUT {
+            return Ok(());
+        }
+        Err(format!("the control loop has not turned for {} s", age.as_secs()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_with_values_of_a_later_version_is_read() {
+        let known =
+            RedisStatus { role: Some(ReportedRedisRole::Replica), ..RedisStatus::default() };
+        let text = serde_json::to_string(&known).expect("JSON");
+        assert_eq!(serde_json::from_str::<RedisStatus>(&text).ok(), Some(known));
+        let later =
+            text.replace("replica", "relay").replace("\"state\":null", "\"state\":\"frozen\"");
+        let parsed: RedisStatus = serde_json::from_str(&later).expect("readable");
+        assert_eq!(parsed, RedisStatus::default());
+    }
+
+    fn is_ready(routeless_ms: Option<u64>, was_in_sync: bool, draining: bool) -> bool {
+        check_ready(&Readiness { routeless_ms, was_current: was_in_sync, draining, usable: true })
+            .is_ok()
+    }
+
+    #[test]
+    fn a_redis_for_its_own_pod_alone_is_not_ready() {
+        let readiness =
+            Readiness { routeless_ms: Some(0), was_current: true, draining: false, usable: false };
+        assert!(
+            check_ready(&readiness).is_err_and(|reason| reason.contains("no other node can use"))
+        );
+    }
+
+    #[test]
+    fn ready_needs_a_route_and_a_copy_that_was_in_sync() {
+        assert!(is_ready(Some(0), true, false));
+        assert!(!is_ready(Some(0), false, false), "never current");
+        assert!(!is_ready(None, true, false), "never a route");
+    }
+
+    #[test]
+    fn an_election_does_not_make_a_pod_unready() {
+        assert!(is_ready(Some(29_999), true, false));
+        assert!(!is_ready(Some(30_000), true, false));
+    }
+
+    #[test]
+    fn a_stopping_hive_is_ready_as_long_as_it_has_a_route() {
+        assert!(is_ready(Some(0), true, true));
+        assert!(!is_ready(Some(1), true, true));
+    }
 }

@@ -2,12 +2,10 @@
 //! `docs/` are made from it. To add a problem, add it to [`list`], and report it with
 //! [`Problem::new`] where it is detected.
 
-mod list;
-
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 
-pub use list::Code;
+use serde::{Deserialize, Serialize};
 
 /// The severity of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,6 +170,521 @@ fn find_cause(problem: &Problem, problems: &[Problem]) -> Option<usize> {
         problems.iter().position(|other| other.code == *cause && other.overlaps(problem))
     });
     positions.next()
+}
+
+// MERGED from src/status/diagnosis.rs: A problem as programs and the web page get it.
+
+/// A problem, with the explanation from the list in [`self`]. Each cause is followed by
+/// its effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Diagnosis {
+    /// Identifies the problem; never changes.
+    pub code: String,
+    /// `outage`, `risk` or `care`.
+    pub level: String,
+    /// The same sentence as in `problems`.
+    pub text: String,
+    /// What it means.
+    pub means: String,
+    /// What to do.
+    pub advice: String,
+    /// The `code` of the problem that caused this one, if any.
+    pub cause: Option<String>,
+    /// The nodes with this problem; empty if it concerns the whole hive.
+    pub nodes: Vec<IpAddr>,
+}
+
+impl From<&DiagnosedProblem> for Diagnosis {
+    fn from(diagnosed: &DiagnosedProblem) -> Diagnosis {
+        let entry = diagnosed.problem.code.entry();
+        Diagnosis {
+            code: entry.id.to_owned(),
+            level: entry.severity.as_str().to_owned(),
+            text: diagnosed.problem.to_string(),
+            means: entry.meaning.to_owned(),
+            advice: entry.advice.to_owned(),
+            cause: diagnosed.cause.map(|cause| cause.entry().id.to_owned()),
+            nodes: diagnosed.problem.nodes.clone(),
+        }
+    }
+}
+
+// MERGED from src/status/problem/list.rs: The list of problems: name, message, meaning, advice and possible causes of each.
+//
+// The most severe problem comes first, because the position in the list is the rank. Sentences have no full
+// stop at their end.
+
+macro_rules! problems {
+    ($(
+        $code:ident $word:literal $level:ident
+        says $says:literal
+        means $means:literal
+        advice $advice:literal
+        $(see $see:literal)?
+        $(because $($cause:ident)+)?
+    ;)+) => {
+        /// A kind of problem. Later ones are less severe.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Code {
+            $(#[doc = $says] $code,)+
+        }
+
+        const ENTRIES: &[ProblemInfo] = &[$(ProblemInfo {
+            code: Code::$code,
+            id: $word,
+            severity: Severity::$level,
+            template: $says,
+            meaning: $means,
+            advice: $advice,
+            docs_link: concat!("" $(, $see)?),
+            causes: &[$($(Code::$cause),+)?],
+        },)+];
+
+        impl Code {
+            /// The entry of this problem.
+            pub fn entry(self) -> &'static ProblemInfo {
+                match self {
+                    $(Code::$code => const { &ENTRIES[Code::$code as usize] },)+
+                }
+            }
+
+            /// The whole list, the most severe first.
+            pub fn entries() -> &'static [ProblemInfo] {
+                ENTRIES
+            }
+        }
+    };
+}
+
+problems! {
+    // Outages: clients cannot write here.
+
+    NoLeader "no-leader" Outage
+        says "there is no leader: no Redis accepts writes"
+        means "clients wait, and receive an error after `--hold-timeout`"
+        advice "wait for a second; if there is still no leader, check the pods: `kubectl get pods`"
+        because HandedOver NoQuorum NoCopies WaitsForDns WaitsForNode OtherBackups BackupAwaited CannotLead OtherHistory NoEpoch Paused RedisLogin;
+    HandedOver "handed-over" Outage
+        says "another hive has taken over the data of this one"
+        means "clients are refused, and no node becomes master until somebody ends the pause"
+        advice "let the clients use the other hive. If that one has failed, run `redis-hive resume --take-back`: this hive continues with its data from before"
+        see "standby.md#go-back";
+    ClientsRefused "clients-refused" Outage
+        says "{} refuses its clients"
+        means "clients receive an error and have to reconnect"
+        advice "remove the cause, which the error names; clients are then served again without further steps"
+        because HandedOver NoLeader NoLease Paused;
+    ClientsHeld "clients-held" Outage
+        says "clients of {} wait for a master"
+        means "they are served as soon as there is a master, and receive an error after `--hold-timeout`"
+        advice "nothing, if it ends within seconds"
+        because NoLeader NoLease Paused;
+    NoLease "no-lease" Outage
+        says "the leader has no lease: fewer nodes than --quorum {} follow it"
+        means "no request is forwarded to the master, so that there are never two masters"
+        advice "restore the missing nodes, or the network between the nodes; do not lower `--quorum`"
+        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted;
+    NoQuorum "no-quorum" Outage
+        says "{} cannot lead without a quorum: {}"
+        means "no node leads until enough nodes reach each other"
+        advice "restore the missing nodes, or the network between the nodes; lowering `--quorum` makes two masters possible"
+        see "upgrade.md#a-machine-that-died"
+        because PeerRefused MemberTwice MembersConflict NodeSilent NodeDeaf MemberUnlisted;
+    NoCopies "no-copies" Outage
+        says "{} cannot lead: {}"
+        means "the copies in reach may lack writes that were acknowledged, so none of them becomes master"
+        advice "bring the other members back; if their data are lost for good, see the page"
+        see "data-safety.md#--sync-replicas"
+        because PeerRefused MemberTwice NodeSilent NodeDeaf;
+    WritesWait "writes-wait" Outage
+        says "writes wait: {} copies confirm them, {} are needed"
+        means "clients get `-NOREPLICAS` or `-UNCONFIRMED` instead of an acknowledgement that may not last"
+        advice "bring the replicas back, or wait until they have copied the data"
+        see "data-safety.md#--sync-replicas"
+        because MemberTwice NodeSilent NodeDeaf SyncRights;
+    MemoryFull "memory-full" Outage
+        says "Redis has reached maxmemory: it refuses writes with OOM"
+        means "clients can read and delete, but not write. No other node takes over, because its Redis has the same data"
+        advice "delete keys, or raise `maxmemory` on every Redis"
+        see "upgrade.md#sizing";
+    WaitsForDns "waits-for-dns" Outage
+        says "{} waits for DNS: {}"
+        means "a node that has just started does not lead until it knows the addresses of the other nodes"
+        advice "check `--service`, the DNS of the pod, and the NetworkPolicy (port 53)"
+        because DnsFailing;
+    WaitsForNode "waits-for-node" Outage
+        says "{} waits for another node: {}"
+        means "an empty Redis does not become master while another node might hold data"
+        advice "wait; if it lasts, check the node in the message: is its pod running, with the same `--name` and secret?"
+        because PeerRefused NodeSilent NodeDeaf RedisElsewhere;
+    OtherBackups "other-backups" Outage
+        says "the hive is empty, and {} only has backups of another hive: {}"
+        means "clients wait, because this may be the same hive under a new name"
+        advice "to begin with the newest of these backups, start all nodes with the `--name` of that hive; to begin without data, start them without `--restore-from`"
+        see "backup.md#after-the-loss-of-all-pods";
+    BackupAwaited "backup-awaited" Outage
+        says "the hive is empty, and does not begin with its newest backup: {}"
+        means "clients wait, because an older backup lacks writes"
+        advice "if Redis cannot load the file, its log has the reason: too little memory, or a module or `databases` as before are missing. To begin with the backup before it, move the file to another place; to begin without data, start all nodes without `--restore-from`"
+        see "backup.md#after-the-loss-of-all-pods";
+    CannotLead "cannot-lead" Outage
+        says "{} cannot lead: {}"
+        means "another node has to lead, or the stated reason has to go away"
+        advice "wait; if it lasts, look at the other problems and at the log of Redis"
+        because OtherBackups BackupAwaited RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBound RedisClosed RedisBusy RedisSilent;
+    OtherHistory "other-history" Outage
+        says "{} does not follow: {}"
+        means "the nodes hold two unrelated data sets, and each node keeps its own"
+        advice "compare both; then delete the pod with the data that you do not need: it returns empty and follows";
+    NoEpoch "no-epoch" Outage
+        says "{} cannot lead: no epoch is left"
+        means "epochs end at 2^48. Normal operation never gets near that, so somebody forged messages between nodes"
+        advice "change the secret and restart all nodes";
+
+    // Risks: one more failure may cost data or service.
+
+    Paused "paused" Risk
+        says "paused: no failover until {}"
+        means "if the master dies during a pause, no other Redis takes its place"
+        advice "`redis-hive resume` when the work is done"
+        see "operations.md#maintenance";
+    RedisLogin "redis-login" Risk
+        says "{}: Redis does not accept the credentials or their rights: {}"
+        means "the node cannot use its Redis. The password or the user is wrong, a right is missing, or `AUTH` is renamed (that error may quote the password, so it is not shown)"
+        advice "set `--redis-password-file` to the password of Redis, and `--redis-username` for an ACL user; grant missing rights"
+        see "security.md#the-redis-user-of-the-hive";
+    SyncRights "sync-rights" Risk
+        says "{}: the Redis user of the nodes may not use the channels of --sync-replicas: {}"
+        means "writes cannot be confirmed"
+        advice "`ACL SETUSER USER +@pubsub resetchannels &redis-hive:*` on every Redis"
+        see "security.md#the-redis-user-of-the-hive";
+    RedisTls "redis-tls" Risk
+        says "{}: no TLS connection to Redis: {}"
+        means "Redis has no certificate that the node trusts, or none for this name, or Redis refuses the certificate of the node"
+        advice "fix the stated reason"
+        see "security.md";
+    RedisOld "redis-old" Risk
+        says "{} cannot be used: {}"
+        means "versions before 6.2 lack commands that a safe change of the master needs"
+        advice "use Redis 6.2 or later, or Valkey";
+    RedisCluster "redis-cluster" Risk
+        says "{} cannot be used: {}"
+        means "a Cluster node refuses `REPLICAOF`"
+        advice "start Redis with `--cluster-enabled no`"
+        see "limits.md#more-data-than-one-server-holds";
+    RedisUnusable "redis-unusable" Risk
+        says "{} cannot be used: {}"
+        means "the server is not Redis, expects TLS, or has a renamed `INFO`"
+        advice "set `--redis` to the address of the local Redis, and `--redis-tls` if it expects TLS; do not use `rename-command`";
+    RedisAbsent "redis-absent" Risk
+        says "Nothing listens on {}"
+        means "Redis has not started, has stopped, or listens at another address"
+        advice "look at the log of the container `redis`, and check `--redis`";
+    RedisUnreachable "redis-unreachable" Risk
+        says "There is no network route to {}"
+        means "the node cannot connect to its Redis"
+        advice "look at the log of the container `redis`, and check `--redis`";
+    RedisHangs "redis-hangs" Risk
+        says "{} does not answer"
+        means "Redis hangs or is stopped, its machine is overloaded, or `--redis-tls` is set and the port does not use TLS. A master is replaced after `--redis-timeout`"
+        advice "look at the log and the CPU of the container `redis`: long scripts, swapping";
+    RedisCloses "redis-closes" Risk
+        says "{} closes every connection without an answer"
+        means "the port expects TLS and `--redis-tls` is not set, or the server is not Redis, or a Redis with TLS has reached `maxclients`"
+        advice "check `--redis` and `--redis-tls`; if both are right, raise `maxclients`";
+    RedisBusy "redis-busy" Risk
+        says "{}: Redis is busy with {}"
+        means "a script runs for longer than `busy-reply-threshold`, or Redis loads its data. The node waits until Redis accepts commands"
+        advice "wait, or stop the script with `SCRIPT KILL` on that Redis";
+    RedisFull "redis-full" Risk
+        says "{} accepts no further connections: {}"
+        means "clients use all connections that Redis allows, and the sidecar has lost its own. Redis is alive and stays master"
+        advice "close idle clients, or raise `maxclients` with `CONFIG SET` over a connection that is still open";
+    RedisProtected "redis-protected" Risk
+        says "{} accepts connections only from its own pod: {}"
+        means "other nodes cannot use this Redis: it has no password, so its protected mode refuses other machines"
+        advice "set a password, or start Redis with `--protected-mode no`";
+    RedisBound "redis-bound" Risk
+        says "only its own pod can use the Redis at {}: it does not listen there, because of {}"
+        means "other nodes cannot replicate from this Redis, and clients cannot reach it. The node is not ready, and becomes master only if no other node can"
+        advice "write `bind * -::*` there and restart Redis, or run `CONFIG SET bind \"* -::*\"` (Redis 7)";
+    RedisClosed "redis-closed" Risk
+        says "only its own pod can use the Redis at {}: it refuses other machines, because of {}"
+        means "other nodes cannot replicate from this Redis, and clients cannot reach it. The node is not ready, and becomes master only if no other node can"
+        advice "give the user `default` a password (`requirepass`, or a rule `user default` in the `aclfile`), or set `protected-mode no`";
+    RedisRelogin "redis-relogin" Risk
+        says "only its own pod can use the Redis at {}: a new login is refused: {}"
+        means "the password of Redis was changed, and only connections from before that still work. The node is not ready, and is master only if no other node can be"
+        advice "put the new password into `--redis-password-file`, or set the old one again (`requirepass`, `ACL SETUSER`)"
+        see "security.md#a-new-password";
+    RedisIsolated "redis-isolated" Risk
+        says "no other node can use the Redis of {}, though it is open"
+        means "the network blocks the connections. The node is not ready, and becomes master only if no other node can"
+        advice "check firewalls and NetworkPolicies (port 6379)";
+    CopyRights "copy-rights" Risk
+        says "no replica can copy from the Redis at {}: the Redis user of the nodes may not run {}"
+        means "if this Redis is the master, its replicas receive no data. While another node can take its place, this node is not ready and does not become master"
+        advice "run `ACL SETUSER USER +psync +sync +replconf` on that Redis, and write the same into its ACL file; remove `rename-command` for these commands"
+        see "security.md#the-redis-user-of-the-hive";
+    RedisSilent "redis-silent" Risk
+        says "the Redis of {} does not answer"
+        means "Redis hangs, is stopped, or cannot be used. A master is replaced after `--redis-timeout`, unless it is busy with a script"
+        advice "look at the log and the CPU of the container `redis` there; stop a script with `SCRIPT KILL`"
+        because RedisLogin RedisTls RedisOld RedisCluster RedisUnusable RedisAbsent RedisUnreachable RedisHangs RedisCloses RedisFull RedisProtected RedisBusy;
+    RedisElsewhere "redis-elsewhere" Risk
+        says "the Redis of {} needs attention: `status` of that node has the reason"
+        means "that node cannot use its Redis, or its Redis cannot complete a sync"
+        advice "run `redis-hive status` in the pod of that node";
+    PeerRefused "peer-refused" Risk
+        says "{} answers, but is not a node of this hive: it {}"
+        means "nodes with different secrets or names do not communicate, so each group may elect its own leader"
+        advice "give all nodes the same `--secret-file` and `--name`"
+        see "security.md#rotate-the-secrets";
+    MemberTwice "member-twice" Risk
+        says "{} has the name {}, and so has another node: neither counts for the quorum"
+        means "a node was started again while its predecessor still runs, or two nodes were given one name"
+        advice "stop the node that should not run, or give each node its own `--member-name`"
+        see "data-safety.md#members";
+    MembersConflict "members-conflict" Risk
+        says "--members and --quorum of {} conflict with those of {}: the two nodes do not count for each other"
+        means "with both settings there could be two quorums, each with a leader. The old and the new `--quorum` together must be more than all members of both lists"
+        advice "give every node the same settings; next time add or remove one member at a time"
+        see "data-safety.md#members";
+    NodeSilent "node-silent" Risk
+        says "{} has been silent for {} s and is still listed"
+        means "the node is dead or cut off, so its copy of the data is not available"
+        advice "check its pod, and the NetworkPolicy (port 6390). Do not delete the pod by force, because it may still run. If its machine is switched off for good, remove the machine"
+        see "upgrade.md#a-machine-that-died"
+        because PeerRefused;
+    NodeDeaf "node-deaf" Risk
+        says "{} does not receive the messages of this node, although its own messages arrive here"
+        means "the network works in one direction only, so neither node relies on the other"
+        advice "check the NetworkPolicy (port 6390) on both sides";
+    TooManyAddresses "too-many-addresses" Risk
+        says "DNS lists {} addresses, but a hive can have at most {} nodes: some addresses are left out"
+        means "a new node at one of these addresses is not found. Known nodes and the master are kept"
+        advice "the Service in `--service` must select only the pods of this hive";
+    MisConf "misconf" Risk
+        says "The last save of Redis to disk failed: while persistence is on, Redis refuses writes with MISCONF"
+        means "the disk is full or slow"
+        advice "turn persistence off, or free space on the disk";
+    ResyncFails "resync-fails" Risk
+        says "{} began a full resync {} times and never completed it{}: for the data set and the rate of writes {}, or the connection breaks, or a server has too little memory"
+        means "the copy breaks off again and again. The message names the settings that may be too small; the node raises them on the running server. After six failures the replica pauses between its attempts, because each one makes the master fork"
+        advice "put the larger values into the configuration of Redis, and give it more memory"
+        see "data-safety.md#full-resyncs-that-never-end";
+    CopyFormat "copy-format" Risk
+        says "{} cannot load a copy of {}: it receives no data"
+        means "the replica is older than its master, or is a different product, and does not know the format. It tries again every minute"
+        advice "run the version of the master, or a newer one, on every node"
+        see "upgrade.md#upgrade";
+    CopyEnds "copy-ends" Risk
+        says "{} ends each time it receives a copy of the data: its log has the reason"
+        means "this Redis has no copy. It may lack a module or the setting `databases` of the master, or memory"
+        advice "start it with the modules and `databases` of the master, and give it as much memory"
+        see "data-safety.md#full-resyncs-that-never-end";
+    NoCopy "no-copy" Risk
+        says "no replica is in sync: the data is in one place"
+        means "if the master dies now, data is lost"
+        advice "look at the nodes whose copy is not in sync; run at least two nodes with a Redis"
+        because RedisLogin CopyRights CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+    OneCopy "one-copy" Risk
+        says "only one replica is in sync: after the next failure the data is in one place"
+        means "the hive has more nodes with a Redis, and at least one of them has no copy in sync"
+        advice "look at the nodes whose copy is not in sync"
+        because RedisLogin CopyRights CopyFormat CopyEnds ResyncFails PeerRefused NodeSilent NodeDeaf RedisSilent RedisElsewhere CopyBehind;
+    CopyBehind "copy-behind" Risk
+        says "the copy of {} is not in sync: {}"
+        means "this Redis serves no reads, and does not become master while a better copy exists. Normal for a new pod"
+        advice "wait; if it lasts, look at the logs of this Redis and of the master, and check that the pod reaches port 6379 of the master"
+        because CopyFormat CopyEnds ResyncFails RedisSilent RedisElsewhere MasterAuth;
+    StandbyBehind "standby-behind" Risk
+        says "the copy of {} is not current: {}"
+        means "this standby site lacks what was written there since then"
+        advice "look at that site and at the network between the two. If it is lost, promote this one: `redis-hive import cutover --force`"
+        see "standby.md#promote";
+    CopyLags "copy-lags" Risk
+        says "the copy of {} is more than {} MiB behind"
+        means "this replica receives writes more slowly than clients make them. If it became master now, that much would be lost"
+        advice "check the CPU and the network of that pod, and the rate of writes";
+    Stopping "stopping" Risk
+        says "received SIGTERM and is still running: {}"
+        means "this node holds the only complete copy of the data, or its Redis is still the master"
+        advice "leave it running: it stops when another node has taken over"
+        see "operations.md#a-pod-that-does-not-stop"
+        because OneCopy NoCopy;
+    NoBootFence "no-boot-fence" Risk
+        says "the Redis of {} has no boot fence (--replicaof 127.0.0.1 1)"
+        means "if this Redis is master and restarts quickly, it returns as an empty master, and the replicas delete their data to copy it"
+        advice "start Redis with the start script of the manifests, or with `--replicaof 127.0.0.1 1 --replica-serve-stale-data no`";
+
+    // No risk yet.
+
+    MissingFlag "missing-flag" Notice
+        says "the local Redis was started without {}"
+        means "the node sets it on the running server; after a restart of Redis it is missing again"
+        advice "start Redis with the start script of the manifests, or with this option"
+        because NoBootFence;
+    Persistent "persistent" Notice
+        says "Redis writes its data to disk ({}): after a restart it loads old data"
+        means "the old data would take part in elections"
+        advice "start Redis with `--save \"\" --appendonly no`";
+    BusyThreshold "busy-threshold" Notice
+        says "A script may block Redis for {} ms (busy-reply-threshold) before Redis reports that it is busy, and after {} ms without an answer (--redis-timeout) Redis counts as hung: make --redis-timeout at least 1 s longer than busy-reply-threshold"
+        means "a master that only runs a long script could be replaced"
+        advice "raise `--redis-timeout` or lower `busy-reply-threshold`";
+    SettingRefused "setting-refused" Notice
+        says "{} refused CONFIG SET {}: {}"
+        means "`CONFIG` is renamed or forbidden"
+        advice "give the user the rights in docs/security.md, and remove `rename-command`"
+        see "security.md#the-redis-user-of-the-hive";
+    SettingUnknown "setting-unknown" Notice
+        says "cannot read the setting {} of Redis: {}"
+        means "`CONFIG` is renamed or forbidden, or the server does not have this setting"
+        advice "give the user the rights in docs/security.md, and remove `rename-command`"
+        see "security.md#the-redis-user-of-the-hive";
+    SettingsStay "settings-stay" Notice
+        says "changed at run time on the master, and missing on the next master: {}"
+        means "redis-hive copies settings to the next master, except settings that belong to one server"
+        advice "make the change on every Redis, and in its configuration"
+        see "endpoints.md#settings-made-at-run-time";
+    UsersDiffer "users-differ" Notice
+        says "the next master has other users than the master: {}"
+        means "after a change of the master these users cannot log in, can log in again, or have other rights. redis-hive does not copy users, because users that were removed on purpose could return"
+        advice "run the same `ACL SETUSER` or `ACL DELUSER` on every Redis, and change its ACL file"
+        see "endpoints.md#settings-made-at-run-time";
+    MasterAuth "master-auth" Notice
+        says "Redis refused CONFIG SET masterauth: it cannot replicate from a master with a password"
+        means "this Redis cannot log in to a master, so it receives no copy. The node tries again every minute"
+        advice "give the user the rights in docs/security.md, and remove `rename-command`"
+        see "security.md#the-redis-user-of-the-hive";
+    RedisOpen "redis-open" Notice
+        says "the Redis at {} accepts clients without a login"
+        means "the nodes log in, but anyone who reaches the port can read the data, and may be able to change it: the user `default` has no password"
+        advice "on every Redis, give `default` a password (`ACL SETUSER default resetpass >PASSWORD`) or switch it off (`ACL SETUSER default off`), and write the same into its ACL file"
+        see "security.md#the-redis-user-of-the-hive";
+    RescueUnpaused "rescue-unpaused" Notice
+        says "Writes continue while the copy is saved: {}"
+        means "the saved file may lack writes that clients made during the save"
+        advice "give the user the rights in docs/security.md"
+        see "security.md#the-redis-user-of-the-hive";
+    RescueFails "rescue-fails" Notice
+        says "The copy of the Redis at {} could not be saved before it is discarded: {}"
+        means "`--rescue-dir` is full or not writable, or the copy is larger than `--rescue-max-bytes`"
+        advice "free space in `--rescue-dir`, or raise `--rescue-max-bytes`"
+        see "operations.md#restore-from-rescued-copies";
+    OldServerClosed "old-server-closed" Notice
+        says "the server {} refuses writes, and the hive does not have its data, because {} was lost in the cutover"
+        means "clients of that server cannot write. It still has all its data"
+        advice "if that node is lost for good, run `REPLICAOF NO ONE` and `CLIENT UNPAUSE` at the old server, and import again"
+        see "migrate.md#when-something-fails";
+    BackupFails "backup-fails" Notice
+        says "{} cannot write a backup: {}"
+        means "`--backup-dir` is full, missing or not writable, or the copy broke off. Older backups stay, and another node that can write one does so"
+        advice "free space or lower `--backup-keep`; let the user of the sidecar write there (`fsGroup` in Kubernetes)"
+        see "backup.md#when-backups-fail";
+    BackupAhead "backup-ahead" Notice
+        says "{} has a backup with a time in the future: {}"
+        means "a clock was wrong when the file was written, or is wrong on this node. New backups are written, but a hive that begins with its newest backup would take this one"
+        advice "correct the clock (NTP), and write the right time into the name of the file"
+        see "backup.md#when-backups-fail";
+    BackupElsewhere "backup-elsewhere" Notice
+        says "the backups of {} need attention: `status` of that node has the reason"
+        means "`--backup-dir` of that node cannot be used, its last copy broke off, or a file there has a time in the future"
+        advice "run `redis-hive status` in the pod of that node"
+        see "backup.md#when-backups-fail";
+    SettingsElsewhere "settings-elsewhere" Notice
+        says "the settings of the Redis of {} need attention: `status` of that node lists them"
+        means "that Redis was started without a flag, has an unsuitable setting, or has settings or users that the next master lacks"
+        advice "run `redis-hive status` in the pod of that node";
+    MemoryShort "memory-short" Notice
+        says "the Redis of {} uses more than 60 % of its memory: a full resync may need as much again"
+        means "for a full copy Redis forks, and then holds every page twice that is written during the copy. The memory that Redis can use is `--redis-memory-limit` (the manifests set it to the limit of the container) or the memory of the machine, whichever is smaller; `redis.memory` in `status --json` of that node has the numbers"
+        advice "add memory or reduce the data; keep `maxmemory` at half of the limit";
+    FileUnusable "file-unusable" Notice
+        says "{}: {}; the previous content stays in use"
+        means "a file with passwords or certificates cannot be read, is empty, or its parts do not match"
+        advice "correct the file, or the Secret that it comes from; nothing is lost";
+    NewLoginRefused "new-login-refused" Notice
+        says "The Redis at {} does not accept the new content of --redis-password-file or --redis-cert ({}): the previous content is still used"
+        means "the files have a new password or certificate that this Redis does not accept yet"
+        advice "do the missing step of the rotation"
+        see "security.md#a-new-password";
+    OldLoginUsed "old-login-used" Notice
+        says "The Redis at {} refuses the first password of --redis-password-file and accepted an older one: let Redis accept the first password before you remove the older one"
+        means "a rotation has stopped halfway. Without the old password the node could not log in"
+        advice "let Redis accept the first password too, then remove the older one"
+        see "security.md#a-new-password";
+    LoginEnds "login-ends" Notice
+        says "A new connection to the Redis at {} would fail: {}"
+        means "the open connection works, but its login is no longer valid: a certificate has expired, or a password was removed. The node checks again every minute"
+        advice "renew what the reason names, before the connection breaks"
+        see "security.md#new-certificates";
+    CertificateEnds "certificate-ends" Notice
+        says "The certificate {} {}: replace it"
+        means "the certificate expires within 14 days, has expired, or is not valid yet"
+        advice "renew it; redis-hive and Redis read the new file without a restart"
+        see "security.md#new-certificates";
+    CertificatesUnread "certificates-unread" Notice
+        says "Redis could not reload its certificates: {}"
+        means "the files in the container `redis` are broken or missing"
+        advice "correct the Secret with the certificates"
+        see "security.md#new-certificates";
+    LoginElsewhere "login-elsewhere" Notice
+        says "passwords or certificates for Redis need attention at {}: `status` of that node lists them"
+        means "a file there cannot be used, is refused by a Redis, or expires soon"
+        advice "run `redis-hive status` in the pod of that node";
+    DnsFailing "dns-failing" Notice
+        says "DNS: the last lookup by {} failed, completely or in part"
+        means "known nodes are kept, but new ones are not found. This does no harm until a node is added or replaced"
+        advice "check the DNS of the pod, and the NetworkPolicy (port 53)";
+    SecretFile "secret-file" Notice
+        says "--secret-file: {}; the previous secrets stay in force"
+        means "the file has new content that cannot be used: unreadable, too short, or not visible ASCII"
+        advice "correct the file, or the Secret that it comes from; nothing is lost";
+    SecretFileElsewhere "secret-file-elsewhere" Notice
+        says "the --secret-file of {} cannot be used; the previous secrets stay in force"
+        means "the file has new content that cannot be used: unreadable, too short, or not visible ASCII"
+        advice "correct the file, or the Secret that it comes from; nothing is lost";
+    NoSecret "no-secret" Notice
+        says "no secret (--secret-file) at {}: anyone who reaches the peer port can read the state and become the leader"
+        means "the nodes run without a secret"
+        advice "set `--secret-file`, with the same secret on all nodes"
+        see "kubernetes.md#install";
+    SyncPending "sync-pending" Notice
+        says "--sync-replicas is not yet in force: not all data members have confirmed it"
+        means "an acknowledged write may be lost if its master dies"
+        advice "start all members, with the same `--sync-replicas`"
+        see "data-safety.md#--sync-replicas";
+    MembersPending "members-pending" Notice
+        says "--members is not yet in force: {} has no list"
+        means "while a node in reach has no list, addresses count for the quorum instead of names"
+        advice "give every node the same `--members`"
+        see "data-safety.md#members";
+    MemberUnlisted "member-unlisted" Notice
+        says "{} ({}) is not listed in --members: it does not count for the quorum"
+        means "it follows and holds a copy. It is a new node, or its name is written differently in the list"
+        advice "compare the list with the host name of that node, or its `--member-name`"
+        see "data-safety.md#members";
+    ClocksDiffer "clocks-differ" Notice
+        says "the clock of {} is {} s ahead of the clock of {}"
+        means "you cannot compare times in the logs of two nodes, and among equal copies a less suitable one may win an election. No data is at risk"
+        advice "synchronize the clocks of the machines (NTP)";
+    VersionsDiffer "versions-differ" Notice
+        says "nodes of several versions run: {}"
+        means "an upgrade is in progress or was not finished. `older` is a node that does not report its version"
+        advice "finish the rollout, or roll back"
+        see "upgrade.md#upgrade";
+    RankedByOffset "ranked-by-offset" Notice
+        says "a node of an older version takes part: copies are compared by their offset alone"
+        means "an upgrade is under way, or one was left in the middle. After a partition the longer copy wins, even if replicas confirmed the writes of the other one"
+        advice "end the rollout"
+        see "upgrade.md#upgrade";
+    ServersDiffer "servers-differ" Notice
+        says "Redis servers of several versions run: {}"
+        means "an upgrade is in progress or was not finished"
+        advice "finish the rollout, or roll back"
+        see "upgrade.md#upgrade";
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hive_http::clients::{ClientList, ClientListEntry, UserClientCount};
+use hive_status::admin::{ClientList, ClientListEntry, UserClientCount};
 use hive_status::problem::{Code, Problem, sort_by_cause};
 use hive_status::{
     Diagnosis, MembersStatus, RestoreFromStatus, StandbyStatus, SyncReplicasStatus, SyncWait,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::Parser;
 use hive_config::{Checked, Config, Outside};
 use hive_election::{Incarnation, NodeId};
-use hive_http::HttpServer;
+use hive_http::server::HttpServer;
 use hive_peer::codec::{FrameHeader, HEADER_LEN, MAX_BODY, PROTOCOL_MINOR};
 use hive_peer::{PeerLinks, PeerSettings, codec, start};
 use hive_redis::{MIN_REDIS_VERSION, RedisInfo};
@@ -256,7 +256,7 @@ impl FuzzedServer {
     fn start(secrets: Secrets) -> FuzzedServer {
         spawn_forever(move || async move {
             let (_status, status_rx) = watch::channel(Arc::new(settings::follower_status()));
-            let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(16);
+            let (admin_tx, mut admin_rx) = mpsc::channel::<hive_status::admin::AdminCall>(16);
             let privileged_requests = Arc::new(AtomicU64::new(0));
             let count = Arc::clone(&privileged_requests);
             tokio::spawn(async move {

@@ -7,7 +7,7 @@ use hive_dataset::backup::api::BackupEndpoint;
 use hive_dataset::import::ImportStatus;
 use hive_dataset::import::api::ImportEndpoint;
 use hive_dataset::restore::api::RestoreEndpoint;
-use hive_http::clients::ClientsEndpoint;
+use hive_http::admin::ClientsEndpoint;
 use hive_secrets::Keyring;
 use hive_status::Status;
 use hive_status::history::ChartHistory;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::unfold;
-use hive_http::serve::HttpContext;
-use hive_http::{HttpResponse, asks, streamed_response};
+use hive_http::response::{HttpResponse, admin_response, streamed_response};
+use hive_http::server::{HttpContext, redirect_to_node};
 use hive_redis::rdb::RdbChunk;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, HeaderValue, RETRY_AFTER};
@@ -49,12 +49,10 @@ impl BackupEndpoint {
         let _waiting = context.mark_waiting();
         match tokio::time::timeout(FIRST_BYTE_TIMEOUT, reply_rx).await {
             Ok(Ok(BackupLookup::Local(download))) => download_response(context, download, permit),
-            Ok(Ok(BackupLookup::Redirect(ip))) => {
-                hive_http::redirect_to_node(context, ip, BACKUP_PATH)
-            }
+            Ok(Ok(BackupLookup::Redirect(ip))) => redirect_to_node(context, ip, BACKUP_PATH),
             Ok(Ok(BackupLookup::RetryLater(reason))) => retry_later_response(&reason),
             Ok(Ok(BackupLookup::Missing(reason))) => {
-                asks::admin_response(StatusCode::NOT_FOUND, "unfit", &reason)
+                admin_response(StatusCode::NOT_FOUND, "unfit", &reason)
             }
             Ok(Err(_)) => retry_later_response("this node is stopping"),
             Err(_) => retry_later_response("Redis has not begun to send a copy yet: try again"),
@@ -63,7 +61,7 @@ impl BackupEndpoint {
 }
 
 fn retry_later_response(reason: &str) -> HttpResponse {
-    let mut response = asks::admin_response(StatusCode::SERVICE_UNAVAILABLE, "conflict", reason);
+    let mut response = admin_response(StatusCode::SERVICE_UNAVAILABLE, "conflict", reason);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("5"));
     response
 }

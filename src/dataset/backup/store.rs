@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hive_redis::rdb::{RdbChunk, RdbWriter, TEMP_SUFFIX};
-use hive_status::dates::{format_compact_utc, parse_compact_utc};
+use hive_status::{format_compact_utc, parse_compact_utc};
 use tokio::sync::mpsc;
 
 const BACKUP_PREFIX: &str = "backup_";

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use hive_http::serve::HttpContext;
-use hive_http::{HttpResponse, asks, json_response, query_parameter};
+use hive_http::admin;
+use hive_http::response::{HttpResponse, json_response, refusal_response};
+use hive_http::server::{HttpContext, query_parameter, read_body};
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -44,20 +45,20 @@ impl ImportEndpoint {
             return json_response(StatusCode::OK, &status);
         }
         let query = request.uri().query().map(str::to_owned);
-        let requester = asks::requester(query.as_deref(), context.remote);
+        let requester = admin::requester(query.as_deref(), context.remote);
         let command = match parse_import_command(&path, query.as_deref(), request).await {
             Ok(command) => command,
-            Err((code, reason)) => return asks::refusal_response(code, &reason),
+            Err((code, reason)) => return refusal_response(code, &reason),
         };
         let (reply, reply_rx) = oneshot::channel();
         let import_request = ImportRequest { command, requester, reply };
         if self.requests.try_send(import_request).is_err() {
             let reason =
                 "this node is starting or stopping, or busy with another request: try again";
-            return asks::refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason);
+            return refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason);
         }
         let _waiting = context.mark_waiting();
-        asks::routed_response(
+        admin::routed_response(
             reply_rx.await.ok(),
             context,
             &format!("{path}?{}", query.unwrap_or_default()),
@@ -86,7 +87,7 @@ async fn parse_import_command(
             }
         }
         _ => {
-            let body = asks::read_body(request, MAX_IMPORT_BODY_BYTES).await?;
+            let body = read_body(request, MAX_IMPORT_BODY_BYTES).await?;
             let command =
                 match path == WATCH_PATH {
                     true => serde_json::from_slice(&body)

@@ -4,8 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_http::RoutedReply;
-use hive_status::requester::Requester;
+use hive_status::admin::{Requester, RoutedReply};
 use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;

@@ -14,9 +14,8 @@ use std::time::Duration;
 
 pub use connection::OldServerAddress;
 use hive_election::{AdminRequest, AdminResult, ReplicationInfo};
-use hive_http::{AdminError, AdminReply, RoutedReply};
+use hive_status::admin::{AdminError, AdminReply, Requester, RoutedReply};
 use hive_status::problem::Problem;
-use hive_status::requester::Requester;
 use hive_status::{Status, timestamp_now};
 pub use messages::{
     ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport, WatchCutover,

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_http::serve::HttpContext;
-use hive_http::{HttpResponse, asks, query_parameter};
+use hive_http::admin;
+use hive_http::response::{HttpResponse, refusal_response};
+use hive_http::server::{HttpContext, query_parameter};
 use hive_redis::rdb::RdbChunk;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -43,15 +44,12 @@ impl RestoreEndpoint {
         let query = request.uri().query().map(str::to_owned);
         let query = query.as_deref();
         let Some(hive) = query_parameter(query, "hive") else {
-            return asks::refusal_response(
-                StatusCode::BAD_REQUEST,
-                "name the hive: /restore?hive=NAME",
-            );
+            return refusal_response(StatusCode::BAD_REQUEST, "name the hive: /restore?hive=NAME");
         };
         let file = query_parameter(query, "file").unwrap_or("a file".into());
         let file = file.chars().filter(|c| !c.is_control()).take(MAX_FILE_NAME_CHARS).collect();
         let permit = self.permit.try_acquire();
-        let requester = asks::requester(query, context.remote);
+        let requester = admin::requester(query, context.remote);
         let (start_upload, mut start_rx) = oneshot::channel();
         let (reply, mut result) = oneshot::channel();
         let discard = query_parameter(query, "discard").as_deref() == Some("yes");
@@ -66,7 +64,7 @@ impl RestoreEndpoint {
         if permit.is_err() || self.requests.try_send(restore_request).is_err() {
             let reason =
                 "this node is starting or stopping, or restores another file: try again later";
-            return asks::refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason);
+            return refusal_response(StatusCode::SERVICE_UNAVAILABLE, reason);
         }
         let mut progress = interval(PROGRESS_INTERVAL);
         let forwarding = async {
@@ -84,7 +82,7 @@ impl RestoreEndpoint {
                 _ = progress.tick() => context.mark_progress(),
             }
         };
-        asks::routed_response(
+        admin::routed_response(
             result.ok(),
             context,
             &format!("{RESTORE_PATH}?{}", query.unwrap_or_default()),

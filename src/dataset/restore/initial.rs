@@ -7,10 +7,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, InitialData};
-use hive_http::{AdminReply, client};
+use hive_http::client;
 use hive_redis::rdb::{MAX_METADATA_BYTES, RdbMetadata};
+use hive_status::admin::{AdminReply, Requester};
 use hive_status::problem::{Code, Problem};
-use hive_status::requester::Requester;
 use hive_status::{RedisStatus, ReportedCopyState, ReportedRole, RestoreFromStatus, Status};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

@@ -9,12 +9,11 @@ pub(crate) mod initial;
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult, HexId, RedisAddr, ReplId};
-use hive_http::{AdminReply, RoutedReply};
 use hive_redis::rdb::{
     self, ForwardRdbError, MAX_METADATA_BYTES, RdbChunk, RdbMetadata, RdbVersion, forward_validated,
 };
 use hive_redis::{LocalRedisStatus, MemoryInfo};
-use hive_status::requester::Requester;
+use hive_status::admin::{AdminReply, Requester, RoutedReply};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

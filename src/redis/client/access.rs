@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use hive_secrets::reading::{RELOAD_INTERVAL, reload_periodically};
+use hive_secrets::{RELOAD_INTERVAL, reload_periodically};
 use hive_status::problem::{Code, Problem};
 use secrecy::{ExposeSecret, SecretString};
 use subtle::{Choice, ConstantTimeEq};

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, io};
 
 use hive_secrets::text::{BYTE_ORDER_MARK, DecodedText, numbered_lines};
-use hive_status::dates::parse_compact_utc;
+use hive_status::parse_compact_utc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use hive_election::{RedisOrder, RedisRole, ReplId};
-use hive_status::dates::{format_compact_utc, parse_compact_utc};
 use hive_status::problem::{Code, Problem};
+use hive_status::{format_compact_utc, parse_compact_utc};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};

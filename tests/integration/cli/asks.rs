@@ -16,7 +16,7 @@ fn serve_admin_request(
     text: &'static str,
 ) -> (HttpServer, watch::Sender<Arc<Status>>, tokio::task::JoinHandle<(AdminRequest, String)>) {
     let (status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
-    let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(1);
+    let (admin_tx, mut admin_rx) = mpsc::channel::<hive_status::admin::AdminCall>(1);
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(
         LOCALHOST,
@@ -27,7 +27,7 @@ fn serve_admin_request(
     )
     .expect("a free port");
     let responder = tokio::spawn(async move {
-        let hive_http::AdminCall { request, requester, reply } =
+        let hive_status::admin::AdminCall { request, requester, reply } =
             admin_rx.recv().await.expect("a question");
         let text = text.to_owned();
         let result = if outcome == AdminResult::Done { Ok(text) } else { Err((outcome, text)) };
@@ -94,7 +94,7 @@ async fn an_unreachable_node_and_bad_arguments_have_their_exit_codes() {
 #[tokio::test]
 async fn a_switchover_shows_its_progress() {
     let (status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
-    let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(1);
+    let (admin_tx, mut admin_rx) = mpsc::channel::<hive_status::admin::AdminCall>(1);
     let keyring = Keyring::fixed(Secrets::default());
     let http = redis_hive::node::api::start(
         LOCALHOST,
@@ -117,7 +117,7 @@ async fn a_switchover_shows_its_progress() {
             return;
         }
     };
-    let hive_http::AdminCall { reply, .. } = admin_rx.recv().await.expect("a question");
+    let hive_status::admin::AdminCall { reply, .. } = admin_rx.recv().await.expect("a question");
     wait_for_line("waiting for the leader, 10.0.0.1").await;
     let change = "the master moves to 10.0.0.3:6390: waiting for its offset";
     status_tx.send_modify(|status| Arc::make_mut(status).change = change.to_owned());
@@ -167,7 +167,7 @@ fn write_a_long_journal(journal: &Journal) {
 #[tokio::test]
 async fn a_switchover_is_found_at_the_end_of_a_long_journal() {
     let (status_tx, status_rx) = watch::channel(Arc::new(follower_status()));
-    let (admin_tx, mut admin_rx) = mpsc::channel::<hive_http::AdminCall>(1);
+    let (admin_tx, mut admin_rx) = mpsc::channel::<hive_status::admin::AdminCall>(1);
     let sources = status_only_sources(status_rx);
     write_a_long_journal(&sources.journal);
     let keyring = Keyring::fixed(Secrets::default());
@@ -175,7 +175,8 @@ async fn a_switchover_is_found_at_the_end_of_a_long_journal() {
         .expect("a free port");
     let addr = http.addr.to_string();
     let responder = tokio::spawn(async move {
-        let hive_http::AdminCall { reply, .. } = admin_rx.recv().await.expect("a question");
+        let hive_status::admin::AdminCall { reply, .. } =
+            admin_rx.recv().await.expect("a question");
         status_tx.send_modify(|status| Arc::make_mut(status).epoch = 8);
         let text = "10.0.0.3 leads".to_owned();
         reply.send(Ok(text)).expect("somebody waits");

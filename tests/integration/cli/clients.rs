@@ -1,8 +1,7 @@
 //! `redis-hive clients`.
 
-use hive_http::clients::{
-    ClientListEntry, ClientListRequest, ClientsEndpoint, ClientsSnapshot, UserClientCount,
-};
+use hive_http::admin::ClientsEndpoint;
+use hive_status::admin::{ClientListEntry, ClientListRequest, ClientsSnapshot, UserClientCount};
 use hive_test_support::settings::{follower_status, status_only_sources};
 use tokio::io::AsyncReadExt as _;
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult};
-use hive_http::HttpServer;
+use hive_http::server::HttpServer;
 use hive_secrets::{Keyring, Secrets};
 use hive_status::Status;
 use hive_test_support::ports::free_ports;

@@ -1,8 +1,8 @@
 //! `GET /clients`: who may see it, and its limit.
 
-use hive_http::clients::{
-    ClientList, ClientListEntry, ClientListRequest, ClientsEndpoint, ClientsSnapshot,
-    UserClientCount,
+use hive_http::admin::ClientsEndpoint;
+use hive_status::admin::{
+    ClientList, ClientListEntry, ClientListRequest, ClientsSnapshot, UserClientCount,
 };
 use hive_test_support::browser::Browser;
 use hive_test_support::settings::{follower_status, status_only_sources};

@@ -18,12 +18,13 @@ use std::time::Duration;
 
 use hive_dataset::backup::BackupRequest;
 use hive_election::{AdminRequest, AdminResult};
-use hive_http::{AdminCall, AdminResponseBody, HttpServer, Liveness};
+use hive_http::server::HttpServer;
 use hive_secrets::{Keyring, Secrets};
+use hive_status::admin::{AdminCall, AdminResponseBody};
 use hive_status::history::ChartHistory;
 use hive_status::journal::Journal;
 use hive_status::metrics::MetricsSource;
-use hive_status::{ReportedRole, Status};
+use hive_status::{Liveness, ReportedRole, Status};
 use redis_hive::node::api::HttpSources;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

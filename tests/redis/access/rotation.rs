@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use hive_election::{RedisOrder, RedisState, Target};
 use hive_redis::client::{AccessSettings, PasswordSource, RedisAccess, TlsFiles};
 use hive_redis::{LocalRedisStatus, RedisSettings};
-use hive_secrets::reading::RELOAD_INTERVAL;
+use hive_secrets::RELOAD_INTERVAL;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, SERVER_NAME, cert_file_contents,
 };

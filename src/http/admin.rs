@@ -8,58 +8,25 @@ use std::time::Duration;
 use bytes::Bytes;
 use hive_election::{AdminRequest, AdminResult, MAX_PAUSE};
 use hive_status::Status;
-use hive_status::requester::Requester;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::{Body, Incoming};
-use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
+use hive_status::admin::{
+    AdminCall, ClientList, ClientListRequest, ClientsSnapshot, DEFAULT_CLIENT_LIMIT, Requester,
+    RoutedReply,
+};
+use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
 
-use crate::serve::HttpContext;
-use crate::{HttpResponse, query_parameter, redirect_to_node};
+use crate::response::{
+    HttpResponse, admin_response, build_response, refusal_response, reply_response, text_response,
+};
+use crate::server::{HttpContext, query_parameter, read_body, redirect_to_node};
 
 /// Time limit for the result.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time limit for the body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_SWITCHOVER_BODY_BYTES: usize = 4096;
-
-/// A request for the control loop.
-#[derive(Debug)]
-pub struct AdminCall {
-    /// The request.
-    pub request: AdminRequest,
-    /// The person or program behind it.
-    pub requester: Requester,
-    /// The channel for the result. It is closed when the client no longer waits.
-    pub reply: oneshot::Sender<AdminReply>,
-}
-
-/// Why a request was refused or failed: as a fixed word, and as a sentence.
-pub type AdminError = (AdminResult, String);
-
-/// The result of a request: what was done, as a sentence.
-pub type AdminReply = Result<String, AdminError>;
-
-/// The result of a request that another node may have to serve.
-#[derive(Debug)]
-pub enum RoutedReply {
-    /// The result of this node.
-    Local(AdminReply),
-    /// The node at this address has to serve it.
-    Redirect(IpAddr),
-}
-
-/// The body of every answer to these requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AdminResponseBody {
-    /// `done`, `conflict`, `unfit`, `failed`, or `refused` if the request was not allowed.
-    pub verdict: String,
-    /// The result as a sentence.
-    pub text: String,
-}
 
 /// The body of `POST /switchover`.
 #[derive(Default, Deserialize)]
@@ -153,31 +120,6 @@ fn parse_pause_duration(query: Option<&str>) -> Result<Option<Duration>, String>
     seconds.map(|seconds| Some(Duration::from_secs(seconds))).ok_or_else(invalid)
 }
 
-/// Reads a small body within the time limit. A body with a larger announced size is refused at
-/// once.
-pub async fn read_body(
-    request: Request<Incoming>,
-    max: usize,
-) -> Result<Bytes, (StatusCode, String)> {
-    let too_long = || {
-        let reason = format!("the body is longer than {max} bytes");
-        Err((StatusCode::PAYLOAD_TOO_LARGE, reason))
-    };
-    let body = request.into_body();
-    if body.size_hint().lower() > max as u64 {
-        return too_long();
-    }
-    let reading = Limited::new(body, max).collect();
-    match tokio::time::timeout(BODY_TIMEOUT, reading).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => too_long(),
-        Ok(Err(error)) => {
-            Err((StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}")))
-        }
-        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body did not come in time".to_owned())),
-    }
-}
-
 fn parse_switchover_body(body: &Bytes) -> Result<SwitchoverBody, String> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(SwitchoverBody::default());
@@ -199,36 +141,74 @@ pub fn routed_response(
     }
 }
 
-fn reply_response(reply: AdminReply) -> HttpResponse {
-    let (result, text) = reply.map_or_else(|error| error, |text| (AdminResult::Done, text));
-    let code = match result {
-        AdminResult::Done => StatusCode::OK,
-        AdminResult::Conflict => StatusCode::CONFLICT,
-        AdminResult::Ineligible => StatusCode::UNPROCESSABLE_ENTITY,
-        AdminResult::Failed => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    admin_response(code, result.as_str(), &text)
-}
-
-pub fn refusal_response(code: StatusCode, text: &str) -> HttpResponse {
-    let mut response = admin_response(code, "refused", text);
-    if code == StatusCode::UNAUTHORIZED {
-        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    }
-    response
-}
-
-pub fn admin_response(code: StatusCode, result: &str, text: &str) -> HttpResponse {
-    crate::json_response(
-        code,
-        &AdminResponseBody { verdict: result.to_owned(), text: text.to_owned() },
-    )
-}
-
 /// The requester that the query of a request from this address names.
 pub fn requester(query: Option<&str>, address: Option<IpAddr>) -> Requester {
     let text = |name| query_parameter(query, name).unwrap_or_default();
     Requester::new(&text("by"), &text("reason"), address)
+}
+
+// MERGED from src/http/clients.rs: `GET /clients`: the clients of this node's endpoints.
+//
+// The answer names applications by their addresses and users, so the request needs the same permission as a
+// switchover.
+
+/// The path of the request.
+pub const CLIENTS_PATH: &str = "/clients";
+const MAX_CLIENT_LIMIT: usize = 10_000;
+/// Number of users in an answer: those with the most clients.
+const MAX_LISTED_USERS: usize = 100;
+/// Time limit for the proxies.
+const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of clients that are encoded before other tasks get their turn.
+const ENCODE_BATCH: usize = 100;
+
+/// Where requests are sent. Without a receiver, there is no list.
+#[derive(Clone, Debug)]
+pub struct ClientsEndpoint(pub mpsc::Sender<ClientListRequest>);
+
+impl ClientsEndpoint {
+    /// Answers an allowed request to this node.
+    pub async fn handle(&self, node: IpAddr, query: Option<&str>) -> HttpResponse {
+        let limit =
+            query_parameter(query, "limit").map_or(Ok(DEFAULT_CLIENT_LIMIT), |limit| limit.parse());
+        let Some(limit) = limit.ok().filter(|limit| *limit <= MAX_CLIENT_LIMIT) else {
+            let reason = format!("limit must be a number from 0 to {MAX_CLIENT_LIMIT}\n");
+            return text_response(StatusCode::BAD_REQUEST, &reason);
+        };
+        let (reply, snapshot) = oneshot::channel();
+        let sent = self.0.try_send(ClientListRequest { limit, reply }).is_ok();
+        match tokio::time::timeout(CLIENT_LIST_TIMEOUT, snapshot).await {
+            Ok(Ok(snapshot)) if sent => client_list_response(node, snapshot).await,
+            _ => text_response(StatusCode::SERVICE_UNAVAILABLE, "the proxy is busy: try again\n"),
+        }
+    }
+}
+
+/// Encodes in steps, because the event loop of the node uses the same thread.
+async fn client_list_response(node: IpAddr, snapshot: ClientsSnapshot) -> HttpResponse {
+    let ClientsSnapshot { total, mut users, clients } = snapshot;
+    users.sort_by(|one, other| (other.clients, &one.user).cmp(&(one.clients, &other.user)));
+    users.truncate(MAX_LISTED_USERS);
+    let left_out = total.saturating_sub(clients.len() as u64);
+    let envelope = ClientList { node, total, left_out, users, clients: Vec::new() };
+    let Ok(mut body) = serde_json::to_vec(&envelope) else { return encoding_failed_response() };
+    // The list comes last, and is still empty.
+    body.truncate(body.len() - "]}".len());
+    for (index, client) in clients.iter().enumerate() {
+        body.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });
+        if serde_json::to_writer(&mut body, client).is_err() {
+            return encoding_failed_response();
+        }
+        if index % ENCODE_BATCH == ENCODE_BATCH - 1 {
+            yield_now().await;
+        }
+    }
+    body.extend_from_slice(b"]}\n");
+    build_response(StatusCode::OK, "application/json", body.into())
+}
+
+fn encoding_failed_response() -> HttpResponse {
+    text_response(StatusCode::INTERNAL_SERVER_ERROR, "the list cannot be encoded\n")
 }
 
 #[cfg(test)]

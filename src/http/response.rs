@@ -1,40 +1,23 @@
 //! Builds answers.
 
-use std::borrow::Cow;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt};
+use hive_election::AdminResult;
+use hive_status::admin::{AdminReply, AdminResponseBody};
+use hive_status::metrics::{MetricsPage, MetricsSource};
 use http_body_util::{Either, Full, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{
-    ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderValue,
+    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode};
-
-use crate::serve::HttpContext;
 
 /// An answer: a text, or pieces that come one after the other.
 pub type HttpResponse = Response<Either<Full<Bytes>, ChunkedBody>>;
 type ChunkedBody = StreamBody<BoxStream<'static, io::Result<Frame<Bytes>>>>;
-
-/// The first value of this name in a query, decoded; other parameters are ignored.
-pub fn query_parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
-    let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
-    let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
-    pairs.find(|(key, _)| key == name).map(|(_, value)| value)
-}
-
-/// Sends the client to another node. All nodes use the same port.
-pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpResponse {
-    let addr = SocketAddr::new(ip, context.local.map_or(6391, |local| local.port()));
-    let mut response = text_response(StatusCode::TEMPORARY_REDIRECT, &format!("ask {addr}\n"));
-    if let Ok(location) = HeaderValue::from_str(&format!("http://{addr}{path}")) {
-        response.headers_mut().insert(LOCATION, location);
-    }
-    response
-}
 
 pub fn probe_response(result: Result<(), String>) -> HttpResponse {
     match result {
@@ -98,4 +81,60 @@ pub fn streamed_response(
 
 pub fn not_found() -> HttpResponse {
     text_response(StatusCode::NOT_FOUND, "there is no such page\n")
+}
+
+pub(crate) fn reply_response(reply: AdminReply) -> HttpResponse {
+    let (result, text) = reply.map_or_else(|error| error, |text| (AdminResult::Done, text));
+    let code = match result {
+        AdminResult::Done => StatusCode::OK,
+        AdminResult::Conflict => StatusCode::CONFLICT,
+        AdminResult::Ineligible => StatusCode::UNPROCESSABLE_ENTITY,
+        AdminResult::Failed => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    admin_response(code, result.as_str(), &text)
+}
+
+pub fn refusal_response(code: StatusCode, text: &str) -> HttpResponse {
+    let mut response = admin_response(code, "refused", text);
+    if code == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+pub fn admin_response(code: StatusCode, result: &str, text: &str) -> HttpResponse {
+    json_response(code, &AdminResponseBody { verdict: result.to_owned(), text: text.to_owned() })
+}
+
+// MERGED from src/http/metrics.rs: `GET /metrics`: OpenMetrics if the client accepts it, otherwise the older text format.
+
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The metrics in the requested format.
+pub fn metrics_response(metrics: &impl MetricsSource, headers: &HeaderMap) -> HttpResponse {
+    let open_metrics = wants_open_metrics(headers);
+    let mut page = MetricsPage::new(open_metrics);
+    metrics.write(&mut page);
+    build_response(
+        StatusCode::OK,
+        if open_metrics { OPEN_METRICS_CONTENT_TYPE } else { PROMETHEUS_CONTENT_TYPE },
+        page.finish().into(),
+    )
+}
+
+/// Whether the client accepts OpenMetrics (`q=0` means that it does not).
+fn wants_open_metrics(headers: &HeaderMap) -> bool {
+    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepted.flat_map(|value| value.split(',')).any(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        let named = parts
+            .next()
+            .is_some_and(|name| name.eq_ignore_ascii_case("application/openmetrics-text"));
+        let refused = parts
+            .filter_map(|part| part.strip_prefix("q="))
+            .any(|q| q.trim().parse::<f32>().is_ok_and(|q| q <= 0.0));
+        named && !refused
+    })
 }

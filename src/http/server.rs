@@ -3,6 +3,7 @@
 //! Clients that send slowly, send nothing or never read are disconnected. However many there are,
 //! probes still get through, and memory stays bounded.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -15,16 +16,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hive_net::Listener;
-use hyper::Request;
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Body, Incoming};
+use hyper::header::{HeaderValue, LOCATION};
 use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
-use crate::HttpResponse;
+use crate::response::{HttpResponse, text_response};
 
 /// Time limit for the head of a request, and for the next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -189,6 +193,74 @@ async fn lingering_close(stream: &mut TcpStream) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The first value of this name in a query, decoded; other parameters are ignored.
+pub fn query_parameter<'a>(query: Option<&'a str>, name: &str) -> Option<Cow<'a, str>> {
+    let pairs = query.unwrap_or_default().split('&').filter(|pair| pair.contains('='));
+    let mut pairs = pairs.filter_map(|pair| form_urlencoded::parse(pair.as_bytes()).next());
+    pairs.find(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+/// Sends the client to another node. All nodes use the same port.
+pub fn redirect_to_node(context: &HttpContext, ip: IpAddr, path: &str) -> HttpResponse {
+    let addr = SocketAddr::new(ip, context.local.map_or(6391, |local| local.port()));
+    let mut response = text_response(StatusCode::TEMPORARY_REDIRECT, &format!("ask {addr}\n"));
+    if let Ok(location) = HeaderValue::from_str(&format!("http://{addr}{path}")) {
+        response.headers_mut().insert(LOCATION, location);
+    }
+    response
+}
+
+/// Time limit for the body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Reads a small body within the time limit. A body with a larger announced size is refused at
+/// once.
+pub async fn read_body(
+    request: Request<Incoming>,
+    max: usize,
+) -> Result<Bytes, (StatusCode, String)> {
+    let too_long = || {
+        let reason = format!("the body is longer than {max} bytes");
+        Err((StatusCode::PAYLOAD_TOO_LARGE, reason))
+    };
+    let body = request.into_body();
+    if body.size_hint().lower() > max as u64 {
+        return too_long();
+    }
+    let reading = Limited::new(body, max).collect();
+    match tokio::time::timeout(BODY_TIMEOUT, reading).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => too_long(),
+        Ok(Err(error)) => {
+            Err((StatusCode::BAD_REQUEST, format!("the body cannot be read: {error}")))
+        }
+        Err(_) => Err((StatusCode::REQUEST_TIMEOUT, "the body did not come in time".to_owned())),
+    }
+}
+
+/// Length of the accept queue.
+const BACKLOG: i32 = 1024;
+
+/// The running server. Dropping it closes the listener and all connections.
+#[derive(Debug)]
+pub struct HttpServer {
+    /// The address of the listener.
+    pub addr: SocketAddr,
+    _task: AbortOnDropHandle<()>,
+}
+
+/// Starts a server that gives every request to `site`. Requires a tokio runtime.
+///
+/// # Errors
+///
+/// The port is in use, or the address does not belong to this machine.
+pub fn listen(bind: IpAddr, port: u16, router: impl HttpHandler) -> std::io::Result<HttpServer> {
+    let listener = hive_net::open_listener(bind, port, BACKLOG)?;
+    let addr = listener.local_addr()?;
+    let task = tokio::spawn(accept_connections(Listener::new(listener, "http")?, router));
+    Ok(HttpServer { addr, _task: AbortOnDropHandle::new(task) })
 }
 
 #[cfg(test)]

@@ -15,9 +15,8 @@ use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderMap, ORIGIN};
 use tokio::time::Instant;
 
-use crate::HttpResponse;
-use crate::asks::refusal_response;
-use crate::serve::HttpContext;
+use crate::response::{HttpResponse, refusal_response};
+use crate::server::HttpContext;
 
 /// Minimum interval between log lines about requests without the secret.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
