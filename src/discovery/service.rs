@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hickory_proto::rr::RecordType;
+use hickory_resolver::proto::rr::RecordType;
 use hive_net::LogLimiter;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
