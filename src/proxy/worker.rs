@@ -32,7 +32,7 @@ use crate::scripts::ScriptCache;
 use crate::server::ListenerSet;
 use crate::session::{ClientIntake, Session, send_errors_and_close};
 use crate::splice::PipePool;
-use crate::sync::{MarkerTracker, UnconfirmedBytes};
+use crate::sync::{MarkerTracker, MarkerWait, UnconfirmedBytes};
 use crate::upstream::{UpstreamState, refresh_successors};
 use crate::{ProxySettings, protocol};
 
@@ -1143,6 +1143,13 @@ pub(crate) fn request_reader_eviction(workers: &[WorkerHandle], one_in: u32) {
 /// that count down to 1, each reader is selected at a different time.
 pub(crate) fn is_selected_for_eviction(random: &RandomState, task_id: u32, one_in: u32) -> bool {
     random.hash_one(task_id).is_multiple_of(u64::from(one_in.max(1)))
+}
+
+impl Worker {
+    /// Makes replies of this size, which arrived before `now`, wait for the next marker.
+    pub(crate) fn new_marker_wait(&self, now: Time, bytes: usize) -> MarkerWait {
+        MarkerWait::new(self.shared.markers.next_marker(), now, &self.unconfirmed_bytes, bytes)
+    }
 }
 
 #[cfg(test)]

@@ -1127,6 +1127,13 @@ impl ProtocolState {
     }
 }
 
+impl SessionState {
+    /// Whether exactly one request is outstanding, and it is a blocking command.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.protocol.is_blocked()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,9 +10,10 @@ use hive_election::Time;
 use tokio::net::TcpStream;
 
 use super::filter::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
+use super::master_change::{AttachedSession, poll_master_change, reconnect_or_cut};
 use super::{
-    ReconnectReason, Session, SessionEnd, WaitingSession, drain_upstream, filter, master_change,
-    pooled, update_hold_notification,
+    ReconnectReason, Session, SessionEnd, WaitingSession, drain_upstream, master_change, pooled,
+    update_hold_notification,
 };
 use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
 use crate::splice::SplicePipe;
@@ -119,9 +120,9 @@ impl RelayState {
         } else {
             SessionEnd::Reconnect(ReconnectReason::MasterChanged)
         } {
-            SessionEnd::Reconnect(ReconnectReason::MasterChanged) => self.poll_master_change(cx),
+            SessionEnd::Reconnect(ReconnectReason::MasterChanged) => poll_master_change(self, cx),
             SessionEnd::Reconnect(ReconnectReason::NotExecuted) => {
-                Poll::Ready(self.reconnect_or_cut(ReconnectReason::NotExecuted))
+                Poll::Ready(reconnect_or_cut(self, ReconnectReason::NotExecuted))
             }
             end => Poll::Ready(end),
         }
@@ -352,71 +353,6 @@ impl RelayState {
 }
 
 impl RelayState {
-    /// Why the session cannot continue on another master, if data is in transit.
-    pub(super) fn move_blocker(&self) -> Option<CloseReason> {
-        let reason = if self.requests.is_committed() || self.requests.done || self.replies.done {
-            CloseReason::HalfRequest
-        } else if !self.replies.is_all_released() {
-            CloseReason::Outstanding
-        } else {
-            return None;
-        };
-        // The session state may know a more specific reason.
-        Some(self.session.state.check_move(MasterChangeKind::Switchover).err().unwrap_or(reason))
-    }
-
-    pub(super) fn reconnect_or_cut(&self, reason: ReconnectReason) -> SessionEnd {
-        self.move_blocker().map_or(SessionEnd::Reconnect(reason), SessionEnd::Cut)
-    }
-
-    /// The route has changed. Data of the old master may have arrived without being inspected. In a
-    /// switchover it can state that requests were not executed. Any other data is a reply that the
-    /// client will not receive. Pending while the client still waits for replies that the next master confirms, or that the
-    /// old one owes.
-    pub(super) fn poll_master_change(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
-        if self.replies.ends_session() {
-            return Poll::Ready(SessionEnd::Cut(CloseReason::Outstanding));
-        }
-        let result = ready!(self.poll_late_replies(cx));
-        Poll::Ready(result.err().unwrap_or_else(|| self.leave_master()))
-    }
-
-    fn leave_master(&mut self) -> SessionEnd {
-        let blocker = self.session.state.check_move(MasterChangeKind::Switchover).err();
-        if let Some(reason @ (CloseReason::Blocked | CloseReason::Outstanding)) = blocker
-            && (reason == CloseReason::Blocked || self.session.state.may_be_retried())
-        {
-            let uninspected = self.take_uninspected_replies();
-            if self.session.state.accept_block_timeout(&uninspected) {
-                return self.reconnect_or_cut(ReconnectReason::NotExecuted);
-            }
-            let decision = filter::inspect_master_replies(
-                self.session.slot.worker(),
-                &mut self.session.state,
-                &uninspected,
-                true,
-            );
-            if decision.not_executed && decision.released == 0 {
-                return self.reconnect_or_cut(ReconnectReason::NotExecuted);
-            }
-            if !uninspected.is_empty() {
-                return SessionEnd::Cut(reason);
-            }
-        }
-        self.reconnect_or_cut(ReconnectReason::MasterChanged)
-    }
-
-    /// Takes data of the master that was not inspected.
-    fn take_uninspected_replies(&mut self) -> Vec<u8> {
-        let (mut released, released_len) = self.replies.take();
-        let mut uninspected = released.split_off(released_len);
-        self.replies.put_back(released, released_len, None);
-        let mut buffer = self.session.worker().buffer.borrow_mut();
-        let received = socket::recv_now(&self.upstream, &mut buffer).unwrap_or(0);
-        uninspected.extend_from_slice(buffer.get(..received).unwrap_or_default());
-        uninspected
-    }
-
     /// The session, and its connection to the master.
     pub(super) fn into_waiting(mut self, reason: ReconnectReason) -> (WaitingSession, TcpStream) {
         let waiting = WaitingSession {
@@ -431,67 +367,6 @@ impl RelayState {
 }
 
 impl RelayState {
-    /// Passes on the replies that wait for copies. Then what the old master still owes, if the next one has all that it had.
-    pub(super) fn poll_late_replies(&mut self, cx: &mut Context<'_>) -> LateReplyPoll {
-        ready!(self.poll_unconfirmed_replies())?;
-        let worker = self.session.worker().clone();
-        let is_lossless = worker.shared().routes.is_lossless_since(self.generation);
-        if !is_lossless || self.requests.is_committed() {
-            return LATE_REPLIES_DONE;
-        }
-        let mut has_uninspected = !self.replies.is_all_released();
-        while self.expects_late_replies() {
-            if std::mem::take(&mut has_uninspected) {
-                ready!(self.forward_late_replies())?;
-                continue;
-            }
-            if self.replies.has_released() {
-                // The client reads slowly.
-                if self.session.client.poll_write_ready(cx).is_pending() {
-                    return self.wait_for_late_replies();
-                }
-                self.flush_replies()?;
-                continue;
-            }
-            match self.upstream.poll_read_ready(cx) {
-                Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(_)) => return LATE_REPLIES_DONE,
-                Poll::Pending => return self.wait_for_late_replies(),
-            }
-            let mut buffer = worker.buffer.borrow_mut();
-            match socket::recv(&self.upstream, &mut buffer) {
-                Ok(0) => return LATE_REPLIES_DONE,
-                Ok(received) => {
-                    let (mut bytes, _) = self.replies.take();
-                    bytes.extend_from_slice(&buffer[..received]);
-                    self.replies.put_back(bytes, 0, None);
-                    has_uninspected = true;
-                }
-                Err(error) if socket::is_retryable(&error) => {}
-                Err(_) => return LATE_REPLIES_DONE,
-            }
-        }
-        LATE_REPLIES_DONE
-    }
-
-    /// Passes on what was received, when enough copies have what it shows.
-    fn forward_late_replies(&mut self) -> LateReplyPoll {
-        let worker = self.session.worker().clone();
-        let (shared, now) = (worker.shared(), worker.now());
-        if !shared.routes.stamp().syncs_replicas() {
-            return Poll::Ready(self.release_replies(now));
-        }
-        let (bytes, released) = self.replies.take();
-        let marker_wait = MarkerWait::new(
-            shared.markers.next_marker(),
-            now,
-            &worker.unconfirmed_bytes,
-            bytes.len(),
-        );
-        self.replies.put_back(bytes, released, Some(marker_wait));
-        self.poll_unconfirmed_replies()
-    }
-
     /// Whether replies are outstanding, and the session may continue elsewhere when they have come.
     fn expects_late_replies(&self) -> bool {
         let movable = self.session.state.check_move(MasterChangeKind::Switchover);
@@ -502,7 +377,7 @@ impl RelayState {
             )
     }
 
-    fn wait_for_late_replies(&self) -> LateReplyPoll {
+    fn wait_for_late_replies(&self) -> Poll<Result<bool, SessionEnd>> {
         let slot = &self.session.slot;
         // The first call also forgets what an earlier session has left in this slot.
         let timed_out = slot.set_flag(TaskFlag::LateReplyTimeout, false);
@@ -515,62 +390,11 @@ impl RelayState {
     }
 }
 
-/// What becomes of replies of an old master. Pending while they wait for the next master, or for its copies. An error
-/// ends the session.
-pub(super) type LateReplyPoll = Poll<Result<(), SessionEnd>>;
-
-/// No replies wait any longer.
-pub(super) const LATE_REPLIES_DONE: LateReplyPoll = Poll::Ready(Ok(()));
-
 impl RelayState {
     /// Whether there is a request of the client that was not sent, and no reply is outstanding.
     pub(super) fn has_only_unsent_requests(&self) -> bool {
         let client_has_data = || matches!(socket::peek_now(&self.session.client), Ok(1..));
         self.is_idle() && (!self.requests.is_empty() || client_has_data())
-    }
-
-    /// They go out when the copies of the next master have what they show. Otherwise the client gets errors.
-    pub(super) fn poll_unconfirmed_replies(&mut self) -> LateReplyPoll {
-        let Some((marker, since)) = self.replies.awaited_marker() else { return LATE_REPLIES_DONE };
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
-        Poll::Ready(match ready!(filter.poll_confirmed_by_successor(marker, since)) {
-            true => self.release_replies(since),
-            false if filter.may_leak_messages(&self.session.state) => {
-                Err(SessionEnd::Cut(CloseReason::Subscribed))
-            }
-            false => match self.replies.take_unconfirmed(&mut self.session.state) {
-                Some(errors) => Err(self.send_unconfirmed_errors(&errors)),
-                None => Ok(()),
-            },
-        })
-    }
-
-    /// Releases replies of an old master that came before this time, and sends what the client takes at once.
-    pub(super) fn release_replies(&mut self, since: Time) -> Result<(), SessionEnd> {
-        let (mut bytes, already_released) = self.replies.take();
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
-        // The old master may have refused requests that the next one can execute.
-        let permit = ForwardPermit { now: since, held: true, sync_replicas: true };
-        let decision = filter.inspect_and_measure(
-            &mut self.session.state,
-            &bytes[already_released..],
-            &permit,
-        );
-        let released = already_released + decision.released;
-        if decision.end.is_some() {
-            bytes.truncate(released);
-        }
-        self.session.last_reply_at = self.session.last_reply_at.max(since);
-        self.replies.put_back(bytes, released, None);
-        self.flush_replies()?;
-        match decision.end {
-            None => Ok(()),
-            Some(SessionEnd::Reconnect(reason)) => Err(self.reconnect_or_cut(reason)),
-            Some(_) if self.replies.has_released() => {
-                Err(SessionEnd::Cut(CloseReason::Outstanding))
-            }
-            Some(end) => Err(end),
-        }
     }
 
     /// Sends released replies, as far as the client takes them now. Fails if the client is gone.
@@ -581,20 +405,6 @@ impl RelayState {
         self.session.worker().counters().bytes_down.add(sent as u64);
         self.replies.put_back(bytes.split_off(sent), released - sent, None);
         Ok(())
-    }
-
-    /// The next master may lack what the replies show. The client gets errors instead, so that it does not
-    /// send the same again, and continues if it may.
-    fn send_unconfirmed_errors(&mut self, errors: &[u8]) -> SessionEnd {
-        let sent = socket::send(&self.session.client, errors).unwrap_or(0);
-        self.session.worker().counters().bytes_down.add(sent as u64);
-        if sent < errors.len() {
-            return SessionEnd::Cut(CloseReason::Outstanding);
-        }
-        match self.session.end_after_unconfirmed(self.generation) {
-            SessionEnd::Reconnect(reason) => self.reconnect_or_cut(reason),
-            end => end,
-        }
     }
 }
 
@@ -929,12 +739,6 @@ impl Flow {
         Poll::Ready(Ok(0))
     }
 
-    /// The marker that the replies here wait for, and a time after they came.
-    pub(super) fn awaited_marker(&self) -> Option<(u64, Time)> {
-        let marker_wait = self.buffered.as_ref()?.marker_wait.as_ref()?;
-        Some((marker_wait.marker, marker_wait.since))
-    }
-
     /// Takes replies that wait for copies, if all that is outstanding is here.
     pub(super) fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
         let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
@@ -1033,6 +837,128 @@ impl Flow {
         } else {
             buffered.bytes.shrink_to_fit();
         }
+    }
+}
+
+impl AttachedSession for RelayState {
+    fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    fn poll_stop_forwarding(&self) -> Poll<Result<(), SessionEnd>> {
+        let cut = SessionEnd::Cut(CloseReason::Outstanding);
+        Poll::Ready(if self.replies.ends_session() { Err(cut) } else { Ok(()) })
+    }
+
+    fn poll_late_replies(
+        &mut self,
+        cx: &mut Context<'_>,
+        needs_more: bool,
+    ) -> Poll<Result<bool, SessionEnd>> {
+        if self.requests.is_committed() || !self.expects_late_replies() {
+            return Poll::Ready(Ok(false));
+        }
+        if !needs_more && !self.replies.is_all_released() {
+            return Poll::Ready(Ok(true));
+        }
+        while self.replies.has_released() {
+            // The client reads slowly.
+            if self.session.client.poll_write_ready(cx).is_pending() {
+                return self.wait_for_late_replies();
+            }
+            self.flush_replies()?;
+        }
+        loop {
+            match self.upstream.poll_read_ready(cx) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(_)) => return Poll::Ready(Ok(false)),
+                Poll::Pending => return self.wait_for_late_replies(),
+            }
+            let mut buffer = self.session.worker().buffer.borrow_mut();
+            match socket::recv(&self.upstream, &mut buffer) {
+                Ok(received @ 1..) => {
+                    let (mut bytes, _) = self.replies.take();
+                    bytes.extend_from_slice(&buffer[..received]);
+                    self.replies.put_back(bytes, 0, None);
+                    return Poll::Ready(Ok(true));
+                }
+                Err(error) if socket::is_retryable(&error) => {}
+                _ => return Poll::Ready(Ok(false)),
+            }
+        }
+    }
+
+    fn marker_wait(&self) -> Option<&MarkerWait> {
+        self.replies.buffered.as_ref()?.marker_wait.as_ref()
+    }
+
+    fn start_marker_wait(&mut self, now: Time) {
+        let (bytes, released) = self.replies.take();
+        let marker_wait = self.session.worker().new_marker_wait(now, bytes.len());
+        self.replies.put_back(bytes, released, Some(marker_wait));
+    }
+
+    fn release_replies(&mut self, permit: &ForwardPermit) -> Result<(), SessionEnd> {
+        let (mut bytes, already_released) = self.replies.take();
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let decision =
+            filter.inspect_and_measure(&mut self.session.state, &bytes[already_released..], permit);
+        let released = already_released + decision.released;
+        if decision.end.is_some() {
+            bytes.truncate(released);
+        }
+        self.session.last_reply_at = self.session.last_reply_at.max(permit.now);
+        self.replies.put_back(bytes, released, None);
+        self.flush_replies()?;
+        match decision.end {
+            None => Ok(()),
+            Some(SessionEnd::Reconnect(reason)) => Err(reconnect_or_cut(self, reason)),
+            Some(_) if self.replies.has_released() => {
+                Err(SessionEnd::Cut(CloseReason::Outstanding))
+            }
+            Some(end) => Err(end),
+        }
+    }
+
+    fn fail_unconfirmed_replies(&mut self) -> Result<bool, SessionEnd> {
+        let Some(errors) = self.replies.take_unconfirmed(&mut self.session.state) else {
+            return Ok(false);
+        };
+        let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
+        self.session.worker().counters().bytes_down.add(sent as u64);
+        if sent < errors.len() { Err(SessionEnd::Cut(CloseReason::Outstanding)) } else { Ok(true) }
+    }
+
+    fn take_undeliverable_replies(&mut self) -> Option<Vec<u8>> {
+        // Another read is only worth its system call if a refusal could save the session.
+        match self.session.state.check_move(MasterChangeKind::Switchover) {
+            Err(CloseReason::Blocked) => {}
+            Err(CloseReason::Outstanding) if self.session.state.may_be_retried() => {}
+            _ => return None,
+        }
+        let (mut released, released_len) = self.replies.take();
+        let mut uninspected = released.split_off(released_len);
+        self.replies.put_back(released, released_len, None);
+        let mut buffer = self.session.worker().buffer.borrow_mut();
+        let received = socket::recv_now(&self.upstream, &mut buffer).unwrap_or(0);
+        uninspected.extend_from_slice(buffer.get(..received).unwrap_or_default());
+        Some(uninspected)
+    }
+
+    fn move_blocker(&self) -> Option<CloseReason> {
+        let reason = if self.requests.is_committed() || self.requests.done || self.replies.done {
+            CloseReason::HalfRequest
+        } else if !self.replies.is_all_released() {
+            CloseReason::Outstanding
+        } else {
+            return None;
+        };
+        // The session state may know a more specific reason.
+        Some(self.session.state.check_move(MasterChangeKind::Switchover).err().unwrap_or(reason))
     }
 }
 

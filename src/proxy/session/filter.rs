@@ -136,14 +136,8 @@ impl<'a> ForwardFilter<'a> {
         if !must_wait || !state.needs_confirmation(shared.settings.sync_reads) {
             return Poll::Ready(true);
         }
-        let marker_wait = marker_wait.get_or_insert_with(|| {
-            MarkerWait::new(
-                shared.markers.next_marker(),
-                now,
-                &self.worker.unconfirmed_bytes,
-                bytes,
-            )
-        });
+        let marker_wait =
+            marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, bytes));
         if self.worker.check_marker(self.task_id, marker_wait.marker) {
             // Otherwise those of a later master may have confirmed it.
             if shared.routes.stamp().generation() == self.generation {
@@ -154,26 +148,6 @@ impl<'a> ForwardFilter<'a> {
             return Poll::Ready(false);
         }
         Poll::Pending
-    }
-
-    /// The same for replies of an old master: they had to wait for this marker, and came before this time. After a
-    /// switchover the next master has the data that they report. So they go out when enough copies of its data have that too;
-    /// `false`: the client gets errors instead.
-    pub(super) fn poll_confirmed_by_successor(&self, marker: u64, since: Time) -> Poll<bool> {
-        let shared = self.worker.shared();
-        let confirmed = !shared.routes.stamp().syncs_replicas()
-            || self.worker.check_marker(self.task_id, marker);
-        // The route is read after that, so that a later master cannot have confirmed it.
-        let has_data = shared.routes.has_data_before(self.generation, since);
-        let timed_out = self.worker.now().since(since) >= shared.settings.hold_timeout;
-        match has_data {
-            Some(true) if confirmed => Poll::Ready(true),
-            Some(true) | None if !timed_out => {
-                self.worker.schedule_recheck(self.task_id);
-                Poll::Pending
-            }
-            _ => Poll::Ready(false),
-        }
     }
 
     /// Whether there may be messages among unconfirmed data. With `--sync-reads` the client must not get them, and no

@@ -1,27 +1,37 @@
-//! A session between two masters: its client waits, and continues if it cannot notice the change.
+//! What happens to a session when the master changes, in both pool modes.
 //!
-//! The connection to the new master is only opened when the session needs it. So a change of master
-//! costs idle sessions nothing, and the new master does not receive all connections at once. The
-//! route may change again in the meantime. Every change is checked, and a session that may not
-//! continue is closed at once, not at its next request.
+//! 1. [`poll_master_change`]: the session leaves the old master. The last replies of that master
+//!    are delivered if the next master has the data that they show, and requests that it refused
+//!    are taken back. If any other reply is missing, the client is closed.
+//! 2. The pool mode releases the upstream connection: a dedicated one is reset, and a pooled one
+//!    closes by itself.
+//! 3. [`move_session`]: the client waits without a master, and continues on the next one if it
+//!    cannot notice the change (docs/endpoints.md, "Sessions").
+//!
+//! The connection to the next master is only opened when the client sends a request. So idle
+//! sessions cost nothing, and the new master does not receive all connections at once. The route
+//! may change again in the meantime. Every change is checked, and a session that may not continue
+//! is closed at once, not at its next request.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use hive_election::Route;
+use hive_election::{Route, Time};
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::filter::{Direction, ForwardFilter, ForwardPermit, inspect_master_replies};
 use super::{
-    CLIENT_GONE, ClientHold, ConnectFailure, NoMasterReason, ReconnectReason, SessionEnd,
-    WaitingSession, connect_or_hold, notify_hold_ended,
+    CLIENT_GONE, ClientHold, ClientSlot, ConnectFailure, NoMasterReason, ReconnectReason, Session,
+    SessionEnd, WaitingSession, connect_or_hold, notify_hold_ended,
 };
 use crate::protocol::{CloseReason, MasterChangeKind, RetryAction};
 use crate::socket;
+use crate::sync::MarkerWait;
 use crate::upstream::{Upstream, UpstreamError, UpstreamMaster};
 use crate::worker::{RouteSnapshot, Worker, list_while_waiting};
 
@@ -31,6 +41,185 @@ use crate::worker::{RouteSnapshot, Worker, list_while_waiting};
 const ROUTE_CHANGE_GRACE: Duration = Duration::from_millis(50);
 /// Pause before the next try, if the master serves no new connection.
 const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A session with an upstream connection, dedicated or pooled. The pool modes keep replies in
+/// different buffers, and these methods give [`poll_master_change`] access to them.
+///
+/// An `Err` always means that the session leaves its connection at once, with that end.
+pub(super) trait AttachedSession {
+    fn session(&mut self) -> &mut Session;
+
+    /// The generation of the master to which the connection leads.
+    fn generation(&self) -> u64;
+
+    /// Pending while another task still reads replies for this session. Fails if the session had
+    /// reached its end before the master changed.
+    fn poll_stop_forwarding(&self) -> Poll<Result<(), SessionEnd>>;
+
+    /// Waits until the buffer has replies of the old master that were not inspected yet. Returns
+    /// `false` if no more will come. With `needs_more`, the rest that
+    /// [`Self::release_replies`] left in the buffer does not count.
+    fn poll_late_replies(
+        &mut self,
+        cx: &mut Context<'_>,
+        needs_more: bool,
+    ) -> Poll<Result<bool, SessionEnd>>;
+
+    /// The marker for which the buffered replies wait (`--sync-replicas`).
+    fn marker_wait(&self) -> Option<&MarkerWait>;
+
+    /// Makes the buffered replies wait for the next marker.
+    fn start_marker_wait(&mut self, now: Time);
+
+    /// Inspects the buffered replies, and sends as much as the client accepts now.
+    fn release_replies(&mut self, permit: &ForwardPermit) -> Result<(), SessionEnd>;
+
+    /// Drops the buffered replies and sends `-UNCONFIRMED` errors in their place. Returns `false`,
+    /// and sends nothing, if further replies are outstanding.
+    fn fail_unconfirmed_replies(&mut self) -> Result<bool, SessionEnd>;
+
+    /// Takes the last data of the old master, which the client must not receive. `None` if that
+    /// data cannot change what happens to the session.
+    fn take_undeliverable_replies(&mut self) -> Option<Vec<u8>>;
+
+    /// Why the session cannot leave its connection now, because data is in transit on it.
+    fn move_blocker(&self) -> Option<CloseReason>;
+}
+
+/// Decides how a session ends on a master that was replaced. Pending while its client waits for
+/// late replies of that master, or for the replicas of the next master to confirm them.
+#[cold]
+pub(super) fn poll_master_change(
+    attached: &mut impl AttachedSession,
+    cx: &mut Context<'_>,
+) -> Poll<SessionEnd> {
+    let delivered = ready!(poll_deliver_last_replies(attached, cx));
+    Poll::Ready(delivered.err().unwrap_or_else(|| leave_master(attached)))
+}
+
+/// Lets the session continue on another connection, unless data is in transit on this one.
+pub(super) fn reconnect_or_cut(
+    attached: &impl AttachedSession,
+    reason: ReconnectReason,
+) -> SessionEnd {
+    attached.move_blocker().map_or(SessionEnd::Reconnect(reason), SessionEnd::Cut)
+}
+
+/// Delivers the replies that already wait for a marker. If the next master has all data of the old
+/// one, also delivers the replies that are still outstanding: a switchover waits only 50 ms for
+/// them (ELECTION 6.2), and on a busy machine some come later.
+fn poll_deliver_last_replies(
+    attached: &mut impl AttachedSession,
+    cx: &mut Context<'_>,
+) -> Poll<Result<(), SessionEnd>> {
+    ready!(attached.poll_stop_forwarding())?;
+    ready!(poll_unconfirmed_replies(attached))?;
+    let worker = attached.session().worker().clone();
+    let routes = &worker.shared().routes;
+    if !routes.is_lossless_since(attached.generation()) {
+        return Poll::Ready(Ok(()));
+    }
+    let mut needs_more = false;
+    while ready!(attached.poll_late_replies(cx, needs_more))? {
+        if routes.stamp().syncs_replicas() {
+            attached.start_marker_wait(worker.now());
+            ready!(poll_unconfirmed_replies(attached))?;
+        } else {
+            release_last_replies(attached, worker.now())?;
+        }
+        needs_more = true;
+    }
+    Poll::Ready(Ok(()))
+}
+
+/// Handles replies of the old master that wait for a marker. They are delivered when enough
+/// replicas of the next master have the data that they show. Otherwise the client gets errors
+/// instead, so that it does not take the writes for durable.
+fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<(), SessionEnd>> {
+    let Some(&MarkerWait { marker, since, .. }) = attached.marker_wait() else {
+        return Poll::Ready(Ok(()));
+    };
+    let (generation, session) = (attached.generation(), attached.session());
+    if ready!(poll_confirmed_by_successor(&session.slot, generation, marker, since)) {
+        return Poll::Ready(release_last_replies(attached, since));
+    }
+    let filter = ForwardFilter::new(&session.slot, generation, Direction::Replies);
+    if filter.may_leak_messages(&session.state) {
+        return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Subscribed)));
+    }
+    if !attached.fail_unconfirmed_replies()? {
+        return Poll::Ready(Ok(()));
+    }
+    // The next master may lack the unconfirmed writes, so the rules of a failover apply.
+    let session = attached.session();
+    let shared = session.worker().shared();
+    let may_move = shared.settings.move_sessions
+        && shared.routes.check_move(generation, session.last_reply_at).is_ok()
+        && session.state.check_move(MasterChangeKind::Failover).is_ok();
+    Poll::Ready(Err(if may_move {
+        reconnect_or_cut(attached, ReconnectReason::MasterChanged)
+    } else {
+        // `Cut` would reset the connection, and the reset could overtake the errors.
+        SessionEnd::Drained
+    }))
+}
+
+/// Whether the next master and enough of its replicas have the data that the master of
+/// `generation` reported before `since`. `false` if the next master lacks it, or after
+/// `--hold-timeout`.
+fn poll_confirmed_by_successor(
+    slot: &ClientSlot,
+    generation: u64,
+    marker: u64,
+    since: Time,
+) -> Poll<bool> {
+    let worker = slot.worker();
+    let shared = worker.shared();
+    let confirmed =
+        !shared.routes.stamp().syncs_replicas() || worker.check_marker(slot.task_id(), marker);
+    // The route is read after the marker. Otherwise a still later master, which lacks the data,
+    // could have confirmed the marker in between.
+    let has_data = shared.routes.has_data_before(generation, since);
+    let timed_out = worker.now().since(since) >= shared.settings.hold_timeout;
+    match has_data {
+        Some(true) if confirmed => Poll::Ready(true),
+        Some(true) | None if !timed_out => {
+            worker.schedule_recheck(slot.task_id());
+            Poll::Pending
+        }
+        _ => Poll::Ready(false),
+    }
+}
+
+/// Delivers the buffered replies of the old master, which arrived before `received_at`.
+fn release_last_replies(
+    attached: &mut impl AttachedSession,
+    received_at: Time,
+) -> Result<(), SessionEnd> {
+    // `held` takes back requests that the old master refused, so that the next one executes them.
+    attached.release_replies(&ForwardPermit { now: received_at, held: true, sync_replicas: false })
+}
+
+/// Looks at the data of the old master that cannot be delivered. If it only states that the
+/// outstanding requests were not executed, they are sent to the next master. Any other reply is
+/// lost, and the session with it.
+fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
+    if let Some(replies) = attached.take_undeliverable_replies() {
+        let Session { slot, state, .. } = attached.session();
+        let lost = if state.is_blocked() { CloseReason::Blocked } else { CloseReason::Outstanding };
+        let not_executed = state.accept_block_timeout(&replies) || {
+            let decision = inspect_master_replies(slot.worker(), state, &replies, true);
+            decision.not_executed && decision.released == 0
+        };
+        if not_executed {
+            return reconnect_or_cut(attached, ReconnectReason::NotExecuted);
+        }
+        if !replies.is_empty() {
+            return SessionEnd::Cut(lost);
+        }
+    }
+    reconnect_or_cut(attached, ReconnectReason::MasterChanged)
+}
 
 /// Keeps the client of a session until the session can continue, or closes it. The connection to
 /// the old master is already closed.

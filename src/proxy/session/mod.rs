@@ -28,7 +28,7 @@ use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use crate::metrics::ClientStats;
-use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
+use crate::protocol::{CloseReason, SessionState};
 use crate::upstream::{DedicatedReason, Upstream, UpstreamMaster, report_scripts};
 use crate::worker::{RouteSnapshot, TaskFlag, Worker, list_while_waiting};
 use crate::{server, socket};
@@ -589,20 +589,6 @@ impl Session {
                 self.worker().counters().cut[reason as usize].add(1);
                 socket::reset_on_close(&self.client);
             }
-        }
-    }
-
-    /// How the session continues after errors instead of unconfirmed replies from the master of this generation. The next
-    /// master may lack the data that these replies report. If the session ends, a reset could overtake the errors.
-    pub(crate) fn end_after_unconfirmed(&self, generation: u64) -> SessionEnd {
-        let shared = self.worker().shared();
-        let may_move = shared.settings.move_sessions
-            && shared.routes.check_move(generation, self.last_reply_at).is_ok()
-            && self.state.check_move(MasterChangeKind::Failover).is_ok();
-        if may_move {
-            SessionEnd::Reconnect(ReconnectReason::MasterChanged)
-        } else {
-            SessionEnd::Drained
         }
     }
 

@@ -9,12 +9,14 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
+use hive_election::Time;
 use hive_resp::{Request, Requests, args};
 use tokio::net::TcpStream;
 
 use super::filter::{Direction, ForwardFilter, ForwardPermit};
+use super::master_change::{AttachedSession, poll_master_change};
 use super::{
-    ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, filter, master_change,
+    ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, master_change,
     update_hold_notification,
 };
 use crate::commands::PoolableKind;
@@ -139,11 +141,7 @@ impl PooledSession {
         self.waker.get_or_insert_with(|| cx.waker().clone());
         loop {
             if self.session.worker().shared().routes.stamp().generation() != self.generation {
-                // The connection first reads what the old master has sent, and then reports its end.
-                return match self.chunk_state {
-                    ChunkState::Sent => Poll::Pending,
-                    _ => self.poll_master_change(),
-                };
+                return poll_master_change(self, cx);
             }
             if !update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
                 return Poll::Ready(SessionEnd::ClientGone);
@@ -151,7 +149,7 @@ impl PooledSession {
             match self.chunk_state {
                 ChunkState::Ended(end) => return Poll::Ready(end),
                 ChunkState::Answered | ChunkState::TooLarge => {
-                    if let Some(end) = ready!(self.poll_deliver()) {
+                    if let Some(end) = ready!(self.poll_deliver(cx)) {
                         return Poll::Ready(end);
                     }
                 }
@@ -260,11 +258,11 @@ impl PooledSession {
     }
 
     /// Sends the replies to the client.
-    fn poll_deliver(&mut self) -> Poll<Option<SessionEnd>> {
+    fn poll_deliver(&mut self, cx: &mut Context<'_>) -> Poll<Option<SessionEnd>> {
         let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
         match ready!(filter.poll_permit(&self.session.state, false)) {
             Ok(permit) => self.deliver_when_confirmed(&permit),
-            Err(_) => self.poll_master_change().map(Some),
+            Err(_) => poll_master_change(self, cx).map(Some),
         }
     }
 
@@ -549,45 +547,6 @@ impl PooledSession {
         SessionEnd::Reconnect(ReconnectReason::ReplyTooLarge)
     }
 
-    /// The route has changed. The replies of the old master still go out if the next one has all that it had. Otherwise
-    /// it can have stated, in a switchover, that it did not execute the requests. Any other reply is lost, and the
-    /// session with it.
-    pub(super) fn poll_master_change(&mut self) -> Poll<SessionEnd> {
-        // What was sent to the client, or taken back, cannot be decided again.
-        if let ChunkState::Ended(
-            end @ (SessionEnd::OverUserLimit(_)
-            | SessionEnd::Cut(_)
-            | SessionEnd::Reconnect(
-                ReconnectReason::NotExecuted
-                | ReconnectReason::ReplyTooLarge
-                | ReconnectReason::SwitchUpstream(Some(DedicatedReason::Slow)),
-            )),
-        ) = self.chunk_state
-        {
-            return Poll::Ready(end);
-        }
-        if self.chunk_state == ChunkState::Answered {
-            let worker = self.session.slot.worker();
-            if self.marker_wait.is_some()
-                || worker.shared().routes.is_lossless_since(self.generation)
-            {
-                return self.poll_unconfirmed_replies();
-            }
-            let decision = filter::inspect_master_replies(
-                worker,
-                &mut self.session.state,
-                &self.replies,
-                true,
-            );
-            if decision.not_executed && decision.released == 0 {
-                self.replies.clear();
-                return Poll::Ready(SessionEnd::Reconnect(ReconnectReason::NotExecuted));
-            }
-            return Poll::Ready(SessionEnd::Cut(CloseReason::Outstanding));
-        }
-        Poll::Ready(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
-    }
-
     pub(super) fn finish(mut self, end: SessionEnd) {
         self.session.slot.unregister_task();
         let has_dedicated = self.session.slot.has_dedicated();
@@ -666,43 +625,6 @@ impl PooledSession {
         self.replies.clear();
         self.finish_chunk();
         None
-    }
-
-    /// The master that sent these replies was replaced.
-    pub(super) fn poll_unconfirmed_replies(&mut self) -> Poll<SessionEnd> {
-        let worker = self.session.worker();
-        let shared = worker.shared();
-        let now = worker.now();
-        if self.marker_wait.is_none() && shared.routes.stamp().syncs_replicas() {
-            let size = self.replies.len();
-            self.marker_wait = Some(MarkerWait::new(
-                shared.markers.next_marker(),
-                now,
-                &worker.unconfirmed_bytes,
-                size,
-            ));
-        }
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
-        let since = self.marker_wait.as_ref().map_or(now, |marker_wait| marker_wait.since);
-        let is_confirmed = match &self.marker_wait {
-            Some(marker_wait) => {
-                ready!(filter.poll_confirmed_by_successor(marker_wait.marker, since))
-            }
-            None => true,
-        };
-        self.marker_wait = None;
-        if is_confirmed {
-            // The old master may have refused requests that the next one can execute.
-            let permit = ForwardPermit { now: since, held: true, sync_replicas: false };
-            return Poll::Ready(match self.write_replies(&permit) {
-                Poll::Ready(end) => {
-                    end.unwrap_or(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
-                }
-                Poll::Pending => SessionEnd::Cut(CloseReason::Outstanding),
-            });
-        }
-        let end = self.send_unconfirmed_errors(false);
-        Poll::Ready(end.unwrap_or_else(|| self.session.end_after_unconfirmed(self.generation)))
     }
 }
 
@@ -854,6 +776,76 @@ fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
     let Some(first) = args(sent).next().filter(|name| is_unpinned(name)) else { return (0, 0) };
     let (count, end) = Requests::default().skip_plain(sent, |name| name == &*first);
     (count as usize, end)
+}
+
+impl AttachedSession for PooledSession {
+    fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    fn poll_stop_forwarding(&self) -> Poll<Result<(), SessionEnd>> {
+        match self.chunk_state {
+            // The pooled connection reads the last replies of the old master. Then it wakes this
+            // session, with or without them.
+            ChunkState::Sent => Poll::Pending,
+            // These ends follow from replies that were already inspected, so they are final.
+            ChunkState::Ended(
+                end @ (SessionEnd::OverUserLimit(_)
+                | SessionEnd::Cut(_)
+                | SessionEnd::Reconnect(
+                    ReconnectReason::NotExecuted
+                    | ReconnectReason::ReplyTooLarge
+                    | ReconnectReason::SwitchUpstream(Some(DedicatedReason::Slow)),
+                )),
+            ) => Poll::Ready(Err(end)),
+            _ => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn poll_late_replies(
+        &mut self,
+        _: &mut Context<'_>,
+        _: bool,
+    ) -> Poll<Result<bool, SessionEnd>> {
+        Poll::Ready(Ok(self.chunk_state == ChunkState::Answered))
+    }
+
+    fn marker_wait(&self) -> Option<&MarkerWait> {
+        self.marker_wait.as_ref().filter(|_| self.chunk_state == ChunkState::Answered)
+    }
+
+    fn start_marker_wait(&mut self, now: Time) {
+        self.marker_wait = Some(self.session.worker().new_marker_wait(now, self.replies.len()));
+    }
+
+    fn release_replies(&mut self, permit: &ForwardPermit) -> Result<(), SessionEnd> {
+        self.marker_wait = None;
+        // Only one chunk is outstanding at a time, so no more replies follow.
+        Err(match self.write_replies(permit) {
+            Poll::Ready(end) => {
+                end.unwrap_or(SessionEnd::Reconnect(ReconnectReason::MasterChanged))
+            }
+            Poll::Pending => SessionEnd::Cut(CloseReason::Outstanding),
+        })
+    }
+
+    fn fail_unconfirmed_replies(&mut self) -> Result<bool, SessionEnd> {
+        self.marker_wait = None;
+        self.send_unconfirmed_errors(false).map_or(Ok(true), Err)
+    }
+
+    fn take_undeliverable_replies(&mut self) -> Option<Vec<u8>> {
+        (self.chunk_state == ChunkState::Answered).then(|| std::mem::take(&mut self.replies))
+    }
+
+    fn move_blocker(&self) -> Option<CloseReason> {
+        // The pool sends and receives only complete requests and replies.
+        None
+    }
 }
 
 #[cfg(test)]
