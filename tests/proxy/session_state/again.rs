@@ -38,7 +38,7 @@ fn nobody_waits_for_a_blocked_session() {
     it.master_sends("*2\r\n$3\r\nkey\r\n$1\r\nv\r\n");
     it.assert_movable();
     assert_eq!(it.resend(), None);
-    assert!(format!("{:?}", it.state).contains("kept: None"), "{:?}", it.state);
+    assert!(format!("{:?}", it.state).contains("retry: None"), "{:?}", it.state);
     it.client_sends(&[encode_command("GET a"), encode_command("BLPOP key 0")].concat());
     assert!(!it.state.is_idle(), "the first reply is waited for");
     it.master_sends("$-1\r\n");

@@ -19,7 +19,7 @@ fn session_state_is_small() {
 #[test]
 fn a_session_without_settings_uses_no_heap() {
     let mut it = SessionHarness::default();
-    let has_none = |it: &SessionHarness| format!("{:?}", it.state).contains("extra: None");
+    let has_none = |it: &SessionHarness| format!("{:?}", it.state).contains("extended: None");
     it.round_trip("GET key", "$-1\r\n");
     it.round_trip("EVAL script 0", "$-1\r\n");
     it.round_trip("SCAN 17", "*2\r\n$1\r\n0\r\n*0\r\n");
