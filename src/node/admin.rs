@@ -9,19 +9,19 @@ use tokio::sync::oneshot;
 /// Maximum number of waiting requests.
 const MAX_PENDING_REQUESTS: usize = 64;
 
+/// The running requests, by the token that the election answers with.
+#[derive(Default)]
+pub(super) struct PendingRequests {
+    by_token: BTreeMap<u64, (PendingRequest, oneshot::Sender<AdminReply>)>,
+    last_token: u64,
+}
+
 /// A request of a person.
 pub(super) struct PendingRequest {
     pub request: AdminRequest,
     pub requester: Requester,
     /// The epoch in which it came.
     pub epoch: Epoch,
-}
-
-/// The running requests, by the token that the election answers with.
-#[derive(Default)]
-pub(super) struct PendingRequests {
-    by_token: BTreeMap<u64, (PendingRequest, oneshot::Sender<AdminReply>)>,
-    last_token: u64,
 }
 
 impl PendingRequests {

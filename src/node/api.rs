@@ -7,12 +7,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use hive_app_proxy::route_protocol::ROUTE_PATH;
 use hive_app_proxy::route_publisher::RouteEndpoint;
-use hive_dataset::backup::api::BackupEndpoint;
-use hive_dataset::backup::{self};
-use hive_dataset::import::api::ImportEndpoint;
-use hive_dataset::import::{self};
-use hive_dataset::restore::api::RestoreEndpoint;
-use hive_dataset::restore::{self};
+use hive_dataset::backup::api::{BACKUP_PATH, BackupEndpoint};
+use hive_dataset::import::api::{
+    ABORT_PATH, CUTOVER_PATH, IMPORT_PATH, ImportEndpoint, WATCH_PATH,
+};
+use hive_dataset::restore::api::{RESTORE_PATH, RestoreEndpoint};
 use hive_http::admin::AdminEndpoint;
 use hive_http::auth::Authorizer;
 use hive_http::events::EventsEndpoint;
@@ -119,24 +118,22 @@ fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSec
         }
         admin::CLIENTS_PATH => (READ_METHODS, RequiredSecret::View),
         "/switchover" | "/pause" | "/resume" => ("POST", RequiredSecret::Hive),
-        backup::api::BACKUP_PATH => ("GET", RequiredSecret::Hive),
-        restore::api::RESTORE_PATH => ("PUT", RequiredSecret::Hive),
-        import::api::IMPORT_PATH if method == Method::GET => ("GET, POST", RequiredSecret::View),
-        import::api::IMPORT_PATH => ("GET, POST", RequiredSecret::Hive),
-        import::api::CUTOVER_PATH | import::api::ABORT_PATH | import::api::WATCH_PATH => {
-            ("POST", RequiredSecret::Hive)
-        }
+        BACKUP_PATH => ("GET", RequiredSecret::Hive),
+        RESTORE_PATH => ("PUT", RequiredSecret::Hive),
+        IMPORT_PATH if method == Method::GET => ("GET, POST", RequiredSecret::View),
+        IMPORT_PATH => ("GET, POST", RequiredSecret::Hive),
+        CUTOVER_PATH | ABORT_PATH | WATCH_PATH => ("POST", RequiredSecret::Hive),
         _ => page::find_asset(path).map(|_| (READ_METHODS, RequiredSecret::None))?,
     })
 }
 
 /// Everything that answers depend on.
 #[derive(Clone)]
-pub(super) struct NodeRouter {
-    pub sources: HttpSources,
-    pub events: EventsEndpoint,
-    pub authorizer: Authorizer,
-    pub admin: AdminEndpoint,
+struct NodeRouter {
+    sources: HttpSources,
+    events: EventsEndpoint,
+    authorizer: Authorizer,
+    admin: AdminEndpoint,
 }
 
 impl HttpHandler for NodeRouter {
@@ -157,15 +154,16 @@ impl HttpHandler for NodeRouter {
         }
         let sources = &self.sources;
         let status = || Arc::clone(&sources.status.borrow());
+        let check_alive = || sources.liveness.check();
         match path {
-            "/livez" => probe_response(self.check_alive()),
+            "/livez" => probe_response(check_alive()),
             "/readyz" => probe_response(
-                self.check_alive().and_then(|()| hive_status::check_ready(&status().readiness)),
+                check_alive().and_then(|()| hive_status::check_ready(&status().readiness)),
             ),
             "/readyz/read" => {
                 match query_parameter(query, "max_lag_bytes").map(|max| max.parse()).transpose() {
                     Ok(max) => probe_response(
-                        self.check_alive()
+                        check_alive()
                             .and_then(|()| hive_status::check_ready_to_read(&status(), max)),
                     ),
                     Err(_) => {
@@ -198,12 +196,11 @@ impl HttpHandler for NodeRouter {
                 let node = status().node;
                 sources.clients.handle(node, query).await
             }
-            backup::api::BACKUP_PATH => sources.backups.handle(context, query).await,
-            restore::api::RESTORE_PATH => sources.restores.handle(context, request).await,
-            import::api::IMPORT_PATH
-            | import::api::CUTOVER_PATH
-            | import::api::ABORT_PATH
-            | import::api::WATCH_PATH => sources.imports.handle(context, request).await,
+            BACKUP_PATH => sources.backups.handle(context, query).await,
+            RESTORE_PATH => sources.restores.handle(context, request).await,
+            IMPORT_PATH | CUTOVER_PATH | ABORT_PATH | WATCH_PATH => {
+                sources.imports.handle(context, request).await
+            }
             "/switchover" | "/pause" | "/resume" => {
                 let status = status();
                 self.admin.handle(context, request, &status).await
@@ -240,9 +237,5 @@ impl NodeRouter {
         }
         body.push(b']');
         build_response(StatusCode::OK, "application/json", body.into())
-    }
-
-    fn check_alive(&self) -> Result<(), String> {
-        self.sources.liveness.check()
     }
 }

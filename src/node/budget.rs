@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use hive_proxy::ProxyCounters;
+use hive_proxy::{Proxy, ProxyCounters};
 use hive_redis::RedisClientCounts;
 
 /// Number of connections of a Redis that proxies leave free; half of all if `maxclients` is less
@@ -13,46 +13,6 @@ const RESERVED_CONNECTIONS: u64 = 64;
 /// Number of remembered counts. At several a second they reach back further than the longest time
 /// for an answer.
 const MAX_SAMPLES: usize = 32;
-
-/// The number of connections that clients may still open to a Redis.
-pub(super) fn free_connections(client_counts: &RedisClientCounts) -> u64 {
-    let max = client_counts.clients.max;
-    max.saturating_sub(RESERVED_CONNECTIONS.min(max / 2))
-        .saturating_sub(client_counts.clients.connected)
-}
-
-/// The known client numbers of a Redis, and how many proxies share it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SharedConnections {
-    /// Its newest numbers.
-    pub client_counts: Option<RedisClientCounts>,
-    /// Number of proxies that share the free connections.
-    pub proxy_count: u64,
-}
-
-/// The clients of one proxy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ProxyClients {
-    /// All clients, to which the limit applies.
-    pub clients: u64,
-    /// Clients that need no other connection than the present ones, which Redis counts too. Some may share them.
-    pub attached: u64,
-}
-
-impl ProxyClients {
-    /// The current clients of this proxy.
-    pub fn from_counters(counters: &ProxyCounters) -> ProxyClients {
-        ProxyClients {
-            clients: counters.clients,
-            attached: counters.clients.saturating_sub(counters.unattached),
-        }
-    }
-
-    /// Clients that need a connection as soon as they send a request, or as there is a master.
-    fn unattached(self) -> u64 {
-        self.clients.saturating_sub(self.attached)
-    }
-}
 
 /// The state behind the limit of one proxy.
 #[derive(Debug, Default)]
@@ -66,7 +26,46 @@ pub(super) struct ConnectionBudget {
     samples: VecDeque<(Instant, ProxyClients)>,
 }
 
+/// The known client numbers of a Redis, and how many proxies share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SharedConnections {
+    /// Its newest numbers.
+    pub client_counts: Option<RedisClientCounts>,
+    /// Number of proxies that share the free connections.
+    pub proxy_count: u64,
+}
+
+/// The clients of one proxy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ProxyClients {
+    /// All clients, to which the limit applies.
+    clients: u64,
+    /// Clients that need no other connection than the present ones, which Redis counts too. Some may share them.
+    attached: u64,
+}
+
+impl ProxyClients {
+    /// The current clients of this proxy.
+    fn from_counters(counters: &ProxyCounters) -> ProxyClients {
+        ProxyClients {
+            clients: counters.clients,
+            attached: counters.clients.saturating_sub(counters.unattached),
+        }
+    }
+
+    /// Clients that need a connection as soon as they send a request, or as there is a master.
+    fn unattached(self) -> u64 {
+        self.clients.saturating_sub(self.attached)
+    }
+}
+
 impl ConnectionBudget {
+    /// Sets the client limit of `proxy`. Call this several times a second.
+    pub fn limit_clients(&mut self, proxy: &Proxy, shared: SharedConnections) {
+        let clients = ProxyClients::from_counters(&proxy.counters());
+        proxy.set_client_limit(self.update_limit(Instant::now(), clients, shared));
+    }
+
     /// The current limit; `None`: nothing is known.
     ///
     /// At each reading the free connections are divided among the proxies, and each adds its share
@@ -77,7 +76,7 @@ impl ConnectionBudget {
     ///
     /// A client without a connection to the Redis keeps its place: it has been idle since the
     /// master changed, or it is held, and Redis does not count it yet.
-    pub fn update_limit(
+    fn update_limit(
         &mut self,
         now: Instant,
         current: ProxyClients,
@@ -110,15 +109,25 @@ impl ConnectionBudget {
         }
         let before = self.samples.front().filter(|(at, _)| *at <= client_counts.queried_at);
         let before = before.map_or_else(ProxyClients::default, |(_, sample)| *sample);
-        let max = client_counts.clients.max;
-        let usable = max.saturating_sub(RESERVED_CONNECTIONS.min(max / 2));
         // Clients that got a connection in the meantime may already be included, and must not count
         // twice.
         let taken = client_counts.clients.connected + before.unattached().min(current.unattached());
-        let allowance = usable.saturating_sub(taken) / proxy_count.max(1);
+        let allowance =
+            usable_connections(client_counts).saturating_sub(taken) / proxy_count.max(1);
         let limit = before.clients.min(current.clients) + allowance;
         usize::try_from(limit).unwrap_or(usize::MAX)
     }
+}
+
+/// The number of connections that clients may still open to a Redis.
+pub(super) fn free_connections(client_counts: &RedisClientCounts) -> u64 {
+    usable_connections(client_counts).saturating_sub(client_counts.clients.connected)
+}
+
+/// The `maxclients` of a Redis without the reserve.
+fn usable_connections(client_counts: &RedisClientCounts) -> u64 {
+    let max = client_counts.clients.max;
+    max.saturating_sub(RESERVED_CONNECTIONS.min(max / 2))
 }
 
 #[cfg(test)]
@@ -398,9 +407,9 @@ mod tests {
                 // The second reading was asked for after all that has happened.
                 fleet.take_reading();
                 fleet.take_reading();
-                let budget = ProxyFleet::USABLE.saturating_sub(fleet.clients()) >= proxy_count as u64;
+                let has_room = ProxyFleet::USABLE.saturating_sub(fleet.clients()) >= proxy_count as u64;
                 for (current, limit) in fleet.proxies.iter().zip(&fleet.limits) {
-                    prop_assert!(*limit >= current.clients + u64::from(budget), "{current:?} {limit}");
+                    prop_assert!(*limit >= current.clients + u64::from(has_room), "{current:?} {limit}");
                 }
                 if proxy_count == 1 {
                     prop_assert!(fleet.clients() <= ProxyFleet::USABLE, "all can speak at once");

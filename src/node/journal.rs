@@ -4,28 +4,35 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use hive_election::events::{
-    CopySummary as Brought, Event, EventKind, NewLeader, Phase, Phase as Step,
-};
-use hive_election::{AdminRequest, Cause, ElectionStatus, Epoch, RedisAddr, Time};
+use hive_election::events::{CopySummary, Event, EventKind, NewLeader, Phase};
+use hive_election::{AdminRequest, Cause, ElectionStatus, Epoch, Time};
 use hive_status::format_timestamp;
-use hive_status::journal::{
-    CandidateCopy, Journal as Pages, Transition, TransitionPhase, VoteRecord,
-};
+use hive_status::journal::{CandidateCopy, Journal, Transition, TransitionPhase, VoteRecord};
 use hive_status::metrics::{
     HistogramBuckets, MetricFamily, MetricsPage, by_label, to_labels, unlabelled,
 };
 use hive_status::names::{NodeDirectory, NodeNames};
 
 use super::admin::PendingRequest;
-use super::status::peer_names;
+use super::status::{peer_names, redis_socket_addr};
 
 /// The kinds of changes of the leader.
 const CHANGE_KINDS: [&str; 4] = ["leads", "follows", "failover", "switchover"];
+/// Maximum number of candidates and votes that are recorded: a real hive has a few dozen nodes at most.
+const MAX_RECORDED: usize = 64;
+/// The phases of a change, in order: `prepare` to `handover` belong to a switchover, `ask` to
+/// `promote` to an election, `open` to both.
+const PHASE_NAMES: [&str; 8] =
+    ["prepare", "hold", "handover", "ask", "consent", "freeze", "promote", "open"];
+/// Upper bounds of the buckets of every histogram, in seconds.
+const DURATION_BUCKETS: [f64; 14] =
+    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
+/// Number of transitions in a status, which should stay small.
+const MAX_STATUS_TRANSITIONS: usize = 32;
 
 /// The recorder.
 pub(super) struct JournalRecorder {
-    entries: Pages,
+    entries: Journal,
     me: IpAddr,
     names: NodeNames,
     counters: ElectionCounters,
@@ -39,7 +46,7 @@ pub(super) struct JournalRecorder {
 
 impl JournalRecorder {
     /// For the node with this address.
-    pub fn new(entries: Pages, me: IpAddr, names: NodeNames) -> JournalRecorder {
+    pub fn new(entries: Journal, me: IpAddr, names: NodeNames) -> JournalRecorder {
         JournalRecorder {
             entries,
             me,
@@ -57,9 +64,9 @@ impl JournalRecorder {
         &self.counters
     }
 
-    /// The last entries, newest last, without details.
-    pub fn last_entries(&self, count: usize) -> Vec<Transition> {
-        self.entries.last_entries(count)
+    /// The entries that a status includes: the newest ones, oldest first, without details.
+    pub fn recent_entries(&self) -> Vec<Transition> {
+        self.entries.last_entries(MAX_STATUS_TRANSITIONS)
     }
 
     /// Logs and records these events. Their sentences get the names of nodes, which `view` has.
@@ -81,22 +88,21 @@ impl JournalRecorder {
             EventKind::Phase(phase) => self.pending.enter_phase(*phase, now),
             EventKind::SwitchoverRolledBack => self.pending = PendingChange::default(),
             EventKind::LeaderLost { .. } => self.pending.record_leader_lost(event.reason),
-            EventKind::SteppedDown { cause, lost_bytes: discarded_bytes } => {
+            EventKind::SteppedDown { cause, lost_bytes } => {
                 let from = self.master.take();
                 self.pending.record_leader_lost(event.reason.clone());
                 self.entries.push(Transition {
                     cause: cause.as_str().to_owned(),
-                    bytes_given_up: *discarded_bytes,
+                    bytes_given_up: *lost_bytes,
                     ..new_entry(&event, "resigned", from, None)
                 });
             }
-            EventKind::VotesRequested { copies: offers }
-            | EventKind::VoteGranted { copies: offers } => {
-                self.pending.set_offers(offers);
+            EventKind::VotesRequested { copies } | EventKind::VoteGranted { copies } => {
+                self.pending.set_copies(copies);
             }
-            EventKind::VoteAnswered { voter, candidate, refusal, copy: offer } => {
+            EventKind::VoteAnswered { voter, candidate, refusal, copy } => {
                 self.pending.record_vote(voter.ip, candidate.ip, event.epoch, refusal.clone());
-                offer.iter().for_each(|offer| self.pending.record_offer(offer));
+                copy.iter().for_each(|copy| self.pending.record_copy(copy));
             }
             EventKind::BecameLeader(new_leader)
             | EventKind::EpochRenewed(new_leader)
@@ -104,9 +110,9 @@ impl JournalRecorder {
                 self.record_new_leader(&event, new_leader, now);
             }
             EventKind::BytesLost { bytes } => self.record_lost_bytes(*bytes),
-            EventKind::ClientsServed { held_for: held, .. } => {
-                held.iter().for_each(|held| self.counters.holds.observe(*held));
-                self.record_clients_served(held.map(|held| held.as_micros() as u64), now);
+            EventKind::ClientsServed { held_for, .. } => {
+                held_for.iter().for_each(|held| self.counters.holds.observe(*held));
+                self.record_clients_served(held_for.map(|held| held.as_micros() as u64), now);
             }
             EventKind::Paused { on: paused } => {
                 let kind = if *paused { "paused" } else { "resumed" };
@@ -141,7 +147,7 @@ impl JournalRecorder {
             cause: new_leader.cause.as_str().to_owned(),
             phases: change.phases(),
             why: change.reason,
-            offers: change.offers,
+            offers: change.copies,
             votes: change.votes,
             ..new_entry(event, kind, from, self.master)
         }));
@@ -181,8 +187,8 @@ impl JournalRecorder {
             }
             AdminRequest::Switchover { to: None } => ("switchover", "a switchover".to_owned()),
             AdminRequest::Pause { duration: None } => ("pause", "a pause of failovers".to_owned()),
-            AdminRequest::Pause { duration: Some(lasting) } => {
-                ("pause", format!("a pause of failovers for {} s", lasting.as_secs()))
+            AdminRequest::Pause { duration: Some(duration) } => {
+                ("pause", format!("a pause of failovers for {} s", duration.as_secs()))
             }
             AdminRequest::Resume => ("resume", "the end of the pause".to_owned()),
             AdminRequest::ForceResume => {
@@ -240,43 +246,35 @@ fn change_kind(event: &Event, new_leader: &NewLeader) -> &'static str {
     }
 }
 
-/// Converts the address of a Redis.
-pub(super) fn redis_socket_addr(addr: RedisAddr) -> SocketAddr {
-    SocketAddr::new(addr.ip, addr.port)
-}
-
-/// Maximum number of candidates and votes that are recorded: a real hive has a few dozen nodes at most.
-const MAX_RECORDED: usize = 64;
-
 /// A change that has not ended.
 #[derive(Default)]
-pub(super) struct PendingChange {
+struct PendingChange {
     /// Why the last leadership ended, as a sentence.
-    pub reason: String,
-    pub offers: Vec<CandidateCopy>,
-    pub votes: Vec<VoteRecord>,
-    current_phase: Option<(Step, Time)>,
+    reason: String,
+    copies: Vec<CandidateCopy>,
+    votes: Vec<VoteRecord>,
+    current_phase: Option<(Phase, Time)>,
     /// The duration of each phase, in the order of [`PHASE_NAMES`].
     durations: [Duration; PHASE_NAMES.len()],
 }
 
 impl PendingChange {
     /// Begins a phase, and ends the one before it.
-    pub fn enter_phase(&mut self, phase: Step, now: Time) {
+    fn enter_phase(&mut self, phase: Phase, now: Time) {
         self.reset_if_opening();
         self.end_phase(now);
         self.current_phase = Some((phase, now));
     }
 
     /// The leader is lost.
-    pub fn record_leader_lost(&mut self, reason: String) {
+    fn record_leader_lost(&mut self, reason: String) {
         self.reset_if_opening();
         self.reason = reason;
     }
 
     /// Whether only clients are waited for.
-    pub fn is_opening(&self) -> bool {
-        matches!(self.current_phase, Some((Step::Open, _)))
+    fn is_opening(&self) -> bool {
+        matches!(self.current_phase, Some((Phase::Open, _)))
     }
 
     /// The next change begins before clients are served after the last one.
@@ -287,7 +285,7 @@ impl PendingChange {
     }
 
     /// Ends the last phase.
-    pub fn finish(mut self, now: Time) -> PendingChange {
+    fn finish(mut self, now: Time) -> PendingChange {
         self.end_phase(now);
         self
     }
@@ -299,21 +297,21 @@ impl PendingChange {
     }
 
     /// This node compares these copies. The last comparison counts.
-    pub fn set_offers(&mut self, offers: &[Brought]) {
-        self.offers.clear();
-        offers.iter().for_each(|offer| self.record_offer(offer));
+    fn set_copies(&mut self, copies: &[CopySummary]) {
+        self.copies.clear();
+        copies.iter().for_each(|copy| self.record_copy(copy));
     }
 
     /// A copy as a node offers it now.
-    pub fn record_offer(&mut self, offer: &Brought) {
-        let Brought { node, state, offset, keys, priority } = *offer;
+    fn record_copy(&mut self, copy: &CopySummary) {
+        let CopySummary { node, state, offset, keys, priority } = *copy;
         let state = state.map(|state| state.as_str().to_owned());
-        let offer = CandidateCopy { node: node.ip, state, offset, keys, priority };
-        upsert(&mut self.offers, offer, |existing| existing.node == node.ip);
+        let copy = CandidateCopy { node: node.ip, state, offset, keys, priority };
+        upsert(&mut self.copies, copy, |existing| existing.node == node.ip);
     }
 
     /// The answer to a vote request.
-    pub fn record_vote(
+    fn record_vote(
         &mut self,
         voter: IpAddr,
         candidate: IpAddr,
@@ -333,7 +331,7 @@ impl PendingChange {
     }
 
     /// The phases that occurred, in order.
-    pub fn phases(&self) -> Vec<TransitionPhase> {
+    fn phases(&self) -> Vec<TransitionPhase> {
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let phase = |(index, duration): (usize, _)| TransitionPhase {
             name: PHASE_NAMES[index].to_owned(),
@@ -343,12 +341,12 @@ impl PendingChange {
     }
 
     /// The duration of all phases.
-    pub fn total_duration(&self) -> Duration {
+    fn total_duration(&self) -> Duration {
         self.durations.iter().sum()
     }
 
     /// Adds each phase to its histogram.
-    pub fn observe_phases(&self, histograms: &mut [DurationHistogram; PHASE_NAMES.len()]) {
+    fn observe_phases(&self, histograms: &mut [DurationHistogram; PHASE_NAMES.len()]) {
         self.phase_durations().for_each(|(index, duration)| histograms[index].observe(duration));
     }
 
@@ -366,63 +364,168 @@ fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
     }
 }
 
-/// The phases of a change, in order: `prepare` to `handover` belong to a switchover, `ask` to
-/// `promote` to an election, `open` to both.
-pub const PHASE_NAMES: [&str; 8] =
-    ["prepare", "hold", "handover", "ask", "consent", "freeze", "promote", "open"];
-/// Upper bounds of the buckets of every histogram, in seconds.
-const DURATION_BUCKETS: [f64; 14] =
-    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
+// fields (docs/logs.md).
+
+/// Writes the lines.
+#[derive(Default)]
+struct EventLogger {
+    /// There was a leader since this node started.
+    had_leader: bool,
+    /// Clients were served since then.
+    has_served: bool,
+}
+
+impl EventLogger {
+    /// Logs an event, if people should hear of it.
+    fn log(&mut self, event: &Event, names: &NodeDirectory<'_>) {
+        let (epoch, reason) = (event.epoch.0, event.reason.as_str());
+        match &event.kind {
+            EventKind::SwitchoverStep | EventKind::SwitchoverRolledBack if !reason.is_empty() => {
+                tracing::info!(
+                    event = "switchover_step",
+                    epoch,
+                    reason,
+                    "switchover or shutdown step"
+                );
+            }
+            EventKind::ClientsHeld => {
+                tracing::info!(event = "clients_held", "clients are held until there is a master");
+            }
+            EventKind::LeaderLost { cause: Cause::Started } => {
+                tracing::debug!(epoch, "looking for a leader");
+            }
+            EventKind::LeaderLost { cause } => tracing::info!(
+                event = "leader_lost",
+                epoch,
+                cause = cause.as_str(),
+                reason,
+                "leader lost, election started"
+            ),
+            EventKind::SteppedDown { cause, .. } => tracing::info!(
+                event = "stepped_down",
+                epoch,
+                cause = cause.as_str(),
+                reason,
+                "stepped down as leader"
+            ),
+            EventKind::VotesRequested { .. } => {
+                tracing::info!(event = "vote_requested", epoch, reason, "requesting votes");
+            }
+            EventKind::VoteRequestWithdrawn => tracing::info!(
+                event = "vote_request_withdrawn",
+                epoch,
+                reason,
+                "vote request withdrawn"
+            ),
+            EventKind::VoteGranted { .. } => {
+                tracing::info!(event = "vote_granted", epoch, reason, "vote granted");
+            }
+            EventKind::Promoted { duration } => tracing::info!(
+                event = "redis_promoted",
+                took_ms = millis(*duration),
+                "Redis promoted to master"
+            ),
+            EventKind::BecameLeader(new_leader) => {
+                let (kind, cause) = (change_kind(event, new_leader), new_leader.cause.as_str());
+                let (master, took_ms) =
+                    (new_leader.leadership.master.addr, millis(new_leader.duration));
+                tracing::info!(
+                    event = "leads", epoch, kind, cause, %master, took_ms, reason,
+                    "this node is the leader"
+                );
+                self.had_leader = true;
+            }
+            EventKind::EpochRenewed(new_leader) => tracing::info!(
+                event = "leads_in_new_epoch",
+                epoch,
+                cause = new_leader.cause.as_str(),
+                reason,
+                "still the leader, in a new epoch"
+            ),
+            EventKind::FollowedLeader(new_leader) => {
+                let (kind, cause, leader) = (
+                    change_kind(event, new_leader),
+                    new_leader.cause.as_str(),
+                    new_leader.leadership.leader,
+                );
+                let leader_name = names.name(leader.ip).unwrap_or_default();
+                let (master, took_ms) =
+                    (new_leader.leadership.master.addr, millis(new_leader.duration));
+                tracing::info!(
+                    event = "follows", epoch, kind, cause, %leader, leader_name, %master, took_ms,
+                    "following a leader"
+                );
+                self.had_leader = true;
+            }
+            EventKind::BytesLost { bytes: bytes @ 0 } => {
+                tracing::info!(
+                    event = "bytes_lost",
+                    epoch,
+                    bytes,
+                    "bytes lost with the old master"
+                );
+            }
+            EventKind::BytesLost { bytes } => {
+                tracing::warn!(
+                    event = "bytes_lost",
+                    epoch,
+                    bytes,
+                    "bytes lost with the old master"
+                );
+            }
+            EventKind::ClientsServed { master, held_for }
+                if held_for.is_some() || !self.has_served =>
+            {
+                tracing::info!(
+                    event = "clients_served", epoch, %master,
+                    held_ms = millis(held_for.unwrap_or_default()), "clients are served"
+                );
+                self.has_served = true;
+            }
+            EventKind::Paused { on: paused } => {
+                tracing::info!(event = "pause_changed", epoch, paused = *paused, "pause changed");
+            }
+            // At the start every node has a reason to wait.
+            EventKind::Waiting if !self.had_leader => tracing::debug!(epoch, reason, "waiting"),
+            EventKind::Waiting => tracing::info!(event = "waiting", epoch, reason, "waiting"),
+            EventKind::Leaderless { duration } => tracing::warn!(
+                event = "no_leader",
+                seconds = duration.as_secs(),
+                reason,
+                "still no leader"
+            ),
+            EventKind::Warning => {
+                tracing::warn!(event = "warning", epoch, reason, "needs attention");
+            }
+            EventKind::Phase(_)
+            | EventKind::SwitchoverStep
+            | EventKind::SwitchoverRolledBack
+            | EventKind::VoteAnswered { .. }
+            | EventKind::ClientsServed { .. } => {}
+        }
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
 
 /// The counters since the start of the sidecar.
 #[derive(Clone, Debug)]
-pub struct ElectionCounters {
+pub(super) struct ElectionCounters {
     /// Changes of the leader, by kind ([`CHANGE_KINDS`]) and cause, including combinations that never
     /// occurred.
-    pub(super) changes: Vec<(&'static str, Cause, u64)>,
+    changes: Vec<(&'static str, Cause, u64)>,
     /// Unplanned changes of the master: time from the loss of the leader to the next one.
     pub failovers: DurationHistogram,
     /// The same for switchovers.
-    pub switchovers: DurationHistogram,
+    switchovers: DurationHistogram,
     /// How long clients of this node were held or refused during a change.
-    pub holds: DurationHistogram,
+    holds: DurationHistogram,
     /// The phases of all changes, in the order of [`PHASE_NAMES`].
-    pub phases: [DurationHistogram; PHASE_NAMES.len()],
+    phases: [DurationHistogram; PHASE_NAMES.len()],
     /// Writes that old masters had reported and new masters lack, in bytes.
-    pub lost_bytes: u64,
-}
-
-/// The number of durations in each of [`DURATION_BUCKETS`].
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct DurationHistogram {
-    /// Not cumulative. The last number counts longer durations.
-    counts: [u64; DURATION_BUCKETS.len() + 1],
-    /// Sum of all durations, in seconds.
-    sum: f64,
-}
-
-impl DurationHistogram {
-    /// Adds a duration.
-    pub fn observe(&mut self, duration: Duration) {
-        let seconds = duration.as_secs_f64();
-        let bucket = DURATION_BUCKETS
-            .iter()
-            .position(|bound| seconds <= *bound)
-            .unwrap_or(DURATION_BUCKETS.len());
-        self.counts[bucket] += 1;
-        self.sum += seconds;
-    }
-
-    /// The number of durations.
-    #[cfg(test)]
-    pub fn count(&self) -> u64 {
-        self.counts.iter().sum()
-    }
-
-    fn buckets(&self) -> HistogramBuckets {
-        let bounds = DURATION_BUCKETS.into_iter().chain([f64::INFINITY]);
-        HistogramBuckets { counts: bounds.zip(self.counts).collect(), sum: self.sum }
-    }
+    lost_bytes: u64,
 }
 
 impl Default for ElectionCounters {
@@ -485,158 +588,43 @@ impl ElectionCounters {
     }
 }
 
-// fields (docs/logs.md).
-
-/// Writes the lines.
-#[derive(Default)]
-pub(super) struct EventLogger {
-    /// There was a leader since this node started.
-    had_leader: bool,
-    /// Clients were served since then.
-    has_served: bool,
+/// The number of durations in each of [`DURATION_BUCKETS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct DurationHistogram {
+    /// Not cumulative. The last number counts longer durations.
+    counts: [u64; DURATION_BUCKETS.len() + 1],
+    /// Sum of all durations, in seconds.
+    sum: f64,
 }
 
-impl EventLogger {
-    /// Logs an event, if people should hear of it.
-    pub fn log(&mut self, event: &Event, names: &NodeDirectory<'_>) {
-        let (epoch, reason) = (event.epoch.0, event.reason.as_str());
-        match &event.kind {
-            EventKind::SwitchoverStep | EventKind::SwitchoverRolledBack if !reason.is_empty() => {
-                tracing::info!(
-                    event = "switchover_step",
-                    epoch,
-                    reason,
-                    "switchover or shutdown step"
-                );
-            }
-            EventKind::ClientsHeld => {
-                tracing::info!(event = "clients_held", "clients are held until there is a master");
-            }
-            EventKind::LeaderLost { cause: Cause::Started } => {
-                tracing::debug!(epoch, "looking for a leader");
-            }
-            EventKind::LeaderLost { cause } => tracing::info!(
-                event = "leader_lost",
-                epoch,
-                cause = cause.as_str(),
-                reason,
-                "leader lost, election started"
-            ),
-            EventKind::SteppedDown { cause, .. } => tracing::info!(
-                event = "stepped_down",
-                epoch,
-                cause = cause.as_str(),
-                reason,
-                "stepped down as leader"
-            ),
-            EventKind::VotesRequested { .. } => {
-                tracing::info!(event = "vote_requested", epoch, reason, "requesting votes");
-            }
-            EventKind::VoteRequestWithdrawn => tracing::info!(
-                event = "vote_request_withdrawn",
-                epoch,
-                reason,
-                "vote request withdrawn"
-            ),
-            EventKind::VoteGranted { .. } => {
-                tracing::info!(event = "vote_granted", epoch, reason, "vote granted");
-            }
-            EventKind::Promoted { duration: took } => tracing::info!(
-                event = "redis_promoted",
-                took_ms = millis(*took),
-                "Redis promoted to master"
-            ),
-            EventKind::BecameLeader(new_leader) => {
-                let (kind, cause) = (change_kind(event, new_leader), new_leader.cause.as_str());
-                let (master, took_ms) =
-                    (new_leader.leadership.master.addr, millis(new_leader.duration));
-                tracing::info!(
-                    event = "leads", epoch, kind, cause, %master, took_ms, reason,
-                    "this node is the leader"
-                );
-                self.had_leader = true;
-            }
-            EventKind::EpochRenewed(new_leader) => tracing::info!(
-                event = "leads_in_new_epoch",
-                epoch,
-                cause = new_leader.cause.as_str(),
-                reason,
-                "still the leader, in a new epoch"
-            ),
-            EventKind::FollowedLeader(new_leader) => {
-                let (kind, cause, leader) = (
-                    change_kind(event, new_leader),
-                    new_leader.cause.as_str(),
-                    new_leader.leadership.leader,
-                );
-                let leader_name = names.name(leader.ip).unwrap_or_default();
-                let (master, took_ms) =
-                    (new_leader.leadership.master.addr, millis(new_leader.duration));
-                tracing::info!(
-                    event = "follows", epoch, kind, cause, %leader, leader_name, %master, took_ms,
-                    "following a leader"
-                );
-                self.had_leader = true;
-            }
-            EventKind::BytesLost { bytes: bytes @ 0 } => {
-                tracing::info!(
-                    event = "bytes_lost",
-                    epoch,
-                    bytes,
-                    "bytes lost with the old master"
-                );
-            }
-            EventKind::BytesLost { bytes } => {
-                tracing::warn!(
-                    event = "bytes_lost",
-                    epoch,
-                    bytes,
-                    "bytes lost with the old master"
-                );
-            }
-            EventKind::ClientsServed { master, held_for: held }
-                if held.is_some() || !self.has_served =>
-            {
-                tracing::info!(
-                    event = "clients_served", epoch, %master,
-                    held_ms = millis(held.unwrap_or_default()), "clients are served"
-                );
-                self.has_served = true;
-            }
-            EventKind::Paused { on: paused } => {
-                tracing::info!(event = "pause_changed", epoch, paused = *paused, "pause changed");
-            }
-            // At the start every node has a reason to wait.
-            EventKind::Waiting if !self.had_leader => tracing::debug!(epoch, reason, "waiting"),
-            EventKind::Waiting => tracing::info!(event = "waiting", epoch, reason, "waiting"),
-            EventKind::Leaderless { duration: since } => tracing::warn!(
-                event = "no_leader",
-                seconds = since.as_secs(),
-                reason,
-                "still no leader"
-            ),
-            EventKind::Warning => {
-                tracing::warn!(event = "warning", epoch, reason, "needs attention");
-            }
-            EventKind::Phase(_)
-            | EventKind::SwitchoverStep
-            | EventKind::SwitchoverRolledBack
-            | EventKind::VoteAnswered { .. }
-            | EventKind::ClientsServed { .. } => {}
-        }
+impl DurationHistogram {
+    /// Adds a duration.
+    pub fn observe(&mut self, duration: Duration) {
+        let seconds = duration.as_secs_f64();
+        let bucket = DURATION_BUCKETS
+            .iter()
+            .position(|bound| seconds <= *bound)
+            .unwrap_or(DURATION_BUCKETS.len());
+        self.counts[bucket] += 1;
+        self.sum += seconds;
     }
-}
 
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+    /// The number of durations.
+    #[cfg(test)]
+    fn count(&self) -> u64 {
+        self.counts.iter().sum()
+    }
+
+    fn buckets(&self) -> HistogramBuckets {
+        let bounds = DURATION_BUCKETS.into_iter().chain([f64::INFINITY]);
+        HistogramBuckets { counts: bounds.zip(self.counts).collect(), sum: self.sum }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, Mutex};
-    use std::time::Duration;
 
-    use hive_election::events::CopySummary;
     use hive_election::examples::{election_status, node_id, redis_addr};
     use hive_election::{CopyState, HexId, Incarnation, Leadership, Master, WallTime};
     use tracing::field::{Field, Visit};
@@ -673,7 +661,8 @@ mod tests {
     /// A journal with these events, each with its time in milliseconds.
     fn journal_with(events: impl IntoIterator<Item = (u64, EventKind)>) -> JournalRecorder {
         let me = node_id(9).ip;
-        let mut journal = JournalRecorder::new(Pages::new(String::new()), me, NodeNames::default());
+        let mut journal =
+            JournalRecorder::new(Journal::new(String::new()), me, NodeNames::default());
         for (ms, kind) in events {
             journal.record_events(vec![event(kind, "so")], &election_status(1, 1), Time(ms * 1000));
         }
@@ -682,6 +671,7 @@ mod tests {
 
     fn kinds(journal: &JournalRecorder) -> Vec<(String, Option<u64>)> {
         journal
+            .entries
             .last_entries(99)
             .into_iter()
             .map(|entry| (entry.kind, entry.bytes_given_up))
@@ -716,7 +706,7 @@ mod tests {
     /// An election as the new leader sees it.
     #[test]
     fn a_failover_is_recorded_with_its_phases_votes_and_cost() {
-        let offer = |host, offset| CopySummary {
+        let copy = |host, offset| CopySummary {
             node: node_id(host),
             state: Some(CopyState::Complete),
             offset,
@@ -727,7 +717,7 @@ mod tests {
             voter: node_id(3),
             candidate: node_id(2),
             refusal: None,
-            copy: Some(offer(3, offset)),
+            copy: Some(copy(3, offset)),
         };
         let mut journal = journal_with([
             (0, EventKind::FollowedLeader(new_leader(1, None))),
@@ -735,7 +725,7 @@ mod tests {
             (100, EventKind::LeaderLost { cause: Cause::LeaderSilent }),
             (100, EventKind::Phase(Phase::Campaign)),
             (140, EventKind::Phase(Phase::Vote)),
-            (140, EventKind::VotesRequested { copies: vec![offer(2, 900), offer(3, 800)] }),
+            (140, EventKind::VotesRequested { copies: vec![copy(2, 900), copy(3, 800)] }),
             (150, answered(900)),
             (150, EventKind::Phase(Phase::Freeze)),
             (155, EventKind::Phase(Phase::Promote)),
@@ -768,7 +758,7 @@ mod tests {
 
         let lost = event(EventKind::BytesLost { bytes: 100 }, "");
         journal.record_events(vec![lost], &election_status(1, 1), Time(170_000));
-        assert_eq!(journal.last_entries(1)[0].bytes_given_up, Some(100));
+        assert_eq!(journal.entries.last_entries(1)[0].bytes_given_up, Some(100));
         let counters = journal.counters();
         assert_eq!(
             (counters.lost_bytes, counters.failovers.count(), counters.holds.count()),
@@ -814,10 +804,13 @@ mod tests {
             (51, EventKind::FollowedLeader(new_leader(3, Some(2)))),
         ]);
         assert_eq!(journal.counters().holds.count(), 1);
-        let phases =
-            journal.last_entries(9).into_iter().map(|entry| (entry.phases.len(), entry.held_us));
+        let phases = journal
+            .entries
+            .last_entries(9)
+            .into_iter()
+            .map(|entry| (entry.phases.len(), entry.held_us));
         assert_eq!(phases.collect::<Vec<_>>(), [(1, None), (1, None), (1, None)]);
-        assert_eq!(journal.last_entries(1)[0].phases[0].us, 2_000);
+        assert_eq!(journal.entries.last_entries(1)[0].phases[0].us, 2_000);
     }
 
     /// Keeps lines at `info` and above: the level and the message.

@@ -11,7 +11,13 @@ use hive_redis::{MarkerConnection, MarkerPublisher};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::node::timing::{MARKER_TIMEOUT, MASTER_REDIAL_DELAY, MAX_MARKER_TIMEOUT};
+/// If a marker is not confirmed within this time, another one is sent: a copy may have missed it, or may only now
+/// take part in the epoch.
+const MARKER_TIMEOUT: Duration = Duration::from_millis(10);
+/// This time doubles up to here while markers are not confirmed: more of them would only slow down a busy machine.
+const MAX_MARKER_TIMEOUT: Duration = Duration::from_millis(80);
+/// Pause between two attempts to connect to the master.
+const MASTER_REDIAL_DELAY: Duration = Duration::from_millis(50);
 
 type MarkerTarget = Option<(Epoch, Master)>;
 
@@ -26,7 +32,7 @@ impl MarkerService {
     pub fn start(
         me: NodeId,
         incarnation: Incarnation,
-        confirmations: Arc<MarkerTracker>,
+        tracker: Arc<MarkerTracker>,
         publisher: MarkerPublisher,
     ) -> MarkerService {
         let (target, target_rx) = watch::channel(None);
@@ -34,7 +40,7 @@ impl MarkerService {
         let task = MarkerTask {
             me,
             incarnation,
-            confirmations,
+            tracker,
             publisher,
             target: target_rx,
             latency_micros: latency_micros.clone(),
@@ -58,7 +64,7 @@ impl MarkerService {
 struct MarkerTask {
     me: NodeId,
     incarnation: Incarnation,
-    confirmations: Arc<MarkerTracker>,
+    tracker: Arc<MarkerTracker>,
     publisher: MarkerPublisher,
     target: watch::Receiver<MarkerTarget>,
     latency_micros: Arc<AtomicU64>,
@@ -85,7 +91,7 @@ impl MarkerTask {
                 opened = publisher.connect(&master) => opened,
             };
             let replaced = match opened {
-                Some(channel) => self.send_markers(&channel, master.run_id).await,
+                Some(connection) => self.send_markers(&connection, master.run_id).await,
                 None => false,
             };
             if !replaced {
@@ -95,7 +101,7 @@ impl MarkerTask {
     }
 
     /// Sends markers to one run of a master, as long as it takes them; `true`: another one is the master now.
-    async fn send_markers(&mut self, channel: &MarkerConnection, run_id: RunId) -> bool {
+    async fn send_markers(&mut self, connection: &MarkerConnection, run_id: RunId) -> bool {
         // The first marker of an epoch lets the copies take part in it, also without any writes.
         let (mut due, mut timeout) = (true, MARKER_TIMEOUT);
         loop {
@@ -103,11 +109,11 @@ impl MarkerTask {
             let Some((epoch, _)) = target.filter(|(_, master)| master.run_id == run_id) else {
                 return true;
             };
-            if due || self.confirmations.has_request() {
-                let number = self.confirmations.allocate_marker();
+            if due || self.tracker.has_request() {
+                let number = self.tracker.allocate_marker();
                 let MarkerTask { me: node, incarnation, .. } = *self;
                 let sent_at = Instant::now();
-                if !channel.publish(&Marker { node, incarnation, epoch, run_id, number }).await {
+                if !connection.publish(&Marker { node, incarnation, epoch, run_id, number }).await {
                     return false;
                 }
                 let confirmed = self.wait_for_confirmation(number, sent_at, timeout).await;
@@ -120,8 +126,8 @@ impl MarkerTask {
                     Ok(()) => true,
                     Err(_) => return true,
                 },
-                () = self.confirmations.wait_for_request() => false,
-                () = sleep(MARKER_TIMEOUT), if self.confirmations.has_request() => false,
+                () = self.tracker.wait_for_request() => false,
+                () = sleep(MARKER_TIMEOUT), if self.tracker.has_request() => false,
             };
         }
     }
@@ -133,15 +139,25 @@ impl MarkerTask {
         sent_at: Instant,
         timeout: Duration,
     ) -> bool {
-        while !self.confirmations.is_confirmed(number) {
+        while !self.tracker.is_confirmed(number) {
             tokio::select! {
                 biased;
-                () = self.confirmations.wait_for_confirmation() => {}
+                () = self.tracker.wait_for_confirmation() => {}
                 () = sleep_until(sent_at + timeout) => return false,
             }
         }
         let micros = u64::try_from(sent_at.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.latency_micros.store(micros.max(1), Ordering::Relaxed);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_marker_timeout_can_grow() {
+        assert!(MARKER_TIMEOUT < MAX_MARKER_TIMEOUT);
     }
 }

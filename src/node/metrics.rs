@@ -18,7 +18,7 @@ use hive_status::metrics::{
 use tokio::sync::watch;
 
 use super::journal::ElectionCounters;
-use super::status::StatusSources;
+use super::snapshot::NodeSnapshot;
 
 /// Takes all measurements at once, for later requests.
 pub(super) struct MetricsCollector {
@@ -27,26 +27,6 @@ pub(super) struct MetricsCollector {
     /// The current secrets, and when they were loaded.
     secrets: (Arc<Secrets>, Instant),
     sender: watch::Sender<Arc<dyn MetricsSource>>,
-}
-
-/// What was measured at one moment.
-#[derive(Debug)]
-struct MetricsSnapshot {
-    /// When the sidecar started, in seconds since the Unix epoch.
-    started_at: f64,
-    elections: ElectionCounters,
-    peers: PeerCounts,
-    redis: Arc<LocalRedisStatus>,
-    /// DNS lookups of all services together.
-    dns: LookupCounts,
-    write: ProxyCounters,
-    read: Option<ProxyCounters>,
-    /// Time since the secrets of the hive were loaded, and since their file was last read successfully.
-    secret_ages: [Option<Duration>; 2],
-    access_ages: CredentialMetrics,
-    backup: Option<BackupMetrics>,
-    /// Copies that this node has requested from a Redis for backups.
-    backup_copies: u64,
 }
 
 impl MetricsCollector {
@@ -62,26 +42,27 @@ impl MetricsCollector {
     /// Publishes the current measurements.
     pub fn publish(
         &mut self,
-        sources: &StatusSources<'_>,
+        snapshot: &NodeSnapshot,
+        elections: &ElectionCounters,
         peers: PeerCounts,
-        access_ages: CredentialMetrics,
+        credentials: CredentialMetrics,
     ) {
         let secret_ages = self.secret_ages();
-        self.sender.send_replace(Arc::new(MetricsSnapshot {
+        self.sender.send_replace(Arc::new(Measurements {
             started_at: self.started_at,
-            elections: sources.journal.counters().clone(),
+            elections: elections.clone(),
             peers,
-            redis: sources.redis.clone(),
-            dns: sum_dns_lookups(&sources.dns),
-            write: sources.write_counters,
-            read: sources.reads.map(|(counters, _)| counters),
+            redis: snapshot.redis.clone(),
+            dns: sum_dns_lookups(&snapshot.dns),
+            write: snapshot.write_counters,
+            read: snapshot.reads.map(|(counters, _)| counters),
             secret_ages,
-            access_ages,
-            backup_copies: sources.dataset.backup.copies_requested,
-            backup: sources
+            credentials,
+            backup_copies: snapshot.dataset.backup.copies_requested,
+            backup: snapshot
                 .dataset
                 .backup
-                .metrics(sources.view.copy.is_some_and(|copy| copy.info.keys > 0)),
+                .metrics(snapshot.view.copy.is_some_and(|copy| copy.info.keys > 0)),
         }));
     }
 
@@ -103,24 +84,44 @@ fn sum_dns_lookups(services: &[ServiceState]) -> LookupCounts {
     })
 }
 
-impl MetricsSource for MetricsSnapshot {
+/// What was measured at one moment.
+#[derive(Debug)]
+struct Measurements {
+    /// When the sidecar started, in seconds since the Unix epoch.
+    started_at: f64,
+    elections: ElectionCounters,
+    peers: PeerCounts,
+    redis: Arc<LocalRedisStatus>,
+    /// DNS lookups of all services together.
+    dns: LookupCounts,
+    write: ProxyCounters,
+    read: Option<ProxyCounters>,
+    /// Time since the secrets of the hive were loaded, and since their file was last read successfully.
+    secret_ages: [Option<Duration>; 2],
+    credentials: CredentialMetrics,
+    backup: Option<BackupMetrics>,
+    /// Copies that this node has requested from a Redis for backups.
+    backup_copies: u64,
+}
+
+impl MetricsSource for Measurements {
     fn write(&self, page: &mut MetricsPage) {
-        let descriptor = MetricFamily::seconds("start_timestamp", "When the sidecar started");
-        page.gauge(descriptor, unlabelled(Some(self.started_at)));
+        let family = MetricFamily::seconds("start_timestamp", "When the sidecar started");
+        page.gauge(family, unlabelled(Some(self.started_at)));
         self.elections.write_metrics(page);
         self.write_peers(page);
         self.write_redis(page);
-        let LookupCounts { complete, partial: partly, failed } = self.dns;
-        let outcomes = [("complete", complete), ("partly", partly), ("failed", failed)];
-        let descriptor = MetricFamily::new("dns_lookups", "DNS lookups of --service");
-        page.counter(descriptor, by_label("outcome", outcomes));
+        let LookupCounts { complete, partial, failed } = self.dns;
+        let outcomes = [("complete", complete), ("partly", partial), ("failed", failed)];
+        let family = MetricFamily::new("dns_lookups", "DNS lookups of --service");
+        page.counter(family, by_label("outcome", outcomes));
         self.write_secrets(page);
         self.write_backups(page);
         write_metrics(page, &self.write, self.read.as_ref())
     }
 }
 
-impl MetricsSnapshot {
+impl Measurements {
     fn write_peers(&self, page: &mut MetricsPage) {
         let peers = &self.peers;
         page.simple_gauge("peer_links", "Open connections to other nodes", peers.links as u64);
@@ -149,9 +150,9 @@ impl MetricsSnapshot {
             ("overflowed", peers.overflowed),
             ("idle", peers.idle),
         ];
-        let descriptor =
+        let family =
             MetricFamily::new("peer_connections_closed", "Closed connections on the peer port");
-        page.counter(descriptor, by_label("reason", closed))
+        page.counter(family, by_label("reason", closed))
     }
 
     fn write_redis(&self, page: &mut MetricsPage) {
@@ -185,14 +186,14 @@ impl MetricsSnapshot {
     }
 
     fn write_secrets(&self, page: &mut MetricsPage) {
-        let ([loaded_age, read_age], access_ages) = (self.secret_ages, &self.access_ages);
+        let ([loaded_age, read_age], credentials) = (self.secret_ages, &self.credentials);
         for (name, help, hive, redis) in [
-            ("secret_age", "Time since a secret was loaded", loaded_age, access_ages.since_change),
+            ("secret_age", "Time since a secret was loaded", loaded_age, credentials.since_change),
             (
                 "secret_read_age",
                 "Time since the files of a secret were last read successfully",
                 read_age,
-                access_ages.since_read,
+                credentials.since_read,
             ),
         ] {
             let ages = [("hive", hive), ("redis", redis)];
@@ -201,12 +202,12 @@ impl MetricsSnapshot {
             page.gauge(MetricFamily::seconds(name, help), by_label("secret", ages));
         }
         let help = "Whether a Redis rejects the new password or certificate";
-        page.simple_gauge("redis_credentials_refused", help, access_ages.refused.into());
-        let descriptor =
+        page.simple_gauge("redis_credentials_refused", help, credentials.refused.into());
+        let family =
             MetricFamily::seconds("certificate_expiry_timestamp", "When a certificate expires");
         page.gauge(
-            descriptor,
-            by_label("certificate", access_ages.certificate_expiries.iter().copied()),
+            family,
+            by_label("certificate", credentials.certificate_expiries.iter().copied()),
         )
     }
 
@@ -243,6 +244,7 @@ mod tests {
     use hive_status::metrics::render_metrics;
     use hive_status::{Diagnosis, StandbyStatus, Status, SyncReplicasStatus};
     use hive_test_support::metrics as documented;
+    use hive_test_support::settings::follower_status;
 
     use super::*;
 
@@ -251,7 +253,7 @@ mod tests {
     }
 
     /// Something in every family, so that every label shows.
-    fn snapshot() -> MetricsSnapshot {
+    fn measurements() -> Measurements {
         let mut elections = ElectionCounters::default();
         elections.count_change("failover", hive_election::Cause::RedisLost);
         elections.failovers.observe(Duration::from_millis(80));
@@ -262,7 +264,7 @@ mod tests {
             ..ProxyCounters::default()
         };
         (write.latency_buckets[0], write.errors[0], write.cut_by_reason[0]) = (3, 4, 7);
-        MetricsSnapshot {
+        Measurements {
             started_at: 1.0,
             elections,
             peers: PeerCounts::default(),
@@ -278,7 +280,7 @@ mod tests {
             write,
             read: Some(ProxyCounters::default()),
             secret_ages: [seconds(5), None],
-            access_ages: CredentialMetrics {
+            credentials: CredentialMetrics {
                 since_change: None,
                 since_read: Some(Duration::from_millis(1500)),
                 refused: true,
@@ -293,8 +295,7 @@ mod tests {
     }
 
     fn status() -> Status {
-        let json = include_str!("../../tests/support/status.json");
-        let mut status: Status = serde_json::from_str(json).expect("a status");
+        let mut status = follower_status();
         status.lease_ms = Some(1500);
         status.sync = Some(SyncReplicasStatus {
             confirming: 2,
@@ -317,7 +318,7 @@ mod tests {
 
     #[test]
     fn every_metric_is_documented_and_the_other_way_round() {
-        let page = render_metrics(status(), snapshot());
+        let page = render_metrics(status(), measurements());
         documented::assert_as_documented(&page);
         let without_sample: Vec<_> = documented::parse_metrics(&page)
             .into_iter()
@@ -360,7 +361,7 @@ mod tests {
     #[test]
     fn syncs_that_are_not_known_yet_are_not_0() {
         let page =
-            render_metrics(status(), MetricsSnapshot { redis: Arc::default(), ..snapshot() });
+            render_metrics(status(), Measurements { redis: Arc::default(), ..measurements() });
         assert!(!page.contains("redis_hive_resyncs_total{"), "{page}");
     }
 
@@ -372,7 +373,7 @@ mod tests {
                 replica_ack_ages: acknowledged,
                 ..LocalRedisStatus::default()
             });
-            render_metrics(status(), MetricsSnapshot { redis, ..snapshot() })
+            render_metrics(status(), Measurements { redis, ..measurements() })
         };
         let ages = [("10.0.0.3:6379", 9), ("10.0.0.3:6379", 2), ("\"} 7\nredis_hive_epoch 8\\", 1)];
         let small_page =

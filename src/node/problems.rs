@@ -6,70 +6,144 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use hive_config::Config;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     CopyState, DataCopy, ElectionStatus, MAX_ADDRESSES, MembershipStatus, NodeId, NodeProblem,
-    NodeProblems, PeerState, Route, SyncStatus, WaitKind,
+    NodeProblems, PeerState, Route, SyncStatus, Version, WaitKind,
 };
 use hive_redis::{BootFenceState, LocalRedisStatus, MemoryInfo};
 use hive_status::problem::{Code, Problem, Severity};
 use hive_status::{StandbyStatus, format_timestamp};
 
-use super::start::own_version;
-use super::status::{StatusBuilder, StatusSources};
-use crate::node::timing::{NODE_RETURN_TIMEOUT, UNHEARD_NODE_TIMEOUT};
+use super::snapshot::NodeSnapshot;
 
 /// With a larger difference between the clocks, the logs of two nodes are hard to compare. Messages
 /// take far less time.
 const MAX_CLOCK_SKEW_MS: i64 = 1_000;
+/// A copy that is further behind its master would lose much in a failover. This much is written in
+/// some seconds of heavy load.
+const MAX_LAG_MIB: u64 = 64;
+const MIB: u64 = 1 << 20;
+// machine, which can take days.
 
-/// All problems, in no particular order. `own` are the problems of this node.
-pub(super) fn find_problems(
-    sources: &StatusSources<'_>,
-    builder: &StatusBuilder,
-    own_problems: NodeProblems,
-) -> Vec<Problem> {
-    let (view, me) = (&sources.view, builder.me.ip);
-    let instances = redis_instances(view, me);
-    let standby = sources.dataset.standby.as_ref();
-    let replaced = replaced_nodes(view, builder.requirements());
-    let mut problems = service_problems(view, me, builder.quorum, standby.is_some());
-    problems.extend(waiting_problem(view, me));
-    if !view.witness {
-        problems.extend(local_redis_problems(sources.redis).map(|it| it.with_nodes([me])));
-    }
-    problems.extend(isolation_problem(view, sources.redis, me));
-    problems.extend(sources.access_problems.iter().cloned().map(|it| it.with_nodes([me])));
-    problems.extend(sources.secret_problem.iter().cloned().map(|it| it.with_nodes([me])));
-    problems.extend(sources.dataset.backup.problem.iter().cloned().map(|it| it.with_nodes([me])));
-    problems.extend(
-        sources.dataset.import_problem.iter().chain(&sources.dataset.restore_problem).cloned(),
-    );
-    problems.extend(standby.and_then(|standby| {
-        standby_problem(standby, sources.dataset.standby_lag_reason.as_deref(), &instances)
-    }));
-    problems.extend(copy_problems(&instances, view, &replaced, standby.is_some()));
-    let refused = sources.refused_peers.iter();
-    problems.extend(
-        refused
-            .map(|(ip, reason)| Problem::new(Code::PeerRefused, &[ip, reason]).with_nodes([*ip])),
-    );
-    problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
-    problems.extend(view.sync.and_then(sync_problem));
-    problems.extend(silent_node_problems(view, &replaced));
-    problems
-        .extend(address_limit_problem(sources.dns.iter().flat_map(|service| &service.addresses)));
-    problems.extend(ReportedProblems::new(view, me, own_problems).problems());
-    problems.extend(clock_skew_problem(view, me));
-    problems.extend(version_problems(view, &instances));
-    problems
+/// With fewer copies in sync a silent node is always reported.
+const MIN_COPIES_IN_SYNC: usize = 3;
+// sentences that are the same on every node.
+
+/// Maximum number of nodes that a sentence names.
+const MAX_NAMED_NODES: usize = 3;
+/// How long a listed address may be silent before that is a problem.
+const UNHEARD_NODE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node that has announced its end, and is still listed after this time, is missed: the restart of a machine takes minutes.
+const NODE_RETURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The settings of a node that decide what counts as a problem.
+pub(super) struct ProblemDetector {
+    me: IpAddr,
+    requirements: HiveRequirements,
+    /// Other machines can reach the peer port without a secret.
+    is_unprotected: bool,
+    /// `--redis-memory-limit` in bytes; 0 if not set.
+    memory_limit: u64,
 }
 
-/// There are more addresses than nodes connect to.
-fn address_limit_problem<'a>(listed: impl Iterator<Item = &'a IpAddr>) -> Option<Problem> {
-    let listed: BTreeSet<_> = listed.collect();
-    let parts: [&dyn Display; 2] = [&listed.len(), &MAX_ADDRESSES];
-    (listed.len() > MAX_ADDRESSES).then(|| Problem::new(Code::TooManyAddresses, &parts))
+/// The settings that say which nodes a hive needs.
+#[derive(Clone, Copy)]
+struct HiveRequirements {
+    quorum: u32,
+    /// The number of `--members`.
+    members: usize,
+}
+
+impl ProblemDetector {
+    pub fn new(me: IpAddr, config: &Config) -> ProblemDetector {
+        ProblemDetector {
+            me,
+            requirements: HiveRequirements { quorum: config.quorum, members: config.members.len() },
+            is_unprotected: config.is_open(),
+            memory_limit: config.redis_memory_limit,
+        }
+    }
+
+    /// The problems that this node reports to the others. `open`: other machines reach its peer port
+    /// and need no secret. `limit`: the memory limit of the local Redis in bytes; 0: unknown.
+    pub fn own_problems(&self, snapshot: &NodeSnapshot) -> NodeProblems {
+        let (has_redis, redis_status) = (!snapshot.view.witness, &snapshot.redis);
+        let (bad_settings, unusable) = classify_redis_problems(redis_status);
+        let detected = [
+            (
+                NodeProblem::BootFence,
+                has_redis && redis_status.boot_fence == BootFenceState::Missing,
+            ),
+            (
+                NodeProblem::Memory,
+                has_redis && is_memory_short(&redis_status.memory, self.memory_limit),
+            ),
+            (NodeProblem::Dns, snapshot.dns.iter().any(is_dns_failing)),
+            (NodeProblem::NoSecret, self.is_unprotected),
+            (NodeProblem::SecretFile, snapshot.secret_problem.is_some()),
+            (NodeProblem::Credentials, !snapshot.access_problems.is_empty()),
+            (NodeProblem::Settings, has_redis && bad_settings),
+            (
+                NodeProblem::Redis,
+                has_redis
+                    && (snapshot.view.redis_unreachable
+                        || redis_status.refuses_replicas()
+                        || unusable),
+            ),
+            (NodeProblem::Backup, snapshot.dataset.backup.problem.is_some()),
+        ];
+        let detected =
+            detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
+        detected
+            .collect::<NodeProblems>()
+            .with_backup_flags(snapshot.dataset.backup.flags())
+            .with_all_replaced(has_seen_all_replaced(&snapshot.view, self.requirements))
+    }
+
+    /// All problems, in no particular order. `own` are the problems of this node.
+    pub fn all_problems(
+        &self,
+        snapshot: &NodeSnapshot,
+        own_problems: NodeProblems,
+    ) -> Vec<Problem> {
+        let (view, me) = (&snapshot.view, self.me);
+        let dataset = &snapshot.dataset;
+        let instances = redis_instances(view, me);
+        let standby = dataset.standby.as_ref();
+        let replaced = replaced_nodes(view, self.requirements);
+        let mut problems = service_problems(view, me, self.requirements.quorum, standby.is_some());
+        problems.extend(waiting_problem(view, me));
+        if !view.witness {
+            problems.extend(local_redis_problems(&snapshot.redis).map(|it| it.with_nodes([me])));
+        }
+        problems.extend(isolation_problem(view, &snapshot.redis, me));
+        problems.extend(snapshot.access_problems.iter().cloned().map(|it| it.with_nodes([me])));
+        problems.extend(snapshot.secret_problem.iter().cloned().map(|it| it.with_nodes([me])));
+        problems.extend(dataset.backup.problem.iter().cloned().map(|it| it.with_nodes([me])));
+        problems.extend(dataset.import_problem.iter().chain(&dataset.restore_problem).cloned());
+        problems.extend(standby.and_then(|standby| {
+            standby_problem(standby, dataset.standby_lag_reason.as_deref(), &instances)
+        }));
+        problems.extend(copy_problems(&instances, view, &replaced, standby.is_some()));
+        let refused = snapshot.refused_peers.iter();
+        problems.extend(
+            refused.map(|(ip, reason)| {
+                Problem::new(Code::PeerRefused, &[ip, reason]).with_nodes([*ip])
+            }),
+        );
+        problems.extend(view.members.iter().flat_map(|members| member_problems(members, me)));
+        problems.extend(view.sync.and_then(sync_problem));
+        problems.extend(silent_node_problems(view, &replaced));
+        problems.extend(address_limit_problem(
+            snapshot.dns.iter().flat_map(|service| &service.addresses),
+        ));
+        problems.extend(ReportedProblems::new(view, me, own_problems).problems());
+        problems.extend(clock_skew_problem(view, me));
+        problems.extend(version_problems(view, &instances));
+        problems
+    }
 }
 
 /// Problems that clients notice, and states that an operator has ordered. `standby`: a standby site refuses its clients.
@@ -110,21 +184,6 @@ fn service_problems(
         problems.push(Problem::new(Code::Paused, &[&until]));
     }
     problems
-}
-
-/// Why this node is not ready, and becomes master only if no other can.
-fn isolation_problem(
-    view: &ElectionStatus,
-    redis_status: &LocalRedisStatus,
-    me: IpAddr,
-) -> Option<Problem> {
-    let isolated = || {
-        redis_status
-            .unreachable_problem
-            .clone()
-            .unwrap_or_else(|| Problem::new(Code::RedisIsolated, &[&me]))
-    };
-    (view.redis_unreachable || redis_status.refuses_replicas()).then(|| isolated().with_nodes([me]))
 }
 
 /// Why this node neither leads nor has a leader.
@@ -169,82 +228,60 @@ fn member_problems(members: &MembershipStatus, me: IpAddr) -> Vec<Problem> {
     duplicates.chain(conflicting).chain(pending).chain(unlisted).collect()
 }
 
-fn silent_node_problems(
-    view: &ElectionStatus,
-    replaced: &[NodeId],
-) -> impl Iterator<Item = Problem> {
-    // A new pod is listed before its sidecar runs.
-    let unheard = view
-        .unheard_addresses
-        .iter()
-        .filter(|(node, since)| *since >= UNHEARD_NODE_TIMEOUT && !replaced.contains(node));
-    let unheard = unheard.map(|(node, since)| {
-        Problem::new(Code::NodeSilent, &[node, &since.as_secs()]).with_nodes([node.ip])
-    });
-    let missing = missing_peers(view).filter(|peer| !replaced.contains(&peer.node)).map(|peer| {
-        let node = &peer.node;
-        let problem = match peer.heard {
-            true => Problem::new(Code::NodeDeaf, &[node]),
-            false => Problem::new(Code::NodeSilent, &[node, &peer.silent_for.as_secs().max(1)]),
-        };
-        problem.with_nodes([node.ip])
-    });
-    missing.chain(unheard)
-}
-
 fn local_redis_problems(redis_status: &LocalRedisStatus) -> impl Iterator<Item = Problem> {
     let flags = redis_status.missing_flags.iter();
     let flags = flags.map(|flag| Problem::new(Code::MissingFlag, &[flag]));
     redis_status.problems.iter().chain(&redis_status.warnings).cloned().chain(flags)
 }
 
-/// The two clocks with the largest difference.
-fn clock_skew_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
-    let reachable = view.peers.iter().filter(|peer| peer.reachable);
-    let ahead = reachable.filter_map(|peer| Some((peer.clock_ahead_ms?, peer.node.ip)));
-    let clocks: Vec<(i64, IpAddr)> = ahead.chain([(0, me)]).collect();
-    let ((min_offset, behind), (max_offset, ahead)) = (clocks.iter().min()?, clocks.iter().max()?);
-    let skew_ms = max_offset.saturating_sub(*min_offset);
-    (skew_ms >= MAX_CLOCK_SKEW_MS)
-        .then(|| Problem::new(Code::ClocksDiffer, &[ahead, &(skew_ms / 1000), behind]))
-}
-
-/// Different versions mean that an upgrade is in progress, or was never finished.
-fn version_problems(view: &ElectionStatus, instances: &[RedisInstance]) -> Vec<Problem> {
-    let reachable = view.peers.iter().filter(|peer| peer.reachable);
-    let others = reachable.map(|peer| match peer.version {
-        Some(version) => version.to_string(),
-        None => "older".to_owned(),
-    });
-    let nodes: BTreeSet<String> = others.chain([own_version().to_string()]).collect();
-    let copies = instances.iter().filter_map(|instance| instance.copy);
-    let servers: BTreeSet<String> = copies.map(|copy| copy.info.version.to_string()).collect();
-    let problem_for = |code, all: BTreeSet<String>| {
-        Problem::new(code, &[&all.into_iter().collect::<Vec<_>>().join(", ")])
+/// Why this node is not ready, and becomes master only if no other can.
+fn isolation_problem(
+    view: &ElectionStatus,
+    redis_status: &LocalRedisStatus,
+    me: IpAddr,
+) -> Option<Problem> {
+    let isolated = || {
+        redis_status
+            .unreachable_problem
+            .clone()
+            .unwrap_or_else(|| Problem::new(Code::RedisIsolated, &[&me]))
     };
-    let mut problems = Vec::new();
-    if nodes.len() > 1 {
-        problems.push(problem_for(Code::VersionsDiffer, nodes));
-    }
-    if view.ranks_by_offset {
-        problems.push(Problem::new(Code::RankedByOffset, &[]));
-    }
-    if servers.len() > 1 {
-        problems.push(problem_for(Code::ServersDiffer, servers));
-    }
-    problems
+    (view.redis_unreachable || redis_status.refuses_replicas()).then(|| isolated().with_nodes([me]))
 }
 
-/// A copy that is further behind its master would lose much in a failover. This much is written in
-/// some seconds of heavy load.
-pub(super) const MAX_LAG_MIB: u64 = 64;
-pub(super) const MIB: u64 = 1 << 20;
+/// Whether the local Redis has settings that need care, and whether the node cannot use it should.
+fn classify_redis_problems(redis_status: &LocalRedisStatus) -> (bool, bool) {
+    let needs_attention = |it: &Problem| it.code.entry().severity == Severity::Notice;
+    let has_warning = redis_status.problems.iter().any(needs_attention);
+    let bad_settings = !redis_status.missing_flags.is_empty() || !redis_status.warnings.is_empty();
+    (has_warning || bad_settings, !redis_status.problems.iter().all(needs_attention))
+}
+
+/// Whether a full copy may need more memory than there is: Redis forks for it, and holds every page
+/// twice that is written during the copy. With `maxmemory` at half of the limit, a full Redis uses
+/// slightly more than half.
+fn is_memory_short(memory: &MemoryInfo, memory_limit: u64) -> bool {
+    let available =
+        [memory_limit, memory.total_system].into_iter().filter(|available| *available > 0).min();
+    available.is_some_and(|available| memory.rss > available / 5 * 3)
+}
+
+fn is_dns_failing(service: &ServiceState) -> bool {
+    matches!(service.outcome, Some(LookupOutcome::Failed(_) | LookupOutcome::Partial(_)))
+}
+
+/// There are more addresses than nodes connect to.
+fn address_limit_problem<'a>(listed: impl Iterator<Item = &'a IpAddr>) -> Option<Problem> {
+    let listed: BTreeSet<_> = listed.collect();
+    let parts: [&dyn Display; 2] = [&listed.len(), &MAX_ADDRESSES];
+    (listed.len() > MAX_ADDRESSES).then(|| Problem::new(Code::TooManyAddresses, &parts))
+}
 
 /// A Redis of the hive: the local one, or the one of a peer that is heard.
-pub(super) struct RedisInstance {
-    pub ip: IpAddr,
+struct RedisInstance {
+    ip: IpAddr,
     up: bool,
-    pub copy: Option<DataCopy>,
+    copy: Option<DataCopy>,
 }
 
 impl RedisInstance {
@@ -253,18 +290,18 @@ impl RedisInstance {
     }
 
     /// Whether it receives data from outside of the hive.
-    pub fn is_importing(&self) -> bool {
+    fn is_importing(&self) -> bool {
         self.up && self.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
     }
 
     /// Whether it has loaded everything that it copies, and receives every write.
-    pub fn is_linked(&self) -> bool {
+    fn is_linked(&self) -> bool {
         self.up && self.copy.is_some_and(|copy| copy.info.link_up)
     }
 }
 
 /// The Redis servers, sorted by address.
-pub(super) fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
+fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
     let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness && !peer.stopping);
     let peers =
         peers.map(|it| RedisInstance { ip: it.node.ip, up: it.redis_responsive, copy: it.copy });
@@ -274,19 +311,9 @@ pub(super) fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisIns
     instances
 }
 
-/// Nodes that should answer but do not. A node that is no longer listed has left on purpose.
-pub(super) fn missing_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
-    view.peers.iter().filter(|peer| !peer.reachable && peer.listed && !is_stopping(peer))
-}
-
-/// Whether a node has announced its end, and need not be back yet. `--peer` lists a node for ever.
-pub(crate) fn is_stopping(peer: &PeerState) -> bool {
-    peer.stopping && (!peer.listed || peer.silent_for < NODE_RETURN_TIMEOUT)
-}
-
 /// The number of copies in sync and of possible ones, and the problem of each of the others.
 /// Without a leader, none is in sync. `standby`: the hive has no data that could be lost, and one node imports.
-pub(super) fn copy_problems(
+fn copy_problems(
     instances: &[RedisInstance],
     view: &ElectionStatus,
     replaced: &[NodeId],
@@ -337,7 +364,7 @@ fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
 }
 
 /// Why it does not. `reason`: what only this node knows about it.
-pub(super) fn standby_problem(
+fn standby_problem(
     standby: &StandbyStatus,
     reason: Option<&str>,
     instances: &[RedisInstance],
@@ -361,21 +388,45 @@ pub(super) fn standby_problem(
     Some(Problem::new(Code::StandbyBehind, &[&standby.of, &text]).with_nodes(nodes))
 }
 
-// machine, which can take days.
+fn silent_node_problems(
+    view: &ElectionStatus,
+    replaced: &[NodeId],
+) -> impl Iterator<Item = Problem> {
+    // A new pod is listed before its sidecar runs.
+    let unheard = view
+        .unheard_addresses
+        .iter()
+        .filter(|(node, since)| *since >= UNHEARD_NODE_TIMEOUT && !replaced.contains(node));
+    let unheard = unheard.map(|(node, since)| {
+        Problem::new(Code::NodeSilent, &[node, &since.as_secs()]).with_nodes([node.ip])
+    });
+    let missing = missing_peers(view).filter(|peer| !replaced.contains(&peer.node)).map(|peer| {
+        let node = &peer.node;
+        let problem = match peer.heard {
+            true => Problem::new(Code::NodeDeaf, &[node]),
+            false => Problem::new(Code::NodeSilent, &[node, &peer.silent_for.as_secs().max(1)]),
+        };
+        problem.with_nodes([node.ip])
+    });
+    missing.chain(unheard)
+}
 
-/// With fewer copies in sync a silent node is always reported.
-const MIN_COPIES_IN_SYNC: usize = 3;
+/// Nodes that should answer but do not. A node that is no longer listed has left on purpose.
+fn missing_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
+    view.peers.iter().filter(|peer| !peer.reachable && peer.listed && !is_stopping(peer))
+}
 
-/// The settings that say which nodes a hive needs.
-#[derive(Clone, Copy)]
-pub(crate) struct HiveRequirements {
-    pub quorum: u32,
-    /// The number of `--members`.
-    pub members: usize,
+fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
+    missing_peers(view).filter(|peer| !peer.heard)
+}
+
+/// Whether a node has announced its end, and need not be back yet. `--peer` lists a node for ever.
+pub(crate) fn is_stopping(peer: &PeerState) -> bool {
+    peer.stopping && (!peer.listed || peer.silent_for < NODE_RETURN_TIMEOUT)
 }
 
 /// The listed addresses that are silent, and that the hive does not need any more.
-pub(super) fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
+fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
     let unheard = view.unheard_addresses.iter().map(|(node, _)| *node);
     if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == requirements.members) {
         return silent_peers(view).map(|peer| peer.node).chain(unheard).collect();
@@ -388,14 +439,10 @@ pub(super) fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequiremen
 }
 
 /// Whether there are silent addresses, and this node has seen the replacement of each.
-pub(crate) fn has_seen_all_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> bool {
+fn has_seen_all_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> bool {
     let replaced_count = locally_seen_replaced(view, requirements).len();
     replaced_count > 0
         && replaced_count == missing_peers(view).count() + view.unheard_addresses.len()
-}
-
-fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
-    missing_peers(view).filter(|peer| !peer.heard)
 }
 
 /// Without members, a replacement is a node with a copy in sync that DNS began to list after the other one fell silent.
@@ -423,62 +470,8 @@ fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) 
     dead.into_iter().map(|peer| peer.node).collect()
 }
 
-// sentences that are the same on every node.
-
-/// Maximum number of nodes that a sentence names.
-const MAX_NAMED_NODES: usize = 3;
-
-/// The problems that this node reports to the others. `open`: other machines reach its peer port
-/// and need no secret. `limit`: the memory limit of the local Redis in bytes; 0: unknown.
-pub(super) fn detect_node_problems(
-    sources: &StatusSources<'_>,
-    is_unprotected: bool,
-    memory_limit: u64,
-) -> NodeProblems {
-    let (has_redis, redis_status) = (!sources.view.witness, sources.redis);
-    let (bad_settings, unusable) = classify_redis_problems(redis_status);
-    let detected = [
-        (NodeProblem::BootFence, has_redis && redis_status.boot_fence == BootFenceState::Missing),
-        (NodeProblem::Memory, has_redis && is_memory_short(&redis_status.memory, memory_limit)),
-        (NodeProblem::Dns, sources.dns.iter().any(is_dns_failing)),
-        (NodeProblem::NoSecret, is_unprotected),
-        (NodeProblem::SecretFile, sources.secret_problem.is_some()),
-        (NodeProblem::Credentials, !sources.access_problems.is_empty()),
-        (NodeProblem::Settings, has_redis && bad_settings),
-        (
-            NodeProblem::Redis,
-            has_redis
-                && (sources.view.redis_unreachable || redis_status.refuses_replicas() || unusable),
-        ),
-        (NodeProblem::Backup, sources.dataset.backup.problem.is_some()),
-    ];
-    let detected = detected.into_iter().filter_map(|(problem, applies)| applies.then_some(problem));
-    detected.collect::<NodeProblems>().with_backup_flags(sources.dataset.backup.flags())
-}
-
-/// Whether the local Redis has settings that need care, and whether the node cannot use it should.
-fn classify_redis_problems(redis_status: &LocalRedisStatus) -> (bool, bool) {
-    let needs_attention = |it: &Problem| it.code.entry().severity == Severity::Notice;
-    let has_warning = redis_status.problems.iter().any(needs_attention);
-    let bad_settings = !redis_status.missing_flags.is_empty() || !redis_status.warnings.is_empty();
-    (has_warning || bad_settings, !redis_status.problems.iter().all(needs_attention))
-}
-
-fn is_dns_failing(service: &ServiceState) -> bool {
-    matches!(service.outcome, Some(LookupOutcome::Failed(_) | LookupOutcome::Partial(_)))
-}
-
-/// Whether a full copy may need more memory than there is: Redis forks for it, and holds every page
-/// twice that is written during the copy. With `maxmemory` at half of the limit, a full Redis uses
-/// slightly more than half.
-fn is_memory_short(memory: &MemoryInfo, memory_limit: u64) -> bool {
-    let available =
-        [memory_limit, memory.total_system].into_iter().filter(|available| *available > 0).min();
-    available.is_some_and(|available| memory.rss > available / 5 * 3)
-}
-
 /// The problems of all reachable nodes, by address.
-pub(super) struct ReportedProblems {
+struct ReportedProblems {
     me: IpAddr,
     /// With the problems of each node, and whether its Redis answers.
     nodes: Vec<(IpAddr, NodeProblems, bool)>,
@@ -486,7 +479,7 @@ pub(super) struct ReportedProblems {
 
 impl ReportedProblems {
     /// The problems of this node, at `me`, and of all reachable nodes.
-    pub fn new(view: &ElectionStatus, me: IpAddr, own_problems: NodeProblems) -> ReportedProblems {
+    fn new(view: &ElectionStatus, me: IpAddr, own_problems: NodeProblems) -> ReportedProblems {
         let peers = view.peers.iter().filter(|peer| peer.reachable);
         let peers = peers.map(|peer| (peer.node.ip, peer.problems, peer.redis_responsive));
         let mut nodes: Vec<_> = peers.chain([(me, own_problems, view.redis_responsive)]).collect();
@@ -496,7 +489,7 @@ impl ReportedProblems {
 
     /// Each problem with the nodes that have it. Two kinds are left out, because other problems
     /// describe them better: problems of this node itself, and of a Redis that does not answer.
-    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+    fn problems(&self) -> impl Iterator<Item = Problem> {
         NodeProblem::ALL.into_iter().filter_map(|problem| {
             let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
                 let has_detail = has_local_detail(problem) && *ip == self.me;
@@ -547,18 +540,60 @@ fn problem_code(problem: NodeProblem) -> Code {
     }
 }
 
+/// The two clocks with the largest difference.
+fn clock_skew_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
+    let reachable = view.peers.iter().filter(|peer| peer.reachable);
+    let ahead = reachable.filter_map(|peer| Some((peer.clock_ahead_ms?, peer.node.ip)));
+    let clocks: Vec<(i64, IpAddr)> = ahead.chain([(0, me)]).collect();
+    let ((min_offset, behind), (max_offset, ahead)) = (clocks.iter().min()?, clocks.iter().max()?);
+    let skew_ms = max_offset.saturating_sub(*min_offset);
+    (skew_ms >= MAX_CLOCK_SKEW_MS)
+        .then(|| Problem::new(Code::ClocksDiffer, &[ahead, &(skew_ms / 1000), behind]))
+}
+
+/// Different versions mean that an upgrade is in progress, or was never finished.
+fn version_problems(view: &ElectionStatus, instances: &[RedisInstance]) -> Vec<Problem> {
+    let reachable = view.peers.iter().filter(|peer| peer.reachable);
+    let others = reachable.map(|peer| match peer.version {
+        Some(version) => version.to_string(),
+        None => "older".to_owned(),
+    });
+    let nodes: BTreeSet<String> = others.chain([own_version().to_string()]).collect();
+    let copies = instances.iter().filter_map(|instance| instance.copy);
+    let servers: BTreeSet<String> = copies.map(|copy| copy.info.version.to_string()).collect();
+    let problem_for = |code, all: BTreeSet<String>| {
+        Problem::new(code, &[&all.into_iter().collect::<Vec<_>>().join(", ")])
+    };
+    let mut problems = Vec::new();
+    if nodes.len() > 1 {
+        problems.push(problem_for(Code::VersionsDiffer, nodes));
+    }
+    if view.ranks_by_offset {
+        problems.push(Problem::new(Code::RankedByOffset, &[]));
+    }
+    if servers.len() > 1 {
+        problems.push(problem_for(Code::ServersDiffer, servers));
+    }
+    problems
+}
+
+/// The version of this program, without a suffix after a dash.
+pub(super) fn own_version() -> Version {
+    let number = |text: &str| text.parse().unwrap_or_default();
+    Version {
+        major: number(env!("CARGO_PKG_VERSION_MAJOR")),
+        minor: number(env!("CARGO_PKG_VERSION_MINOR")),
+        patch: number(env!("CARGO_PKG_VERSION_PATCH")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
+    use hive_election::RedisAddr;
     use hive_election::examples::{copy, election_status, node_id, peer};
-    use hive_election::{
-        CopyState, DataCopy, ElectionStatus, MembershipStatus, NodeProblems, PeerState, RedisAddr,
-        Version,
-    };
 
     use super::{MAX_LAG_MIB, MIB, copy_problems, redis_instances, *};
-    use crate::node::timing::NODE_RETURN_TIMEOUT;
 
     const ME: u8 = 1;
 
@@ -719,8 +754,8 @@ mod tests {
         if let Some(copy) = &mut view.peers[1].copy {
             copy.info.version = Version { major: 8, minor: 0, patch: 1 };
         }
-        let own_problems = own_version();
-        let nodes = format!("nodes of several versions run: {own_problems}, older");
+        let version = own_version();
+        let nodes = format!("nodes of several versions run: {version}, older");
         let ranking =
             "a node of an older version takes part: copies are compared by their offset alone";
         assert_eq!(

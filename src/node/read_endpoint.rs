@@ -10,16 +10,23 @@ use std::time::{Duration, Instant};
 use hive_election::{
     CopyState, DataCopy, Epoch, MovePolicy, RedisAddr, RedisOrder, RedisRole, Route, RunId, Time,
 };
-use hive_proxy::{Proxy, ProxyCounters, ProxyError};
+use hive_proxy::Proxy;
 
-use super::budget::{ConnectionBudget, ProxyClients, SharedConnections};
-use crate::node::timing::{
-    MIN_STABLE_TIME, READ_GRACE, READER_RETURN_INTERVAL, READER_RETURN_WINDOW,
-};
+use super::budget::{ConnectionBudget, SharedConnections};
+
+/// Added to `--peer-timeout`: how long a copy is still read after it was last in sync. A failover
+/// is shorter, and the copy will continue from the next master.
+const READ_GRACE: Duration = Duration::from_secs(1);
+/// A copy must be in sync without interruption for this long before clients return to it.
+const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
+/// Then the readers at the master return: they are disconnected within this time.
+const READER_RETURN_WINDOW: Duration = Duration::from_secs(10);
+/// Interval at which some of these readers are disconnected.
+const READER_RETURN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The proxy of the read endpoint, and its current target.
 pub(super) struct ReadEndpoint {
-    proxy: Proxy,
+    pub proxy: Proxy,
     local_redis: RedisAddr,
     selector: ReadTargetSelector,
     /// The route and the lease of the write endpoint.
@@ -70,8 +77,8 @@ impl ReadEndpoint {
     /// The local Redis is about to receive this order.
     pub fn handle_order(&mut self, order: &RedisOrder, local_copy: Option<LocalCopyState>) {
         match order {
-            RedisOrder::Promote { .. } => self.selector.set_promoting(true),
-            RedisOrder::Detach | RedisOrder::Follow(_) => self.selector.set_promoting(false),
+            RedisOrder::Promote { .. } => self.selector.promoting = true,
+            RedisOrder::Detach | RedisOrder::Follow(_) => self.selector.promoting = false,
             _ => return,
         }
         self.update_target(None, local_copy);
@@ -100,12 +107,7 @@ impl ReadEndpoint {
 
     /// Limits the clients so that some connections of the local Redis stay free.
     pub fn update_client_limit(&mut self, shared: SharedConnections) {
-        let proxy_clients = ProxyClients::from_counters(&self.proxy.counters());
-        self.proxy.set_client_limit(self.budget.update_limit(
-            Instant::now(),
-            proxy_clients,
-            shared,
-        ));
+        self.budget.limit_clients(&self.proxy, shared);
     }
 
     /// Whether new clients use the local Redis.
@@ -116,31 +118,6 @@ impl ReadEndpoint {
     /// Whether the local Redis is the master of the write endpoint.
     pub fn is_at_master(&self) -> bool {
         self.target == ReadTarget::LocalMaster
-    }
-
-    /// The current counters, without redirected readers.
-    pub fn counters(&self) -> ProxyCounters {
-        self.proxy.counters()
-    }
-
-    /// Closes the listener, and every session as soon as it has no open requests.
-    pub fn drain(&self) {
-        self.proxy.stop_accepting();
-        self.proxy.drain();
-    }
-
-    /// Ends the drain: accepts clients again.
-    ///
-    /// # Errors
-    ///
-    /// As [`Proxy::reopen`].
-    pub fn reopen(&self) -> Result<(), ProxyError> {
-        self.proxy.reopen()
-    }
-
-    /// Closes all clients.
-    pub fn shutdown(&self) {
-        self.proxy.shutdown();
     }
 
     /// Updates the target. `id`: the route of the write endpoint that this confirms, if there is a new one.
@@ -188,7 +165,7 @@ impl ReadEndpoint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LocalCopyState {
     /// Its run id.
-    pub run_id: RunId,
+    run_id: RunId,
     is_replica: bool,
     is_complete: bool,
     /// It is in sync, and answers.
@@ -220,7 +197,7 @@ impl LocalCopyState {
 
 /// Where the read endpoint forwards its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReadTarget {
+enum ReadTarget {
     /// The local Redis is the master: the route and the lease of the write endpoint apply.
     LocalMaster,
     /// The local Redis, which is a replica.
@@ -234,7 +211,7 @@ pub(super) enum ReadTarget {
 
 impl ReadTarget {
     /// A text for the log.
-    pub fn description(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             ReadTarget::LocalMaster => "the local Redis, which is the master",
             ReadTarget::LocalReplica => "the local Redis",
@@ -246,7 +223,7 @@ impl ReadTarget {
 
 /// Decides where reads go. They leave a lost copy at once, and a copy that is not in sync after a
 /// while. They return only to a copy that has been in sync for a while.
-pub(super) struct ReadTargetSelector {
+struct ReadTargetSelector {
     grace: Duration,
     run_id: Option<RunId>,
     uses_local: bool,
@@ -263,7 +240,7 @@ pub(super) struct ReadTargetSelector {
 
 impl ReadTargetSelector {
     /// `grace`: how long a copy is used after it was last in sync.
-    pub fn new(grace: Duration) -> ReadTargetSelector {
+    fn new(grace: Duration) -> ReadTargetSelector {
         ReadTargetSelector {
             grace,
             run_id: None,
@@ -276,14 +253,9 @@ impl ReadTargetSelector {
         }
     }
 
-    /// The local Redis was ordered to become a master or a replica.
-    pub fn set_promoting(&mut self, promoting: bool) {
-        self.promoting = promoting;
-    }
-
     /// Where reads go now. `write` is the route of the write endpoint. `local` is `None` if nothing
     /// is known about a local Redis.
-    pub fn select(
+    fn select(
         &mut self,
         now: Instant,
         local: Option<LocalCopyState>,
@@ -326,7 +298,7 @@ impl ReadTargetSelector {
     }
 
     /// The chance, 1 in N, with which each redirected reader is to be disconnected now.
-    pub fn reader_return_odds(&self, now: Instant) -> Option<u32> {
+    fn reader_return_odds(&self, now: Instant) -> Option<u32> {
         let starts_at = self.usable_since.filter(|_| self.uses_local)? + MIN_STABLE_TIME;
         let remaining = (starts_at + READER_RETURN_WINDOW).saturating_duration_since(now);
         let batches = remaining.as_millis().div_ceil(READER_RETURN_INTERVAL.as_millis());
@@ -494,7 +466,7 @@ mod tests {
     fn a_change_of_role_holds_requests_until_the_write_route_is_known() {
         let mut selector = TestSelector::new();
         selector.select_at(0, Some(REPLICA), forward_to(2));
-        selector.0.set_promoting(true);
+        selector.0.promoting = true;
         assert_eq!(selector.select_at(1, Some(REPLICA), Route::Hold), ReadTarget::Held);
         assert_eq!(selector.select_at(2, Some(MASTER), Route::Hold), ReadTarget::Held);
         assert_eq!(selector.select_at(3, Some(MASTER), forward_to(1)), ReadTarget::LocalMaster);
@@ -519,11 +491,11 @@ mod tests {
     fn a_promotion_without_a_route_ends() {
         let mut selector = TestSelector::new();
         selector.select_at(0, Some(REPLICA), forward_to(2));
-        selector.0.set_promoting(true);
+        selector.0.promoting = true;
         assert_eq!(selector.select_at(1, Some(REPLICA), forward_to(2)), ReadTarget::Held);
         assert_eq!(selector.select_at(21, Some(REPLICA), forward_to(2)), ReadTarget::WriteEndpoint);
         assert_eq!(selector.select_at(99, Some(REPLICA), forward_to(2)), ReadTarget::WriteEndpoint);
-        selector.0.set_promoting(false);
+        selector.0.promoting = false;
         assert_eq!(
             selector.select_at(100, Some(REPLICA), forward_to(2)),
             ReadTarget::WriteEndpoint
@@ -546,5 +518,10 @@ mod tests {
         assert_eq!(selector.return_odds_at(1000), None, "not while it is not current");
         selector.select_at(1001, Some(MASTER), forward_to(1));
         assert_eq!(selector.return_odds_at(1100), None, "the master is here");
+    }
+
+    #[test]
+    fn intervals_fit_into_the_limits_that_they_serve() {
+        assert!(READER_RETURN_INTERVAL * 10 < READER_RETURN_WINDOW && READ_GRACE < MIN_STABLE_TIME);
     }
 }

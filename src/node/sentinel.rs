@@ -19,31 +19,20 @@ use hive_sentinel::{
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::journal::redis_socket_addr;
-use super::timing::{DIRECT_CLOSE_DELAY, DIRECT_CLOSE_RETRY_DELAY};
+use super::status::redis_socket_addr;
 
 /// Length of the accept queue.
 const SENTINEL_BACKLOG: i32 = 1024;
+/// After a change of the master, proxies may wait half a second for late replies of the old one. Its other clients are
+/// disconnected after this time.
+const DIRECT_CLOSE_DELAY: Duration = Duration::from_millis(700);
+/// Pause before a Redis that does not answer is asked for its clients again.
+const DIRECT_CLOSE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The running port, and the rules for addresses.
 pub(super) struct SentinelAnnouncer {
     sentinel: SentinelServer,
     builder: TopologyBuilder,
-}
-
-/// The ports, which are the same on all nodes.
-struct TopologyBuilder {
-    me: NodeId,
-    /// The local Redis; `None` for a witness.
-    redis: Option<RedisAddr>,
-    priority: u32,
-    hive_name: String,
-    announce: Announce,
-    sentinel_port: u16,
-    proxy_port: u16,
-    read_port: Option<u16>,
-    /// The Sentinel ids of the other nodes.
-    sentinel_ids: BTreeMap<NodeId, String>,
 }
 
 impl SentinelAnnouncer {
@@ -92,6 +81,21 @@ impl SentinelAnnouncer {
     }
 }
 
+/// The ports, which are the same on all nodes.
+struct TopologyBuilder {
+    me: NodeId,
+    /// The local Redis; `None` for a witness.
+    redis: Option<RedisAddr>,
+    priority: u32,
+    hive_name: String,
+    announce: Announce,
+    sentinel_port: u16,
+    proxy_port: u16,
+    read_port: Option<u16>,
+    /// The Sentinel ids of the other nodes.
+    sentinel_ids: BTreeMap<NodeId, String>,
+}
+
 impl TopologyBuilder {
     fn build(&mut self, view: &ElectionStatus) -> Topology {
         self.update_sentinel_ids(&view.peers);
@@ -130,8 +134,8 @@ impl TopologyBuilder {
             // same one.
             Announce::Proxy => SocketAddr::new(leadership.leader.ip, self.proxy_port),
         };
-        let node = sentinel_instance(addr, run_id.to_string(), true, Duration::ZERO);
-        Some(TopologyMaster { instance: node, redis: master, epoch: epoch.0 })
+        let instance = sentinel_instance(addr, run_id.to_string(), true, Duration::ZERO);
+        Some(TopologyMaster { instance, redis: master, epoch: epoch.0 })
     }
 
     /// The local Redis.
@@ -170,13 +174,13 @@ impl TopologyBuilder {
         let info = observed.info;
         let up = observed.connected && observed.redis_answers && info.is_some();
         let id = info.map(|info| info.run_id.to_string()).unwrap_or_default();
-        let node = sentinel_instance(addr, id, up, observed.silent_for);
+        let instance = sentinel_instance(addr, id, up, observed.silent_for);
         TopologyReplica {
             redis: observed.redis,
             sidecar_reachable: observed.connected,
             link_up: up && info.is_some_and(|info| info.link_up),
-            link_changed_at: node.changed_at,
-            instance: node,
+            link_changed_at: instance.changed_at,
+            instance,
             upstream: info.and_then(|info| info.upstream),
             priority: observed.priority,
             offset: info.map_or(0, |info| info.offset),
@@ -211,8 +215,8 @@ fn sentinel_instance(
     silent_for: Duration,
 ) -> TopologyInstance {
     let now = Instant::now();
-    let heard_at = now.checked_sub(silent_for).unwrap_or(now);
-    TopologyInstance { addr, id, up, last_heard_at: heard_at, changed_at: now }
+    let last_heard_at = now.checked_sub(silent_for).unwrap_or(now);
+    TopologyInstance { addr, id, up, last_heard_at, changed_at: now }
 }
 
 /// The `SENTINEL MYID` of a node: the same on every node, and after a restart at the same address.
@@ -231,15 +235,6 @@ pub(super) struct DirectClientCloser {
     tenure: MasterTenure,
     /// Is cancelled when the local Redis becomes a master again.
     task: Option<AbortOnDropHandle<()>>,
-}
-
-/// Whether the local Redis has direct clients from its time as the master.
-#[derive(Default)]
-struct MasterTenure {
-    /// It is a master, or has been one and still has these clients.
-    was_master: bool,
-    /// Clients of Sentinel receive the address of another master.
-    replaced: bool,
 }
 
 impl DirectClientCloser {
@@ -274,6 +269,15 @@ impl DirectClientCloser {
             self.task = Some(AbortOnDropHandle::new(tokio::spawn(task)));
         }
     }
+}
+
+/// Whether the local Redis has direct clients from its time as the master.
+#[derive(Default)]
+struct MasterTenure {
+    /// It is a master, or has been one and still has these clients.
+    was_master: bool,
+    /// Clients of Sentinel receive the address of another master.
+    replaced: bool,
 }
 
 impl MasterTenure {

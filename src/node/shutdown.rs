@@ -2,7 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node::timing::{ACCEPT_GRACE, STOP_LOG_INTERVAL};
+/// How often a stopping node checks whether its clients have left.
+pub(super) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a stopping node still accepts clients, because Services need some time to remove it.
+const ACCEPT_GRACE: Duration = Duration::from_secs(5);
+/// Interval between log lines about why the node does not stop.
+const STOP_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The progress of the shutdown.
 pub(super) struct Shutdown {
@@ -164,5 +169,10 @@ mod tests {
         assert!(shutdown.should_log_delay(start + SECOND));
         shutdown.release(start + SECOND);
         assert!(!shutdown.should_log_delay(start + 9 * SECOND));
+    }
+
+    #[test]
+    fn a_stopping_node_polls_and_logs_within_the_grace() {
+        assert!(DRAIN_POLL_INTERVAL < ACCEPT_GRACE && STOP_LOG_INTERVAL < ACCEPT_GRACE);
     }
 }

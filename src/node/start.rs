@@ -10,7 +10,7 @@ use hive_config::Config;
 use hive_dataset::standby::StandbyGate;
 use hive_dataset::{DatasetContext, DatasetServices};
 use hive_discovery::{DiscoverySettings, DnsSearch};
-use hive_election::{Election, Incarnation, NodeId, RedisAddr, Settings, Version};
+use hive_election::{Election, Incarnation, NodeId, RedisAddr, Settings};
 use hive_net::DeadlineTimer;
 use hive_peer::PeerSettings;
 use hive_proxy::{Proxy, ProxyError, ProxySettings};
@@ -20,6 +20,7 @@ use hive_secrets::{Keyring, SecretKind};
 use hive_sentinel::SentinelLimits;
 use hive_status::Liveness;
 use hive_status::history::ChartHistory;
+use hive_status::journal::Journal;
 use hive_status::problem::{Code, Problem};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -27,19 +28,30 @@ use tokio::sync::{mpsc, watch};
 use super::admin::PendingRequests;
 use super::api::HttpSources;
 use super::budget::ConnectionBudget;
+use super::event_loop::{ClientEndpoint, INPUT_QUEUE_SIZE, Node, RouteAcks, read_clocks};
 use super::journal::JournalRecorder;
 use super::markers::MarkerService;
 use super::metrics::MetricsCollector;
+use super::problems::own_version;
 use super::read_endpoint::ReadEndpoint;
 use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::Shutdown;
-use super::status::{StatusBuilder, SyncWaitTracker};
-use super::{INPUT_QUEUE_SIZE, Node, RouteAcks, read_clocks};
+use super::status::StatusBuilder;
 
 /// Length of the queue of requests from the HTTP server.
 const ADMIN_QUEUE_SIZE: usize = 16;
 /// Length of the queue of proxies that ask for routes.
 const APP_PROXY_QUEUE_SIZE: usize = 256;
+/// File descriptors that are not for clients: links, HTTP, Redis, DNS, pipes, and clients above the
+/// limit.
+const RESERVED_FDS: u64 = 1024;
+/// How long a node with several addresses waits until DNS lists one of them. In Docker Swarm the
+/// address of the default route is the same on all machines, and nodes with the same address ignore each
+/// other.
+const DNS_LISTING_TIMEOUT: Duration = Duration::from_secs(10);
+/// Threads of the read endpoint. Its clients that use the master of another node are served by the
+/// threads of the write endpoint.
+const READ_THREADS: usize = 1;
 
 impl Node {
     /// `None` if a signal ends it before it has an address.
@@ -55,10 +67,12 @@ impl Node {
         };
         let incarnation = Incarnation(hive_net::random_u64());
         let name = hive_name(&config, &search);
+
         let (input_tx, inputs) = mpsc::channel(INPUT_QUEUE_SIZE);
         let keyring = Keyring::start(config.secrets.clone(), SecretKind::Hive);
         let peer_settings = peer_settings(&config, me, incarnation, name.clone(), keyring.clone());
         let peers = hive_peer::start(peer_settings, input_tx.clone()).await?;
+
         let (applied_routes_tx, applied_routes) = mpsc::unbounded_channel();
         let clock_origin = Instant::now();
         let (proxy, read_endpoint) = start_proxies(&config, clock_origin, &applied_routes_tx)?;
@@ -68,6 +82,7 @@ impl Node {
         let read_endpoint = read_endpoint.map(|read_proxy| {
             ReadEndpoint::new(read_proxy, local_redis, config.timing.peer_timeout)
         });
+
         let redis_settings = redis_settings(&config, me)?;
         if config.sync_replicas > 0
             && let Some(reason) = hive_redis::check_marker_rights(&redis_settings).await
@@ -78,20 +93,23 @@ impl Node {
         let markers = (config.sync_replicas > 0).then(|| {
             MarkerService::start(me, incarnation, proxy.markers(), redis.marker_publisher())
         });
+
         let discovery_settings = discovery_settings(&config, search, Some(me.ip));
         let discovery = hive_discovery::start(discovery_settings, input_tx);
         let election =
             Election::new(election_settings(&config, me, incarnation), read_clocks(clock_origin));
+
         let status_builder = StatusBuilder::new(me, incarnation, name.clone(), &config);
         let liveness = Arc::new(Liveness::default());
         let (status_tx, status_rx) = watch::channel(Arc::new(status_builder.initial_status()));
         let (admin_tx, admin_calls) = mpsc::channel(ADMIN_QUEUE_SIZE);
-        let journal_entries = hive_status::journal::Journal::new(format!("{:016x}", incarnation.0));
+        let journal_entries = Journal::new(format!("{:016x}", incarnation.0));
         let (metrics, metrics_rx) = MetricsCollector::new(keyring.clone());
         let history = ChartHistory::default();
         let (upgraded_tx, app_proxy_connections) = mpsc::channel(APP_PROXY_QUEUE_SIZE);
         let client_keyring = Keyring::start(config.client_secrets.clone(), SecretKind::Client);
         let view_keyring = Keyring::start(config.view_secrets.clone(), SecretKind::View);
+
         let (dataset, dataset_endpoints) = DatasetServices::start(DatasetContext {
             config: &config,
             me,
@@ -125,12 +143,14 @@ impl Node {
                 "a setting needs attention"
             );
         }
+
         let direct_clients = redis.direct_clients().filter(|_| config.announces_master());
         let direct_clients =
             direct_clients.map(|clients| DirectClientCloser::new(clients, readers, local_redis));
         let access = redis.access().clone();
+        let on_applied = route_callback(&applied_routes_tx, ClientEndpoint::AppProxies);
         let route_publisher =
-            route_publisher(&config, name.clone(), clock_origin, &applied_routes_tx);
+            RoutePublisher::new(name.clone(), clock_origin, config.timing.peer_timeout, on_applied);
         let announcer = SentinelAnnouncer::start(
             &config,
             me,
@@ -139,6 +159,7 @@ impl Node {
             keyring.clone(),
             access,
         )?;
+
         tracing::info!(
             event = "started",
             version = env!("CARGO_PKG_VERSION"), node = %me, name,
@@ -158,7 +179,6 @@ impl Node {
             route_publisher,
             app_proxy_connections,
             markers,
-            sync_waits: SyncWaitTracker::default(),
             budget: ConnectionBudget::default(),
             dataset,
             standby: StandbyGate::new(config.standby.as_ref().map(|standby| standby.of.clone())),
@@ -175,7 +195,7 @@ impl Node {
             keyring,
             status_tx,
             history,
-            status_published_at: clock_origin,
+            status_published_at: None,
             metrics,
             clock_origin,
             freshness_timeout: config.timing.peer_timeout - config.timing.heartbeat,
@@ -188,19 +208,8 @@ impl Node {
     }
 }
 
-/// File descriptors that are not for clients: links, HTTP, Redis, DNS, pipes, and clients above the
-/// limit.
-const RESERVED_FDS: u64 = 1024;
-/// How long a node with several addresses waits until DNS lists one of them. In Docker Swarm the
-/// address of the default route is the same on all machines, and nodes with the same address ignore each
-/// other.
-const DNS_LISTING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Threads of the read endpoint. Its clients that use the master of another node are served by the
-/// threads of the write endpoint.
-const READ_THREADS: usize = 1;
-
 /// The name of the hive: `--name`, else the first service, else the default.
-pub(super) fn hive_name(config: &Config, search: &DnsSearch) -> String {
+fn hive_name(config: &Config, search: &DnsSearch) -> String {
     config.name.clone().unwrap_or_else(|| match config.services.first() {
         Some(service) => hive_discovery::absolute_name(service, search),
         None => hive_config::DEFAULT_NAME.to_owned(),
@@ -209,7 +218,7 @@ pub(super) fn hive_name(config: &Config, search: &DnsSearch) -> String {
 
 /// The address by which other nodes know this one: given, found in DNS, or the address of the
 /// default route.
-pub(super) async fn resolve_node_id(config: &Config, search: &DnsSearch) -> anyhow::Result<NodeId> {
+async fn resolve_node_id(config: &Config, search: &DnsSearch) -> anyhow::Result<NodeId> {
     if let Some(ip) = config.advertise {
         return Ok(NodeId::new(ip, config.peer_port));
     }
@@ -226,168 +235,8 @@ pub(super) async fn resolve_node_id(config: &Config, search: &DnsSearch) -> anyh
     }
 }
 
-/// How the node at `own` resolves the services.
-pub fn discovery_settings(
-    config: &Config,
-    search: DnsSearch,
-    own_ip: Option<IpAddr>,
-) -> DiscoverySettings {
-    DiscoverySettings {
-        services: config.services.clone(),
-        peer_port: config.peer_port,
-        nameservers: config.process.dns_server.into_iter().collect(),
-        hosts_path: hive_discovery::HOSTS_PATH.into(),
-        own_ip,
-        uses_ipv6: hive_discovery::ipv6_check_for(config.bind),
-        search,
-        interval: Duration::from_secs(1),
-    }
-}
-
-/// The settings for links to other nodes.
-pub(super) fn peer_settings(
-    config: &Config,
-    me: NodeId,
-    incarnation: Incarnation,
-    name: String,
-    keyring: Keyring,
-) -> PeerSettings {
-    PeerSettings {
-        me,
-        incarnation,
-        name,
-        bind: config.bind,
-        heartbeat: config.timing.heartbeat,
-        peer_timeout: config.timing.peer_timeout,
-        keyring,
-    }
-}
-
-/// An endpoint for clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ClientEndpoint {
-    /// `--proxy-port`
-    Write,
-    /// `--read-port`
-    Read,
-    /// Proxies beside applications.
-    AppProxies,
-}
-
-/// Opens the write endpoint and, if it is on, the read endpoint. `routed` receives the number of
-/// each route that all threads of an endpoint use.
-pub(super) fn start_proxies(
-    config: &Config,
-    clock_origin: Instant,
-    applied_routes: &mpsc::UnboundedSender<(ClientEndpoint, u64)>,
-) -> anyhow::Result<(Proxy, Option<Proxy>)> {
-    let on_applied = |endpoint: ClientEndpoint| -> hive_proxy::RouteCallback {
-        let applied_routes = applied_routes.clone();
-        Arc::new(move |id| {
-            // The receiver lives as long as the node.
-            let _ = applied_routes.send((endpoint, id));
-        })
-    };
-    let sentinel_fds =
-        config.sentinel.as_ref().map_or(0, |_| SentinelLimits::MAX_CONNECTIONS as u64);
-    let settings = ProxySettings {
-        listen: vec![SocketAddr::new(config.bind, config.proxy_port)],
-        threads: config.forwarding.threads,
-        hold_timeout: config.timing.hold_timeout,
-        max_clients: hive_proxy::fit_max_clients(config.max_clients, RESERVED_FDS + sentinel_fds),
-        origin: clock_origin,
-        max_clients_per_user: config.max_clients_per_user,
-        splice: config.forwarding.splice,
-        shared_pool: config.forwarding.share,
-        move_sessions: config.forwarding.move_sessions,
-        needs_refresh: true,
-        sync_replicas: config.sync_replicas > 0,
-        sync_reads: config.sync_reads,
-    };
-    let write = start_with_ipv4_fallback(settings.clone(), |settings| {
-        hive_proxy::start(settings, on_applied(ClientEndpoint::Write))
-    })?;
-    let Some(port) = config.read_port else { return Ok((write, None)) };
-    let listen = vec![SocketAddr::new(config.bind, port)];
-    let settings =
-        ProxySettings { listen, threads: READ_THREADS, sync_replicas: false, ..settings };
-    let read = start_with_ipv4_fallback(settings, |settings| {
-        hive_proxy::start_read_proxy(settings, on_applied(ClientEndpoint::Read), &write)
-    })?;
-    Ok((write, Some(read)))
-}
-
-/// Sends routes to proxies beside applications. `routed` receives the number of each route that all
-/// of them use.
-pub(super) fn route_publisher(
-    config: &Config,
-    hive_name: String,
-    clock_origin: Instant,
-    applied_routes: &mpsc::UnboundedSender<(ClientEndpoint, u64)>,
-) -> RoutePublisher {
-    let applied_routes = applied_routes.clone();
-    let on_applied = Arc::new(move |id| {
-        // The receiver lives as long as the node.
-        let _ = applied_routes.send((ClientEndpoint::AppProxies, id));
-    });
-    RoutePublisher::new(hive_name, clock_origin, config.timing.peer_timeout, on_applied)
-}
-
-/// Starts a proxy. On machines without IPv6, the default address for IPv6 and IPv4 becomes the one
-/// for IPv4.
-fn start_with_ipv4_fallback(
-    mut settings: ProxySettings,
-    start: impl Fn(ProxySettings) -> Result<Proxy, ProxyError>,
-) -> Result<Proxy, ProxyError> {
-    let started = start(settings.clone());
-    let fallback_ip = match (&started, &settings.listen[..]) {
-        (Err(ProxyError::Listen { source, .. }), [only]) => {
-            hive_net::fallback_ip(only.ip(), source)
-        }
-        _ => None,
-    };
-    let Some(ip) = fallback_ip else { return started };
-    settings.listen.iter_mut().for_each(|addr| addr.set_ip(ip));
-    start(settings)
-}
-
-/// The settings for connections to Redis servers.
-pub(super) fn redis_settings(config: &Config, me: NodeId) -> anyhow::Result<RedisSettings> {
-    let redis = RedisAddr::new(config.redis.ip(), config.redis.port());
-    Ok(RedisSettings {
-        local: (!config.witness).then(|| redis.into()),
-        access: redis_access(config)?,
-        redis_timeout: config.timing.redis_timeout,
-        election_timeout: config.timing.election_timeout,
-        heartbeat: config.timing.heartbeat,
-        node_name: me.to_string(),
-        rescue: config.rescue.clone(),
-        sync_replicas: config.sync_replicas > 0,
-    })
-}
-
-/// The credentials for Redis servers.
-///
-/// # Errors
-///
-/// A file could be read when the flags were parsed, but not now.
-pub fn redis_access(config: &Config) -> anyhow::Result<RedisAccess> {
-    let password = match (&config.redis_password_file, &config.redis_password) {
-        (Some(file), _) => PasswordSource::File(file.clone()),
-        (None, Some(password)) => PasswordSource::Fixed(password.clone()),
-        (None, None) => PasswordSource::None,
-    };
-    let tls = config.redis_tls.clone();
-    let settings = AccessSettings { username: config.redis_username.clone(), password, tls };
-    RedisAccess::open(settings).map_err(|errors| {
-        let errors: Vec<String> =
-            errors.iter().map(|error| format!("{}: {}", error.flag, error.problem)).collect();
-        anyhow::anyhow!(errors.join("; "))
-    })
-}
-
 /// The settings of the election core.
-pub(super) fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> Settings {
+fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> Settings {
     let timing = config.timing;
     Settings {
         me,
@@ -420,12 +269,141 @@ pub(super) fn election_settings(config: &Config, me: NodeId, incarnation: Incarn
     }
 }
 
-/// The version of this program, without a suffix after a dash.
-pub(super) fn own_version() -> Version {
-    let number = |text: &str| text.parse().unwrap_or_default();
-    Version {
-        major: number(env!("CARGO_PKG_VERSION_MAJOR")),
-        minor: number(env!("CARGO_PKG_VERSION_MINOR")),
-        patch: number(env!("CARGO_PKG_VERSION_PATCH")),
+/// The settings for links to other nodes.
+fn peer_settings(
+    config: &Config,
+    me: NodeId,
+    incarnation: Incarnation,
+    name: String,
+    keyring: Keyring,
+) -> PeerSettings {
+    PeerSettings {
+        me,
+        incarnation,
+        name,
+        bind: config.bind,
+        heartbeat: config.timing.heartbeat,
+        peer_timeout: config.timing.peer_timeout,
+        keyring,
     }
+}
+
+/// How the node at `own` resolves the services.
+pub(crate) fn discovery_settings(
+    config: &Config,
+    search: DnsSearch,
+    own_ip: Option<IpAddr>,
+) -> DiscoverySettings {
+    DiscoverySettings {
+        services: config.services.clone(),
+        peer_port: config.peer_port,
+        nameservers: config.process.dns_server.into_iter().collect(),
+        hosts_path: hive_discovery::HOSTS_PATH.into(),
+        own_ip,
+        uses_ipv6: hive_discovery::ipv6_check_for(config.bind),
+        search,
+        interval: Duration::from_secs(1),
+    }
+}
+
+/// The settings for connections to Redis servers.
+fn redis_settings(config: &Config, me: NodeId) -> anyhow::Result<RedisSettings> {
+    let redis = RedisAddr::new(config.redis.ip(), config.redis.port());
+    Ok(RedisSettings {
+        local: (!config.witness).then(|| redis.into()),
+        access: redis_access(config)?,
+        redis_timeout: config.timing.redis_timeout,
+        election_timeout: config.timing.election_timeout,
+        heartbeat: config.timing.heartbeat,
+        node_name: me.to_string(),
+        rescue: config.rescue.clone(),
+        sync_replicas: config.sync_replicas > 0,
+    })
+}
+
+/// The credentials for Redis servers.
+///
+/// # Errors
+///
+/// A file could be read when the flags were parsed, but not now.
+pub(crate) fn redis_access(config: &Config) -> anyhow::Result<RedisAccess> {
+    let password = match (&config.redis_password_file, &config.redis_password) {
+        (Some(file), _) => PasswordSource::File(file.clone()),
+        (None, Some(password)) => PasswordSource::Fixed(password.clone()),
+        (None, None) => PasswordSource::None,
+    };
+    let tls = config.redis_tls.clone();
+    let settings = AccessSettings { username: config.redis_username.clone(), password, tls };
+    RedisAccess::open(settings).map_err(|errors| {
+        let errors: Vec<String> =
+            errors.iter().map(|error| format!("{}: {}", error.flag, error.problem)).collect();
+        anyhow::anyhow!(errors.join("; "))
+    })
+}
+
+/// Opens the write endpoint and, if it is on, the read endpoint. `routed` receives the number of
+/// each route that all threads of an endpoint use.
+fn start_proxies(
+    config: &Config,
+    clock_origin: Instant,
+    applied_routes: &mpsc::UnboundedSender<(ClientEndpoint, u64)>,
+) -> anyhow::Result<(Proxy, Option<Proxy>)> {
+    let on_applied = |endpoint| route_callback(applied_routes, endpoint);
+    let sentinel_fds =
+        config.sentinel.as_ref().map_or(0, |_| SentinelLimits::MAX_CONNECTIONS as u64);
+    let settings = ProxySettings {
+        listen: vec![SocketAddr::new(config.bind, config.proxy_port)],
+        threads: config.forwarding.threads,
+        hold_timeout: config.timing.hold_timeout,
+        max_clients: hive_proxy::fit_max_clients(config.max_clients, RESERVED_FDS + sentinel_fds),
+        origin: clock_origin,
+        max_clients_per_user: config.max_clients_per_user,
+        splice: config.forwarding.splice,
+        shared_pool: config.forwarding.share,
+        move_sessions: config.forwarding.move_sessions,
+        needs_refresh: true,
+        sync_replicas: config.sync_replicas > 0,
+        sync_reads: config.sync_reads,
+    };
+    let write = start_with_ipv4_fallback(settings.clone(), |settings| {
+        hive_proxy::start(settings, on_applied(ClientEndpoint::Write))
+    })?;
+    let Some(port) = config.read_port else { return Ok((write, None)) };
+    let listen = vec![SocketAddr::new(config.bind, port)];
+    let settings =
+        ProxySettings { listen, threads: READ_THREADS, sync_replicas: false, ..settings };
+    let read = start_with_ipv4_fallback(settings, |settings| {
+        hive_proxy::start_read_proxy(settings, on_applied(ClientEndpoint::Read), &write)
+    })?;
+    Ok((write, Some(read)))
+}
+
+/// Starts a proxy. On machines without IPv6, the default address for IPv6 and IPv4 becomes the one
+/// for IPv4.
+fn start_with_ipv4_fallback(
+    mut settings: ProxySettings,
+    start: impl Fn(ProxySettings) -> Result<Proxy, ProxyError>,
+) -> Result<Proxy, ProxyError> {
+    let started = start(settings.clone());
+    let fallback_ip = match (&started, &settings.listen[..]) {
+        (Err(ProxyError::Listen { source, .. }), [only]) => {
+            hive_net::fallback_ip(only.ip(), source)
+        }
+        _ => None,
+    };
+    let Some(ip) = fallback_ip else { return started };
+    settings.listen.iter_mut().for_each(|addr| addr.set_ip(ip));
+    start(settings)
+}
+
+/// Reports to the event loop that all threads of `endpoint` use a route.
+fn route_callback(
+    applied_routes: &mpsc::UnboundedSender<(ClientEndpoint, u64)>,
+    endpoint: ClientEndpoint,
+) -> hive_proxy::RouteCallback {
+    let applied_routes = applied_routes.clone();
+    Arc::new(move |id| {
+        // The receiver lives as long as the node.
+        let _ = applied_routes.send((endpoint, id));
+    })
 }

@@ -1,41 +1,35 @@
 //! Builds the answer of `/status` from the state of the election core and the other parts.
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::time::Instant;
 
 use hive_config::Config;
-use hive_dataset::DatasetReport;
 use hive_discovery::{LookupOutcome, ServiceState};
 use hive_election::{
     CopyState, DataCopy, ElectionStatus, Incarnation, NodeId, NodeProblems, NodeRole, PeerState,
-    RedisRole, Route, RunId,
+    RedisAddr, RedisRole, Route,
 };
 use hive_proxy::ProxyCounters;
 use hive_redis::{LocalRedisStatus, MemoryInfo};
 use hive_status::names::{NodeDirectory, NodeNames};
-use hive_status::problem::{Code, Problem, sort_by_cause};
+use hive_status::problem::{Code, sort_by_cause};
 use hive_status::{
     Diagnosis, DnsStatus, MembersStatus, MemoryStatus, PeerStatus, ProxyStatus, ReadEndpointStatus,
-    Readiness, RedisStatus, ReportedRole, RouteKind, Status, SyncReplicasStatus, SyncWait,
-    format_timestamp, timestamp_now,
+    Readiness, RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, RouteKind, Status,
+    SyncReplicasStatus, SyncWait, format_timestamp, timestamp_now,
 };
 
-use super::journal::{JournalRecorder, redis_socket_addr};
-use super::problems;
-use super::problems::{HiveRequirements, find_problems, has_seen_all_replaced, is_stopping};
-
-/// Number of transitions in a status, which should stay small.
-const MAX_STATUS_TRANSITIONS: usize = 32;
+use super::problems::{ProblemDetector, is_stopping};
+use super::snapshot::NodeSnapshot;
 
 /// Values that never change, and since when there has been no route.
 pub(super) struct StatusBuilder {
-    pub(super) me: NodeId,
+    me: NodeId,
     incarnation: Incarnation,
     hive_name: String,
     uses_dns: bool,
-    pub(super) quorum: u32,
-    pub(super) names: NodeNames,
+    quorum: u32,
+    pub names: NodeNames,
     /// The names of all members.
     members: Vec<String>,
     priority: u32,
@@ -44,31 +38,10 @@ pub(super) struct StatusBuilder {
     redis: Option<SocketAddr>,
     /// `--redis-memory-limit` in bytes; 0 if not set.
     memory_limit: u64,
-    /// Other machines can reach the peer port without a secret.
-    pub(super) is_unprotected: bool,
+    detector: ProblemDetector,
+    sync_waits: SyncWaitTracker,
     no_route_since: Option<Instant>,
     had_route: bool,
-}
-
-/// The data for a status.
-pub(super) struct StatusSources<'a> {
-    pub view: ElectionStatus,
-    pub redis: &'a Arc<LocalRedisStatus>,
-    /// Problems with passwords and certificates for Redis.
-    pub access_problems: Vec<Problem>,
-    pub write_counters: ProxyCounters,
-    /// The counters of the read endpoint, and whether new clients are connected to the local Redis.
-    pub reads: Option<(ProxyCounters, bool)>,
-    pub dns: Vec<ServiceState>,
-    pub journal: &'a JournalRecorder,
-    /// Addresses that answer but are not accepted as nodes, with the reason.
-    pub refused_peers: Vec<(IpAddr, String)>,
-    /// Why the current content of the secret file is not used.
-    pub secret_problem: Option<Problem>,
-    pub synced_run_id: Option<RunId>,
-    pub dataset: DatasetReport,
-    /// How long the newest marker took to be confirmed.
-    pub confirm_latency: Option<Duration>,
 }
 
 impl StatusBuilder {
@@ -78,13 +51,11 @@ impl StatusBuilder {
         hive_name: String,
         config: &Config,
     ) -> StatusBuilder {
-        let uses_dns = !config.services.is_empty();
-        let no_route_since = Some(Instant::now());
         StatusBuilder {
             me,
             incarnation,
             hive_name,
-            uses_dns,
+            uses_dns: !config.services.is_empty(),
             quorum: config.quorum,
             names: NodeNames {
                 member: config.member_name.clone(),
@@ -96,15 +67,16 @@ impl StatusBuilder {
             sync_reads: config.sync_reads,
             redis: (!config.witness).then(|| SocketAddr::new(me.ip, config.redis.port())),
             memory_limit: config.redis_memory_limit,
-            is_unprotected: config.is_open(),
-            no_route_since,
+            detector: ProblemDetector::new(me.ip, config),
+            sync_waits: SyncWaitTracker::default(),
+            no_route_since: Some(Instant::now()),
             had_route: false,
         }
     }
 
     /// Records a new route.
     pub fn record_route(&mut self, route: &Route) {
-        if super::has_master(route) {
+        if matches!(route, Route::Forward { .. } | Route::Held { .. }) {
             (self.no_route_since, self.had_route) = (None, true);
         } else {
             self.no_route_since.get_or_insert_with(Instant::now);
@@ -154,23 +126,12 @@ impl StatusBuilder {
         }
     }
 
-    /// The problems that this node reports to the others.
-    pub fn node_problems(&self, sources: &StatusSources<'_>) -> NodeProblems {
-        let all_replaced = has_seen_all_replaced(&sources.view, self.requirements());
-        problems::detect_node_problems(sources, self.is_unprotected, self.memory_limit)
-            .with_all_replaced(all_replaced)
-    }
-
-    /// Which nodes the hive needs.
-    pub fn requirements(&self) -> HiveRequirements {
-        HiveRequirements { quorum: self.quorum, members: self.members.len() }
-    }
-
     /// The current status. `troubles` are the problems of this node.
-    pub fn build(&self, sources: StatusSources<'_>, own_problems: NodeProblems) -> Status {
-        let view = &sources.view;
+    pub fn build(&mut self, snapshot: NodeSnapshot) -> (Status, NodeProblems) {
+        let view = &snapshot.view;
         let leadership = view.leadership;
-        let problems = sort_by_cause(find_problems(&sources, self, own_problems));
+        let own_problems = self.detector.own_problems(&snapshot);
+        let problems = sort_by_cause(self.detector.all_problems(&snapshot, own_problems));
         let peers: Vec<_> = view.peers.iter().map(|peer| peer_status(view, peer)).collect();
         let others = peers.iter().map(|peer| (peer.addr.ip(), &peer.names));
         let directory = NodeDirectory::new(others.chain([(self.me.ip, &self.names)]));
@@ -181,7 +142,7 @@ impl StatusBuilder {
                 ..Diagnosis::from(it)
             })
             .collect();
-        let memory = memory_status(sources.redis, self.memory_limit);
+        let memory = memory_status(&snapshot.redis, self.memory_limit);
         let redis = RedisStatus { addr: self.redis, memory, ..local_redis_status(view) };
         let run_id = view.copy.map(|copy| copy.info.run_id);
         let routeless_ms = match self.no_route_since {
@@ -189,7 +150,7 @@ impl StatusBuilder {
             Some(since) if self.had_route => Some(since.elapsed().as_millis() as u64),
             Some(_) => None,
         };
-        Status {
+        let mut status = Status {
             role: match view.role {
                 _ if view.stopping => ReportedRole::Draining,
                 _ if view.witness => ReportedRole::Witness,
@@ -214,7 +175,7 @@ impl StatusBuilder {
                 needed: sync.required_copies,
                 confirming: sync.confirming,
                 in_force: sync.in_force,
-                confirm_us: sources.confirm_latency.map(|took| took.as_micros() as u64),
+                confirm_us: snapshot.confirm_latency.map(|took| took.as_micros() as u64),
                 reads: self.sync_reads,
                 last_wait: None,
             }),
@@ -226,22 +187,24 @@ impl StatusBuilder {
             problems: diagnosis.iter().map(|it| it.text.clone()).collect(),
             diagnosis,
             troubles: problem_names(own_problems),
-            backup: sources.dataset.backup.status(),
-            restore_from: sources.dataset.initial_restore,
-            standby: sources.dataset.standby,
+            backup: snapshot.dataset.backup.status(),
+            restore_from: snapshot.dataset.initial_restore,
+            standby: snapshot.dataset.standby,
             redis,
             peers,
-            proxy: proxy_status(&sources.write_counters, sources.reads),
-            dns: self.uses_dns.then(|| dns_status(&sources.dns)),
-            transitions: sources.journal.last_entries(MAX_STATUS_TRANSITIONS),
+            proxy: proxy_status(&snapshot.write_counters, snapshot.reads),
+            dns: self.uses_dns.then(|| dns_status(&snapshot.dns)),
+            transitions: snapshot.transitions,
             readiness: Readiness {
                 routeless_ms,
-                was_current: view.witness || (run_id.is_some() && run_id == sources.synced_run_id),
+                was_current: view.witness || (run_id.is_some() && run_id == snapshot.synced_run_id),
                 draining: view.stopping,
                 usable: view.is_usable,
             },
             ..self.initial_status()
-        }
+        };
+        self.sync_waits.update(&mut status);
+        (status, own_problems)
     }
 }
 
@@ -291,15 +254,11 @@ fn redis_status(view: &ElectionStatus, copy: &DataCopy, up: bool) -> RedisStatus
     RedisStatus {
         addr: None,
         up,
-        role: Some(if is_master {
-            hive_status::ReportedRedisRole::Master
-        } else {
-            hive_status::ReportedRedisRole::Replica
-        }),
+        role: Some(if is_master { ReportedRedisRole::Master } else { ReportedRedisRole::Replica }),
         state: Some(match copy.state {
-            CopyState::Empty => hive_status::ReportedCopyState::Blank,
-            CopyState::Loading => hive_status::ReportedCopyState::Coming,
-            CopyState::Complete => hive_status::ReportedCopyState::Complete,
+            CopyState::Empty => ReportedCopyState::Blank,
+            CopyState::Loading => ReportedCopyState::Coming,
+            CopyState::Complete => ReportedCopyState::Complete,
         }),
         version: Some(info.version.to_string()),
         run_id: Some(info.run_id.to_string()),
@@ -340,7 +299,7 @@ fn peer_status(view: &ElectionStatus, peer: &PeerState) -> PeerStatus {
         listed: peer.listed,
         priority: peer.priority,
         troubles: problem_names(peer.problems),
-        backups: peer.problems.backup_flags().map(|note| note.as_str().to_owned()).collect(),
+        backups: peer.problems.backup_flags().map(|flag| flag.as_str().to_owned()).collect(),
         redis: peer.copy.map(|copy| RedisStatus {
             addr: peer.redis.map(redis_socket_addr),
             // Nobody knows how it is now.
@@ -380,11 +339,11 @@ fn dns_status(services: &[ServiceState]) -> DnsStatus {
 
 /// The last time in which too few copies confirmed writes.
 #[derive(Default)]
-pub(super) struct SyncWaitTracker(Option<SyncWait>);
+struct SyncWaitTracker(Option<SyncWait>);
 
 impl SyncWaitTracker {
     /// Takes the problems of a new status, and adds the last wait to it.
-    pub fn update(&mut self, status: &mut Status) {
+    fn update(&mut self, status: &mut Status) {
         let Some(sync) = &mut status.sync else { return };
         let problems = &status.diagnosis;
         let code = |code: &str| problems.iter().find(|problem| problem.code == code);
@@ -405,11 +364,17 @@ impl SyncWaitTracker {
     }
 }
 
+/// Converts the address of a Redis.
+pub(super) fn redis_socket_addr(addr: RedisAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip, addr.port)
+}
+
 #[cfg(test)]
 mod tests {
     use hive_election::examples::{copy, election_status};
     use hive_status::problem::{Problem, sort_by_cause};
     use hive_status::{Diagnosis, SyncReplicasStatus};
+    use hive_test_support::settings::follower_status;
 
     use super::*;
 
@@ -429,8 +394,7 @@ mod tests {
         at: &str,
         problems: Vec<Problem>,
     ) -> Option<SyncWait> {
-        let json = include_str!("../../tests/support/status.json");
-        let mut status: Status = serde_json::from_str(json).expect("the example is a status");
+        let mut status = follower_status();
         status.at = at.to_owned();
         status.sync = Some(SyncReplicasStatus::default());
         status.diagnosis = sort_by_cause(problems).iter().map(Diagnosis::from).collect();

@@ -1,0 +1,34 @@
+//! x
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hive_dataset::DatasetReport;
+use hive_discovery::ServiceState;
+use hive_election::{ElectionStatus, RunId};
+use hive_proxy::ProxyCounters;
+use hive_redis::LocalRedisStatus;
+use hive_status::journal::Transition;
+use hive_status::problem::Problem;
+
+/// The data for a status.
+pub(super) struct NodeSnapshot {
+    pub view: ElectionStatus,
+    pub redis: Arc<LocalRedisStatus>,
+    /// Problems with passwords and certificates for Redis.
+    pub access_problems: Vec<Problem>,
+    pub write_counters: ProxyCounters,
+    /// The counters of the read endpoint, and whether new clients are connected to the local Redis.
+    pub reads: Option<(ProxyCounters, bool)>,
+    pub dns: Vec<ServiceState>,
+    pub transitions: Vec<Transition>,
+    /// Addresses that answer but are not accepted as nodes, with the reason.
+    pub refused_peers: Vec<(IpAddr, String)>,
+    /// Why the current content of the secret file is not used.
+    pub secret_problem: Option<Problem>,
+    pub synced_run_id: Option<RunId>,
+    pub dataset: DatasetReport,
+    /// How long the newest marker took to be confirmed.
+    pub confirm_latency: Option<Duration>,
+}
