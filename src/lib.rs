@@ -3,7 +3,8 @@
 //! A Rust program can start a node. These items keep working in later versions:
 //!
 //! - [`cli::main`] and [`cli::args::parse`],
-//! - [`config::BincodeConfig::from_flags`], and the fields of the `Config` that it returns, with their types,
+//! - [`config::Config::from_flags`], and the fields of the `Config` that it returns, with their
+//!   types,
 //! - [`node::run`].
 //!
 //! Everything else in this crate and in the `hive-*` crates is internal, and may change in any version.

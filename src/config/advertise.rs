@@ -8,12 +8,12 @@ use hive_net::is_local_ip;
 /// The IPv4 routes of this machine, as the kernel prints them.
 const FIB_TRIE_PATH: &str = "/proc/net/fib_trie";
 
-/// The one address in `listed` that belongs to this machine, otherwise the source address of the
-/// default route; `None` if there is neither.
+/// Returns the address in `listed` that belongs to this machine, otherwise the source address of
+/// the default route; `None` if there is neither.
 ///
-/// `listed` has the addresses from DNS and the fixed peers. If two of them are local (dual stack,
-/// or several nodes on one machine), they are ignored. Nothing is sent, and the call takes
-/// microseconds.
+/// `listed` has the addresses from DNS and from `--peer`. If several of them are local (dual stack,
+/// or several nodes on one machine), the list cannot decide and is ignored. Nothing is sent, and
+/// the call takes microseconds.
 pub fn choose_advertised_ip(listed: &[IpAddr]) -> Option<IpAddr> {
     let mut local: Vec<IpAddr> =
         listed.iter().map(IpAddr::to_canonical).filter(|ip| is_local_ip(*ip)).collect();
@@ -42,14 +42,14 @@ pub fn default_route_address() -> Option<IpAddr> {
     })
 }
 
-/// Whether other nodes could reach this machine at several IPv4 addresses. If not, the address of the
-/// default route is right, whatever DNS lists.
+/// Whether this machine has several IPv4 addresses besides loopback. With only one, the node need
+/// not wait for DNS to choose its address.
 pub fn has_several_addresses() -> bool {
     std::fs::read_to_string(FIB_TRIE_PATH)
         .is_ok_and(|routes| parse_local_addresses(&routes).len() > 1)
 }
 
-/// The addresses of this machine among these [`FIB_TRIE_PATH`], without those of loopback.
+/// Finds the addresses of this machine, except loopback, in the text of [`FIB_TRIE_PATH`].
 fn parse_local_addresses(routes: &str) -> BTreeSet<Ipv4Addr> {
     let mut addresses = BTreeSet::new();
     let mut prefix: Option<Ipv4Addr> = None;

@@ -1,4 +1,4 @@
-//! The settings of `proxy`, which runs beside an application.
+//! The settings of `redis-hive proxy`, the proxy that runs beside an application.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,32 +14,30 @@ use crate::shared::{self, Forwarding, ProcessConfig};
 pub struct AppProxyConfig {
     /// Headless Services that list the nodes, as given.
     pub services: Vec<String>,
-    /// HTTP addresses of fixed nodes.
+    /// `--peer`: the HTTP addresses of nodes that are known without DNS.
     pub peers: Vec<SocketAddr>,
-    /// Where the application connects to.
+    /// The address to which the application connects.
     pub listen: SocketAddr,
     /// Where `/metrics`, `/clients` and `/livez` are served; `None`: nowhere.
     pub http_listen: Option<SocketAddr>,
     /// The HTTP port of the nodes that DNS lists.
     pub http_port: u16,
-    /// The client secrets; the first one is sent.
+    /// The client secrets. The proxy presents the first secret to the nodes.
     pub secrets: SecretSource,
-    /// Silence after which another node is asked.
+    /// How long a node may be silent before the proxy connects to another node.
     pub peer_timeout: Duration,
-    /// Longest time a client is held.
+    /// How long a client waits for a master before it receives an error.
     pub hold_timeout: Duration,
     /// Longest time that a stopping proxy waits for its clients.
     pub drain_timeout: Duration,
-    /// How clients are forwarded.
     pub forwarding: Forwarding,
-    /// Clients served at the same time, at least one.
+    /// Maximum number of clients at the same time, at least one.
     pub max_clients: usize,
-    /// The log and DNS.
     pub process: ProcessConfig,
 }
 
 impl AppProxyConfig {
-    /// Validates the flags. The second value contains warnings.
+    /// Parses and validates the flags. Returns the settings and the warnings about them.
     ///
     /// # Errors
     ///

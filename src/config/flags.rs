@@ -1,5 +1,9 @@
-//! The flags of `run` and `check`. All values are strings, which [`crate::BincodeConfig::from_flags`] parses: clap would
-//! stop at the first invalid value, but users want to see all errors at once.
+//! The unchecked input of the settings: the flags of `run`, `check` and `proxy`, and [`Outside`].
+//!
+//! All flags are strings, which [`crate::Config::from_flags`] parses: clap would stop at the first
+//! invalid value, but users want to see all errors at once.
+//!
+//! The doc comments of the flags are the text of `--help` and of the tables in `docs/`.
 
 use std::collections::BTreeSet;
 
@@ -364,12 +368,13 @@ pub struct ProcessFlags {
     pub dns_server: Option<String>,
 }
 
-/// Everything besides the flags that affects the settings.
+/// Everything besides the flags that affects the settings: variables, the contents of files, and
+/// facts about the machine. `cli::args::parse` collects it.
 #[derive(Clone, Debug, Default)]
 pub struct Outside {
-    /// `POD_IP`, set from the downward API.
+    /// `POD_IP`, which the pod sets from the downward API of Kubernetes.
     pub pod_ip: Option<String>,
-    /// The name of this machine: in Kubernetes the name of the pod.
+    /// The host name; in Kubernetes the name of the pod.
     pub host_name: Option<String>,
     /// `HIVE_REDIS_PASSWORD`, or why it could not be read.
     pub password: Option<Result<SecretString, SecretsError>>,
@@ -385,23 +390,22 @@ pub struct Outside {
     pub client_secret: GivenSecret,
     /// `HIVE_VIEW_SECRET` and `--view-secret-file`.
     pub view_secret: GivenSecret,
-    /// Whether `--rescue-dir` is writable, or why not.
+    /// Whether `--rescue-dir` is writable, or why not; `None` without the flag.
     pub rescue_dir: Option<Result<(), String>>,
     /// The flags, without dashes, whose value came from the environment.
     pub from_env: BTreeSet<String>,
-    /// Of these, the ones with quotes around their value.
+    /// The flags in `from_env` whose value is enclosed in quotes.
     pub quoted: BTreeSet<String>,
-    /// Whether this runs in a container.
+    /// Whether the process runs in a container, where the log is JSON by default.
     pub in_container: bool,
     /// The number of CPUs that this process may use; 0 if unknown.
     pub cpus: usize,
 }
 
-/// A secret, or why it could not be read.
+/// The two places in which a secret can be given. Each is `None` if it is not used, and an error if
+/// it cannot be read.
 #[derive(Clone, Debug, Default)]
 pub struct GivenSecret {
-    /// The value of the variable.
     pub variable: Option<Result<SecretString, SecretsError>>,
-    /// The content of the file.
     pub file: Option<Result<Secrets, SecretsError>>,
 }

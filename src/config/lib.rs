@@ -1,7 +1,11 @@
-//! Converts flags to checked settings. Opens nothing, and returns all errors together.
+//! The settings of a node ([`Config`]), and how they are parsed from flags and validated.
 //!
-//! Everything else that affects the settings (environment, files, the machine) is collected by the
-//! command line and passed in as [`Outside`].
+//! [`Config::from_flags`] opens no file and reads no variable, so tests can call it with any input:
+//! the command line collects those and passes them in as [`Outside`]. All errors are returned
+//! together, so that a user does not need one restart for each.
+//!
+//! To add a flag of `run`, declare it in `flags.rs`, and add its field and one line of `from_flags`
+//! here.
 
 mod advertise;
 mod app_proxy;
@@ -32,27 +36,30 @@ pub use variables::{is_quoted, quoted_variable_warnings, unknown_variable_warnin
 
 /// The name of a hive if neither `--name` nor `--service` is given.
 pub const DEFAULT_NAME: &str = "redis-hive";
-/// Every backup makes a Redis fork.
+/// The lowest `--backup-every`: every backup makes a Redis fork, which costs memory and latency.
 const MIN_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
-/// A smaller limit could not hold any useful copy.
+/// The lowest `--rescue-max-bytes`: a smaller limit could not hold any useful copy.
 const MIN_RESCUE_BYTES: u64 = 1 << 20;
-/// Nodes send each other the whole list.
+/// The limit on `--members`, which nodes send each other as a whole in one message.
 const MAX_MEMBERS: usize = 64;
 /// The longest name of a pod or of a machine in Kubernetes.
 const MAX_KUBERNETES_NAME_LEN: usize = 253;
 const NAME_RULES: &str = "give 1 to 64 letters, digits, dots, dashes or underscores";
-/// Redis answers `-BUSY` only after this time (`busy-reply-threshold`). A busy Redis must not count
-/// as dead.
+/// Redis is silent for this long during a slow script before it answers `-BUSY` (the default of
+/// `busy-reply-threshold`). A shorter `--redis-timeout` would take a busy Redis for a dead one.
 const DEFAULT_BUSY_REPLY_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The settings of a sidecar. Every value is in range, and no two contradict each other.
+///
+/// Other Rust programs read and set these fields, so their names and types must not change.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The headless Services as given. Names may be short, see [`hive_discovery::absolute_name`].
+    /// The headless Services as given. `hive_discovery::absolute_name` completes short names.
     pub services: Vec<String>,
-    /// Fixed peers.
+    /// `--peer`: nodes that are known without DNS.
     pub peers: Vec<NodeId>,
-    /// `--advertise`, else `POD_IP`. `None`: call [`choose_advertised_ip`] after the first DNS answer.
+    /// The address at which other nodes reach this node: `--advertise`, else `POD_IP`. If neither
+    /// is set, the node calls [`choose_advertised_ip`] after the first DNS answer.
     pub advertise: Option<IpAddr>,
     /// Address of the listeners. `::` accepts IPv6 and IPv4, and becomes 0.0.0.0 on machines
     /// without IPv6.
@@ -61,31 +68,31 @@ pub struct Config {
     pub peer_port: u16,
     /// Port of the write endpoint.
     pub proxy_port: u16,
-    /// Port of the read endpoint; `None`: there is none.
+    /// Port of the read endpoint; `None` switches the endpoint off.
     pub read_port: Option<u16>,
     /// Port of probes and status.
     pub http_port: u16,
-    /// The local Redis.
+    /// The address of the local Redis.
     pub redis: SocketAddr,
     /// The memory limit of the local Redis in bytes; 0: the memory of its machine.
     pub redis_memory_limit: u64,
-    /// ACL user of Redis.
+    /// The ACL user with which the sidecar and the replicas log in to Redis.
     pub redis_username: Option<String>,
-    /// Password of Redis; never printed.
     pub redis_password: Option<SecretString>,
-    /// The file from which it is read again; `None`: it does not change.
+    /// The file from which the password is read again when it changes; `None` if the password came
+    /// from a variable.
     pub redis_password_file: Option<PathBuf>,
-    /// TLS to Redis; `None`: plain text.
+    /// The files for TLS to Redis; `None` for connections without TLS.
     pub redis_tls: Option<TlsFiles>,
-    /// The secrets that other nodes and HTTP clients must have; empty: none.
+    /// The secrets that other nodes and HTTP clients must present; empty if none is required.
     pub secrets: SecretSource,
-    /// The secrets that proxies beside applications must have; empty: none.
+    /// The secrets that application proxies must present to read routes; empty if none is required.
     pub client_secrets: SecretSource,
-    /// The view secrets, which allow reading but no changes; empty: none.
+    /// The secrets that allow HTTP clients to read, but not to change anything.
     pub view_secrets: SecretSource,
-    /// `--name`. `None`: the first service as an absolute name, else [`DEFAULT_NAME`].
+    /// The name of the hive (`--name`). Without it the node uses the first service as an absolute
+    /// name, else [`DEFAULT_NAME`].
     pub name: Option<String>,
-    /// All durations.
     pub timing: Timing,
     /// Among equal copies, the node with the lowest value becomes master.
     pub priority: u32,
@@ -93,47 +100,49 @@ pub struct Config {
     pub quorum: u32,
     /// `--member-name`, else `--pod-name`, else the host name.
     pub member_name: String,
-    /// `--pod-name` and `--machine-name`, for people.
+    /// `--pod-name` and `--machine-name`, which are displayed beside the address of the node.
     pub place: Place,
-    /// The nodes that count for the quorum, in the order of their names; empty: every node that is found counts.
+    /// The nodes that count for the quorum, sorted by name. If the list is empty, every node that
+    /// is found counts.
     pub members: Vec<Member>,
     /// The number of replicas in sync without which the master accepts no writes; 0: none needed.
     pub min_replicas: u32,
-    /// Other members that must have a write before its reply goes out; 0: none.
+    /// The number of other members that must have a write before the client gets its reply; with 0,
+    /// replies do not wait.
     pub sync_replicas: u32,
-    /// Members whose copy is lost are not waited for.
+    /// `--sync-mode preferred`: replies do not wait for members whose copy is lost.
     pub sync_preferred: bool,
-    /// On the write port replies to reads wait for copies too.
+    /// `--sync-reads on`: on the write port, replies to reads also wait for the replicas, so that
+    /// no client reads data that a failover can still lose.
     pub sync_reads: bool,
     /// Where diverged copies are saved before they are overwritten; `None`: they are not saved.
     pub rescue: Option<Rescue>,
-    /// Where an empty hive finds its first data; `None`: it begins without.
+    /// The directory with backups from which an empty hive loads its first data; `None`: the hive
+    /// starts empty.
     pub restore_from: Option<PathBuf>,
-    /// The first site, which this hive copies until it is promoted; `None`: this is no standby site.
+    /// `None` unless this hive is a standby site.
     pub standby: Option<Standby>,
-    /// Where backups are written; `None`: nowhere.
+    /// `None` if this node writes no backups.
     pub backup: Option<BackupSettings>,
     /// The node votes without a Redis. The `redis` fields then have no meaning, except for
     /// credentials.
     pub witness: bool,
-    /// How clients are forwarded.
     pub forwarding: Forwarding,
     /// Maximum number of clients at the same time, at least one.
     pub max_clients: usize,
     /// Maximum number of clients with the same user; 0: no limit.
     pub max_clients_per_user: usize,
-    /// The port for clients of Redis Sentinel; `None`: there is none.
+    /// `None` if the node has no port for clients of Redis Sentinel.
     pub sentinel: Option<Sentinel>,
-    /// The log and DNS.
     pub process: ProcessConfig,
 }
 
 impl Config {
-    /// Checks the flags together with everything else.
+    /// Parses and validates the flags, together with the variables and files in `outside`.
     ///
     /// # Errors
     ///
-    /// All errors. Each names its flag and how to correct it.
+    /// All errors at once. Each names its flag and says how to correct the value.
     pub fn from_flags(flags: &Flags, outside: &Outside) -> Result<Checked, ConfigErrors> {
         let mut reader = FlagReader::new::<Flags>(outside);
         let timing = parse_timing(&mut reader, flags);
@@ -231,7 +240,7 @@ impl Config {
         required.into_iter().chain(read_port).chain(sentinel).collect()
     }
 
-    /// Whether clients of Redis Sentinel connect to the master's Redis itself.
+    /// Whether clients of Redis Sentinel connect to the master's Redis directly, without a proxy.
     pub fn announces_master(&self) -> bool {
         self.sentinel.as_ref().is_some_and(|sentinel| sentinel.announce == Announce::Master)
     }
@@ -245,13 +254,12 @@ impl Config {
 /// Valid settings with their warnings.
 #[derive(Clone, Debug)]
 pub struct Checked {
-    /// The settings.
     pub config: Config,
-    /// One sentence each.
+    /// Settings that work but are probably mistakes, one sentence each.
     pub warnings: Vec<String>,
 }
 
-/// The durations, which depend on each other.
+/// The intervals and timeouts of a node. Several are only valid in relation to `peer_timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The interval between messages to other nodes; at most half of `peer_timeout`.
@@ -268,50 +276,49 @@ pub struct Timing {
     pub hold_timeout: Duration,
     /// How long a stopping node serves its clients at most.
     pub drain_timeout: Duration,
-    /// How long a stopping node with the only complete copy waits until another one starts to copy
-    /// it.
+    /// How long a stopping node with the only complete copy waits for another node to start a full
+    /// sync from it.
     pub last_copy_timeout: Duration,
 }
 
 /// Where and how often backups are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
-    /// The directory.
     pub dir: PathBuf,
     /// The interval between two backups.
     pub every: Duration,
-    /// The number of backups that stay, at least one.
+    /// The number of newest backups that are not deleted, at least one.
     pub keep: usize,
 }
 
-/// The first site, whose data this hive copies until it is promoted.
+/// How a standby site reaches the first site: the hive whose data it copies until it is promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standby {
-    /// Its address, as `redis-hive import start` reads it. Contains no password.
+    /// The address of the first site, in the form that `redis-hive import start` takes. It contains
+    /// no password.
     pub of: String,
-    /// The file with its password, which is read for every import.
+    /// The file with the password of the first site. It is read again for every import.
     pub password_file: Option<PathBuf>,
-    /// The certificates that sign its own.
+    /// The file with the CA certificates that signed the certificate of the first site.
     pub ca_file: Option<PathBuf>,
 }
 
 /// The settings for clients of Redis Sentinel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sentinel {
-    /// The port, the same on every node.
+    /// The port must be the same on every node.
     pub port: u16,
-    /// The master's name.
+    /// The name under which clients ask for the master.
     pub name: String,
-    /// The addresses that they receive.
     pub announce: Announce,
 }
 
 /// Which addresses clients of Redis Sentinel receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Announce {
-    /// The Redis servers.
+    /// The addresses of the Redis servers, so clients bypass the proxy.
     Master,
-    /// The endpoints of the nodes.
+    /// The write and read endpoints of the nodes.
     Proxy,
 }
 
@@ -453,7 +460,8 @@ fn parse_hive_name(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<String>
     Some(name.to_owned())
 }
 
-/// `--member-name`, else `--pod-name`, else the host name; empty if none can be used.
+/// Returns `--member-name`, else `--pod-name`, else the host name; empty if none of them is a valid
+/// name.
 fn parse_member_name(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outside) -> String {
     let explicit = reader.optional("--member-name", flags.member_name.as_ref());
     if let Some(name) = explicit.filter(|name| !is_valid_name(name)) {
@@ -466,7 +474,6 @@ fn parse_member_name(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outsi
     name.to_ascii_lowercase()
 }
 
-/// `--pod-name` and `--machine-name`
 fn parse_place(reader: &mut FlagReader<'_>, flags: &Flags) -> Place {
     let mut name = |flag, value: &Option<String>| {
         let name = reader.optional(flag, value.as_ref()).unwrap_or_default().to_owned();
@@ -485,7 +492,8 @@ fn parse_place(reader: &mut FlagReader<'_>, flags: &Flags) -> Place {
     }
 }
 
-/// `--members`, sorted by name.
+/// Parses `--members` and sorts them, so that their order on the command line does not matter when
+/// nodes compare their lists.
 fn parse_members(reader: &mut FlagReader<'_>, flags: &Flags) -> Vec<Member> {
     let mut members: Vec<Member> = Vec::new();
     for entry in flags.members.iter().map(|entry| entry.trim()).filter(|entry| !entry.is_empty()) {
@@ -523,8 +531,8 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || ".-_".contains(c)
 }
 
-/// `--rescue-dir` and `--rescue-max-bytes`. A volume for backups suits copies that are saved too, so a restore works
-/// without another setting.
+/// Parses `--rescue-dir` and `--rescue-max-bytes`. The directory defaults to `--backup-dir`, so
+/// that a restore, which first saves the present data, works without another flag.
 fn parse_rescue(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outside) -> Option<Rescue> {
     let range = MIN_RESCUE_BYTES..=u64::MAX;
     let max_bytes = reader.size("--rescue-max-bytes", &flags.rescue_max_bytes, range);
@@ -552,7 +560,6 @@ fn parse_rescue(reader: &mut FlagReader<'_>, flags: &Flags, outside: &Outside) -
     Some(Rescue { dir: PathBuf::from(dir), max_bytes })
 }
 
-/// `--restore-from`
 fn parse_restore_from(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<PathBuf> {
     let dir = reader.optional("--restore-from", flags.restore_from.as_ref())?;
     if dir.is_empty() {
@@ -561,7 +568,7 @@ fn parse_restore_from(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Path
     Some(PathBuf::from(dir))
 }
 
-/// `--standby-of` and what belongs to it.
+/// Parses `--standby-of`, and the flags for the password and the CA, which are errors without it.
 fn parse_standby(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Standby> {
     let source = reader.optional("--standby-of", flags.standby_of.as_ref()).map(str::to_owned);
     let password_file =
@@ -586,8 +593,8 @@ fn parse_standby(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Standby> 
     Some(Standby { of: source, password_file, ca_file })
 }
 
-/// The flags that begin with `--backup-`. Whether the directory is writable is checked while the node
-/// runs: a full disk must not keep it from starting.
+/// Parses the flags that begin with `--backup-`. Whether the directory is writable is only checked
+/// while the node runs, because a full disk must not keep the node from starting.
 fn parse_backup(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<BackupSettings> {
     let range = MIN_BACKUP_INTERVAL..=HOUR * 24 * 31;
     let interval = reader.duration("--backup-every", &flags.backup_every, range);
@@ -606,7 +613,6 @@ fn parse_backup(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<BackupSett
     dir.map(|dir| BackupSettings { dir: PathBuf::from(dir), every: interval, keep: keep as usize })
 }
 
-/// The flags that begin with `--sentinel-`.
 fn parse_sentinel(reader: &mut FlagReader<'_>, flags: &Flags) -> Option<Sentinel> {
     let port = reader.port_or_off("--sentinel-port", &flags.sentinel_port);
     let name = reader.text("--sentinel-name", &flags.sentinel_name);
@@ -682,8 +688,8 @@ fn validate_flag_relations(reader: &mut FlagReader<'_>, config: &Config) {
     validate_ports(reader, config);
 }
 
-/// A witness has no Redis, so flags about the local Redis are errors. Credentials are allowed,
-/// because a witness connects to the master like every other node.
+/// Warns about flags for the local Redis, which a witness does not have. Credentials cause no
+/// warning, because a witness connects to the master like every other node.
 fn warn_unused_witness_flags(reader: &mut FlagReader<'_>, config: &Config) {
     let has_custom_redis = reader
         .default_value("--redis")
@@ -703,7 +709,8 @@ fn warn_unused_witness_flags(reader: &mut FlagReader<'_>, config: &Config) {
     }
 }
 
-/// People with a view secret must not be able to change anything.
+/// Rejects view secrets that would allow changes: with no secret of the hive nothing is refused in
+/// the pod, and a secret that is in both files allows everything.
 fn validate_view_secrets(reader: &mut FlagReader<'_>, config: &Config) {
     let (view_secrets, secrets) = (&config.view_secrets.secrets, &config.secrets.secrets);
     if view_secrets.is_empty() || reader.has_error(&["--secret-file"]) {
@@ -738,7 +745,8 @@ fn validate_ports(reader: &mut FlagReader<'_>, config: &Config) {
     }
 }
 
-/// `--sync-replicas` beside the list: every election has to know which copies there are.
+/// `--sync-replicas` needs `--members` with enough Redis servers, because an election must know all
+/// nodes that may hold an acknowledged write.
 fn validate_sync_replicas(reader: &mut FlagReader<'_>, config: &Config) {
     let (replicas, flag) = (config.sync_replicas as usize, "--sync-replicas");
     if config.sync_reads && (replicas == 0 || config.quorum < 2) {
@@ -767,7 +775,7 @@ fn validate_sync_replicas(reader: &mut FlagReader<'_>, config: &Config) {
     }
 }
 
-/// Checks the list against the other flags, unless the list itself has an error.
+/// Checks `--members` against `--quorum`, and this node's entry against `--witness`.
 fn validate_members(reader: &mut FlagReader<'_>, config: &Config) {
     let related_flags = ["--members", "--member-name", "--quorum", "--witness"];
     if config.members.is_empty() || reader.has_error(&related_flags) {
@@ -803,7 +811,6 @@ fn validate_members(reader: &mut FlagReader<'_>, config: &Config) {
     }
 }
 
-/// Records an error for every flag with which the first site cannot be copied.
 fn validate_standby(reader: &mut FlagReader<'_>, config: &Config) {
     if config.standby.is_some() && config.restore_from.is_some() {
         reader.add_error(

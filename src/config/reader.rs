@@ -1,4 +1,5 @@
-//! Reads single values and collects the errors.
+//! Parses the text of single flags (durations, sizes, ports, addresses) and collects the errors of
+//! all flags.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,23 +44,21 @@ impl fmt::Display for ConfigError {
     }
 }
 
-/// Reads values one by one. A value that cannot be read is recorded as an error and replaced by the
-/// default.
+/// Parses flags one by one. An invalid value is recorded as an error and replaced by the flag's
+/// default, so that parsing continues and finds the other errors too.
 pub(crate) struct FlagReader<'a> {
     /// The flags (without dashes) whose value came from the environment.
     from_env: &'a BTreeSet<String>,
-    /// Of these, the ones with quotes around their value.
+    /// The flags in `from_env` whose value is enclosed in quotes.
     quoted: &'a BTreeSet<String>,
     /// The default of each flag (without dashes) that has one.
     defaults: BTreeMap<String, String>,
-    /// The errors that were found.
     errors: Vec<ConfigError>,
-    /// The warnings that were found.
     pub warnings: Vec<String>,
 }
 
 impl<'a> FlagReader<'a> {
-    /// For these flags.
+    /// Creates a reader that takes its defaults from the clap definition `F`.
     pub fn new<F: Args>(outside: &'a Outside) -> FlagReader<'a> {
         let command = F::augment_args(clap::Command::new(""));
         let defaults = command.get_arguments().filter_map(|flag| {
@@ -75,7 +74,8 @@ impl<'a> FlagReader<'a> {
         }
     }
 
-    /// Records an error. It names the variable, if the value came from there.
+    /// Records an error. If the value came from a variable, the message names the variable, because
+    /// the user would not find the flag on the command line.
     pub fn add_error(&mut self, flag: &'static str, problem: impl Into<String>) {
         let mut problem = problem.into();
         if self.is_from_env(flag) {
@@ -107,7 +107,8 @@ impl<'a> FlagReader<'a> {
         self.defaults.get(flag.trim_start_matches('-')).map_or("", String::as_str)
     }
 
-    /// The value, or the default if the variable is set but empty (an unset template value).
+    /// Returns the trimmed value. A variable that is set but empty, as templates produce for unset
+    /// values, yields the default.
     pub fn text(&self, flag: &str, text: &str) -> String {
         let is_set = !text.trim().is_empty() || !self.is_from_env(flag);
         if is_set { text.trim() } else { self.default_value(flag) }.to_owned()
@@ -134,7 +135,6 @@ impl<'a> FlagReader<'a> {
         Some(PathBuf::from(path))
     }
 
-    /// A duration within `range`.
     pub fn duration(
         &mut self,
         flag: &'static str,
@@ -162,7 +162,6 @@ impl<'a> FlagReader<'a> {
         parse_duration(self.default_value(flag)).unwrap_or(*range.start())
     }
 
-    /// A whole number within `range`.
     pub fn number(&mut self, flag: &'static str, text: &str, range: RangeInclusive<u32>) -> u32 {
         let text = self.text(flag, text);
         match text.parse::<u32>() {
@@ -175,7 +174,6 @@ impl<'a> FlagReader<'a> {
         }
     }
 
-    /// A number of bytes within `range`.
     pub fn size(&mut self, flag: &'static str, text: &str, range: RangeInclusive<u64>) -> u64 {
         let text = self.text(flag, text);
         match parse_size(&text) {
@@ -196,7 +194,7 @@ impl<'a> FlagReader<'a> {
         parse_size(self.default_value(flag)).unwrap_or(*range.start())
     }
 
-    /// Yes or no; the default is no.
+    /// Parses `true` or `false` and their usual synonyms. A missing flag is false.
     pub fn boolean(&mut self, flag: &'static str, text: Option<&String>) -> bool {
         match self.optional(flag, text).map(str::to_ascii_lowercase).as_deref() {
             Some("true" | "yes" | "on" | "1") => true,
@@ -208,7 +206,8 @@ impl<'a> FlagReader<'a> {
         }
     }
 
-    /// One of two words. The first is the default and means true.
+    /// Parses a flag that takes one of two words, and returns whether it is the first, which must
+    /// be the default.
     pub fn is_first_choice(&mut self, flag: &'static str, text: &str, choices: [&str; 2]) -> bool {
         let [first, second] = choices;
         match self.text(flag, text) {
@@ -221,8 +220,7 @@ impl<'a> FlagReader<'a> {
         }
     }
 
-    /// A port. For a Service named `hive-peer`, Kubernetes sets variables such as
-    /// `HIVE_PEER_PORT=tcp://10.0.0.1:6379`; these are ignored.
+    /// Parses a port from 1 to 65535.
     pub fn port(&mut self, flag: &'static str, text: &str) -> u16 {
         let text = self.without_service_link(flag, text);
         match text.parse::<u16>() {
@@ -237,7 +235,7 @@ impl<'a> FlagReader<'a> {
         }
     }
 
-    /// A port as [`FlagReader::port`] reads it; 0 means `None`.
+    /// Parses a port, where 0 switches the listener off and yields `None`.
     pub fn port_or_off(&mut self, flag: &'static str, text: &str) -> Option<u16> {
         let text = self.without_service_link(flag, text);
         match text.parse::<u16>() {
@@ -250,7 +248,8 @@ impl<'a> FlagReader<'a> {
         }
     }
 
-    /// The value. If the variable contains the address of a Service, the default and a warning.
+    /// For a Service named `hive-peer`, Kubernetes sets `HIVE_PEER_PORT=tcp://10.0.0.1:6379`, which
+    /// is also the variable of a flag. Such a value is replaced by the default, with a warning.
     fn without_service_link(&mut self, flag: &'static str, text: &str) -> String {
         let text = self.text(flag, text);
         let is_service_link =
@@ -312,7 +311,7 @@ impl<'a> FlagReader<'a> {
     }
 }
 
-/// The environment variable of a flag, which may lack its dashes.
+/// The name of a flag's environment variable. `flag` may be given with or without its dashes.
 pub fn env_var_name(flag: &str) -> String {
     format!("HIVE_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase())
 }

@@ -12,26 +12,25 @@ use crate::flags::{ForwardingFlags, GivenSecret, Outside, ProcessFlags};
 use crate::reader::FlagReader;
 
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
-/// The rules for secrets, as the end of an error.
+/// Appended to every error about an invalid secret.
 const SECRET_RULES: &str = "give one a line, at least 16 characters without blanks, such as `openssl rand -base64 32` makes";
 
-/// How clients are forwarded, by a node or by a proxy beside an application.
+/// How clients are forwarded, by a node or by an application proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forwarding {
     /// Threads of the proxy, at least one.
     pub threads: usize,
     /// Large values may be forwarded with `splice(2)`.
     pub splice: bool,
-    /// Ordinary requests of many clients share connections to the master.
+    /// `--pool-mode shared`: ordinary requests of many clients share connections to the master.
     pub share: bool,
     /// Clients stay connected when the master changes, if nothing they have seen is lost.
     pub move_sessions: bool,
 }
 
-/// What every process needs that runs for long.
+/// The settings of the log and of DNS, which both long-running commands have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessConfig {
-    /// The format of the log.
     pub log_format: LogFormat,
     /// The lowest level that is logged.
     pub log_level: tracing::Level,
@@ -39,15 +38,14 @@ pub struct ProcessConfig {
     pub dns_server: Option<SocketAddr>,
 }
 
-/// The format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
-    /// A JSON object on each line.
+    /// One JSON object on each line.
     Json,
-    /// Text for people.
     Text,
 }
 
+/// Parses `--service` into DNS names in lower case, without duplicates.
 pub(crate) fn parse_services(reader: &mut FlagReader<'_>, input: &[String]) -> Vec<String> {
     let mut services = Vec::new();
     for input in input.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
@@ -87,14 +85,15 @@ pub(crate) fn parse_peers(
     peers
 }
 
-/// One of two flags must say how nodes are found.
+/// Records an error if neither `--service` nor `--peer` is given, because no node could be found.
 pub(crate) fn require_service_or_peer(reader: &mut FlagReader<'_>, has_no_peers: bool) {
     if has_no_peers && !reader.has_error(&["--service", "--peer"]) {
         reader.add_error("--service", "give at least one --service NAME or --peer IP[:PORT]");
     }
 }
 
-/// The secrets from a variable or a file.
+/// Parses the secrets in a variable or a file. Giving both is an error, because one of them would
+/// be ignored silently.
 pub(crate) fn parse_secrets(
     reader: &mut FlagReader<'_>,
     [flag, variable]: [&'static str; 2],
@@ -119,7 +118,6 @@ pub(crate) fn parse_secrets(
     SecretSource { secrets: secrets.into(), file }
 }
 
-/// How clients are forwarded.
 pub(crate) fn parse_forwarding(
     reader: &mut FlagReader<'_>,
     flags: &ForwardingFlags,
@@ -137,6 +135,8 @@ pub(crate) fn parse_forwarding(
     }
 }
 
+/// Limits `--proxy-threads` to the available CPUs. Lowering the default causes no warning, because
+/// the user did not choose it.
 fn parse_proxy_threads(reader: &mut FlagReader<'_>, value: &str, outside: &Outside) -> usize {
     let threads = reader.number("--proxy-threads", value, 1..=1024) as usize;
     if outside.cpus == 0 || threads <= outside.cpus {
@@ -151,7 +151,6 @@ fn parse_proxy_threads(reader: &mut FlagReader<'_>, value: &str, outside: &Outsi
     outside.cpus
 }
 
-/// The log and DNS.
 pub(crate) fn parse_process_config(
     reader: &mut FlagReader<'_>,
     flags: &ProcessFlags,

@@ -1,5 +1,5 @@
-//! Detects variables that are meant for redis-hive and unknown, because a typo would otherwise have no
-//! visible effect, and quotes around their values.
+//! Warnings about environment variables: misspelt names of our variables, which would otherwise be
+//! ignored silently, and quotes that became part of a value.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,10 @@ const ENV_PREFIX: &str = "HIVE_";
 /// Variables of the project's own tests and tools.
 const TOOL_PREFIXES: [&str; 5] =
     ["HIVE_BENCH_", "HIVE_CHAOS_", "HIVE_DEV_", "HIVE_SIM_", "HIVE_TEST_"];
-/// With more wrong letters, two names count as unrelated.
+/// An unknown name with at most this many wrong letters counts as a misspelling of a known name.
 const MAX_TYPOS: usize = 3;
-/// The same if the name does not begin with [`ENV_PREFIX`]. With one letter more, `SITE_NAME` would look like `HIVE_NAME`.
+/// The lower limit for names that do not begin with [`ENV_PREFIX`]. With two typos allowed, the
+/// unrelated `SITE_NAME` would look like `HIVE_NAME`.
 const MAX_TYPOS_WITHOUT_PREFIX: usize = 1;
 /// Maximum length of a name in a warning.
 const MAX_SHOWN_NAME_LEN: usize = 80;
@@ -29,8 +30,9 @@ pub fn unknown_variable_warnings<'a>(
     warnings
 }
 
-/// A warning for each of our variables with quotes around its value. `docker run --env-file` does not remove them. They stay
-/// part of the value, because existing hives may have such a name or password.
+/// A warning for each known variable with quotes around its value, which `docker run --env-file`
+/// does not remove. We do not remove them either, because an existing hive may have quotes in its
+/// name or password.
 pub fn quoted_variable_warnings<'a>(
     variables: impl Iterator<Item = (&'a str, &'a str)>,
     known: &BTreeSet<String>,
@@ -49,7 +51,8 @@ pub fn is_quoted(value: &str) -> bool {
     is_wrapped_in('"') || is_wrapped_in('\'')
 }
 
-/// `None`: the variable belongs to another program.
+/// The warning about an unknown variable, or `None` if the variable seems to belong to another
+/// program.
 fn describe_unknown_variable(name: &str, known: &BTreeSet<String>) -> Option<String> {
     let normalized = normalize_variable_name(name);
     let has_prefix = normalized.starts_with(ENV_PREFIX);
@@ -62,7 +65,8 @@ fn describe_unknown_variable(name: &str, known: &BTreeSet<String>) -> Option<Str
     Some(format!("{name} is no variable of redis-hive and has no effect: {hint}"))
 }
 
-/// The name as variables are written: a key of a ConfigMap may have other characters.
+/// Converts a name to upper case with underscores: a key of a ConfigMap may have dashes, dots or
+/// stray characters.
 fn normalize_variable_name(name: &str) -> String {
     let chars = name.chars().map(|c| match c {
         '-' | '.' => '_',
@@ -71,13 +75,14 @@ fn normalize_variable_name(name: &str) -> String {
     chars.filter(|c| c.is_ascii_alphanumeric() || *c == '_').collect()
 }
 
-/// The known variable that looks most like this one.
+/// The known variable that the user most likely meant by `name`, if any is close enough.
 fn closest_variable<'a>(
     name: &str,
     normalized: &str,
     known: &'a BTreeSet<String>,
 ) -> Option<&'a String> {
-    // The name of a flag, as the values of the chart have it. In capitals, SERVICE may be anybody's.
+    // A name in lower case such as `quorum` is a flag's name, copied from the values of the chart.
+    // In upper case, a name such as `SERVICE` may belong to any program.
     let flag = known.get(&format!("{ENV_PREFIX}{normalized}"));
     if let Some(flag) = flag.filter(|_| !name.contains(|c: char| c.is_uppercase())) {
         return Some(flag);
@@ -89,13 +94,13 @@ fn closest_variable<'a>(
     closest.filter(|(distance, _)| *distance <= limit).map(|(_, known)| known)
 }
 
-/// Kubernetes sets such variables in every pod for each Service, including Services whose names
-/// begin with `hive`: `HIVE_SERVICE_HOST`, `HIVE_PORT=tcp://10.0.0.1:6379`,
-/// `HIVE_WRITE_PORT_6379_TCP_ADDR`.
+/// Whether this is one of the variables that Kubernetes sets in every pod for each Service. For
+/// Services whose names begin with `hive` they look like ours: `HIVE_SERVICE_HOST`,
+/// `HIVE_PORT=tcp://10.0.0.1:6379`, `HIVE_WRITE_PORT_6379_TCP_ADDR`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let is_address = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
 
-    // After the port number come its protocol and one of three suffixes.
+    // Matches `NAME_PORT_6379_TCP`, with or without a suffix such as `_ADDR`.
     let mut parts = name.split("_PORT_").nth(1).unwrap_or_default().split('_');
     let is_port_variable = parts.next().is_some_and(|port| port.parse::<u16>().is_ok())
         && parts.next().is_some_and(|protocol| ["TCP", "UDP", "SCTP"].contains(&protocol));
@@ -106,7 +111,8 @@ fn is_service_link(name: &str, value: &str) -> bool {
         || is_port_variable
 }
 
-/// Number of letters to change, insert, remove or swap with a neighbour.
+/// The number of letters that must be changed, inserted, removed or swapped with a neighbour to
+/// turn `a` into `b`.
 fn edit_distance(a: &str, b: &str) -> usize {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     let mut two_rows_back: Vec<usize> = Vec::new();
