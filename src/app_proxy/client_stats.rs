@@ -1,4 +1,5 @@
-//! What nodes and proxies beside applications report about their clients.
+//! The client metrics (`/metrics`) and the client list (`/clients`), converted from the counters
+//! and sessions of the data plane. Nodes and application proxies both serve them.
 
 use hive_http::admin::ClientsEndpoint;
 use hive_proxy::{
@@ -10,7 +11,7 @@ use hive_status::metrics::{
 };
 use tokio::sync::mpsc;
 
-/// Number of requests that wait.
+/// The number of `/clients` requests that may wait while another list is collected.
 const LIST_QUEUE_SIZE: usize = 4;
 
 /// Writes the metrics of the write endpoint, and of the read endpoint if there is one.
@@ -91,7 +92,7 @@ impl EndpointCounters<'_> {
         std::iter::once(("write", self.write)).chain(read)
     }
 
-    /// A sample for each endpoint.
+    /// One sample for each endpoint, with the label `endpoint`.
     fn per_endpoint<V>(
         &self,
         extract: impl Fn(&ProxyCounters) -> V,
@@ -102,7 +103,7 @@ impl EndpointCounters<'_> {
         )
     }
 
-    /// Samples for each endpoint, which differ in another label.
+    /// Several samples for each endpoint. `extract` returns each value of `label` with its count.
     fn per_endpoint_and_label(
         &self,
         label: &'static str,
@@ -125,7 +126,8 @@ fn request_durations(counters: &ProxyCounters) -> HistogramBuckets {
     }
 }
 
-/// Answers requests until the HTTP server ends. The event loop has no part in it.
+/// Starts a task that lists the clients of both endpoints for `/clients`, until the HTTP server
+/// ends. It queries the data plane directly, so a long list cannot delay the event loop.
 pub fn start_client_lister(write: ClientLister, read: Option<ClientLister>) -> ClientsEndpoint {
     let (request_tx, mut requests) = mpsc::channel::<ClientListRequest>(LIST_QUEUE_SIZE);
     tokio::spawn(async move {
@@ -142,7 +144,7 @@ pub fn start_client_lister(write: ClientLister, read: Option<ClientLister>) -> C
                 users: users.collect(),
                 clients: listing.clients.into_iter().map(to_http_client).collect(),
             };
-            // The client may have disconnected.
+            // The HTTP client may have disconnected meanwhile.
             let _ = reply.send(response);
         }
     });

@@ -1,28 +1,29 @@
-//! Limits the clients, so that an application with a leak does not take all connections of the master.
+//! Limits the clients of an application proxy, so that an application that leaks connections cannot
+//! take all connections of the master.
 //!
-//! A proxy accepts clients while its connections to the master are at most as many as the free ones. So one proxy gets
-//! half of the connections at most, and others always find some.
+//! A proxy accepts clients while it has fewer connections to the master than the master has free.
+//! So one proxy gets at most half of the connections, and other proxies always find some free.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use hive_proxy::ProxyCounters;
 
-/// What a node has reported lately about the master.
+/// A node's latest report of the master's free connections.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FreeConnections {
     /// How many connections clients may still open.
     pub connections: u64,
-    /// They were counted at most this long ago.
+    /// The node counted the connections at most this long ago.
     pub max_age: Duration,
 }
 
-/// The limit on the clients of this proxy.
+/// Computes the limit on the clients of this proxy.
 pub(crate) struct AppConnectionBudget {
-    /// `--pool-mode shared`: most clients need no connection.
+    /// `--pool-mode shared`: most clients need no connection of their own.
     is_pooled: bool,
-    /// How many connections to the master this proxy had lately, and when. A count that is not less than a later one is
-    /// dropped, so the first one is the least.
+    /// Recent counts of this proxy's connections to the master, with their times. A count is
+    /// dropped when a later one is as low, so the first sample is always the minimum.
     samples: VecDeque<(Instant, u64)>,
 }
 
@@ -31,14 +32,16 @@ impl AppConnectionBudget {
         AppConnectionBudget { is_pooled, samples: VecDeque::new() }
     }
 
-    /// The new limit on clients; `None`: there is none. Call this at every tick, and when a node has reported something.
+    /// Returns the new limit on clients, or `None` for no limit. Call this at every tick, and
+    /// whenever a node has reported something.
     pub fn update_limit(
         &mut self,
         now: Instant,
         counters: &ProxyCounters,
         free: Option<FreeConnections>,
     ) -> Option<usize> {
-        // Clients that share connections are attached, and clients without a master keep their own connection in name.
+        // Neither counter alone is the number of connections: `attached` includes clients that
+        // share one, and `dedicated` includes clients that are waiting for a master.
         let connections = counters.dedicated.min(counters.attached);
         while self.samples.back().is_some_and(|(_, count)| *count >= connections) {
             self.samples.pop_back();
@@ -48,7 +51,8 @@ impl AppConnectionBudget {
         while self.samples.front().is_some_and(|(at, _)| now - *at > free.max_age) {
             self.samples.pop_front();
         }
-        // The node may have counted before the last clients came. They must not count as connections of others.
+        // The node may have counted before our newest clients connected. Only our lowest recent
+        // count is certain to be missing from its free connections, so only that is added back.
         let already_counted = self.samples.front().map_or(connections, |(_, count)| *count);
         let allowed = free.connections.saturating_add(already_counted) / 2;
         match self.is_pooled {
@@ -63,7 +67,7 @@ impl AppConnectionBudget {
 mod tests {
     use super::*;
 
-    /// The connections that clients may use.
+    /// The connections of the master that all proxies together may use.
     const MAX_CLIENTS: u64 = 900;
     const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -76,8 +80,8 @@ mod tests {
         }
     }
 
-    /// How many clients each of these proxies has in the end, if it gets this many more at every tick. Nodes report what
-    /// was free `late` ticks ago.
+    /// The final number of clients of each proxy, if each gets `per_tick` new clients at every tick
+    /// and nodes report what was free `delay_ticks` ago.
     fn simulate_fill(proxy_count: usize, per_tick: u64, delay_ticks: usize) -> Vec<u64> {
         let mut proxies: Vec<(AppConnectionBudget, u64)> =
             (0..proxy_count).map(|_| (AppConnectionBudget::new(false), 0)).collect();
@@ -118,7 +122,7 @@ mod tests {
         assert_eq!(
             simulate_fill(1, MAX_CLIENTS, 80),
             [MAX_CLIENTS / 2],
-            "nodes with a long --peer-timeout report seldom"
+            "nodes with a long --peer-timeout report rarely"
         );
     }
 
@@ -134,11 +138,15 @@ mod tests {
         let (now, free) =
             (Instant::now(), Some(FreeConnections { connections: 20, max_age: TICK_INTERVAL }));
         assert_eq!(budget.update_limit(now, &pooled, free), None);
-        assert_eq!(budget.update_limit(now, &clients(30), free), Some(0), "they do not share");
+        assert_eq!(
+            budget.update_limit(now, &clients(30), free),
+            Some(0),
+            "these clients have dedicated connections"
+        );
         assert_eq!(
             AppConnectionBudget::new(false).update_limit(now, &clients(30), None),
             None,
-            "nothing is known"
+            "no node has reported free connections"
         );
     }
 }

@@ -15,7 +15,7 @@ use hyper::{Method, Request};
 
 use crate::client_stats::{start_client_lister, write_metrics};
 
-/// Starts the port.
+/// Starts the server of `--http-listen`.
 ///
 /// # Errors
 ///
@@ -31,14 +31,13 @@ pub(crate) fn start(
         .map_err(|error| anyhow::anyhow!("--http-listen {addr}: cannot listen: {error}"))
 }
 
-/// The data for the answers.
 #[derive(Clone, Debug)]
 struct AppProxyRouter {
-    /// Updated by the control loop.
+    /// The event loop records each of its turns here, for `/livez`.
     liveness: Arc<Liveness>,
-    /// What `/metrics` shows, measured for each answer.
     metrics: Arc<dyn MetricsSource>,
-    /// For `/clients`. It is only answered on a loopback address, because it names applications.
+    /// `/clients` is only answered on a loopback address, because the list names applications and
+    /// users.
     clients: ClientsEndpoint,
 }
 
@@ -69,7 +68,7 @@ impl HttpHandler for AppProxyRouter {
     }
 }
 
-/// The metrics of the clients at the time of each request.
+/// Reads the counters of the data plane anew for each request of `/metrics`.
 struct AppProxyMetrics(ClientLister);
 
 impl std::fmt::Debug for AppProxyMetrics {

@@ -1,7 +1,12 @@
-//! `redis-hive proxy`: the proxy beside an application. It is not a node and has no vote.
+//! `redis-hive proxy`, the application proxy: it runs beside an application and forwards its
+//! clients to the master. It is not a node and has no vote.
 //!
-//! It finds the nodes in DNS and keeps connections to three of them ([`links`], [`link`]). [`selector`] combines their routes
-//! into one. The data plane, [`hive_proxy`], is the same as in a node and forwards clients to the master.
+//! The proxy finds the nodes in DNS and receives routes from three of them (`links`).
+//! `route_selector` combines these routes into one, and the event loop in this file passes that
+//! route to the data plane, [`hive_proxy`], which is the same as in a node.
+//!
+//! Nodes use this crate too: [`route_publisher`] sends their routes, and [`client_stats`] reports
+//! their clients.
 
 pub mod client_stats;
 mod connection_budget;
@@ -30,19 +35,21 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// How often this loop shows the data plane that it is alive, and lost nodes are tried again.
+/// How often the event loop signals to the data plane that it is alive, and reconnects to lost
+/// nodes.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// After this process was stopped: how long it waits for a node before it uses its old route again.
+/// After the process was suspended, its route may be outdated. Clients wait at most this long for a
+/// node to report before the old route is used again.
 const RESUME_GRACE: Duration = Duration::from_secs(2);
-/// Interval of DNS lookups. A new node does not have to be known at once.
+/// The interval of DNS lookups. It can be long, because the loss of a node triggers a lookup at
+/// once.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Open files that are not for clients.
+/// File descriptors reserved for links, DNS and HTTP, which clients must not use up.
 const RESERVED_FDS: u64 = 64;
-/// Capacity of the channel from the links to this loop.
 const EVENT_QUEUE_SIZE: usize = 64;
 
-/// Runs the proxy until SIGTERM or SIGINT, and then until its clients have closed or `--drain-timeout` has passed. A second
-/// signal ends it at once.
+/// Runs the proxy until SIGTERM or SIGINT, and then until its clients have disconnected or
+/// `--drain-timeout` has passed. A second signal stops the proxy at once.
 ///
 /// # Errors
 ///
@@ -73,12 +80,13 @@ pub async fn run(config: AppProxyConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The state of the event loop.
 struct AppProxy {
     proxy: Proxy,
     liveness: Arc<Liveness>,
-    /// With `--http-listen`.
+    /// The server of `--http-listen`, which stops when it is dropped.
     _http: Option<HttpServer>,
-    /// The zero of the data plane's clock.
+    /// The instant at which the clock of the data plane was 0.
     clock_origin: Instant,
     applied_routes: mpsc::UnboundedReceiver<u64>,
     discovery: Discovery,
@@ -87,16 +95,20 @@ struct AppProxy {
     link_events: mpsc::Receiver<(SocketAddr, LinkEvent)>,
     selector: RouteSelector,
     budget: AppConnectionBudget,
-    /// The number of the newest route, and of the newest route that all threads of the data plane use.
+    /// The number of the newest route that was passed to the data plane.
     route_id: u64,
+    /// The number of the newest route that all threads of the data plane use.
     applied_route_id: u64,
-    /// The lease that the data plane has.
+    /// The end of the lease that was last passed to the data plane, on [`boot_time_us`].
     lease: Option<u64>,
     ticker: Interval,
-    /// When the last messages were read, on the clock that also runs while the machine sleeps.
+    /// When the events of the links were last read, on [`boot_time_us`], which also runs while the
+    /// machine sleeps.
     last_read_at: Time,
-    /// When this process continued after it was stopped. `None`: a node has confirmed the route since.
+    /// When the process resumed after a suspension; `None` once a node has reported a route again
+    /// or [`RESUME_GRACE`] has passed.
     resumed_at: Option<Instant>,
+    /// How long after `last_read_at` the data plane may forward without hearing from this loop.
     freshness_timeout: Duration,
     hold_timeout: Duration,
 }
@@ -110,7 +122,8 @@ impl AppProxy {
             threads: config.forwarding.threads,
             hold_timeout: config.hold_timeout,
             max_clients: hive_proxy::fit_max_clients(config.max_clients, RESERVED_FDS),
-            // All clients are of one application.
+            // All clients belong to one application, so there are no users to protect from each
+            // other.
             max_clients_per_user: 0,
             splice: config.forwarding.splice,
             shared_pool: config.forwarding.share,
@@ -121,7 +134,7 @@ impl AppProxy {
             sync_reads: false,
         };
         let on_applied: hive_proxy::RouteCallback = Arc::new(move |id| {
-            // The receiver lives as long as the process.
+            // Sending cannot fail: the receiver lives as long as the process.
             let _ = applied_tx.send(id);
         });
         let started = hive_proxy::start(settings, on_applied);
@@ -133,7 +146,8 @@ impl AppProxy {
         })?;
         let liveness = Arc::new(Liveness::default());
         let http = config.http_listen.map(|addr| http::start(addr, &proxy, liveness.clone()));
-        // Forward nothing before a node has reported a lease, or that there is none.
+        // Start with an expired lease: nothing is forwarded until a node reports a lease, or that
+        // the hive uses no leases.
         proxy.set_lease(Some(Time(0)));
         let (events, link_events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let secrets = Keyring::start(config.secrets, SecretKind::Client);
@@ -182,7 +196,6 @@ impl AppProxy {
         })
     }
 
-    /// Handles one event.
     async fn handle_next_event(&mut self) {
         tokio::select! {
             biased;
@@ -199,8 +212,9 @@ impl AppProxy {
         }
     }
 
-    /// Handles the lines of nodes that have already arrived. After this process was stopped, more lines wait, and
-    /// connections may have been closed.
+    /// Handles the events of all links that have already arrived, so that a tick does not act on an
+    /// outdated route. After a suspension this takes several rounds, because more lines are waiting
+    /// and connections may have been closed.
     async fn drain_link_events(&mut self) {
         let previous_read_at = std::mem::replace(&mut self.last_read_at, Time(boot_time_us()));
         let was_suspended = self.last_read_at.since(previous_read_at) > 3 * TICK_INTERVAL;
@@ -225,13 +239,14 @@ impl AppProxy {
                 ),
                 error => tracing::debug!(end = ?error, "a node is lost"),
             }
-            // In a rollout another node replaces it.
+            // In a rolling update a new node replaces the lost node, so look for its address.
             self.discovery.resolve_now();
         }
         let now = boot_time_us();
         let origin = now.saturating_sub(self.clock_origin.elapsed().as_micros() as u64);
         let selected = self.selector.select(ProxyClock { now, origin }, &self.links.reports());
-        // The free connections may be reported after the route. Clients can take all of them before the next tick.
+        // Update the limit on every event: a node may report its free connections after its route,
+        // and clients could take all of them before the next tick.
         self.update_client_limit();
         if let Some((route, move_policy)) = selected {
             self.set_route(&route, move_policy);
@@ -258,11 +273,13 @@ impl AppProxy {
             PublishedRoute::Held(_) => {}
         }
         self.route_id += 1;
-        // The data plane never accepts a lower epoch, but a new hive starts with epoch 1. The judge checks epochs.
+        // The data plane always gets epoch 0: it never accepts a lower epoch, but a recreated hive
+        // starts again at epoch 1. `RouteSelector` checks the epochs instead.
         self.proxy.set_route(self.route_id, route.to_route(Epoch::default()), move_policy);
     }
 
-    /// Sets the longest lease that a node reports for the current master, and its possible successors.
+    /// Passes to the data plane the longest lease that a node reports for the current master, and
+    /// the possible successors that this node names.
     fn renew_lease(&mut self) {
         let Some(master) = self.selector.route().master() else { return };
         let reports = self.links.reports().into_iter().map(|report| &report.notice);
@@ -277,7 +294,7 @@ impl AppProxy {
         self.proxy.set_successors(successors.collect());
     }
 
-    /// Limits the clients to what the master has room for.
+    /// Limits the clients to this proxy's share of the master's free connections.
     fn update_client_limit(&mut self) {
         let free =
             self.selector.route().master().and_then(|master| self.links.free_connections(master));
@@ -301,14 +318,15 @@ impl AppProxy {
     fn tick(&mut self) {
         self.liveness.record_turn();
         self.links.open_links();
-        // The route may have changed while this process was stopped.
+        // The route may have changed while this process was suspended, so do not let the data plane
+        // forward yet.
         if self.resumed_at.is_some_and(|at| at.elapsed() < RESUME_GRACE)
             && self.links.reports().is_empty()
         {
             return;
         }
         self.resumed_at = None;
-        // Since what was read then: this process may have been stopped meanwhile.
+        // Count from the last read, not from now: the process may have been suspended in between.
         self.proxy.refresh_gate(self.last_read_at + self.freshness_timeout);
         self.update_client_limit();
         if !self.selector.has_report()
@@ -319,8 +337,9 @@ impl AppProxy {
         }
     }
 
-    /// Why no node has ever reported a route. `None` while it makes sense to hold clients. After a refused secret, waiting
-    /// does not help.
+    /// The reason for refusing clients while no node has ever reported a route; `None` while
+    /// clients should still be held. A refused secret is reported at once, because waiting does not
+    /// help.
     fn no_route_reason(&self) -> Option<String> {
         let timed_out = self.clock_origin.elapsed() >= self.hold_timeout;
         match self.links.link_error() {

@@ -1,4 +1,8 @@
-//! Keeps links to three of the known nodes.
+//! The links of an application proxy to the nodes, over which it receives their routes.
+//!
+//! [`NodeLinks`] keeps links to three of the known nodes and replaces lost ones. Each link is a
+//! task ([`run_link`]) that speaks [`crate::route_protocol`] and converts the node's times to the
+//! local clock. A node of an older version sends no routes, so its link polls `/status` instead.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -26,32 +30,34 @@ use crate::route_protocol::{
 };
 use crate::route_selector::NodeReport;
 
-/// Number of links. With several, the loss of one node delays nothing.
+/// The number of nodes that a proxy is linked to. With several links, the loss of one node delays
+/// no route.
 const MAX_LINKS: usize = 3;
-/// Wait before a lost node is tried again. It doubles with every failure.
+/// The first delay before a lost node is tried again. The delay doubles with every failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// Polling interval for nodes of an older version, which do not send changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Polling interval if the route has a lease: a lease lasts for at most 0.6 s.
+/// The polling interval if the route has a lease, which must be renewed before it expires: by
+/// default a lease lasts 0.6 s.
 const LEASED_POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// The longest `--peer-timeout`.
+/// The highest valid `--peer-timeout`. It caps the timeout that a node announces.
 const MAX_PEER_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Maximum length of a line.
+/// A longer line shows that the other side is not a node, and must not fill the memory.
 const MAX_LINE_BYTES: usize = 64 << 10;
-/// Number of answers that are kept to relate the clocks.
+/// The number of pongs that are kept to convert the node's times to the local clock.
 const MAX_CLOCK_SAMPLES: usize = 8;
 
 /// The known nodes and the links to some of them.
 pub(crate) struct NodeLinks {
     settings: RouteLinkSettings,
-    /// `--peer`
+    /// The addresses from `--peer`.
     fixed: Vec<SocketAddr>,
     /// Addresses from DNS.
     listed: Vec<SocketAddr>,
     links: BTreeMap<SocketAddr, LinkedNode>,
     lost: HashMap<SocketAddr, LostNode>,
-    /// Orders the nodes differently in every process, which spreads the proxies over the nodes.
+    /// Has a random key, so that every proxy prefers different nodes and the proxies spread evenly.
     hasher: RandomState,
 }
 
@@ -61,7 +67,8 @@ impl NodeLinks {
         NodeLinks { settings, fixed, listed: Vec::new(), links, lost, hasher }
     }
 
-    /// Sets the addresses from DNS. `whole`: the answer is complete, and other addresses are forgotten.
+    /// Sets the addresses from DNS. After an incomplete answer, the addresses known before are kept
+    /// too.
     pub fn set_listed(&mut self, listed: Vec<SocketAddr>, is_complete: bool) {
         let old = std::mem::replace(&mut self.listed, listed);
         if !is_complete {
@@ -101,7 +108,7 @@ impl NodeLinks {
         }
     }
 
-    /// Stores the news of a link. Returns why the link has ended, if it has.
+    /// Stores what a link reports. If the link has ended, returns the reason.
     pub fn handle_event(&mut self, addr: SocketAddr, event: LinkEvent) -> Option<&LinkError> {
         let node = self.links.get_mut(&addr)?;
         match event {
@@ -122,7 +129,7 @@ impl NodeLinks {
                 self.links.remove(&addr);
                 let backoff = self.lost.get(&addr).map_or(MIN_RETRY_DELAY, |lost| lost.backoff * 2);
                 let backoff = backoff.min(MAX_RETRY_DELAY);
-                // Proxies that lose a node at the same time return at different times.
+                // The jitter keeps proxies that lose a node together from reconnecting together.
                 let jitter = self.hasher.hash_one((addr, Instant::now())) % 1000;
                 let retry_at = Instant::now() + backoff + backoff.mul_f64(jitter as f64 / 1000.0);
                 self.lost.insert(addr, LostNode { error, retry_at, backoff });
@@ -141,7 +148,8 @@ impl NodeLinks {
     pub fn free_connections(&self, master: RouteMaster) -> Option<FreeConnections> {
         let reported = self.links.values().filter_map(|node| {
             let notice = &node.report.as_ref()?.notice;
-            // A node reads the master, and repeats its lines, more often than its peer timeout.
+            // A node polls the master and repeats its report more often than once per peer timeout,
+            // so the count is at most two timeouts old.
             let max_age = 2 * Duration::from_millis(notice.silence_ms).max(Duration::from_secs(1));
             let connections =
                 node.free_connections.filter(|_| notice.route.master() == Some(master))?;
@@ -150,7 +158,8 @@ impl NodeLinks {
         reported.min_by_key(|free_connections| free_connections.connections)
     }
 
-    /// If the route of this node is held, the node is answered as soon as the route `own` of this proxy is in force.
+    /// If the node at `addr` holds clients for a switchover, schedules the acknowledgement that the
+    /// node waits for. It is sent once the data plane uses route `route_id`.
     pub fn ack_when_applied(&mut self, addr: SocketAddr, route_id: u64) {
         if let Some(node) = self.links.get_mut(&addr)
             && let Some(NodeReport { notice, .. }) = &node.report
@@ -160,7 +169,7 @@ impl NodeLinks {
         }
     }
 
-    /// The route `own` of this proxy is in force: answers the nodes that wait for it.
+    /// Sends the acknowledgements that waited for the data plane to use route `route_id`.
     pub fn handle_route_applied(&mut self, route_id: u64) {
         for node in self.links.values_mut() {
             if let Some((number, _)) = node.pending_ack.take_if(|(_, route)| *route <= route_id) {
@@ -169,7 +178,8 @@ impl NodeLinks {
         }
     }
 
-    /// Why nodes were lost: a refused secret, if there is one. `None`: no node was lost.
+    /// Why a node was lost, or `None` if none was. A refused secret is preferred, because the user
+    /// must fix it.
     pub fn link_error(&self) -> Option<&LinkError> {
         let errors = self.lost.values().map(|lost| &lost.error);
         errors.max_by_key(|error| matches!(error, LinkError::SecretRefused(_)))
@@ -178,10 +188,12 @@ impl NodeLinks {
 
 struct LinkedNode {
     report: Option<NodeReport>,
-    /// The number of connections that clients may still open to its master.
+    /// The number of connections that clients may still open to the node's master.
     free_connections: Option<u64>,
-    /// The number of a held route of the node, and the route of this proxy that holds the clients.
+    /// An acknowledgement that is not due yet: the number of the node's held route, and the number
+    /// of this proxy's route that must be in use first.
     pending_ack: Option<(u64, u64)>,
+    /// The number of the node's route that the link acknowledges in its pings.
     acked_route: watch::Sender<u64>,
     _link: AbortOnDropHandle<()>,
 }
@@ -192,7 +204,6 @@ struct LostNode {
     backoff: Duration,
 }
 
-/// Settings of all links.
 #[derive(Clone)]
 pub(crate) struct RouteLinkSettings {
     pub secrets: Keyring,
@@ -201,16 +212,18 @@ pub(crate) struct RouteLinkSettings {
     pub events: mpsc::Sender<(SocketAddr, LinkEvent)>,
 }
 
-/// What a link reports. All times are on the [`boot_time_us`] of this machine.
+/// What a link reports to the event loop. All times are on the [`boot_time_us`] of this machine.
 #[derive(Debug)]
 pub(crate) enum LinkEvent {
-    /// The route of the node. `live`: the node sends every change.
-    Notice { notice: RouteNotice, is_pushed: bool },
+    /// The route of the node. `is_pushed` is false if the link polls a node of an older version.
+    Notice {
+        notice: RouteNotice,
+        is_pushed: bool,
+    },
     /// The new end of the lease.
     Lease(u64),
     /// The number of connections that clients may still open to the master.
     FreeConnections(u64),
-    /// The link has ended.
     Closed(LinkError),
 }
 
@@ -223,8 +236,8 @@ pub(crate) enum LinkError {
     Unreachable(String),
 }
 
-/// Reports the route of the node at this address until the link ends. `obeyed` is sent to the node: the number of its
-/// newest held route for which this proxy holds its clients.
+/// Reports the routes of the node at `addr` until the link ends. Each ping carries `acked_route`:
+/// the number of the node's newest route for which this proxy holds its clients.
 async fn run_link(
     addr: SocketAddr,
     settings: RouteLinkSettings,
@@ -235,7 +248,7 @@ async fn run_link(
 }
 
 async fn send_event(addr: SocketAddr, settings: &RouteLinkSettings, event: LinkEvent) {
-    // The receiver lives as long as the process.
+    // Sending cannot fail: the receiver lives as long as the process.
     let _ = settings.events.send((addr, event)).await;
 }
 
@@ -276,7 +289,7 @@ async fn receive_routes(
             }
         }
         401 => LinkError::SecretRefused(format!("{addr}: {}", response.body.trim())),
-        // An older version has no such page.
+        // A node of an older version has no `/route`.
         404 => loop {
             let notice = match poll_status(addr, settings).await {
                 Ok(notice) => notice,
@@ -305,7 +318,8 @@ async fn request_route_stream(
     Ok(client::read_response(&mut stream).await?.map(|response| (response, stream)))
 }
 
-/// Waits for an exchange with the node. `None` means that something else listens there.
+/// Waits at most the peer timeout for a request to the node. If `exchange` yields `None`, something
+/// other than a node listens at the address.
 async fn with_peer_timeout<T>(
     addr: SocketAddr,
     settings: &RouteLinkSettings,
@@ -323,29 +337,29 @@ fn not_a_node(addr: SocketAddr) -> LinkError {
     LinkError::Unreachable(format!("{addr} is no node of redis-hive"))
 }
 
-/// An open connection.
+/// An upgraded connection to a node, on which the route protocol is spoken.
 struct RouteLink<'a> {
     reader: ReadHalf<'a>,
     writer: WriteHalf<'a>,
     /// Bytes that were read and not parsed yet.
     buffer: Vec<u8>,
-    /// When the next sign must be sent.
     next_ping_at: Instant,
-    /// The last number that was sent.
+    /// The route number that the last ping acknowledged.
     acked_route: u64,
     clock_sync: ClockSync,
-    /// The last notice, with the times of the node.
+    /// The last notice, with its times still on the node's clock.
     last_notice: Option<RouteNotice>,
 }
 
 impl RouteLink<'_> {
-    /// Waits for the next line. Returns its news, if it has any.
+    /// Waits for the next line and sends pings meanwhile. Returns `None` for a line that has
+    /// nothing to report, such as a keepalive.
     async fn next_event(
         &mut self,
         peer_timeout: Duration,
         acked_route: &mut watch::Receiver<u64>,
     ) -> Result<Option<LinkEvent>, &'static str> {
-        // A node with a longer timeout sends fewer lines.
+        // A node with a longer `--peer-timeout` sends keepalives less often, so use its timeout.
         let node_timeout =
             self.last_notice.as_ref().map(|notice| Duration::from_millis(notice.silence_ms));
         let deadline = Instant::now()
@@ -363,7 +377,8 @@ impl RouteLink<'_> {
                     Ok(Ok(1..)) => {}
                     Ok(_) => return Err("closed the connection"),
                     Err(_) => {
-                        // When a stopped process continues, its timers expire before it has read waiting data.
+                        // When a suspended process resumes, its timers expire before it has read
+                        // the waiting data. Read once more before giving up.
                         yield_to_readers().await;
                         if !self.reader.try_read_buf(&mut self.buffer).is_ok_and(|count| count > 0) {
                             return Err("is silent");
@@ -385,7 +400,7 @@ impl RouteLink<'_> {
     async fn send_ping(&mut self, number: u64) -> Result<(), &'static str> {
         (self.next_ping_at, self.acked_route) = (Instant::now() + PING_INTERVAL, number);
         let ping = RoutePing { sent_at: boot_time_us(), acked_route: number }.to_string();
-        // If the socket buffer is full, the node does not read.
+        // A ping is tiny: if it does not fit into the socket buffer, the node has stopped reading.
         self.writer.writable().await.map_err(|_| "closed the connection")?;
         match self.writer.try_write(ping.as_bytes()) {
             Ok(sent) if sent == ping.len() => Ok(()),
@@ -393,7 +408,8 @@ impl RouteLink<'_> {
         }
     }
 
-    /// Reports nothing before the clocks are related. Unknown lines of later versions are skipped.
+    /// Routes and leases are only reported after the first pong, because their times cannot be
+    /// converted earlier. Unknown lines, which later versions may send, are skipped.
     fn handle_line(&mut self, line: &[u8]) -> Option<LinkEvent> {
         match serde_json::from_slice(line).ok()? {
             RouteMessage::Route(notice) => {
@@ -425,12 +441,12 @@ impl RouteLink<'_> {
     }
 }
 
-/// Relates the clock of a node to the clock of this machine.
+/// Converts times from the clock of a node to the clock of this machine, using the latest pongs.
 #[derive(Default)]
 struct ClockSync(VecDeque<RoutePong>);
 
 impl ClockSync {
-    /// Adds an answer of the node. Returns whether it is the first.
+    /// Returns whether this is the first pong.
     fn add_sample(&mut self, pong: RoutePong) -> bool {
         if self.0.len() == MAX_CLOCK_SAMPLES {
             self.0.pop_front();
@@ -439,8 +455,9 @@ impl ClockSync {
         self.0.len() == 1
     }
 
-    /// Converts a time of the node. The result is never later than the real time: the node had read a sign before `at`, so
-    /// that sign was sent earlier. The speed of the two clocks may differ by 0.1 %.
+    /// Converts a time of the node, erring on the early side, so that no lease is extended. The
+    /// result counts from the moment at which the proxy sent a ping, which is before the node read
+    /// it, and allows the speeds of the two clocks to differ by 0.1 %.
     fn to_local_time(&self, at: u64) -> Option<u64> {
         let before = self.0.iter().rev().find(|pong| pong.at <= at);
         let pong = before.or(self.0.front())?;
@@ -462,15 +479,16 @@ async fn poll_status(
     notice_from_status(&response.body, requested_at).ok_or_else(|| not_a_node(addr))
 }
 
-/// Converts a status that was requested at this time. When the master changes, all sessions are closed, because a status
-/// does not show which of them could continue.
+/// Builds a notice from the `/status` of an older node. The lease counts from `requested_at`, so it
+/// never ends later than on the node. When the master changes, all sessions are closed, because a
+/// status does not show which of them could continue.
 fn notice_from_status(status: &str, requested_at: u64) -> Option<RouteNotice> {
     let status: Status = serde_json::from_str(status).ok()?;
     let lease = status.lease_ms.map(Duration::from_millis);
     Some(RouteNotice {
         route: route_from_status(&status),
         hive: status.name,
-        // Unknown.
+        // A status does not have these three values.
         started: 0,
         silence_ms: 0,
         number: 0,
@@ -496,21 +514,26 @@ fn route_from_status(status: &Status) -> PublishedRoute {
 mod tests {
     use super::*;
 
-    /// If the node did something after it had read a sign, the converted time must not be before that sign: sessions that
-    /// were idle when the clients were held may continue on the next master.
+    /// If the node acted after it had read a ping, the converted time must not be before that ping
+    /// was sent. Otherwise sessions that were idle when the clients were held could not continue on
+    /// the next master.
     #[test]
     fn converted_times_are_never_later_than_the_real_ones() {
         let mut clock_sync = ClockSync::default();
-        assert_eq!(clock_sync.to_local_time(5), None, "nothing is known yet");
+        assert_eq!(clock_sync.to_local_time(5), None, "there is no pong yet");
         assert!(clock_sync.add_sample(RoutePong { sign: 1_000_000, at: 50_000_000 }));
         assert!(!clock_sync.add_sample(RoutePong { sign: 2_000_000, at: 51_000_400 }));
         assert_eq!(clock_sync.to_local_time(51_000_400), Some(2_000_000));
-        assert_eq!(clock_sync.to_local_time(51_000_399), Some(1_999_399), "by the sign before");
+        assert_eq!(
+            clock_sync.to_local_time(51_000_399),
+            Some(1_999_399),
+            "converted with the previous ping"
+        );
         assert_eq!(clock_sync.to_local_time(52_000_400), Some(2_999_000));
         assert_eq!(
             clock_sync.to_local_time(49_000_000),
             Some(0),
-            "more than a second before the first"
+            "more than a second before the first pong"
         );
         assert_eq!(clock_sync.to_local_time(49_500_000), Some(500_000 - 500));
         for number in 0..100 {

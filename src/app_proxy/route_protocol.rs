@@ -1,7 +1,13 @@
-//! The lines between a node and a proxy beside an application.
+//! The protocol in which a node sends its route to an application proxy.
 //!
-//! Times are microseconds on the [`crate::route_publisher::boot_time_us`] of the machine that sends them. A [`RoutePong`] relates the clocks of the
-//! two machines: whatever the node dates after `at` happened after the proxy had sent `sign`.
+//! The proxy requests `GET /route` and upgrades the connection. The node then sends a
+//! `RouteMessage`, one line of JSON, whenever its route changes, and keepalives in between. The
+//! proxy sends a [`RoutePing`] every [`PING_INTERVAL`], and also as soon as it holds its clients
+//! for a switchover. Field names are on the wire and must not change.
+//!
+//! Times are microseconds on the [`hive_net::boot_time_us`] of the machine that sends them. A
+//! `RoutePong` relates the two clocks: whatever the node dates after `at` happened after the
+//! proxy's time `sign`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,14 +16,14 @@ use std::time::Duration;
 use hive_election::{Epoch, HexId, MovePolicy, RedisAddr, Route, RunId, Time};
 use serde::{Deserialize, Serialize};
 
-/// The path of the request.
 pub const ROUTE_PATH: &str = "/route";
-/// The protocol of the upgrade.
+/// The value of the `Upgrade` header.
 pub const ROUTE_PROTOCOL: &str = "redis-hive-route";
-/// Interval of signs from a proxy. The answer of the node relates their clocks.
+/// The interval between two pings of a proxy. Each pong lets the proxy relate the two clocks anew.
 pub const PING_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a node sends, in JSON. Readers skip lines and fields that they do not know.
+/// One line that a node sends. Proxies skip lines and fields that they do not know, so later
+/// versions can add some.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RouteMessage {
@@ -32,7 +38,6 @@ pub(crate) enum RouteMessage {
 }
 
 impl RouteMessage {
-    /// The line as it is sent.
     pub fn encode(&self) -> String {
         // Numbers and strings always serialise, and compact JSON contains no line end.
         let mut text = serde_json::to_string(self).unwrap_or_default();
@@ -41,36 +46,37 @@ impl RouteMessage {
     }
 }
 
-/// What the proxy of a node does with clients.
+/// A node's route, with all that an application proxy needs to treat its clients as the node treats
+/// its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RouteNotice {
     /// The name of the hive.
     pub hive: String,
-    /// When the node started.
+    /// When the node started. Proxies recognise a recreated hive by this time.
     pub started: u64,
-    /// The `--peer-timeout` of the node, in milliseconds. It sends lines at least twice as often.
+    /// The `--peer-timeout` of the node, in milliseconds. The node sends at least two lines in this
+    /// time.
     #[serde(default)]
     pub silence_ms: u64,
-    /// Number of the route; it grows.
+    /// The number of the route, which grows with every change. Pings acknowledge it.
     pub number: u64,
-    /// The route.
     pub route: PublishedRoute,
-    /// The end of the lease; `None`: there is no lease.
+    /// The time until which clients may be forwarded; `None` if the hive uses no leases.
     pub lease: Option<u64>,
-    /// Which sessions of the previous master may continue; `None`: none.
+    /// `None` if no session of the previous master may continue.
     pub moves: Option<SessionMoves>,
     /// Redis servers that may be the next master.
     #[serde(default)]
     pub successors: Vec<RouteServer>,
 }
 
-/// An [`election::Route`](Route).
+/// The serialized form of a [`Route`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum PublishedRoute {
     /// No master is known.
     Hold,
-    /// During a switchover from this master: replies pass, requests wait.
+    /// A switchover from this master is in progress: replies are forwarded, new requests wait.
     Held(RouteMaster),
     /// Clients are forwarded to this master.
     Forward(RouteMaster),
@@ -79,7 +85,6 @@ pub(crate) enum PublishedRoute {
 }
 
 impl PublishedRoute {
-    /// The master, if there is one.
     pub fn master(&self) -> Option<RouteMaster> {
         match self {
             PublishedRoute::Held(master) | PublishedRoute::Forward(master) => Some(*master),
@@ -87,7 +92,7 @@ impl PublishedRoute {
         }
     }
 
-    /// Converts it for the data plane, which gets this epoch.
+    /// Converts the route for the data plane. `epoch` replaces the epoch that the node published.
     pub fn to_route(&self, epoch: Epoch) -> Route {
         match self {
             PublishedRoute::Hold => Route::Hold,
@@ -121,39 +126,33 @@ impl From<&Route> for PublishedRoute {
     }
 }
 
-/// A master and its leadership.
+/// A master, with the epoch of the leader that announces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RouteMaster {
-    /// The number of the leadership.
     pub epoch: u64,
-    /// Its Redis.
     #[serde(flatten)]
     pub server: RouteServer,
 }
 
-/// One run of a Redis.
+/// A Redis process. The run id distinguishes it from a restarted Redis at the same address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RouteServer {
-    /// Where clients reach it.
     pub addr: SocketAddr,
-    /// Its run id.
     #[serde(with = "hex_id")]
     pub run_id: RunId,
 }
 
 impl RouteServer {
-    /// This run of the Redis at this address.
     pub fn new(addr: RedisAddr, run_id: RunId) -> RouteServer {
         RouteServer { addr: SocketAddr::new(addr.ip, addr.port), run_id }
     }
 
-    /// Its address as the data plane uses it.
     pub fn redis_addr(&self) -> RedisAddr {
         RedisAddr::new(self.addr.ip(), self.addr.port())
     }
 }
 
-/// Which sessions of the previous master may continue on this one.
+/// Which sessions of the previous master may continue on the new master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionMoves {
     /// The run id of the previous master.
@@ -163,13 +162,15 @@ pub(crate) struct SessionMoves {
     pub planned: bool,
     /// Sessions whose last reply was forwarded before this time may continue.
     pub before: u64,
-    /// This master has all that the previous one had: replies that still come from that one may go out.
+    /// The new master has every write of the previous master, so replies that still arrive from the
+    /// previous master may be forwarded.
     #[serde(default)]
     pub whole: bool,
 }
 
 impl SessionMoves {
-    /// Converts `keep`, whose clock was 0 at `zero`, for the sessions of `from`.
+    /// Converts the policy for the sessions of the master `from`; `None` if no session may
+    /// continue. `clock_origin` is the boot time at which the policy's clock was 0.
     pub fn new(from: RunId, move_policy: MovePolicy, clock_origin: u64) -> Option<SessionMoves> {
         let (planned, before) = match move_policy {
             MovePolicy::None => return None,
@@ -182,17 +183,16 @@ impl SessionMoves {
     }
 }
 
-/// What a proxy sends: two numbers in a line.
+/// The only message of a proxy: a line with two numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoutePing {
-    /// When it is sent, on the proxy's clock.
+    /// When the ping was sent, on the proxy's clock.
     pub sent_at: u64,
-    /// The proxy holds its clients as the route of the node with this number demands.
+    /// The number of the node's newest held route for which the proxy holds its clients.
     pub acked_route: u64,
 }
 
 impl RoutePing {
-    /// Reads a line.
     pub(crate) fn parse(line: &str) -> Option<RoutePing> {
         let (sent_at, acked_route) = line.trim_end().split_once(' ')?;
         Some(RoutePing { sent_at: sent_at.parse().ok()?, acked_route: acked_route.parse().ok()? })
@@ -208,13 +208,13 @@ impl fmt::Display for RoutePing {
 /// The answer to a [`RoutePing`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RoutePong {
-    /// When the proxy sent it, on the proxy's clock.
+    /// When the proxy sent the ping, on the proxy's clock.
     pub sign: u64,
-    /// When the node read it, on the node's clock.
+    /// When the node read the ping, on the node's clock.
     pub at: u64,
 }
 
-/// Forty hexadecimal digits.
+/// Serializes a run id as forty hexadecimal digits.
 mod hex_id {
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -277,7 +277,8 @@ mod tests {
     #[test]
     fn a_proxy_learns_that_the_next_master_has_everything() {
         let moves = |move_policy| {
-            SessionMoves::new(HexId([1; 20]), move_policy, 5).expect("some may continue")
+            SessionMoves::new(HexId([1; 20]), move_policy, 5)
+                .expect("the policy lets some sessions continue")
         };
         assert!(moves(MovePolicy::Lossless).whole);
         assert!(!moves(MovePolicy::Switchover { replied_before: Time(u64::MAX) }).whole);
@@ -287,7 +288,7 @@ mod tests {
         assert_eq!(older, SessionMoves { whole: false, ..moves(MovePolicy::Lossless) });
     }
 
-    /// A later version may say more.
+    /// A later version may send more fields.
     #[test]
     fn unknown_fields_are_skipped() {
         let text = r#"{"route":{"hive":"x","started":1,"number":1,"route":{"forward":{"epoch":1,

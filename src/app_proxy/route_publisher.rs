@@ -1,11 +1,12 @@
-//! Sends the route of a node to proxies beside applications (`redis-hive proxy`).
+//! The node's side of [`crate::route_protocol`]: sends the node's route to application proxies.
 //!
-//! A proxy requests `GET /route`, and the HTTP port hands the connection to [`RoutePublisher::add_connection`]. The node then sends a
-//! [`RouteMessage`] whenever its route changes, and empty lines in between. The proxy sends a [`RoutePing`] every [`PING_INTERVAL`], and also
-//! as soon as it holds its clients: a switchover waits for that, as it waits for the proxy of the node.
+//! [`RouteEndpoint`] answers `GET /route` and upgrades the connection, which the node then passes
+//! to [`RoutePublisher::add_connection`]. A separate thread, started with the first connection,
+//! serves all proxies. So many or slow proxies cannot delay an election: the event loop only sends
+//! that thread one command for each change.
 //!
-//! A separate thread, started with the first connection, serves all of them. So many or slow proxies cannot delay an
-//! election: the control plane sends one message to that thread for each change.
+//! A switchover waits until the application proxies hold their clients, as it waits for the node's
+//! own proxy. `HoldBarrier` counts their acknowledgements.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -35,26 +36,30 @@ use crate::route_protocol::{
 
 /// Maximum number of proxies. Further connections are closed, and their proxies use another node.
 const MAX_PROXIES: usize = 4096;
-/// A proxy that is silent for this long is disconnected.
+/// A proxy that sends no ping for this long is disconnected.
 const PROXY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of reads between two lines of the node: more often means a flood.
+/// A proxy that causes more reads than this between two lines of the node is flooding it, and is
+/// disconnected.
 const MAX_READS_PER_UPDATE: u32 = 16;
 /// Maximum length of a [`RoutePing`].
 const MAX_PING_BYTES: usize = 64;
-/// How long a switchover waits for proxies to hold their clients. The leader waits for 150 ms for each node.
+/// How long a switchover waits for proxies to hold their clients. This must be well below the 150
+/// ms for which the leader waits for each node.
 const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(40);
 
-/// The receiver of upgraded connections, and the client secrets.
+/// The handler of `GET /route`. An upgraded connection leaves the HTTP server, and no longer counts
+/// towards its limit on connections.
 #[derive(Clone, Debug)]
 pub struct RouteEndpoint {
-    /// `None`: upgrades are refused.
+    /// Passes upgraded connections to the node's event loop.
     pub connections: mpsc::Sender<UpgradedConnection>,
-    /// If there are none, no secret is needed.
+    /// The client secrets. Without any, reading routes needs no secret.
     pub client_keyring: Keyring,
 }
 
 impl RouteEndpoint {
-    /// Answers the request. `hive` are the secrets of the hive, which are accepted too.
+    /// Answers the request. If the node has client secrets, the request must present one of them or
+    /// one of `hive_secrets`.
     pub fn handle(
         &self,
         context: &HttpContext,
@@ -88,7 +93,8 @@ impl RouteEndpoint {
         response
     }
 
-    /// Hands over an upgraded connection. It is closed if the channel is full.
+    /// Passes an upgraded connection to the event loop. If the channel is full, the connection is
+    /// closed and its proxy uses another node.
     pub fn hand_over(&self, stream: TcpStream, buffered: Bytes) {
         if let Ok(stream) = stream.into_std() {
             let _ = self.connections.try_send((stream, buffered));
@@ -99,23 +105,25 @@ impl RouteEndpoint {
 /// An upgraded connection, and the bytes that were already read from it.
 pub type UpgradedConnection = (std::net::TcpStream, Bytes);
 
-/// The route of a node, and the channel to the thread that sends it.
+/// The event loop's handle to the publisher thread. It keeps the current route, because the thread
+/// only starts with the first proxy.
 pub struct RoutePublisher {
     notice: RouteNotice,
     /// The run id of the last master.
     master_run_id: Option<RunId>,
-    /// The [`boot_time_us`] at which the clock of the control plane was 0.
+    /// The [`boot_time_us`] at which the clock of the event loop was 0.
     clock_origin: u64,
     /// Connections that clients may still open to the master.
     free_connections: Option<u64>,
     intervals: KeepaliveIntervals,
     on_applied: RouteAckCallback,
+    /// `None` until the first proxy connects.
     commands: Option<mpsc::UnboundedSender<PublisherCommand>>,
 }
 
 impl RoutePublisher {
-    /// `hive` is the name of the hive, `origin` the zero of the control plane's clock, and `silence` the time without a line
-    /// after which a proxy uses another node.
+    /// `hive` is the name of the hive, and `origin` the instant at which the event loop's clock was
+    /// 0. A proxy uses another node if it receives no line for `peer_timeout`.
     pub fn new(
         hive: String,
         origin: std::time::Instant,
@@ -133,7 +141,8 @@ impl RoutePublisher {
             moves: None,
             successors: Vec::new(),
         };
-        // If the machine sleeps, converted times are too early, which only closes sessions that could continue.
+        // The event loop's clock stops while the machine sleeps. Converted times are then too
+        // early, which is safe: it only closes sessions that could have continued.
         let clock_origin = started.saturating_sub(origin.elapsed().as_micros() as u64);
         let intervals = KeepaliveIntervals::from_peer_timeout(peer_timeout);
         RoutePublisher {
@@ -147,7 +156,8 @@ impl RoutePublisher {
         }
     }
 
-    /// Sends the new route of the node. `keep` selects the sessions that may continue.
+    /// Sends the new route of the node. `move_policy` selects the sessions that may continue. For a
+    /// held route, `on_applied` is called when the proxies hold their clients; otherwise at once.
     pub fn set_route(&mut self, number: u64, route: &Route, move_policy: MovePolicy) {
         if let Some(run_id) = route.run_id()
             && let Some(from) = self.master_run_id.replace(run_id)
@@ -163,7 +173,7 @@ impl RoutePublisher {
         }
     }
 
-    /// Sends the new end of the lease, on the [`boot_time_us`]; `None`: there are no leases.
+    /// Sends the new end of the lease, on [`boot_time_us`]; `None` if the hive uses no leases.
     pub fn set_lease(&mut self, until: Option<Time>) {
         self.notice.lease = until.map(|until| until.0);
         self.send_command(PublisherCommand::Lease(self.notice.lease));
@@ -187,7 +197,8 @@ impl RoutePublisher {
         }
     }
 
-    /// Adds the connection of a proxy. `read` was already read from it.
+    /// Starts serving a proxy. `buffered` has the bytes that the HTTP server has already read from
+    /// it.
     pub fn add_connection(&mut self, stream: std::net::TcpStream, buffered: Bytes) {
         if self.commands.is_none() {
             match spawn_publisher_thread(
@@ -206,30 +217,30 @@ impl RoutePublisher {
         self.send_command(PublisherCommand::AddConnection(stream, buffered));
     }
 
-    /// Returns whether there is a thread that sends it.
     fn send_notice(&self) -> bool {
         self.send_command(PublisherCommand::Notice(self.notice.clone()))
     }
 
+    /// Returns whether the publisher thread runs and received the command.
     fn send_command(&self, command: PublisherCommand) -> bool {
         self.commands.as_ref().is_some_and(|commands| commands.send(command).is_ok())
     }
 }
 
-/// Called with the number of each route when the proxies beside applications use it, or do not have to be waited for.
+/// Called with the number of a route when the node need not wait for application proxies to apply
+/// it any longer.
 pub type RouteAckCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// How often a line is sent if the route does not change.
 #[derive(Clone, Copy, Debug)]
 struct KeepaliveIntervals {
-    /// Without a lease.
     without_lease: Duration,
-    /// With a lease, which lasts for 0.6 of the peer timeout.
+    /// Keepalives renew the lease, which lasts 0.6 of the peer timeout, so they must be more
+    /// frequent.
     with_lease: Duration,
 }
 
 impl KeepaliveIntervals {
-    /// For proxies that use another node after this silence.
     fn from_peer_timeout(peer_timeout: Duration) -> KeepaliveIntervals {
         let min_interval = Duration::from_millis(10);
         KeepaliveIntervals {
@@ -239,19 +250,18 @@ impl KeepaliveIntervals {
     }
 }
 
-/// A message of the control plane.
+/// A message from the event loop to the publisher thread.
 enum PublisherCommand {
-    /// Send this to all proxies.
     Notice(RouteNotice),
     /// The new end of the lease.
     Lease(Option<u64>),
     /// The number of connections that clients may still open to the master.
     FreeConnections(Option<u64>),
-    /// Add this connection; the bytes were already read from it.
+    /// The connection of a new proxy, and the bytes that were already read from it.
     AddConnection(std::net::TcpStream, Bytes),
 }
 
-/// Starts the thread; it ends when the sender is dropped.
+/// Starts the publisher thread, which ends when the returned sender is dropped.
 ///
 /// # Errors
 ///
@@ -305,14 +315,16 @@ async fn run_publisher(
                 }
                 Some(PublisherCommand::Lease(until)) => {
                     let previous_lease = std::mem::replace(&mut notice.lease, until);
-                    // A longer lease can wait for the next line, unless the last one has expired.
+                    // A shortened lease is sent at once. An extension can wait for the next
+                    // keepalive, unless the previous lease has expired.
                     let has_expired = || previous_lease.is_none_or(|end| end <= boot_time_us());
                     if until < previous_lease || has_expired() {
                         state.send_keepalive(until, free_connections);
                         last_sent_at = Instant::now();
                     }
                 }
-                // The next line brings it, unless proxies know nothing yet.
+                // The next keepalive carries the count. Only the first count is sent at once,
+                // because proxies have no limit until then.
                 Some(PublisherCommand::FreeConnections(count)) => {
                     if std::mem::replace(&mut free_connections, count).is_none() {
                         state.send_keepalive(notice.lease, free_connections);
@@ -334,7 +346,7 @@ async fn run_publisher(
     }
 }
 
-/// State of all connections.
+/// The state that the tasks of all connections share.
 struct PublisherState {
     updates: watch::Sender<Arc<EncodedUpdate>>,
     barrier: HoldBarrier,
@@ -388,7 +400,8 @@ impl PublisherState {
         });
     }
 
-    /// Serves a proxy until it closes, sends too much, or reads too slowly. It then connects again.
+    /// Serves a proxy until it disconnects, sends too much, or reads too slowly. Nothing is queued
+    /// for a slow proxy: it is disconnected and connects again.
     async fn serve_proxy(&self, id: u64, stream: &TcpStream, mut buffered: Vec<u8>) {
         let (mut updates, mut sent_sequence) = (self.updates.subscribe(), None);
         updates.mark_changed();
@@ -431,11 +444,10 @@ impl PublisherState {
 
 /// Lines for the proxies, encoded once for all of them.
 struct EncodedUpdate {
-    /// Number of the notice.
+    /// Grows with every notice, so that a connection sends each notice only once.
     sequence: u64,
-    /// The newest notice.
     notice: Bytes,
-    /// The line that followed it.
+    /// The newest lines after the notice: the lease, the free connections, or an empty keepalive.
     trailer: Bytes,
 }
 
@@ -446,7 +458,7 @@ impl EncodedUpdate {
     }
 }
 
-/// Returns whether the socket buffer had room for all bytes. If not, the proxy does not read.
+/// Returns whether all bytes fitted into the socket buffer. If not, the proxy has stopped reading.
 fn try_write_all(stream: &TcpStream, bytes: &[u8]) -> bool {
     bytes.is_empty() || stream.try_write(bytes).is_ok_and(|sent| sent == bytes.len())
 }
@@ -474,7 +486,8 @@ fn take_last_ping(buffered: &mut Vec<u8>) -> Option<RoutePing> {
     RoutePing::parse(std::str::from_utf8(&lines).ok()?.lines().last()?)
 }
 
-/// The connected proxies, and the switchover that waits for them.
+/// Lets a switchover wait until the connected proxies hold their clients, but at most for
+/// [`HOLD_ACK_TIMEOUT`].
 struct HoldBarrier {
     proxies: RefCell<HashMap<u64, ProxyAckState>>,
     hold: Cell<Option<PendingHold>>,
@@ -486,7 +499,6 @@ impl HoldBarrier {
         HoldBarrier { proxies: RefCell::default(), hold: Cell::new(None), on_applied }
     }
 
-    /// The number of connected proxies.
     fn proxy_count(&self) -> usize {
         self.proxies.borrow().len()
     }
@@ -500,7 +512,8 @@ impl HoldBarrier {
         self.hold.get().map(|hold| hold.deadline)
     }
 
-    /// Confirms this held route as soon as all prompt proxies hold their clients. `None`: the route is not held any more.
+    /// Starts waiting for the responsive proxies to acknowledge `held_route`, and ends any earlier
+    /// wait. `None` means that the new route is not held.
     fn start(&self, held_route: Option<u64>) {
         self.finish();
         let Some(route_id) = held_route else { return };
@@ -517,7 +530,8 @@ impl HoldBarrier {
         self.confirm_if_complete();
     }
 
-    /// Confirms the held route. The next switchover does not wait for proxies that have not answered, unless they send a sign.
+    /// Ends the wait and confirms the held route. Proxies that have not answered are not waited for
+    /// again until their next ping, so a frozen application delays only one switchover.
     fn finish(&self) {
         let Some(hold) = self.hold.take() else { return };
         for proxy in self.proxies.borrow_mut().values_mut().filter(|proxy| proxy.is_awaited) {
@@ -526,7 +540,7 @@ impl HoldBarrier {
         (self.on_applied)(hold.route_id);
     }
 
-    /// A proxy holds its clients as the route with this number demands.
+    /// Handles a ping of proxy `id`, which has applied the node's routes up to `route_id`.
     fn handle_ack(&self, id: u64, route_id: u64) {
         let is_current = self.hold.get().is_none_or(|hold| route_id >= hold.route_id);
         if let Some(proxy) = self.proxies.borrow_mut().get_mut(&id).filter(|_| is_current) {
@@ -554,9 +568,9 @@ impl HoldBarrier {
 /// Whether switchovers wait for a proxy.
 #[derive(Clone, Copy, Default)]
 struct ProxyAckState {
-    /// It has not missed a switchover since its last sign.
+    /// The proxy has sent a ping, and has not missed a switchover since.
     is_responsive: bool,
-    /// The current switchover waits for it.
+    /// The current switchover waits for this proxy.
     is_awaited: bool,
 }
 
@@ -595,14 +609,14 @@ mod tests {
         }
     }
 
-    /// Connects to the thread like a proxy.
+    /// Connects to the publisher thread as a proxy does.
     fn connect(commands: &mpsc::UnboundedSender<PublisherCommand>) -> TcpStream {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let proxy = TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");
         let (node, _) = listener.accept().expect("connected");
-        node.set_nonblocking(true).expect("set");
+        node.set_nonblocking(true).expect("a socket option");
         assert!(commands.send(PublisherCommand::AddConnection(node, Bytes::new())).is_ok());
-        proxy.set_read_timeout(Some(Duration::from_secs(10))).expect("set");
+        proxy.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
         proxy
     }
 
@@ -617,7 +631,7 @@ mod tests {
         let mut proxy = connect(&commands);
         let mut lines = BufReader::new(proxy.try_clone().expect("a clone")).lines();
         let mut next = || loop {
-            let line = lines.next().expect("it goes on").expect("text");
+            let line = lines.next().expect("the connection stays open").expect("text");
             if !line.is_empty() {
                 return serde_json::from_str::<RouteMessage>(&line).expect(&line);
             }
@@ -628,7 +642,7 @@ mod tests {
         let changed = RouteNotice { number: 2, lease: Some(u64::MAX), ..notice() };
         assert!(commands.send(PublisherCommand::Notice(changed.clone())).is_ok());
         assert_eq!(next(), RouteMessage::Route(changed));
-        assert_eq!(next(), RouteMessage::Lease(u64::MAX), "it is renewed");
+        assert_eq!(next(), RouteMessage::Lease(u64::MAX), "the lease is renewed");
     }
 
     #[test]
@@ -636,32 +650,32 @@ mod tests {
         let commands = start_publisher();
         let (mut flooding, quiet) = (connect(&commands), connect(&commands));
         let closed = (0..1_000_000).any(|_| flooding.write_all(b"1 0\n").is_err());
-        assert!(closed, "a million signs were taken");
+        assert!(closed, "a million pings were accepted");
         let mut line = String::new();
-        BufReader::new(quiet).read_line(&mut line).expect("it is served");
+        BufReader::new(quiet).read_line(&mut line).expect("the quiet proxy is served");
         assert!(line.starts_with("{\"route\":"), "{line}");
     }
 
     /// A frozen application must not delay every switchover.
     #[test]
-    fn a_planned_change_waits_only_for_proxies_that_answer() {
+    fn a_switchover_waits_only_for_proxies_that_answer() {
         let confirmed: Arc<Mutex<Vec<u64>>> = Arc::default();
         let list = confirmed.clone();
         let confirm = move |route_id| list.lock().expect("a list").push(route_id);
         let barrier = HoldBarrier::new(Arc::new(confirm));
         let is_confirmed = |route_id| confirmed.lock().expect("a list").last() == Some(&route_id);
         barrier.start(Some(1));
-        assert!(is_confirmed(1), "there are none");
+        assert!(is_confirmed(1), "there are no proxies");
         (1..=3).for_each(|id| barrier.add_proxy(id));
         barrier.start(Some(2));
-        assert!(is_confirmed(2), "they have not said anything yet");
+        assert!(is_confirmed(2), "no proxy has sent a ping yet");
         [1, 2].into_iter().for_each(|id| barrier.handle_ack(id, 2));
         barrier.start(Some(3));
         assert!(!is_confirmed(3));
         barrier.handle_ack(1, 2);
         barrier.handle_ack(1, 3);
         barrier.handle_ack(1, 3);
-        assert!(!is_confirmed(3), "the second one forwards still");
+        assert!(!is_confirmed(3), "the second proxy still forwards");
         barrier.remove_proxy(2);
         assert!(is_confirmed(3));
         barrier.handle_ack(3, 3);
@@ -669,10 +683,10 @@ mod tests {
         barrier.handle_ack(1, 4);
         assert!(!is_confirmed(4));
         barrier.finish();
-        assert!(is_confirmed(4), "its time is over");
+        assert!(is_confirmed(4), "the wait has timed out");
         barrier.start(Some(5));
         assert!(!is_confirmed(5));
         barrier.handle_ack(1, 5);
-        assert!(is_confirmed(5), "the third one is not waited for again");
+        assert!(is_confirmed(5), "the third proxy is not waited for again");
     }
 }

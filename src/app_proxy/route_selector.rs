@@ -1,29 +1,32 @@
-//! Combines the routes that several nodes report into one.
+//! Combines the routes that several nodes report into the one route of an application proxy.
 //!
-//! The highest epoch wins, and a lower one is never accepted afterwards. The only exception is a new hive under the
-//! same name: all of its nodes started after the old hive was last heard.
+//! The highest epoch wins, and a lower epoch is never accepted afterwards: it would come from a
+//! node that has missed a failover. The exception is a recreated hive, whose epochs start again. It
+//! is recognised by its nodes, which all started after the old hive was last heard.
 
 use hive_election::{MovePolicy, Time};
 
 use crate::route_protocol::{PublishedRoute, RouteNotice, RouteServer, SessionMoves};
 
-/// Microseconds of silence of the old hive after which nodes with another hive name are accepted.
+/// If the current hive has been silent for this many microseconds, the proxy accepts nodes of a
+/// hive with another name, and polled nodes with a lower epoch.
 const HIVE_CHANGE_TIMEOUT_US: u64 = 10_000_000;
 
 /// The latest route of a node. Times are on the clock of this machine.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeReport {
     pub notice: RouteNotice,
-    /// The node sends every change. Otherwise it is polled, and the report may be outdated.
+    /// True if the node sends every change. A node of an older version is polled instead, so its
+    /// report may be outdated.
     pub is_pushed: bool,
 }
 
 /// The two clocks of this process, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProxyClock {
-    /// The current [`crate::route_publisher::boot_time_us`].
+    /// The current [`hive_net::boot_time_us`].
     pub now: u64,
-    /// The [`crate::route_publisher::boot_time_us`] at which the clock of the data plane was 0.
+    /// The [`hive_net::boot_time_us`] at which the clock of the data plane was 0.
     pub origin: u64,
 }
 
@@ -32,7 +35,8 @@ pub(crate) struct ProxyClock {
 pub(crate) struct RouteSelector {
     route: PublishedRoute,
     hive_name: Option<String>,
-    /// The highest epoch in a live report.
+    /// The highest epoch in a pushed report. The epoch of a polled node does not count, because it
+    /// may come from a failed election.
     epoch: u64,
     /// When a node of this hive and epoch was last heard.
     heard_at: u64,
@@ -51,7 +55,6 @@ impl RouteSelector {
         }
     }
 
-    /// The current route.
     pub fn route(&self) -> &PublishedRoute {
         &self.route
     }
@@ -61,8 +64,8 @@ impl RouteSelector {
         self.hive_name.is_some()
     }
 
-    /// Returns the new route and the sessions that may continue on it, if the route changes. Without a usable report the
-    /// route stays.
+    /// If the reports change the route, returns the new route and which sessions may continue on
+    /// it. Without a usable report the route stays as it is.
     pub fn select(
         &mut self,
         clock: ProxyClock,
@@ -109,7 +112,8 @@ impl RouteSelector {
         Some((route, move_policy))
     }
 
-    /// The reports of this hive that are not outdated. If there are live ones, only these.
+    /// The reports from the current hive without an outdated epoch. If any of them is pushed, the
+    /// polled ones are left out.
     fn eligible_reports<'a>(&self, reports: &[&'a NodeReport]) -> Vec<&'a NodeReport> {
         let is_eligible = |report: &&&NodeReport| {
             let master = report.notice.route.master();
@@ -132,22 +136,24 @@ impl RouteSelector {
         !reports.is_empty() && (all_started_later || (waited && reports.iter().all(is_foreign)))
     }
 
-    /// Whether this is the run of the last master. With `--sync-replicas` the route has the address of the leader,
-    /// and another node may lead with the same master. Nodes of an older version may not know the run.
+    /// Whether `next` is the same Redis process as the last master. Addresses alone do not show
+    /// that: with `--sync-replicas` the route has the address of the leader, and a new leader may
+    /// keep the master. Run ids alone do not either: nodes of an older version may not report them.
     fn is_same_run(&self, next: Option<RouteServer>) -> bool {
         let run_ids = [next, self.last_master].map(|server| server.map(|server| server.run_id));
         next == self.last_master
             || (run_ids[0] == run_ids[1] && run_ids[0].is_some_and(|run_id| !run_id.is_none()))
     }
 
-    /// Which sessions may follow the next route.
+    /// Decides which sessions may continue when `route` replaces the current route.
     fn move_policy(
         &self,
         route: &PublishedRoute,
         source: Option<&RouteNotice>,
         clock: ProxyClock,
     ) -> MovePolicy {
-        // The next route with a master decides which of these sessions continue.
+        // A route without a master closes no session: the next route with a master decides which of
+        // them continue.
         let end_of_time = Time(u64::MAX);
         let next = route.master().map(|master| master.server);
         let moves = source.and_then(|notice| notice.moves);
@@ -175,8 +181,9 @@ impl RouteSelector {
     }
 }
 
-/// Selects a notice with the highest epoch. A notice that holds clients comes first, because its leader waits for that,
-/// then one that knows which sessions of `master` may continue, and best that all may.
+/// Selects a notice with the highest epoch. Among those, prefers a notice that holds clients,
+/// because its leader waits for that; then one that lets all sessions of `master` continue; then
+/// one that lets some of them continue.
 fn best_notice<'a>(
     reports: &[&'a NodeReport],
     master: Option<RouteServer>,
@@ -231,7 +238,6 @@ mod tests {
         report(PublishedRoute::Forward(master(epoch, host)))
     }
 
-    /// The route after these reports.
     fn route_after(selector: &mut RouteSelector, reports: &[&NodeReport]) -> PublishedRoute {
         selector.select(NOW, reports);
         selector.route().clone()
@@ -249,12 +255,16 @@ mod tests {
             new.notice.route,
             "the other side of a partition"
         );
-        assert_eq!(route_after(&mut selector, &[]), new.notice.route, "nobody says anything else");
+        assert_eq!(
+            route_after(&mut selector, &[]),
+            new.notice.route,
+            "without a report the route stays"
+        );
         assert_eq!(route_after(&mut selector, &[&old, &held]), PublishedRoute::Hold);
     }
 
     #[test]
-    fn one_node_that_holds_clients_is_enough_and_all_have_to_let_go() {
+    fn clients_are_held_while_any_node_holds_them() {
         let mut selector = RouteSelector::new();
         let (open, held) = (forward(5, 1), report(PublishedRoute::Held(master(5, 1))));
         assert_eq!(route_after(&mut selector, &[&open, &open]), open.notice.route);
@@ -267,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_refused_only_where_all_nodes_do_that() {
+    fn clients_are_refused_only_if_all_nodes_refuse_them() {
         let mut selector = RouteSelector::new();
         let refusing = report(PublishedRoute::Refuse("why".to_owned()));
         assert_eq!(
@@ -282,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hive_that_was_made_anew_is_followed_and_another_one_is_not() {
+    fn a_recreated_hive_is_followed_and_a_foreign_hive_is_not() {
         let mut selector = RouteSelector::new();
         let (old, mut new, mut other) = (forward(5, 1), forward(1, 2), forward(9, 3));
         other.notice.hive = "another".to_owned();
@@ -293,7 +303,7 @@ mod tests {
         assert_eq!(
             route_after(&mut selector, &[&new, &old]),
             old.notice.route,
-            "the old one is there"
+            "the old hive still answers"
         );
         assert_eq!(route_after(&mut selector, &[&new]), new.notice.route);
         let later = ProxyClock { now: NOW.now + HIVE_CHANGE_TIMEOUT_US, ..NOW };
@@ -301,7 +311,7 @@ mod tests {
         assert_eq!(*selector.route(), other.notice.route);
     }
 
-    /// Their epoch may come from a vote request that failed.
+    /// The epoch of a polled node may come from a failed election.
     #[test]
     fn polled_nodes_count_only_where_there_are_no_others() {
         let mut selector = RouteSelector::new();
@@ -339,11 +349,11 @@ mod tests {
             move_policy(1, false, &[&forward(6, 2)]),
             MovePolicy::Failover { replied_before: before }
         );
-        assert_eq!(move_policy(9, true, &[]), MovePolicy::None, "of another master");
+        assert_eq!(move_policy(9, true, &[]), MovePolicy::None, "the moves are for another master");
         assert_eq!(
             move_policy(1, true, &[&next(1, true, true)]),
             MovePolicy::Lossless,
-            "late replies may go out"
+            "late replies may be forwarded"
         );
         assert_eq!(
             move_policy(1, true, &[&next(9, true, true)]),
@@ -356,7 +366,7 @@ mod tests {
         assert_eq!(
             same.map(|(_, move_policy)| move_policy),
             Some(all),
-            "only the leader is another"
+            "only the leader has changed"
         );
     }
 }
