@@ -1,4 +1,8 @@
-//! The command line.
+//! The commands and their arguments, with the examples that `--help` and the manual pages show
+//! below the flags. The flags of `run` and `proxy` are in [`hive_config`].
+//!
+//! The doc comments of the clap types are the text of `--help`. Other Rust programs use [`parse`]
+//! and its types, so their names must not change.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,7 +17,8 @@ use super::environment;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Parses a command line and, for `run` and `check`, reads the environment and the files that flags name.
+/// Parses a command line. For `run`, `check` and `proxy` it also reads the environment and the
+/// files that flags name.
 ///
 /// # Errors
 ///
@@ -106,7 +111,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// The node that the command asks.
+    /// The value of `--http`, if the command sends a request to a node.
     pub fn http(&mut self) -> Option<&mut String> {
         Some(match self {
             Command::Status(args) => &mut args.http,
@@ -350,7 +355,7 @@ pub struct AskArgs {
     pub secret_file: Option<String>,
 }
 
-/// An address or a name: which node has it, only the nodes know.
+/// Checks only the characters of a node's name or address: the nodes know whether it exists.
 fn parse_node_name(text: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".:-_[]".contains(c);
     match text.chars().all(is_allowed) && !text.is_empty() {
@@ -364,7 +369,6 @@ fn parse_pause_duration(text: &str) -> Result<Duration, String> {
     duration.ok_or_else(|| "give a time from 1s to 168h, such as 30m".to_owned())
 }
 
-/// Of the program.
 const MAIN_HELP: &str = "\
 Examples:
   redis-hive dev                          try it out on this machine
@@ -375,7 +379,6 @@ Examples:
 Exit codes: 0 success, 1 failure, 64 bad usage, 69 a needed service is not
 available.";
 
-/// Of `run`.
 const RUN_HELP: &str = "\
 Examples:
   redis-hive run --service redis-hive-peers --secret-file /run/hive/secret
@@ -385,7 +388,6 @@ Examples:
 Every flag can also be set as a variable: --peer-port is HIVE_PEER_PORT.
 Exit codes: 0 stopped by a signal, 1 failure, 64 invalid flags (all listed).";
 
-/// Of `proxy`.
 const PROXY_HELP: &str = "\
 Examples:
   redis-hive proxy --service redis-hive-peers
@@ -396,7 +398,6 @@ The application connects to --listen as to a Redis. Every flag can be set as a
 variable too: --http-port is HIVE_HTTP_PORT.
 Exit codes: 0 stopped by a signal, 1 cannot listen, 64 invalid flags.";
 
-/// Of `check`.
 const CHECK_HELP: &str = "\
 Examples:
   redis-hive check                        in the container of the sidecar
@@ -406,7 +407,6 @@ Examples:
 Exit codes: 0 nothing to fix, 1 something to fix, 64 invalid flags (all are
 listed).";
 
-/// Of `status`.
 const STATUS_HELP: &str = "\
 Examples:
   redis-hive status
@@ -417,7 +417,6 @@ Examples:
 Exit codes: 0 healthy, 1 degraded (see the first line), 64 bad usage, 69 the
 node does not answer. With --watch: 0 when it is interrupted.";
 
-/// Of `clients`.
 const CLIENTS_HELP: &str = "\
 Examples:
   redis-hive clients
@@ -428,7 +427,6 @@ A narrow terminal cuts the last columns; pipes get all of them.
 Exit codes: 0 success, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
-/// Of `explain`.
 const EXPLAIN_HELP: &str = "\
 Examples:
   redis-hive explain                      the last change of the master
@@ -439,7 +437,6 @@ A node knows the last 256 changes that it has seen since it started.
 Exit codes: 0 success, 1 the node knows no such change, 64 bad usage, 69 the
 node does not answer.";
 
-/// Of `switchover`.
 const SWITCHOVER_HELP: &str = "\
 Examples:
   redis-hive switchover                   to the healthy node that started last
@@ -451,7 +448,6 @@ You can ask any node: it forwards the request to the leader.
 Exit codes: 0 the master has moved, 1 it has not (with the reason), 64 bad
 usage, 69 the node does not answer.";
 
-/// Of `pause`.
 const PAUSE_HELP: &str = "\
 Examples:
   redis-hive pause --for 30m --by ada --reason repair
@@ -462,7 +458,6 @@ pause short. Each new request replaces the end of the pause.
 Exit codes: 0 paused, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
-/// Of `resume`.
 const RESUME_HELP: &str = "\
 Examples:
   redis-hive resume
@@ -472,7 +467,6 @@ Examples:
 Exit codes: 0 resumed, 1 refused (with the reason), 64 bad usage, 69 the node
 does not answer.";
 
-/// Of `backup`.
 const BACKUP_HELP: &str = "\
 Examples:
   redis-hive backup dump.rdb --http 10.0.0.1 --secret-file /run/hive/secret
@@ -482,7 +476,6 @@ The copy comes from a replica if one is in sync. No --backup-dir is needed.
 Exit codes: 0 the file is complete and checked, 1 there is no new file, 64 bad
 usage, 69 the node does not answer.";
 
-/// Of `restore`.
 const RESTORE_HELP: &str = "\
 Examples:
   redis-hive restore dump.rdb --hive shop --http 10.0.0.1 --secret-file secret
@@ -493,7 +486,6 @@ The present data is saved to --rescue-dir first.
 Exit codes: 0 all clients have the data of the file, 1 the hive keeps its data,
 64 bad usage, 69 the node does not answer.";
 
-/// Of `import`.
 const IMPORT_HELP: &str = "\
 Examples:
   redis-hive import start redis://old:6379 --password-file old-password
@@ -506,7 +498,6 @@ a moment with their writes, and then have to use the hive.
 Exit codes: 0 done, 1 refused or failed (with the reason), 64 bad usage, 69 the
 node does not answer.";
 
-/// Of `dev`.
 const DEV_HELP: &str = "\
 Examples:
   redis-hive dev
@@ -519,14 +510,12 @@ gone.
 Exit codes: 0 stopped, 1 failure, 64 bad usage, 69 there is no redis-server, or
 a port is in use.";
 
-/// Of `completions`.
 const COMPLETIONS_HELP: &str = "\
 Examples:
   redis-hive completions bash > /etc/bash_completion.d/redis-hive
   redis-hive completions zsh > /usr/share/zsh/site-functions/_redis-hive
   redis-hive completions fish > ~/.config/fish/completions/redis-hive.fish";
 
-/// Of `man`.
 const MAN_HELP: &str = "\
 Examples:
   redis-hive man > /usr/share/man/man1/redis-hive.1
@@ -549,7 +538,7 @@ mod tests {
         assert!(hides_env_values(&Cli::command()));
     }
 
-    /// The command lines in a text, without the explanations beside them.
+    /// The example command lines in a help text, without redirections and explanations.
     fn example_commands(help: &str) -> Vec<String> {
         let examples = help.lines().filter_map(|line| line.strip_prefix("  redis-hive"));
         let strip_comment = |line: &str| {

@@ -19,18 +19,16 @@ use super::node_api;
 use super::node_api::FetchedResponse;
 use super::terminal::{ProgressReporter, format_bytes, print_line};
 
-/// How long the node may take until it answers. It waits for Redis for up to 20 s.
+/// How long the node may take to respond. This exceeds the 20 s for which the node waits for Redis.
 const BACKUP_RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long the node may send nothing.
+/// The download fails if the node sends nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the command waits until another copy has ended.
+/// How long the command retries while the node is busy with another backup (status 503).
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause before the node is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// Maximum size of an answer that explains why there is no copy.
+/// The limit on the body of an error response.
 const MAX_ERROR_BODY_BYTES: u64 = 16 << 10;
 
-/// Receives the copy.
 pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.hive)?;
     let to_stdout = args.file == Path::new("-");
@@ -38,7 +36,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
         let reason = "the copy is binary: redirect standard output to a file, or name a file";
         return Err((EXIT_USAGE, reason.to_owned()));
     }
-    // Created first, so that a wrong path is noticed before Redis has any work.
+    // Create the file first, so that a wrong path is noticed before Redis has to fork.
     let output = if to_stdout {
         BackupOutput::Stdout(RdbValidator::default())
     } else {
@@ -62,7 +60,8 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Waits for SIGINT or SIGTERM, which would otherwise end the process at once.
+/// Waits for SIGINT or SIGTERM. Without a handler they would end the process at once and leave the
+/// unfinished file.
 async fn wait_for_stop_signal() {
     match (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) {
         (Ok(mut interrupt), Ok(mut terminate)) => tokio::select! {
@@ -103,7 +102,8 @@ async fn download_backup(
     output.finish().map_err(|error| to_failure(format!("the copy is not complete: {error}")))
 }
 
-/// Asks for a copy until the node sends one. The request is of HTTP/1.0, so that the copy ends with the connection.
+/// Requests a backup, and retries while the node is busy. The request uses HTTP/1.0, so that the
+/// body is not chunked and ends with the connection.
 async fn request_backup(
     addr: &str,
     secret: Option<&SecretString>,
@@ -130,10 +130,10 @@ async fn request_backup(
     }
 }
 
-/// Why a node sends no copy.
+/// Reads from an error response why the node sends no backup.
 async fn read_refusal_reason(addr: &str, code: u16, stream: BufReader<TcpStream>) -> String {
     let mut raw_body = Vec::new();
-    // An answer that breaks off is shown as far as it came.
+    // If the response is cut off, the part that has arrived is shown.
     let _ =
         timeout(STALL_TIMEOUT, stream.take(MAX_ERROR_BODY_BYTES).read_to_end(&mut raw_body)).await;
     let body = String::from_utf8_lossy(&raw_body).into_owned();
@@ -141,7 +141,7 @@ async fn read_refusal_reason(addr: &str, code: u16, stream: BufReader<TcpStream>
     node_api::parse_outcome(addr, &response, "sends no copies").unwrap_or_else(|(_, reason)| reason)
 }
 
-/// Where the copy goes.
+/// Where the backup is written. Both variants validate the RDB data while it arrives.
 enum BackupOutput {
     File(Box<RdbWriter>, PathBuf),
     Stdout(RdbValidator),
@@ -175,7 +175,7 @@ impl BackupOutput {
         }
     }
 
-    /// Checks the end. Returns the length.
+    /// Verifies that the RDB data is complete, gives a file its final name, and returns the length.
     fn finish(self) -> io::Result<u64> {
         match self {
             BackupOutput::File(draft, path) => draft.finish(&path),

@@ -1,4 +1,8 @@
-//! `redis-hive check`: examines everything that `run` depends on, and says how to correct it.
+//! `redis-hive check`: examines everything that `run` depends on (clock, DNS, address, quorum,
+//! secret, ports, and the local Redis with its settings and permissions), and says how to fix what
+//! is wrong.
+//!
+//! Each check yields a `Finding`. The ids of findings are listed in docs/json.md.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -28,21 +32,21 @@ use super::node_api;
 use super::terminal::{DEFAULT_WIDTH, TextStyle, use_colours, wrap_with_label, write_stdout};
 use crate::node;
 
-/// 2024-01-01: a clock before this was never set.
+/// 2024-01-01 in Unix milliseconds: a clock that shows an earlier time was never set.
 const MIN_CLOCK_MS: u64 = 1_704_067_200_000;
-/// 2100-01-01.
+/// 2100-01-01 in Unix milliseconds: a clock that shows a later time is wrong too.
 const MAX_CLOCK_MS: u64 = 4_102_444_800_000;
-/// 32 characters of base64 or 48 of hexadecimal digits are 192 bits; what is shorter was hardly
-/// made by a machine.
+/// A secret with fewer characters was probably chosen by a person and can be guessed. 32 characters
+/// of base64 are 192 bits.
 const RECOMMENDED_SECRET_LEN: usize = 32;
 /// The permission to read for all users.
 const WORLD_READABLE: u32 = 0o004;
 const SECRET_ADVICE: &str = "put the line that `openssl rand -base64 32` prints into a file, the same for all \
                     hives, and give --secret-file";
-/// For connecting with everything that belongs to it, and for every question.
+/// The timeout for connecting to Redis, including TLS and login, and for each command.
 const REDIS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Commands the user must be allowed to give, besides the commands of a replica.
+/// The commands that the sidecar's ACL user must be allowed to run, besides those for replication.
 const REQUIRED_COMMANDS: [&[&str]; 8] = [
     &["INFO"],
     &["REPLICAOF", "NO", "ONE"],
@@ -54,14 +58,14 @@ const REQUIRED_COMMANDS: [&[&str]; 8] = [
     &["CLIENT", "UNPAUSE"],
 ];
 
-/// What `--sync-replicas` needs besides.
+/// The additional commands that `--sync-replicas` needs.
 const MARKER_COMMANDS: [&[&str]; 2] =
     [&["SPUBLISH", MARKER_CHANNEL, "x"], &["SSUBSCRIBE", MARKER_CHANNEL]];
-/// What `--sentinel-announce master` needs besides.
+/// The additional commands that `--sentinel-announce master` needs.
 const ANNOUNCE_MASTER_COMMANDS: [&[&str]; 1] = [&["CLIENT", "KILL", "ID", "1"]];
-/// Whether replicas dial their master over TLS.
+/// The setting of Redis that makes a replica connect to its master over TLS.
 const TLS_REPLICATION: &str = "tls-replication";
-/// Where the text of a finding begins.
+/// The column at which the text of a finding begins, after its level and subject.
 const FINDING_INDENT: usize = 15;
 
 /// Checks everything and prints the findings. Fails if one of them has to be fixed.
@@ -73,7 +77,7 @@ pub(super) async fn run(checked: Checked, json: bool) -> Result<(), CommandError
     };
     write_stdout(text);
     let has_errors = findings.iter().any(|finding| finding.level == FindingLevel::Bad);
-    // The text says what is wrong.
+    // The error has no message, because the findings are already printed.
     if has_errors { Err((EXIT_FAILED, String::new())) } else { Ok(()) }
 }
 
@@ -104,18 +108,17 @@ async fn run_checks(checked: Checked) -> Vec<Finding> {
     findings
 }
 
-/// The result of one check. Its JSON is for programs: fields and ids stay as they are.
+/// The result of one check. Programs read the JSON, so field names and ids must not change.
 #[derive(Clone, Debug, Serialize)]
 struct Finding {
-    /// The subject, one word; for a fault followed by a dot and its kind.
+    /// The subject, such as `dns`. For a fault, a dot and the kind of fault follow: `dns.failed`.
     id: Cow<'static, str>,
-    /// How serious it is.
     level: FindingLevel,
     /// What the check found.
     seen: String,
-    /// Why it matters; empty if nothing is wrong.
+    /// Why the fault matters; empty if nothing is wrong.
     why: String,
-    /// How to correct it; empty if nothing is wrong.
+    /// How to fix the fault; empty if nothing is wrong.
     mend: String,
 }
 
@@ -150,7 +153,7 @@ impl Finding {
         Finding { level: FindingLevel::Bad, ..Finding::warn(id, observed, reason, fix) }
     }
 
-    /// A problem that `status` would report too, with the texts of the list.
+    /// A finding for a problem that `status` reports too, with the same explanation and advice.
     fn from_problem(
         id: impl Into<Cow<'static, str>>,
         level: FindingLevel,
@@ -166,7 +169,6 @@ impl Finding {
     }
 }
 
-/// How serious a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum FindingLevel {
@@ -177,7 +179,7 @@ enum FindingLevel {
     Bad,
 }
 
-/// All findings and their number, for people.
+/// Formats all findings for people, followed by the numbers of errors and warnings.
 fn findings_to_text(findings: &[Finding], colours: bool) -> String {
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
     let (bad, warnings) = (count(FindingLevel::Bad), count(FindingLevel::Warn));
@@ -189,9 +191,8 @@ fn findings_to_text(findings: &[Finding], colours: bool) -> String {
     format!("{body}\n{bad} to fix, {warnings} to think about{hint}\n")
 }
 
-/// All findings, for programs.
 fn findings_to_json(findings: &[Finding]) -> String {
-    // Texts always serialise.
+    // Serializing strings cannot fail.
     serde_json::to_string_pretty(findings).unwrap_or_default() + "\n"
 }
 
@@ -211,7 +212,8 @@ fn format_finding(finding: &Finding, colours: bool) -> String {
     format!("{tag} {:8} {lines}\n", finding.subject())
 }
 
-/// Only a clock that was never set is wrong here: hives compare their clocks to break ties only.
+/// Warns only about a clock that is obviously wrong, because nodes use their clocks only to break
+/// ties.
 fn check_clock(now: SystemTime) -> Finding {
     let ms = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis();
     let ms = u64::try_from(ms).unwrap_or(u64::MAX);
@@ -228,7 +230,7 @@ fn check_clock(now: SystemTime) -> Finding {
     )
 }
 
-/// Resolves the services. Also returns all addresses that they list.
+/// Resolves the services. Also returns the addresses of all nodes, from DNS and from `--peer`.
 async fn check_dns(config: &Config) -> (Vec<Finding>, Vec<IpAddr>) {
     let mut listed: Vec<IpAddr> = config.peers.iter().map(|peer| peer.ip).collect();
     if config.services.is_empty() {
@@ -284,8 +286,8 @@ async fn check_dns(config: &Config) -> (Vec<Finding>, Vec<IpAddr>) {
     (findings, listed)
 }
 
-/// What is odd in `resolv.conf`, and whether it names a server; one on this machine may answer all the
-/// same.
+/// Reports the invalid parts of `resolv.conf`, and a file that names no server. The latter is no
+/// fault if there were answers, which then came from a server on this machine.
 fn check_resolv_conf(conf: &ResolvConf, has_answers: bool) -> Vec<Finding> {
     let skipped = conf.warnings.iter().map(|warning| {
         Finding::warn(
@@ -332,8 +334,8 @@ fn check_address(config: &Config, listed: &[IpAddr]) -> Finding {
     Finding::ok("address", format!("peers would know this node as {ip}"))
 }
 
-/// Checks that `--quorum` is more than half of the listed nodes, and not more than all of them. Only
-/// running nodes count in the end, and more may be added.
+/// Checks that `--quorum` is more than half of the listed nodes, and not more than all of them. A
+/// quorum that is too high is only a warning, because more nodes may be started.
 fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
     let quorum = config.quorum;
     if quorum == 1 {
@@ -347,7 +349,7 @@ fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
     }
     let own_ip = advertised_address(config, listed);
     let nodes: BTreeSet<IpAddr> = listed.iter().copied().chain(own_ip).collect();
-    // Two nodes on one machine have one address and two ports.
+    // Count `--peer` by address and port, because several nodes may share one machine.
     let static_peers: BTreeSet<_> = config.peers.iter().map(|peer| (peer.ip, peer.port)).collect();
     let nodes = nodes.len().max(static_peers.len());
     let half = nodes / 2;
@@ -374,7 +376,8 @@ fn check_quorum(config: &Config, listed: &[IpAddr]) -> Option<Finding> {
     ))
 }
 
-/// Checks the shared secret.
+/// Checks that the peer port is protected by a secret that is long enough and not readable by every
+/// user.
 fn check_secret(config: &Config) -> Vec<Finding> {
     let source = &config.secrets;
     let Some(first) = source.secrets.first() else {
@@ -420,7 +423,8 @@ fn is_short_secret(secret: &Secret) -> bool {
     secret.text().expose_secret().len() < RECOMMENDED_SECRET_LEN
 }
 
-/// Whether the listeners could be opened.
+/// Checks that the node's ports are free. Ports in use are no fault if a node already runs here, as
+/// when `check` runs in the sidecar's container.
 async fn check_ports(config: &Config) -> Vec<Finding> {
     let in_use: Vec<(&str, u16, std::io::Error)> = config
         .ports()
@@ -448,14 +452,14 @@ async fn check_ports(config: &Config) -> Vec<Finding> {
     in_use.into_iter().map(to_finding).collect()
 }
 
-/// The status of a node that has this HTTP port already.
+/// The status of the node that already listens on the configured HTTP port, if there is one.
 async fn local_node_status(config: &Config) -> Option<Status> {
     let ip = if config.bind.is_unspecified() { IpAddr::from([127, 0, 0, 1]) } else { config.bind };
     let addr = SocketAddr::new(ip, config.http_port).to_string();
     node_api::fetch_status(&addr).await
 }
 
-/// Checks the local Redis. `own`: the address at which other nodes reach it.
+/// Checks the local Redis. `own_ip` is the address at which other nodes reach this node.
 async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
     let access = match node::redis_access(config) {
         Ok(access) => access,
@@ -495,7 +499,7 @@ async fn check_redis(config: &Config, own_ip: Option<IpAddr>) -> Vec<Finding> {
     findings
 }
 
-/// The id of the finding that a Redis cannot be used for this reason.
+/// The finding id for a problem that makes Redis unusable.
 fn finding_id(code: Code) -> &'static str {
     match code {
         Code::RedisLogin => "redis.auth",
@@ -516,7 +520,7 @@ async fn query_with_timeout(connection: &RedisConnection, args: &[&str]) -> Redi
     timeout(REDIS_CHECK_TIMEOUT, connection.query(args)).await.unwrap_or(RedisReply::Disconnected)
 }
 
-/// Which server it is.
+/// Reports the product, version and role of the server.
 fn describe_server(config: &Config, info: &RedisInfo) -> Finding {
     let product = if info.valkey { "Valkey" } else { "Redis" };
     let role = match info.replication.role {
@@ -527,7 +531,7 @@ fn describe_server(config: &Config, info: &RedisInfo) -> Finding {
     Finding::ok("redis", format!("{product} {version} on {}, role {role}", config.redis))
 }
 
-/// A file could be read when the flags were parsed, and cannot now.
+/// The finding for a TLS file that was readable when the flags were parsed, but no longer is.
 fn unreadable_tls_finding(error: &anyhow::Error) -> Finding {
     Finding::bad(
         "tls.unreadable",
@@ -537,7 +541,7 @@ fn unreadable_tls_finding(error: &anyhow::Error) -> Finding {
     )
 }
 
-/// Checks how long the certificates of both sides are valid.
+/// Checks that the certificates of Redis and of the sidecar do not expire soon.
 fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
     let now = SystemTime::now();
     let Some(validity) = access.local_certificate_status(now) else { return Vec::new() };
@@ -553,7 +557,8 @@ fn check_certificates(access: &RedisAccess, config: &Config) -> Vec<Finding> {
     findings
 }
 
-/// Whether other nodes can use it. An address that this machine does not have is not tried.
+/// Checks that Redis accepts connections at the advertised address, as replicas need. The check is
+/// skipped if this machine does not have that address.
 async fn check_reachability(
     config: &Config,
     access: &RedisAccess,
@@ -568,14 +573,16 @@ async fn check_reachability(
     })
 }
 
-/// Whether a node has its connection to this Redis.
+/// Whether the output of `CLIENT LIST` has a connection of a sidecar, other than that of this
+/// check.
 fn has_sidecar_connection(clients: &str) -> bool {
     let is_sidecar =
         |line: &str| line.contains(" name=redis-hive") && !line.contains(CHECK_CLIENT_NAME);
     clients.lines().any(is_sidecar)
 }
 
-/// Whether it was started with the boot fence. That can only be seen until a node has taken it over.
+/// Checks that Redis was started with the boot fence: as a detached replica, so that an empty Redis
+/// never starts as a master. That is only visible until a sidecar reconfigures the Redis.
 fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Finding {
     if info.replication.is_detached() {
         return Finding::ok("fence", "the boot fence is there: it is detached");
@@ -590,7 +597,7 @@ fn check_boot_fence(config: &Config, info: &RedisInfo, has_sidecar: bool) -> Fin
     Finding::from_problem("fence.missing", FindingLevel::Bad, &problem)
 }
 
-/// Reads all settings that matter.
+/// Reads the settings of Redis that [`check_settings`] and [`check_tls_replication`] examine.
 async fn fetch_settings(
     connection: &RedisConnection,
     info: &RedisInfo,
@@ -636,7 +643,8 @@ fn check_settings(config: &Config, settings: &RedisConfigValues) -> Vec<Finding>
     findings
 }
 
-/// Checks that replication uses TLS if the nodes do, and only then.
+/// Checks that Redis replicates over TLS exactly if `--redis-tls` is set: replicas connect to the
+/// same port as the sidecars.
 fn check_tls_replication(config: &Config, settings: &RedisConfigValues) -> Option<Finding> {
     let enabled = settings.get(TLS_REPLICATION).is_some_and(|value| value == "yes");
     match (config.redis_tls.is_some(), enabled) {
@@ -654,7 +662,8 @@ fn check_tls_replication(config: &Config, settings: &RedisConfigValues) -> Optio
     }
 }
 
-/// The rights that the user lacks, and the rights that could not be checked. This is the last use of `link`.
+/// Reports the permissions that the ACL user lacks, or that could not be checked. Call this last:
+/// the test of the replication commands leaves `connection` unusable.
 async fn check_permissions(
     connection: &RedisConnection,
     config: &Config,
@@ -699,8 +708,8 @@ async fn check_permissions(
     findings
 }
 
-/// The commands that `ACL DRYRUN` refuses to this user. `None`: the server is too old for that, or
-/// the user may not ask.
+/// The required commands that `ACL DRYRUN` denies to this user. `None` if the server is older than
+/// 7.0, or the user may not run `ACL DRYRUN`.
 async fn denied_commands(
     connection: &RedisConnection,
     config: &Config,
@@ -761,7 +770,11 @@ mod tests {
         let members = ["a", "b", "c"].map(|name| Member { name: name.to_owned(), witness: false });
         let config = Config { members: members.into(), ..config_for(2) };
         let finding = check_quorum(&config, &four.map(|ip| ip.parse().expect("an IP")));
-        assert_eq!(finding.map(|finding| finding.level), Some(FindingLevel::Ok), "names count");
+        assert_eq!(
+            finding.map(|finding| finding.level),
+            Some(FindingLevel::Ok),
+            "with --members, addresses do not count"
+        );
     }
 
     #[test]

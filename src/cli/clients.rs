@@ -29,10 +29,8 @@ const CLIENT_COLUMNS: [Column; 13] = [
     text_column("VERSION", 0, 0),
     text_column("NAME", 0, 0),
 ];
-/// Number of users in the summary.
 const MAX_SUMMARY_USERS: usize = 5;
 
-/// Asks for the clients and prints them.
 pub(super) async fn run(args: ClientsArgs) -> Result<(), CommandError> {
     let addr = args.hive.http.as_str();
     let secret = node_api::load_secret(&args.hive)?;
@@ -40,7 +38,7 @@ pub(super) async fn run(args: ClientsArgs) -> Result<(), CommandError> {
     let response =
         node_api::get(addr, &path, secret.as_ref()).await.map_err(node_api::node_unavailable)?;
     let clients = node_api::parse_success_json(addr, &response, "has no list of clients")?;
-    // Only a terminal cuts lines.
+    // Lines are only truncated on a terminal: a pipe gets all columns.
     let width = if io::stdout().is_terminal() { terminal_size().0 } else { usize::MAX };
     let text = if args.json { response.body } else { render_clients(&clients, width) };
     write_stdout(text);

@@ -1,4 +1,5 @@
-//! The environment of the program, as far as it affects the settings: variables, files, the machine.
+//! Collects [`Outside`]: the variables, files and facts about the machine that affect the settings.
+//! Reading them here keeps [`hive_config`] free of I/O.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,8 @@ use hive_redis::client::{AccessSettings, PasswordList, RedisAccess, TlsFiles};
 use hive_secrets::Secrets;
 use secrecy::SecretString;
 
-/// Variables without a flag, because secrets are never arguments.
+/// The variables that have no flag, because other users of the machine can read the arguments of a
+/// process.
 const SECRET_VARIABLES: [&str; 5] = [
     "HIVE_REDIS_PASSWORD",
     "HIVE_SECRET",
@@ -22,7 +24,8 @@ const SECRET_VARIABLES: [&str; 5] = [
     "HIVE_IMPORT_PASSWORD",
 ];
 
-/// For the flags of `run`.
+/// Collects what `run` and `check` need. `matches` belongs to the subcommand, and `cli` is the
+/// whole command line definition, which knows all valid variables.
 pub(super) fn for_run(flags: &Flags, matches: &ArgMatches, cli: &Command) -> Outside {
     let password = hive_secrets::secret_from_env("HIVE_REDIS_PASSWORD");
     let password_file = flag_path(&flags.redis_password_file).map(|path| PasswordList::read(&path));
@@ -46,12 +49,11 @@ pub(super) fn for_run(flags: &Flags, matches: &ArgMatches, cli: &Command) -> Out
     }
 }
 
-/// For the flags of `proxy`.
 pub(super) fn for_proxy(flags: &BesideFlags, matches: &ArgMatches, cli: &Command) -> Outside {
     common_environment(matches, cli, &flags.client_secret_file)
 }
 
-/// What both need.
+/// The part that `run` and `proxy` both need.
 fn common_environment(
     matches: &ArgMatches,
     cli: &Command,
@@ -92,7 +94,8 @@ fn first_password(passwords: PasswordList) -> Result<SecretString, String> {
     passwords.passwords.into_iter().next().ok_or_else(|| "it is empty".to_owned())
 }
 
-/// A warning for each variable that looks like one of redis-hive and that no command uses, or with quotes.
+/// A warning for each variable that looks like ours but that no command uses, and for each of our
+/// variables with quotes around its value.
 fn variable_warnings(cli: &Command) -> Vec<String> {
     let flags = cli.get_subcommands().flat_map(Command::get_arguments);
     let known = flags.filter_map(|flag| flag.get_env()?.to_str().map(str::to_owned));
@@ -130,7 +133,8 @@ fn check_writable(dir: &Path) -> Result<(), String> {
         return Err(format!("{display} is not a directory"));
     }
     let probe_file = dir.join(format!(".redis-hive-trial-{}", std::process::id()));
-    // A process that died here may have left the file. In a container every process has the same id.
+    // A process that was killed during this check may have left a file with the same name, because
+    // in a container the process id is always the same.
     let _ = std::fs::remove_file(&probe_file);
     std::fs::File::create_new(&probe_file)
         .map_err(|error| format!("cannot write to {display}: {error}"))?;

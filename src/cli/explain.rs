@@ -1,4 +1,5 @@
-//! `redis-hive explain`: describes the last change of the master, or the change that began an epoch.
+//! `redis-hive explain`: describes the last change of the master, or the change that began an
+//! epoch, in sentences built from the journals of the nodes.
 
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
@@ -14,16 +15,18 @@ use super::node_api;
 use super::status::{leader_changes, master_since, primary_cause};
 use super::terminal::{DEFAULT_WIDTH, print_line, sanitize, wrap};
 
-/// More than a node keeps; a limit against endless answers.
+/// More entries than a node's journal holds. The limit only stops a server that sends entries
+/// endlessly.
 const MAX_TRANSITIONS: usize = 1024;
-/// Time limit for the journal of another node.
+/// How long the command waits for the journal of each peer. The explanation is printed without the
+/// peers that take longer.
 const PEER_JOURNAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// The kind of an entry about a request that a node has answered.
+/// The kind of journal entry that records a user's request, such as a switchover or a pause.
 const KIND_REQUESTED: &str = "requested";
-/// The kinds of entries that only one node has, because it was asked or received the new data.
+/// The kinds of entries that are only in the journal of one node: the node that received the
+/// request or loaded the new data.
 const NODE_LOCAL_KINDS: [&str; 3] = [KIND_REQUESTED, "restored", "imported"];
 
-/// Asks a node for its journal and prints the explanation.
 pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
     let status: Status =
         get_json(&args.http, "/status").await.map_err(node_api::node_unavailable)?;
@@ -43,7 +46,8 @@ pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The whole journal of a node: each answer contains a part of it.
+/// Fetches the whole journal of a node. That takes several requests, because a response has only a
+/// part of it.
 pub(super) async fn fetch_journal(addr: &str) -> Result<Vec<Transition>, String> {
     let mut entries: Vec<Transition> = Vec::new();
     while entries.len() < MAX_TRANSITIONS {
@@ -59,7 +63,8 @@ pub(super) async fn fetch_journal(addr: &str) -> Result<Vec<Transition>, String>
     Ok(entries)
 }
 
-/// The entries that only other nodes have, and the nodes that did not answer.
+/// Fetches the entries of [`NODE_LOCAL_KINDS`] from all peers. Also returns the peers that did not
+/// answer.
 async fn fetch_peer_entries(addr: &str, status: &Status) -> (Vec<Transition>, Vec<IpAddr>) {
     let mut tasks = tokio::task::JoinSet::new();
     for peer in node_api::peer_http_addrs(addr, status) {
@@ -88,7 +93,8 @@ async fn get_json<T: DeserializeOwned>(addr: &str, path: &str) -> Result<T, Stri
     node_api::parse_json(addr, &node_api::get(addr, path, None).await?)
 }
 
-/// The change that began this epoch. Without an epoch: the last one with a new master, or else the last one.
+/// The change that began `epoch`. Without an epoch: the last change that moved the master or lost
+/// data, or else the last change of the leader.
 fn select_transition(transitions: &[Transition], epoch: Option<u64>) -> Option<&Transition> {
     if let Some(epoch) = epoch {
         return leader_changes(transitions).rfind(|it| it.epoch == epoch);
@@ -101,7 +107,7 @@ fn select_transition(transitions: &[Transition], epoch: Option<u64>) -> Option<&
         .or_else(|| leader_changes(transitions).next_back())
 }
 
-/// The epochs in a journal.
+/// Describes which epochs a journal covers, for the error about an unknown epoch.
 fn format_epoch_range(transitions: &[Transition]) -> String {
     let mut epochs = leader_changes(transitions).map(|it| it.epoch);
     match (epochs.next(), epochs.next_back()) {
@@ -111,7 +117,8 @@ fn format_epoch_range(transitions: &[Transition]) -> String {
     }
 }
 
-/// `None` if the journal has no such change.
+/// The whole explanation of the change that [`select_transition`] selects; `None` if the journal
+/// has no such change.
 fn explain_change(
     status: &Status,
     transitions: &[Transition],
@@ -136,7 +143,7 @@ fn explain_change(
     Some(wrap_sentences(status, &sentences))
 }
 
-/// Says that these nodes did not answer; without any, nothing.
+/// A sentence that names the nodes whose journals are missing; empty if there are none.
 fn describe_silent_nodes(status: &Status, silent: &[IpAddr]) -> String {
     let names: Vec<String> = silent.iter().map(IpAddr::to_string).collect();
     if names.is_empty() {
@@ -149,19 +156,19 @@ fn describe_silent_nodes(status: &Status, silent: &[IpAddr]) -> String {
     )
 }
 
-/// Each sentence begins a line.
+/// Wraps the sentences, each on a new line, and adds the names of nodes to their addresses.
 fn wrap_sentences(status: &Status, sentences: &[String]) -> String {
     let (names, mut text) = (status.directory(), String::new());
     for sentence in sentences {
         for line in wrap(&sanitize(&names.insert_names(sentence)), DEFAULT_WIDTH) {
-            // A String takes everything.
+            // Writing to a String cannot fail.
             let _ = writeln!(text, "{line}");
         }
     }
     text
 }
 
-/// The requests for the last pause and the last import, and for their ends, a sentence each.
+/// One sentence each for the last requests to pause, resume, import and abort an import.
 fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String> {
     let last = |request: &str| {
         let requests =
@@ -171,7 +178,8 @@ fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String>
     let pairs =
         [("pause", "resume"), ("import", "import-abort")].map(|(start_request, end_request)| {
             let started = last(start_request);
-            // An end that came before belongs to an earlier request.
+            // A resume or abort that is older than the last start belongs to an earlier pause or
+            // import.
             let ended =
                 last(end_request).filter(|it| started.is_none_or(|started| started.at <= it.at));
             [started, ended]
@@ -179,7 +187,7 @@ fn describe_requests(transitions: &[Transition]) -> impl Iterator<Item = String>
     pairs.into_iter().flatten().flatten().map(|it| format!("{}: {}.", it.at, it.reason))
 }
 
-/// The current master, and since when; or why there is none.
+/// Names the current master and since when it has been the master, or explains why there is none.
 fn describe_current_master(status: &Status, transitions: &[Transition]) -> String {
     let Some(master) = status.master else {
         let explanation = primary_cause(status)
@@ -222,7 +230,7 @@ fn describe_cause(transition: &Transition) -> String {
         _ => "",
     };
     match (cause_text, transition.why.as_str()) {
-        // After a split brain only the reason is set.
+        // After a split brain, the entry has a `reason` but no `why`.
         ("", "") if !transition.reason.is_empty() => format!("Why: {}.", transition.reason),
         ("", "") => format!("Why: {}.", transition.cause),
         ("", reason) => format!("Why: {reason}."),
@@ -232,7 +240,7 @@ fn describe_cause(transition: &Transition) -> String {
     }
 }
 
-/// Who requested a planned change.
+/// Names the user who requested a switchover.
 fn describe_requester(transitions: &[Transition], transition: &Transition) -> Option<String> {
     let is_planned_request = |it: &&Transition| it.kind == KIND_REQUESTED && it.cause == "planned";
     let request =
@@ -240,8 +248,9 @@ fn describe_requester(transitions: &[Transition], transition: &Transition) -> Op
     Some(format!("{}.", request.reason))
 }
 
-/// Who replaced the data of the hive, if the master moved for that. Without an `epoch` also who did it last: a node that
-/// started later does not know of the move.
+/// Names the user whose restore or import caused this change. Without an `epoch`, falls back to the
+/// last restore or import, because a node that started later does not have that change in its
+/// journal.
 fn describe_data_replacement(
     transition: &Transition,
     transitions: &[Transition],
@@ -253,7 +262,7 @@ fn describe_data_replacement(
         _ => None,
     };
     let replacements = || transitions.iter().filter(|it| label(it).is_some());
-    // Another election may follow at once.
+    // The entry may have a later epoch, because another election can follow the change at once.
     let matching = replacements().filter(|it| {
         it.epoch >= transition.epoch && (it.from, it.to) == (transition.from, transition.to)
     });
@@ -264,7 +273,6 @@ fn describe_data_replacement(
     Some(format!("{} at {}: {}.", label(last)?, last.at, last.reason))
 }
 
-/// The candidates of an election.
 fn describe_candidates(candidates: &[CandidateCopy]) -> Option<String> {
     let descriptions = candidates.iter().map(|candidate| match candidate.state.as_deref() {
         None => format!("{} without a copy", candidate.node),
@@ -282,7 +290,6 @@ fn describe_candidates(candidates: &[CandidateCopy]) -> Option<String> {
     (!parts.is_empty()).then(|| format!("Candidates: {}.", parts.join("; ")))
 }
 
-/// The votes of an election.
 fn describe_votes(votes: &[VoteRecord]) -> Option<String> {
     let descriptions = votes.iter().map(|vote| {
         let VoteRecord { by, to, epoch, .. } = vote;
@@ -328,7 +335,6 @@ fn phase_description(name: &str) -> &str {
     }
 }
 
-/// Formats microseconds.
 fn format_micros(us: u64) -> String {
     let duration = Duration::from_micros(us);
     match us {
@@ -338,7 +344,7 @@ fn format_micros(us: u64) -> String {
     }
 }
 
-/// The lost data.
+/// Says how many bytes of writes the change lost.
 fn describe_lost_bytes(transition: &Transition) -> Option<String> {
     if !["failover", "switchover"].contains(&transition.kind.as_str()) {
         let bytes = transition.bytes_given_up?;
@@ -353,7 +359,8 @@ fn describe_lost_bytes(transition: &Transition) -> Option<String> {
     })
 }
 
-/// What `--sync-replicas` does for writes now, and when it last made them wait.
+/// Describes how many replicas confirm writes, and when writes last had to wait for
+/// `--sync-replicas`.
 fn describe_sync_replicas(sync: &SyncReplicasStatus) -> String {
     if !sync.in_force {
         return "--sync-replicas is not yet in force: an acknowledged write may be lost."
@@ -463,7 +470,8 @@ mod tests {
 
     #[test]
     fn a_failover_is_explained_in_sentences() {
-        let text = explain_change(&example_status(), &[failover()], None).expect("it is known");
+        let text = explain_change(&example_status(), &[failover()], None)
+            .expect("the journal has the change");
         assert_eq!(
             text,
             "The master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z, epoch 7 (asked\n\
@@ -486,8 +494,9 @@ mod tests {
         let quorum = Problem::new(Code::NoQuorum, &[&"10.0.0.2", &"only 1 node is reachable"]);
         let diagnoses = sort_by_cause(vec![Problem::new(Code::NoLeader, &[]), quorum]);
         status.diagnosis = diagnoses.iter().map(Diagnosis::from).collect();
-        let text =
-            explain_change(&status, &[failover()], None).expect("it is known").replace('\n', " ");
+        let text = explain_change(&status, &[failover()], None)
+            .expect("the journal has the change")
+            .replace('\n', " ");
         let first = "10.0.0.2 knows no master now: 10.0.0.2 cannot lead without a quorum: only 1 node is \
                      reachable. What to do: restore the missing nodes";
         assert!(text.starts_with(first), "{text}");
@@ -506,13 +515,15 @@ mod tests {
             requested(7, "planned", "Ada at 10.0.0.9 requested a switchover: 10.0.0.1 leads"),
             transition(8, "switchover", 1, 3),
         ];
-        let text =
-            |epoch| explain_change(&example_status(), &journal, Some(epoch)).expect("it is known");
+        let text = |epoch| {
+            explain_change(&example_status(), &journal, Some(epoch))
+                .expect("the journal has the change")
+        };
         assert!(text(7).contains("\nAda at 10.0.0.9 requested a switchover: 10.0.0.1 leads.\n"));
         assert!(!text(7).contains("Bob") && !text(8).contains("requested"));
     }
 
-    /// From the journals of several nodes, in any order.
+    /// The entries come from the journals of several nodes, so they can be in any order.
     #[test]
     fn requesters_of_start_and_end_of_a_pause_or_import_are_named() {
         let requested = |second, request: &str, reason: &str| Transition {
@@ -526,7 +537,7 @@ mod tests {
         let text = |journal: &[&Transition]| {
             let journal: Vec<_> =
                 journal.iter().map(|it| (*it).clone()).chain([failover()]).collect();
-            explain_change(&example_status(), &journal, None).expect("it is known")
+            explain_change(&example_status(), &journal, None).expect("the journal has the change")
         };
         let both = text(&[&bob, &old, &ada]);
         let (paused, resumed) = (both.find("Z: Ada at"), both.find("Z: Bob at"));
@@ -541,7 +552,8 @@ mod tests {
         assert!(started.is_some() && started < aborted, "{both}");
     }
 
-    /// Only the node that has the new data has the entry, with numbers of its own.
+    /// Only the node that loaded the data has the entry, and its sequence number is unrelated to
+    /// those of the asked node.
     #[test]
     fn every_node_names_the_requester_of_a_restore() {
         let restored = Transition {
@@ -551,16 +563,17 @@ mod tests {
         };
         let journal =
             [Transition { seq: 40, ..failover() }, restored, transition(5, "restored", 3, 1)];
-        let text = explain_change(&example_status(), &journal, None).expect("it is known");
+        let text =
+            explain_change(&example_status(), &journal, None).expect("the journal has the change");
         assert!(
             text.contains("\nRestored: Ada at 10.0.0.9 restored dump.rdb: 7 keys.\n"),
             "{text}"
         );
-        // This node started after that.
+        // The journal of a node that started after the restore.
         let late_journal = [transition(9, "leads", 1, 1), journal[1].clone()];
         let names_requester = |epoch| {
             explain_change(&example_status(), &late_journal, epoch)
-                .expect("it is known")
+                .expect("the journal has the change")
                 .contains("Ada")
         };
         assert!(names_requester(None) && !names_requester(Some(9)));
@@ -584,7 +597,7 @@ mod tests {
         assert_eq!(format_epoch_range(&journal), "epochs 5 to 8");
         assert_eq!(format_epoch_range(&journal[..1]), "epoch 5");
         let text = explain_change(&example_status(), &journal, Some(8))
-            .expect("it is known")
+            .expect("the journal has the change")
             .replace('\n', " ");
         assert!(text.contains("with the same master, 10.0.0.1:6379"), "{text}");
         assert!(text.contains("master is 10.0.0.1:6379 since 2026-11-21T06:00:07.000Z"), "{text}");
@@ -594,8 +607,8 @@ mod tests {
             bytes_given_up: Some(2_707),
             ..transition(9, "leads", 1, 1)
         };
-        let text =
-            explain_change(&example_status(), &[failover(), split], None).expect("it is known");
+        let text = explain_change(&example_status(), &[failover(), split], None)
+            .expect("the journal has the change");
         assert!(text.contains("Why: 10.0.0.3:6390 stepped down: "), "{text}");
         assert!(text.contains("Lost: 2707 bytes that only the other leader had."), "{text}");
         let stepped_down = Transition { kind: "resigned".to_owned(), ..transition(9, "", 1, 1) };
@@ -605,7 +618,8 @@ mod tests {
     #[test]
     fn control_characters_from_a_node_are_removed() {
         let hostile = Transition { why: "\x1b[2J".to_owned(), ..failover() };
-        let text = explain_change(&example_status(), &[hostile], None).expect("it is known");
+        let text = explain_change(&example_status(), &[hostile], None)
+            .expect("the journal has the change");
         assert!(
             !text.contains('\x1b')
                 && text.lines().all(|line| line.chars().count() <= DEFAULT_WIDTH)

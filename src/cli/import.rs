@@ -1,4 +1,5 @@
-//! `redis-hive import`: sends the steps of an import to the node that does it, and shows the progress.
+//! `redis-hive import start|status|cutover|abort`: finds the node that imports the data of another
+//! Redis server, sends it the request, and shows the progress.
 
 use std::io::Read;
 use std::path::Path;
@@ -19,25 +20,25 @@ use super::node_api;
 use super::node_api::{FetchedResponse, normalize_addr};
 use super::terminal::{DEFAULT_WIDTH, ProgressReporter, format_bytes, print_line, sanitize, wrap};
 
-/// Interval between two questions for the progress.
 const IMPORT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A cutover takes a second, and up to half a minute if an election fails.
+/// The timeout of a POST request. A cutover takes about a second, but up to half a minute if an
+/// election fails.
 const IMPORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// A node sends the request to a replica, which does not send it on unless the master moves.
+/// A node redirects the request to the replica that will import. Further redirects only happen if
+/// the master changes meanwhile.
 const MAX_IMPORT_REDIRECTS: usize = 3;
-/// What versions without imports do not do.
+/// Completes the error "ADDR runs a version that ...".
 const IMPORT_UNSUPPORTED: &str = "imports nothing";
-/// The largest file with certificates.
+/// The limit on `--ca-file`, whose content is sent in the body of the request.
 const MAX_CA_BYTES: usize = 48 << 10;
-/// The longest password from standard input.
+/// The limit on a password from standard input.
 const MAX_PASSWORD_BYTES: usize = 4 << 10;
 /// How a certificate begins in a PEM file.
 const PEM_PREFIX: &str = "-----BEGIN ";
 
-/// A node, and what it says of its import.
+/// The HTTP address of a node, and the status of its import.
 type NodeImportStatus = (String, ImportStatus);
 
-/// Runs one step.
 pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.change.hive)?;
     validate_import_args(&args).map_err(|reason| (EXIT_USAGE, reason))?;
@@ -60,7 +61,7 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Whether the arguments belong to the step.
+/// Rejects arguments that belong to another step, which would otherwise be ignored silently.
 fn validate_import_args(args: &ImportArgs) -> Result<(), String> {
     let start_only_args = [
         ("ADDRESS", args.from.is_some()),
@@ -83,7 +84,7 @@ fn validate_import_args(args: &ImportArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// Begins an import, and waits until the copy is complete.
+/// Starts an import and waits until the full sync is complete. Returns the lines to print.
 async fn start_import(
     args: &ImportArgs,
     secret: Option<&SecretString>,
@@ -113,7 +114,8 @@ async fn start_import(
             let path = node_api::request_path(IMPORT_PATH, &[], &args.change);
             post_following_redirects(&args.change.hive.http, &path, &body, secret).await?
         }
-        // Somebody has interrupted this command.
+        // An earlier run of this command was interrupted: continue to show the progress of its
+        // import.
         true if import.from == address => (addr, format!("the import from {address} runs already")),
         true => {
             let reason = format!(
@@ -200,7 +202,8 @@ async fn show_import_status(
     }
 }
 
-/// Ends the import, with or without the data.
+/// Sends `cutover` or `abort`, as `path` selects, to the importing node. Returns the lines to
+/// print.
 async fn end_import(
     args: &ImportArgs,
     path: &str,
@@ -231,7 +234,8 @@ async fn end_import(
     }
 }
 
-/// Finds the node that imports, or else one that has done so.
+/// Asks the node at `start_addr` and then its peers for their imports, and returns the most
+/// relevant: only the importing node knows the state.
 async fn find_importing_node(
     start_addr: &str,
     secret: Option<&SecretString>,
@@ -246,7 +250,7 @@ async fn find_importing_node(
         status.map(|status| node_api::peer_http_addrs(&first_addr, &status)).unwrap_or_default();
     let mut best = (first_addr, first_import);
     for addr in peers.iter().map(ToString::to_string) {
-        // Another node may not answer, or run a version that imports nothing.
+        // Skip a peer that does not answer, or that runs a version without imports.
         let Ok(import) = fetch_import_status(&addr, secret).await else { continue };
         if import_relevance(&import) > import_relevance(&best.1) {
             best = (addr, import);
@@ -258,7 +262,8 @@ async fn find_importing_node(
     Ok(best)
 }
 
-/// How much a node knows: of an import that runs, of what a standby site waits for, or of an earlier import.
+/// Ranks the status of an import: a running import first, then a standby site that waits for its
+/// first site, then a finished import.
 fn import_relevance(import: &ImportStatus) -> u8 {
     match import.state {
         state if state.is_running() => 3,
@@ -277,7 +282,8 @@ async fn fetch_import_status(
     node_api::parse_success_json(addr, &response, IMPORT_UNSUPPORTED)
 }
 
-/// Sends a request to the node that can serve it. Returns that node and the result.
+/// Sends a POST request and follows redirects. Returns the address of the node that served it, and
+/// its sentence about the result.
 async fn post_following_redirects(
     addr: &str,
     path: &str,
@@ -301,18 +307,20 @@ async fn post_following_redirects(
     Err((EXIT_FAILED, "the nodes do not agree which one can import: try again".to_owned()))
 }
 
-/// What standard input has, if a flag names it: the password in the first line, and then certificates.
+/// Reads standard input if `--password-file` or `--ca-file` is `-`. Returns the password, which
+/// comes first, and the CA certificates.
 fn read_stdin_credentials(args: &ImportArgs) -> Result<(Zeroizing<String>, String), String> {
     let [password, ca] = [&args.password_file, &args.ca_file].map(|file| is_stdin(file.as_deref()));
     let mut text = Zeroizing::new(String::new());
     if password || ca {
-        // One byte more than a CA file may have. The text does not move in memory.
+        // Read one byte more than a CA file may have, to detect one that is too long. Reserve the
+        // space first: a reallocation would leave a copy of the password in memory.
         let max = MAX_PASSWORD_BYTES + if ca { MAX_CA_BYTES + 1 } else { 0 };
         text.reserve_exact(max);
         let result = std::io::stdin().take(max as u64).read_to_string(&mut text);
         result.map_err(|error| format!("standard input: {error}"))?;
     }
-    // The password may have no line end.
+    // Split at the first certificate, because the password may lack a line end.
     let pem_start = text.find(PEM_PREFIX).filter(|_| ca).unwrap_or(text.len());
     let ca = text.split_off(pem_start);
     Ok((text, ca))
@@ -323,7 +331,8 @@ fn is_stdin(file: Option<&Path>) -> bool {
     file == Some(Path::new("-"))
 }
 
-/// The CA certificates of the old server (PEM).
+/// Reads the CA certificates (PEM) of the source server from `file`, or takes `input` if the file
+/// is `-`.
 fn read_ca_certificates(file: &Path, input: String) -> Result<String, String> {
     if !is_stdin(Some(file)) {
         let content = read_small_file(file, MAX_CA_BYTES).map_err(|error| error.to_string())?;
@@ -336,7 +345,8 @@ fn read_ca_certificates(file: &Path, input: String) -> Result<String, String> {
     }
 }
 
-/// The password of the old server. It is never an argument, because other users of the machine can read those.
+/// Reads the password of the source server from a file, standard input or a variable. It is never
+/// an argument, because other users of the machine can read arguments.
 fn read_import_password(file: Option<&Path>, input: &str) -> Result<Option<SecretString>, String> {
     let from_env =
         secret_from_env("HIVE_IMPORT_PASSWORD").transpose().map_err(|error| error.to_string())?;

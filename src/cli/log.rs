@@ -1,4 +1,9 @@
-//! The log of `run`: lines on standard error, as text or JSON (docs/logs.md).
+//! The log of `run` and `proxy`: lines on standard error, as text or JSON (docs/logs.md).
+//!
+//! Repeated lines are suppressed, so that a lasting fault does not flood the log: the first few are
+//! written, and the others are counted and summarised in one line a minute. Lines count as equal if
+//! they differ only in numeric fields, such as an epoch or a duration. `debug` and `trace` lines
+//! are never suppressed.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -19,12 +24,13 @@ use tracing_subscriber::prelude::*;
 
 use super::terminal::use_colours;
 
-/// How long lines count as repetitions of the first one.
+/// For this long after a line, equal lines count as its repetitions.
 const DEDUP_WINDOW: Duration = Duration::from_secs(60);
-/// Number of equal lines that are written within that time: as many as five elections in a minute
-/// need.
+/// The number of equal lines that are written within [`DEDUP_WINDOW`]: enough to show five
+/// elections in a minute in full.
 const MAX_REPEATS: u64 = 5;
-/// Number of different lines that are remembered. Further ones are all written.
+/// The limit on the different lines that are remembered, which bounds the memory. Further lines are
+/// never suppressed.
 const MAX_TRACKED_LINES: usize = 256;
 /// Maximum length of the quoted line in a summary, in bytes.
 const MAX_SUMMARY_BYTES: usize = 160;
@@ -39,11 +45,12 @@ pub(super) fn init_subscriber(format: LogFormat, level: Level) -> LogDeduplicato
     let deduplicator = LogDeduplicator::default();
     let subscriber = tracing_subscriber::registry().with(filter).with(deduplicator.clone());
     let layer = fmt::layer().with_writer(std::io::stderr);
-    // This only fails if there is already a subscriber, as in a test, which is then used.
+    // This only fails if a subscriber is already set, as in a test. That subscriber is then used.
     let _ = match format {
         LogFormat::Json => subscriber.with(layer.json().flatten_event(true)).try_init(),
         LogFormat::Text => {
-            // The module name only helps to find faults in the program.
+            // The module name is only shown at `debug` and `trace`, because it only helps
+            // developers.
             let text_layer = layer.with_target(level > Level::INFO);
             subscriber.with(text_layer.with_ansi(use_colours(&std::io::stderr()))).try_init()
         }
@@ -51,12 +58,12 @@ pub(super) fn init_subscriber(format: LogFormat, level: Level) -> LogDeduplicato
     deduplicator
 }
 
-/// The recent lines. Clones share them.
+/// The layer that suppresses repeated lines. Clones share the same record of recent lines.
 #[derive(Clone, Default)]
 pub(super) struct LogDeduplicator(Arc<Mutex<RecentLines>>);
 
 impl LogDeduplicator {
-    /// Writes summaries, forever.
+    /// Writes the summaries that become due, until the task is aborted.
     pub async fn run_summaries(self) {
         loop {
             tokio::time::sleep(SUMMARY_INTERVAL).await;
@@ -98,12 +105,13 @@ impl<S: Subscriber> Layer<S> for LogDeduplicator {
     }
 }
 
-/// Lines by the hash of their text. Its random key prevents deliberate collisions.
+/// The recent lines, by the hash of their text. The hasher's random key keeps a client from hiding
+/// a line with a deliberate collision.
 #[derive(Default)]
 struct RecentLines {
     hasher: RandomState,
     lines: HashMap<u64, RepeatedLine>,
-    /// Lines whose time ended before their summary was written.
+    /// Lines that recurred after their window ended, and whose summary is not written yet.
     expired: Vec<RepeatedLine>,
 }
 
@@ -115,7 +123,7 @@ struct RepeatedLine {
 }
 
 impl RecentLines {
-    /// Whether to write a line with this text.
+    /// Counts a line, and returns whether it should be written.
     fn record(&mut self, level: Level, message: &str, now: Instant) -> bool {
         let key = self.hasher.hash_one(message);
         if let Some(line) = self.lines.get_mut(&key) {
@@ -143,7 +151,7 @@ impl RecentLines {
         true
     }
 
-    /// Removes the lines whose time has ended, and returns those with suppressed repetitions.
+    /// Removes the lines whose window has ended, and returns those that had suppressed repetitions.
     fn take_expired(&mut self, now: Instant) -> Vec<RepeatedLine> {
         let is_expired =
             |line: &RepeatedLine| now.saturating_duration_since(line.first_seen_at) >= DEDUP_WINDOW;
@@ -163,7 +171,7 @@ fn truncate_for_summary(message: &str) -> String {
     message[..end].to_owned()
 }
 
-/// The message and all fields that are not numbers.
+/// The text by which lines are compared: the message and all fields that are not numbers.
 #[derive(Default)]
 struct EventText(String);
 
@@ -210,15 +218,18 @@ mod tests {
         let written = (0..42).filter(|_| record_warning(&mut table, "same", start)).count();
         assert_eq!(written, 5);
         assert!(record_warning(&mut table, "another", start));
-        assert!(table.take_expired(start + DEDUP_WINDOW / 2).is_empty(), "more may come");
+        assert!(
+            table.take_expired(start + DEDUP_WINDOW / 2).is_empty(),
+            "the window is still open"
+        );
         let expired = table.take_expired(start + DEDUP_WINDOW);
         let summaries: Vec<_> =
             expired.iter().map(|line| (line.text.as_str(), line.count)).collect();
         assert_eq!(summaries, [("same", 42)]);
-        assert!(table.take_expired(start + DEDUP_WINDOW).is_empty(), "told once");
+        assert!(table.take_expired(start + DEDUP_WINDOW).is_empty(), "a summary is written once");
         assert!(
             record_warning(&mut table, "same", start + DEDUP_WINDOW),
-            "the first of the next minute"
+            "the first line of the next window"
         );
     }
 
@@ -240,7 +251,7 @@ mod tests {
         assert_eq!(table.lines.len(), MAX_TRACKED_LINES);
         assert!(table.lines.values().all(|line| line.text.len() <= MAX_SUMMARY_BYTES));
         assert!(record_warning(&mut table, "later", start + DEDUP_WINDOW));
-        assert_eq!(table.lines.len(), 1, "there is room after a minute");
+        assert_eq!(table.lines.len(), 1, "old lines are forgotten after a minute");
     }
 
     #[test]

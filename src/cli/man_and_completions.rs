@@ -1,4 +1,5 @@
-//! `redis-hive completions` and `redis-hive man`: files for packages.
+//! `redis-hive man` and `redis-hive completions`: manual pages and shell completion scripts,
+//! generated from the definition of the command line.
 
 use std::io::Write;
 
@@ -11,23 +12,21 @@ use super::terminal::write_stdout;
 
 const PROGRAM_NAME: &str = "redis-hive";
 
-/// Prints the completion script of a shell.
 pub(super) fn print_completions(args: &CompletionsArgs) {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), PROGRAM_NAME, &mut script);
-    // The generator writes the dash in the program name in two ways, and then completes nothing
-    // after a command (clap issue 6421).
+    // clap_complete encodes the dash in the program name in two different ways, so its bash script
+    // completes nothing after a command (clap issue 6421). Make the two agree.
     let script = String::from_utf8_lossy(&script).replace("redis__subcmd__hive", "redis__hive");
     write_stdout(script);
 }
 
-/// Prints a manual page.
 pub(super) fn print_man_page(args: &ManArgs) -> Result<(), CommandError> {
     write_stdout(render_man_page(args.command.as_deref()).map_err(|reason| (EXIT_USAGE, reason))?);
     Ok(())
 }
 
-/// The page of the program, or of a command under its full name.
+/// Renders the manual page of the program, or of one command, as roff.
 fn render_man_page(command: Option<&str>) -> Result<Vec<u8>, String> {
     let mut cli = Cli::command().disable_help_subcommand(true);
     cli.build();
@@ -40,7 +39,7 @@ fn render_man_page(command: Option<&str>) -> Result<Vec<u8>, String> {
             subcommand.clone().version(env!("CARGO_PKG_VERSION"))
         }
     };
-    // Roff joins consecutive lines, but examples must keep their lines.
+    // The examples get a section of their own: roff would otherwise join their lines.
     let examples = page.get_after_help().map(ToString::to_string).unwrap_or_default();
     let has_subcommands = page.has_subcommands();
     let man = Man::new(page);
@@ -58,11 +57,11 @@ fn render_man_page(command: Option<&str>) -> Result<Vec<u8>, String> {
     result.map(|()| roff).map_err(|error| error.to_string())
 }
 
-/// A section that keeps its lines.
+/// A roff section that prints `text` line by line.
 fn examples_section(text: &str) -> String {
     let mut roff = ".SH EXAMPLES\n.nf\n".to_owned();
     for line in text.lines().filter(|line| *line != "Examples:") {
-        // At the start of a line, a point or a quote would be a roff command.
+        // At the start of a line, a dot or a quote would begin a roff command.
         let escape = if line.starts_with(['.', '\'']) { "\\&" } else { "" };
         roff.push_str(&format!("{escape}{}\n", line.replace('\\', "\\e").replace('-', "\\-")));
     }

@@ -1,4 +1,9 @@
-//! The commands.
+//! The command line of `redis-hive`: parses the arguments, runs the command and turns its result
+//! into an exit code.
+//!
+//! Each command has a module, except `run` and `proxy`, which start [`crate::node`] and
+//! [`hive_app_proxy`]. The commands share `node_api` for requests to a node and `terminal` for
+//! output.
 
 pub mod args;
 mod backup;
@@ -44,7 +49,7 @@ where
     match args::parse(args) {
         Ok((cli, outside)) => dispatch(cli, &outside, &hardening_warnings),
         Err(error) => {
-            // A closed pipe is not an error.
+            // Ignore a closed pipe, as in `redis-hive --help | head`.
             let _ = error.print();
             if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS }
         }
@@ -54,12 +59,12 @@ where
 /// Protects this process permanently: it writes no core file, other processes of its user cannot
 /// read its memory, environment or files, and child processes cannot gain rights.
 ///
-/// Call this while there is only one thread, and before anything secret is read. Child processes
-/// inherit all protections except the first, which an `exec` resets. Returns a warning for each
-/// protection that the system refuses; the process works without it.
+/// Call this while there is only one thread, and before any secret is read. Child processes inherit
+/// these protections, except that `exec` makes their memory readable again. Returns a warning for
+/// each protection that the system refuses; the process works without it.
 fn harden_process() -> Vec<String> {
-    // The limit is needed on systems whose kernel also dumps protected processes
-    // (fs.suid_dumpable).
+    // The core limit is needed in addition, because with `fs.suid_dumpable` the kernel also dumps
+    // processes that are marked as not dumpable.
     let no_core = Rlimit { current: Some(0), maximum: Some(0) };
     let results = [
         (
@@ -75,11 +80,13 @@ fn harden_process() -> Vec<String> {
     results.into_iter().filter_map(to_warning).collect()
 }
 
-/// `open` has warnings about protections of this process that the system refused.
+/// Runs a command. `run` and `proxy` write `hardening_warnings` to their log; the other commands
+/// print them here.
 fn dispatch(mut cli: Cli, outside: &Outside, hardening_warnings: &[String]) -> ExitCode {
     if !matches!(cli.command, Command::Run(_) | Command::Proxy(_)) {
         hardening_warnings.iter().for_each(|warning| print_error(warning));
     }
+    // `--http` may be the name of a node or pod, which only the nodes can resolve.
     if let Some(http) = cli.command.http()
         && let Some(name) = node_api::as_node_name(http)
         && let Some(addr) = block_on(node_api::resolve_node_name(name)).flatten()
@@ -136,12 +143,12 @@ async fn execute(
             man_and_completions::print_completions(&args);
             Ok(())
         }
-        // It has runtimes of its own.
+        // `dispatch` runs `dev` outside this runtime, because `dev` blocks and starts its own.
         Command::Dev(_) => Ok(()),
     }
 }
 
-/// Starts the log, with warnings about the process and its settings.
+/// Starts the log and writes the warnings about the process and its settings to it.
 fn init_logging(
     process: &ProcessConfig,
     hardening_warnings: &[String],
@@ -154,7 +161,8 @@ fn init_logging(
     deduplicator
 }
 
-/// Runs a node or a proxy until it is stopped.
+/// Runs a node or an application proxy until it stops, and meanwhile logs the summaries of
+/// suppressed lines.
 async fn run_service(
     service: impl Future<Output = anyhow::Result<()>>,
     deduplicator: LogDeduplicator,
@@ -166,7 +174,8 @@ async fn run_service(
     result.map_err(|error| (EXIT_FAILED, format!("{error:#}")))
 }
 
-/// Runs a task on the current thread. `None`: the system refuses what a runtime needs, which is printed.
+/// Runs a task on a new single-threaded runtime. If the runtime cannot be created, prints the
+/// reason and returns `None`.
 fn block_on<T>(task: impl Future<Output = T>) -> Option<T> {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

@@ -1,4 +1,5 @@
-//! Sends one HTTP request to a node, with limits on time and size.
+//! Requests of the commands to the HTTP port of a node: addresses, the secret, timeouts, and the
+//! conversion of responses into results and error messages.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -19,25 +20,26 @@ use super::terminal::{ProgressReporter, sanitize};
 
 /// The default of `--http-port`.
 pub(super) const DEFAULT_HTTP_PORT: u16 = 6391;
-/// Timeout of a GET request.
 const GET_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of a POST request: longer than the node's own limit, so that its answer arrives.
+/// Longer than the node's own limit for a switchover, so that the node's explanation of a failure
+/// still arrives.
 const POST_TIMEOUT: Duration = Duration::from_secs(20);
-/// Interval between two status requests while waiting.
+/// The interval between two status requests while a command shows its progress.
 pub(super) const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Progress is only shown for requests that take longer than this.
 pub(super) const PROGRESS_DELAY: Duration = Duration::from_millis(150);
 
-/// There is no answer for this reason.
+/// The error for a node that gives no usable response, with the advice to name another node.
 pub(super) fn node_unavailable(reason: String) -> CommandError {
     (EXIT_UNAVAILABLE, format!("{reason}; name a node with --http IP:PORT"))
 }
 
-/// Waits for an exchange with the node at this address. `None` means that something else listens there.
+/// Waits at most `timeout` for a request to the node at `addr`. If `exchange` yields `None`,
+/// something other than a node listens there.
 ///
 /// # Errors
 ///
-/// Why it failed, as a sentence that names the address.
+/// Why the request failed, as a sentence that names the address.
 pub(super) async fn with_timeout<T>(
     addr: &str,
     timeout: Duration,
@@ -51,12 +53,12 @@ pub(super) async fn with_timeout<T>(
     }
 }
 
-/// There was no answer that a node gives.
 pub(super) fn not_a_node_message(addr: &str) -> String {
     format!("{addr} closed the connection, or is not a redis-hive node")
 }
 
-/// `GET path` from `addr`, which is `HOST:PORT`, `HOST` (port 6391), or an `http://` URL of it.
+/// Sends `GET path` to `addr`, which is `HOST:PORT`, `HOST` (port 6391), or either as an `http://`
+/// URL.
 ///
 /// # Errors
 ///
@@ -70,11 +72,11 @@ pub(super) async fn get(
     with_timeout(&addr, GET_TIMEOUT, client::fetch(&addr, "GET", path, "", secret)).await
 }
 
-/// Reads the JSON of an answer.
+/// Parses the body of a response as JSON, whatever its status code.
 ///
 /// # Errors
 ///
-/// Why this version cannot read it, as a sentence that names the address.
+/// Why the body cannot be parsed, as a sentence that names the address.
 pub(super) fn parse_json<T: DeserializeOwned>(
     addr: &str,
     response: &FetchedResponse,
@@ -85,11 +87,12 @@ pub(super) fn parse_json<T: DeserializeOwned>(
     })
 }
 
-/// Reads what a node shows. `lacks`: what versions without this page do not do.
+/// Parses the JSON of a successful response. A 404 comes from an older node, and `unsupported`
+/// completes its error message "ADDR runs a version that ...".
 ///
 /// # Errors
 ///
-/// Why the node refused it, or why this version cannot read it.
+/// Why the node refused the request, or why the body cannot be parsed.
 pub(super) fn parse_success_json<T: DeserializeOwned>(
     addr: &str,
     response: &FetchedResponse,
@@ -101,7 +104,8 @@ pub(super) fn parse_success_json<T: DeserializeOwned>(
     }
 }
 
-/// Reads the result of a request: a sentence. `lacks`: what versions without this request do not do.
+/// Returns the sentence in which a node reports the success of a change. `unsupported` is as in
+/// [`parse_success_json`].
 ///
 /// # Errors
 ///
@@ -132,7 +136,7 @@ pub(super) async fn fetch_status(addr: &str) -> Option<Status> {
     parse_json(addr, &get(addr, "/status", None).await.ok()?).ok()
 }
 
-/// `POST path` without a body, otherwise as [`get_json`].
+/// Sends `POST path` without a body. `addr` is as in [`get`].
 ///
 /// # Errors
 ///
@@ -146,7 +150,8 @@ async fn post(
     with_timeout(&addr, POST_TIMEOUT, client::fetch(&addr, "POST", path, "", secret)).await
 }
 
-/// The HTTP addresses of the nodes that the node at this address reaches. All use the same port.
+/// The HTTP addresses of the reachable peers in `status`. A status has no HTTP ports, so the peers
+/// are assumed to use the port of `addr`.
 pub(super) fn peer_http_addrs(addr: &str, status: &Status) -> Vec<SocketAddr> {
     let port = normalize_addr(addr).rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let port = port.unwrap_or(DEFAULT_HTTP_PORT);
@@ -154,8 +159,8 @@ pub(super) fn peer_http_addrs(addr: &str, status: &Status) -> Vec<SocketAddr> {
     peers.map(|peer| SocketAddr::new(peer.addr.ip(), port)).collect()
 }
 
-/// The address of the node with this name or pod, from the node at the usual address. `None`: that node does
-/// not know it, so it may be a name in DNS.
+/// Asks the node at `HIVE_HTTP`, or else on this machine, for the address of the node with this
+/// name or pod. `None` if the name is not found, in which case it may be a DNS name.
 pub(super) async fn resolve_node_name(name: &str) -> Option<String> {
     let default_addr =
         std::env::var("HIVE_HTTP").ok().filter(|default_addr| !default_addr.is_empty());
@@ -167,7 +172,8 @@ pub(super) async fn resolve_node_name(name: &str) -> Option<String> {
     Some(SocketAddr::new(ip, port.parse().ok()?).to_string())
 }
 
-/// `addr`, if it can be the name of a node: it has no dot, so hardly any DNS server knows it.
+/// Returns `addr` if it may be the name of a node: a host without a dot, which DNS is unlikely to
+/// know.
 pub(super) fn as_node_name(addr: &str) -> Option<&str> {
     let host = addr.split(':').next().unwrap_or_default();
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
@@ -175,7 +181,8 @@ pub(super) fn as_node_name(addr: &str) -> Option<&str> {
     (is_name && !addr.contains('/') && addr.matches(':').count() <= 1).then_some(addr)
 }
 
-/// `HOST:PORT` of what a person may type.
+/// Converts an address as a user may type it (a host, with or without port or `http://`) to
+/// `HOST:PORT`.
 pub(super) fn normalize_addr(addr: &str) -> String {
     let addr = addr.trim().strip_prefix("http://").unwrap_or(addr.trim()).trim_end_matches('/');
     match addr.parse::<std::net::IpAddr>() {
@@ -207,7 +214,8 @@ fn read_secret(file: Option<&str>) -> Result<Option<SecretString>, String> {
     Ok(secrets.first().map(|secret| secret.text().clone()))
 }
 
-/// The path and the query of a request, with these parameters and who sends it.
+/// Builds a path with a query from `params`, `--by` and `--reason`. Parameters without a value are
+/// left out.
 pub(super) fn request_path(
     path: &str,
     params: &[(&str, Option<&str>)],
@@ -222,7 +230,8 @@ pub(super) fn request_path(
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 
-/// Sends a POST request and returns the node's answer. `words` describes what is shown meanwhile, by the status of the node.
+/// Sends a POST request and returns the node's sentence about the result. Meanwhile it polls the
+/// node's status and shows what `describe_progress` makes of it.
 pub(super) async fn post_with_progress(
     args: &AskArgs,
     path: &str,
@@ -258,7 +267,8 @@ fn parse_admin_response(addr: &str, response: &FetchedResponse) -> Result<String
     Err((EXIT_FAILED, text + &next_step.unwrap_or_default()))
 }
 
-/// The next step after a refusal or a failure. A request without the right secret gets its advice from the node.
+/// What the user should do after a refusal or a failure. A missing or wrong secret needs no hint
+/// here, because the node's response has one.
 fn next_step_hint(result: &str) -> Option<&'static str> {
     match result {
         "conflict" => Some("nothing was changed; `redis-hive status` shows the state of the hive"),
@@ -268,7 +278,6 @@ fn next_step_hint(result: &str) -> Option<&'static str> {
     }
 }
 
-/// The status of a node after a short wait.
 async fn poll_status(addr: &str) -> Option<Status> {
     tokio::time::sleep(STATUS_POLL_INTERVAL).await;
     fetch_status(addr).await

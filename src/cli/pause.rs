@@ -5,7 +5,6 @@ use super::error::CommandError;
 use super::node_api::{post_with_progress, request_path};
 use super::terminal::{ProgressReporter, print_line};
 
-/// Pauses failovers.
 pub(super) async fn pause(args: PauseArgs) -> Result<(), CommandError> {
     let next_step = match args.lasting {
         None => "next: do the work, then run `redis-hive resume`: there is no failover until then",
@@ -15,14 +14,13 @@ pub(super) async fn pause(args: PauseArgs) -> Result<(), CommandError> {
     send_pause_request(args.change, "/pause", &[("seconds", seconds.as_deref())], next_step).await
 }
 
-/// Allows failovers again.
 pub(super) async fn resume(args: ResumeArgs) -> Result<(), CommandError> {
     let next_step = "next: `redis-hive status` shows whether the hive is healthy";
     let params = [("take_back", args.take_back.then_some("1"))];
     send_pause_request(args.change, "/resume", &params, next_step).await
 }
 
-/// Sends a request that only changes the pause, and prints the answer and the next step.
+/// Sends the request, and prints the node's response and `next_step`.
 async fn send_pause_request(
     args: ChangeArgs,
     endpoint: &str,

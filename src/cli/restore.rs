@@ -28,15 +28,16 @@ const UPLOAD_CHUNK_BYTES: usize = 64 << 10;
 const READ_AHEAD_CHUNKS: usize = 4;
 /// How often the progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// A node sends the request to a replica, which does not send it on unless the master moves.
+/// A node redirects the request to the replica that will load the file. Further redirects only
+/// happen if the master changes meanwhile.
 const MAX_RESTORE_REDIRECTS: usize = 3;
-/// What versions without this request do not do.
+/// Completes the error "ADDR runs a version that ...".
 const RESTORE_UNSUPPORTED: &str = "restores no files";
-/// The content follows in pieces, when the node asks for it.
+/// The file is sent in chunks, and only after `100 Continue`: standard input could not be read a
+/// second time after a redirect.
 const UPLOAD_HEADERS: &str =
     "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\nConnection: close\r\n";
 
-/// Restores the file.
 pub(super) async fn run(args: RestoreArgs) -> Result<(), CommandError> {
     let secret = node_api::load_secret(&args.change.hive)?;
     let from_stdin = args.file == Path::new("-");
@@ -109,7 +110,8 @@ async fn open_upload(
     Ok((BufReader::new(reader), writer))
 }
 
-/// Waits for the next answer. The node has limits for everything that it does meanwhile.
+/// Waits for the next response and shows `description` meanwhile. There is no timeout here, because
+/// the node limits each of its own steps.
 async fn read_response(
     addr: &str,
     reader: &mut ResponseReader,
@@ -117,7 +119,7 @@ async fn read_response(
     description: &str,
 ) -> Result<Option<FetchedResponse>, CommandError> {
     let mut ticker = interval(PROGRESS_INTERVAL);
-    // The first tick comes at once, and most answers do too.
+    // Skip the first tick, which is immediate, so that a fast response shows no progress line.
     ticker.tick().await;
     let reply = client::read_response(reader);
     tokio::pin!(reply);
@@ -132,7 +134,8 @@ async fn read_response(
     }
 }
 
-/// Sends the content of the file, unless the node answers before its end.
+/// Sends the file and returns the result. Stops sending if the node responds early, as it does for
+/// an invalid file.
 async fn upload(
     file: &Path,
     addr: &str,
@@ -155,18 +158,19 @@ async fn upload(
     };
     let early_reply = tokio::select! {
         reply = client::read_response(&mut reader) => Some(reply),
-        // If the node closed the connection, its answer says why.
+        // A write error is ignored: if the node closed the connection, its response has the reason.
         _ = send_chunks => None,
     };
     drop(chunks);
     let reply = match early_reply {
         Some(reply) => reply.map_err(|error| (EXIT_FAILED, error.to_string()))?,
         None => {
-            // Without the last piece the node discards the file.
+            // After a read error, return without the final chunk, so that the node discards the
+            // partial file.
             let read_result =
                 read_result.await.map_err(io::Error::other).and_then(|read_result| read_result);
             read_result.map_err(|error| (EXIT_FAILED, format!("{}: {error}", file.display())))?;
-            // An error shows in the answer too.
+            // If this write fails, reading the response reports it.
             let _ = writer.write_all(&client::encode_chunk(&[])).await;
             read_response(addr, &mut reader, progress, "Redis loads the file").await?
         }

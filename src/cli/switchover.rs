@@ -1,5 +1,5 @@
-//! `redis-hive switchover`, `pause` and `resume`: sends the request to a node, shows the progress, and prints
-//! the result and the next step.
+//! `redis-hive switchover`: sends the request to a node, shows the progress, and reports when the
+//! replicas are in sync with the new master.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::node_api::{
 };
 use super::terminal::{DEFAULT_WIDTH, ProgressReporter, print_line, sanitize, wrap};
 
-/// How long the command waits until all copies are in sync.
+/// How long the command waits for the replicas after the switchover. Then it reports how many are
+/// in sync, and still succeeds.
 const REPLICA_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks for a switchover, and waits until all replicas are in sync with the new master.
 pub(super) async fn run(args: SwitchoverArgs) -> Result<(), CommandError> {
     let SwitchoverArgs { to, change } = args;
     let path = request_path("/switchover", &[("to", to.as_deref())], &change);
@@ -38,7 +38,8 @@ pub(super) async fn run(args: SwitchoverArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The progress of a switchover, from the status of the node that was asked.
+/// Describes the progress of a switchover by comparing the node's latest status with its status
+/// before the request.
 fn describe_switchover_phase(before: Option<&Status>, latest: Option<&Status>) -> String {
     let Some(latest) = latest else { return "the node does not answer".to_owned() };
     let master = before.and_then(|before| before.master);
@@ -64,7 +65,7 @@ async fn wait_for_replicas(addr: &str, before: &Status, progress: &mut ProgressR
     while timer.elapsed() < REPLICA_SYNC_TIMEOUT {
         let latest = node_api::fetch_status(addr).await;
         if latest.as_ref().is_some_and(|latest| latest.epoch <= before.epoch) {
-            return; // This node was the master already.
+            return; // No new epoch: the chosen node was the master already.
         }
         counts = latest.as_ref().map(CopyCounts::from_status);
         match &counts {
@@ -89,21 +90,21 @@ async fn wait_for_replicas(addr: &str, before: &Status, progress: &mut ProgressR
     print_line(&before.directory().insert_names(&summary));
 }
 
-/// The durations of the switchover after this epoch, if the node knows them.
+/// The durations of the phases of the last switchover after `epoch`, if the node's journal has
+/// them.
 async fn fetch_switchover_timings(addr: &str, epoch: u64) -> Option<String> {
     let transitions = explain::fetch_journal(addr).await.ok()?;
     let change = transitions.iter().rfind(|it| it.epoch > epoch && it.kind == "switchover")?;
     Some(wrap(&sanitize(&explain::describe_timings(change)), DEFAULT_WIDTH).join("\n"))
 }
 
-/// The copies of the data.
+/// How many copies of the data are in sync.
 #[derive(Debug, PartialEq, Eq)]
 struct CopyCounts {
-    /// The number of copies in sync.
     in_sync: usize,
     /// The number of reachable nodes with a Redis.
     reachable: usize,
-    /// The nodes whose copies are missing.
+    /// The nodes with a Redis that do not answer.
     silent: Vec<IpAddr>,
 }
 
@@ -119,12 +120,12 @@ impl CopyCounts {
         }
     }
 
-    /// Whether no further copy can be expected.
+    /// Whether the wait is over. Silent nodes are not waited for, because they may never return.
     fn all_reachable_in_sync(&self) -> bool {
         self.in_sync >= self.reachable
     }
 
-    /// The result in words. `after` follows the numbers.
+    /// Describes the counts. If copies are missing, `suffix` follows the numbers.
     fn describe(&self, suffix: &str) -> String {
         let (in_sync, total) = (self.in_sync, self.reachable + self.silent.len());
         if in_sync >= total {
@@ -188,9 +189,9 @@ mod tests {
         let mut status = example_status();
         status.peers[1].reachable = false;
         let copies = CopyCounts::from_status(&status);
-        assert!(copies.all_reachable_in_sync(), "it does not wait for a dead machine");
+        assert!(copies.all_reachable_in_sync(), "the command does not wait for a dead machine");
         assert_eq!(copies.describe(""), "2 of 3 copies are in sync; 10.0.0.3 does not answer");
-        // It was stopped on purpose before its copy was in sync.
+        // A node that was shut down on purpose does not count as a missing copy.
         status.peers[1].role = Some(ReportedRole::Draining);
         assert_eq!(CopyCounts::from_status(&status).describe(""), "all 2 copies are in sync");
     }

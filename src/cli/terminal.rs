@@ -1,26 +1,26 @@
-//! Formats text for terminals: removes control characters, wraps lines, adds colours.
+//! Output for people: printing, colours, wrapped text, sizes and durations, tables, and the
+//! progress line.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use rustix::termios::tcgetwinsize;
 
-/// Width that every terminal has.
+/// The width that is assumed for pipes and for terminals of unknown size.
 pub(super) const DEFAULT_WIDTH: usize = 80;
-/// Its height.
 const DEFAULT_HEIGHT: usize = 24;
 /// Spaces between two columns.
 const COLUMN_GAP: usize = 2;
 
-/// Prints a line to standard output.
+/// Prints a line to standard output. Unlike `println!`, this does not panic if the pipe is closed:
+/// the exit code still has the result.
 pub(super) fn print_line(line: &str) {
-    // A closed standard output is ignored: the exit code still has the result.
     let _ = writeln!(io::stdout(), "{line}");
 }
 
-/// Prints a line to standard error.
+/// Prints a line to standard error, behind the name of the program. Errors are ignored as in
+/// [`print_line`].
 pub(super) fn print_error(line: &str) {
-    // A closed standard error is ignored.
     let _ = writeln!(io::stderr(), "redis-hive: {line}");
 }
 
@@ -30,7 +30,7 @@ pub(super) fn write_stdout(bytes: impl AsRef<[u8]>) {
     let _ = io::stdout().lock().write_all(bytes.as_ref());
 }
 
-/// Width and height of the terminal on standard output, as far as they are known.
+/// The width and height of the terminal on standard output, or 80 by 24 if they are unknown.
 pub(super) fn terminal_size() -> (usize, usize) {
     let size = tcgetwinsize(io::stdout()).ok();
     let or_default = |count: u16, default| if count == 0 { default } else { usize::from(count) };
@@ -39,32 +39,29 @@ pub(super) fn terminal_size() -> (usize, usize) {
     })
 }
 
-/// Whether to use colours on this stream: it is a terminal, and `NO_COLOR` is not set.
+/// Whether to use colours on this stream: it is a terminal, `TERM` is not `dumb`, and `NO_COLOR` is
+/// not set.
 pub(super) fn use_colours(stream: &impl IsTerminal) -> bool {
     let env_value = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let dumb = env_value("TERM").is_some_and(|term| term == "dumb");
     stream.is_terminal() && env_value("NO_COLOR").is_none() && !dumb
 }
 
-/// The style of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TextStyle {
-    /// No style.
     Plain,
-    /// A problem.
+    /// Red.
     Bad,
-    /// A good state.
+    /// Green.
     Good,
-    /// A doubtful state.
+    /// Yellow.
     Warning,
-    /// A heading.
     Bold,
-    /// Less important text.
     Faint,
 }
 
 impl TextStyle {
-    /// The text with the codes of the style, if colours are on.
+    /// Wraps the text in the ANSI codes of the style, if `colours` is set.
     pub(super) fn paint(self, text: &str, colours: bool) -> String {
         let code = match self {
             _ if !colours || text.is_empty() => return text.to_owned(),
@@ -84,7 +81,7 @@ pub(super) fn sanitize(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
-/// Cuts a line that is too long.
+/// Truncates a line to `width` characters, the last of which is then an ellipsis.
 pub(super) fn truncate_line(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
@@ -148,12 +145,13 @@ pub(super) fn format_millis(ms: u64) -> String {
     }
 }
 
-/// A column of a table.
 pub(super) struct Column {
     name: &'static str,
-    /// Its least width, so that the table does not jump when a word changes.
+    /// The column is at least this wide, so that a redrawn table does not jump when a value
+    /// changes.
     min_width: usize,
-    /// Whether it is left out of a narrow terminal: the highest number first; 0: never.
+    /// In a narrow terminal, the columns with the highest number are left out first. A column with
+    /// 0 is always shown.
     drop_priority: u8,
     is_number: bool,
 }
@@ -162,7 +160,7 @@ pub(super) const fn text_column(name: &'static str, min_width: usize, drop_prior
     Column { name, min_width, drop_priority, is_number: false }
 }
 
-/// A column whose values stand at its right side.
+/// A right-aligned column.
 pub(super) const fn number_column(
     name: &'static str,
     min_width: usize,
@@ -171,12 +169,12 @@ pub(super) const fn number_column(
     Column { name, min_width, drop_priority, is_number: true }
 }
 
-/// The columns that are shown: the place of each in a row, its width, and its description.
+/// The visible columns of a table: for each, its index in a row, its width, and its definition.
 pub(super) struct TableLayout(Vec<(usize, usize, &'static Column)>);
 
 impl TableLayout {
-    /// Columns for these rows, as many as `room` has space for. A column that may be left out is so too if it has no
-    /// values, such as the machines outside of Kubernetes.
+    /// Measures the rows and keeps as many columns as fit into `max_width`. An optional column is
+    /// also left out if all its cells are empty, such as the machine names outside Kubernetes.
     pub fn new(
         columns: &'static [Column],
         rows: &[impl AsRef<[String]>],
@@ -213,7 +211,7 @@ impl TableLayout {
             .saturating_sub(COLUMN_GAP)
     }
 
-    /// Makes the first column narrower if the table is too wide. Returns its width.
+    /// Makes the first column narrower if the table is too wide. Returns the width of that column.
     pub fn shrink_first_column(&mut self, max_width: usize) -> usize {
         let excess = self.width().saturating_sub(max_width);
         let Some((_, width, column)) = self.0.first_mut() else { return 0 };
@@ -221,12 +219,10 @@ impl TableLayout {
         *width
     }
 
-    /// The names of the columns.
     pub fn format_header(&self) -> String {
         self.join_cells(|_, column| column.name)
     }
 
-    /// A row.
     pub fn format_row(&self, cells: &[String]) -> String {
         self.join_cells(|index, _| cells.get(index).map_or("", String::as_str))
     }
@@ -240,7 +236,8 @@ impl TableLayout {
     }
 }
 
-/// One line that is rewritten on a terminal, or one line for each step in other outputs.
+/// Shows progress on standard error, so that standard output has only the result. On a terminal one
+/// line is overwritten; other outputs get one line for each step.
 pub(super) struct ProgressReporter {
     is_terminal: bool,
     started_at: Instant,
@@ -248,13 +245,13 @@ pub(super) struct ProgressReporter {
 }
 
 impl ProgressReporter {
-    /// Starts the clock.
     pub(super) fn new() -> ProgressReporter {
         let is_terminal = io::stderr().is_terminal();
         ProgressReporter { is_terminal, started_at: Instant::now(), last_step: String::new() }
     }
 
-    /// Shows a step. A step that was shown already is repeated on a terminal only, to update the time.
+    /// Shows a step with the elapsed time. The same step is repeated only on a terminal, to update
+    /// the time.
     pub(super) fn show_step(&mut self, description: &str) {
         let text = format_progress_line(description, self.started_at.elapsed());
         let output = match self.is_terminal {
@@ -263,7 +260,7 @@ impl ProgressReporter {
             false => format!("{text}\n"),
         };
         description.clone_into(&mut self.last_step);
-        // A closed standard error is ignored.
+        // A closed standard error must not end the command.
         let _ = io::stderr().write_all(output.as_bytes());
     }
 
@@ -273,26 +270,27 @@ impl ProgressReporter {
         self.show_step(&format!("{description} {size}"));
     }
 
-    /// Clears the line before other output.
+    /// Erases the progress line. Call this before printing anything else.
     pub(super) fn clear(&self) {
         if self.is_terminal && !self.last_step.is_empty() {
             let _ = io::stderr().write_all(b"\r\x1b[K");
         }
     }
 
-    /// Time since the start.
     pub(super) fn elapsed(&self) -> Duration {
         self.started_at.elapsed()
     }
 }
 
-/// The size to show: outside of a terminal each power of two once, from 1 MiB.
+/// Rounds a size so that a log gets few progress lines: without a terminal down to a power of two.
+/// Sizes below 1 MiB become 0.
 fn round_for_display(count: u64, is_terminal: bool) -> u64 {
     let rounded = if is_terminal || count == 0 { count } else { 1 << count.ilog2() };
     if rounded < 1 << 20 { 0 } else { rounded }
 }
 
-/// A line that is short enough not to wrap, so that it can be overwritten.
+/// Formats a step as a line that is too short to wrap, because a wrapped line cannot be
+/// overwritten.
 fn format_progress_line(description: &str, elapsed: Duration) -> String {
     let ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
     let text = format!("... {}: {}", format_millis(ms), sanitize(description));

@@ -1,4 +1,5 @@
-//! The two endpoints that `dev` prints: plain TCP, forwarded to any running node.
+//! The write and read endpoints of `dev`. Each forwards plain TCP from a fixed port to any running
+//! node, as a Kubernetes Service would.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -11,9 +12,10 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// A node on this machine that does not take a connection within this time is hung.
+/// A node on this machine that does not accept a connection within this time is hung, and the next
+/// node is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// More connections wait until others have ended.
+/// The limit on the connections of an endpoint. Further clients wait until a connection ends.
 const MAX_CONNECTIONS: usize = 1024;
 
 /// An endpoint that is bound and not yet served.
@@ -35,12 +37,13 @@ impl DevEndpoint {
         Ok(Self { listener, targets: EndpointTargets::default() })
     }
 
-    /// A handle to change where it leads to.
+    /// A handle through which the targets can be changed while the endpoint is served.
     pub fn targets(&self) -> EndpointTargets {
         self.targets.clone()
     }
 
-    /// Serves for ever. A client is closed if no target takes it.
+    /// Forwards clients to the targets in turn, forever. A client is disconnected if no target
+    /// accepts the connection.
     ///
     /// # Errors
     ///
@@ -52,7 +55,8 @@ impl DevEndpoint {
         loop {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return Ok(()) };
             let Ok((client, _)) = listener.accept().await else {
-                // There is no free descriptor until a client disconnects.
+                // Probably no file descriptor is free. Retrying at once would spin until a client
+                // disconnects.
                 tokio::time::sleep(CONNECT_TIMEOUT).await;
                 continue;
             };
@@ -70,12 +74,12 @@ impl DevEndpoint {
     }
 }
 
-/// The addresses behind an endpoint, tried in turn. They change while it runs.
+/// The addresses to which an endpoint forwards. The console updates them as nodes stop and start.
 #[derive(Clone, Debug, Default)]
 pub(super) struct EndpointTargets(Arc<Mutex<Vec<SocketAddr>>>);
 
 impl EndpointTargets {
-    /// Replaces them; connections that are open stay.
+    /// Replaces the targets. Open connections are not affected.
     pub fn set(&self, targets: Vec<SocketAddr>) {
         *lock(&self.0) = targets;
     }

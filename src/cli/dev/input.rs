@@ -1,4 +1,5 @@
-//! The commands of `dev`: single keys on a terminal, lines otherwise.
+//! The input of `dev`: reads keys from a terminal, or lines from a pipe, and converts them to
+//! commands.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::sync::mpsc::Sender;
@@ -8,24 +9,26 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use super::nodes::NodePart;
 
-/// The commands on a terminal.
+/// The help for a terminal, where commands are keys.
 pub(super) const KEYS_HELP: [&str; 2] = [
     "keys: k1 kill or revive node 1; r1 only its Redis, h1 only its sidecar;",
     "      f1 freeze or thaw it; s1 SIGTERM to its sidecar; qq quit",
 ];
 
-/// The commands on standard input if it is not a terminal.
+/// The help for other input, where commands are lines.
 pub(super) const COMMANDS_HELP: &str =
     "commands: kill|revive|freeze|thaw|stop [redis|hive] N; quit";
-/// A digit alone does nothing, so that no single key ends a node.
+/// Shown for a digit without a letter, which does nothing so that no single key can kill a node.
 const MISSING_LETTER_HINT: &str = "press a letter first: k1 kills or revives node 1";
-/// Quitting ends all nodes.
+/// Shown for the first `q`: quitting needs a second one, because it destroys all data.
 const CONFIRM_QUIT_HINT: &str = "press q again to end all nodes: their data is lost";
-/// The bytes of one key arrive within this time.
+/// The bytes of one escape sequence arrive within this time. Later bytes are a new key.
 const KEY_SEQUENCE_TIMEOUT: Duration = Duration::from_millis(100);
-/// More characters at once were not typed but pasted, and are ignored.
+/// More characters than this in one read were pasted, not typed. They are ignored, because pasted
+/// text could contain commands.
 const MAX_TYPED_AT_ONCE: usize = 4;
 
+/// What wakes the console: input, or a signal to stop.
 pub(super) enum DevEvent {
     Key(char),
     Line(String),
@@ -81,36 +84,29 @@ impl Drop for RawModeGuard {
     }
 }
 
-/// A command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DevCommand {
-    /// Act on one node.
     Node {
-        /// What to do.
         action: NodeAction,
-        /// On which of its processes.
         part: NodePart,
-        /// The node.
+        /// The number of the node, which is the last byte of its address.
         host: u8,
     },
-    /// Show the commands.
     Help,
-    /// Show this, because the key alone does nothing.
+    /// Show this hint, because the key alone does nothing.
     Hint(&'static str),
-    /// End everything.
     Quit,
 }
 
-/// What to do with a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeAction {
     /// SIGKILL.
     Kill,
-    /// Start again, empty.
+    /// Start the processes that are not running. Redis starts empty.
     Restart,
-    /// Kill what lives, or revive what does not.
+    /// `Kill` if the processes are running, otherwise `Restart`.
     ToggleRunning,
-    /// SIGSTOP what runs, or SIGCONT what was stopped.
+    /// `Thaw` if a process is frozen, otherwise `Freeze`.
     ToggleFreeze,
     /// SIGSTOP.
     Freeze,
@@ -120,7 +116,7 @@ pub(super) enum NodeAction {
     Stop,
 }
 
-/// Reads keys one by one: a letter, then the number of the node.
+/// Builds commands from keys: a letter, then the number of the node.
 #[derive(Debug, Default)]
 pub(super) struct KeyCommandParser {
     pending_letter: Option<char>,
@@ -182,7 +178,8 @@ pub(super) fn parse_command_line(line: &str) -> Option<DevCommand> {
     Some(DevCommand::Node { action, part, host: host.parse().ok()? })
 }
 
-/// Returns the keys that are characters, and ignores all others.
+/// Extracts the typed characters from the bytes of a terminal. Delete, arrow and function keys send
+/// escape sequences with digits and letters in them, which must not be taken for commands.
 #[derive(Debug, Default)]
 struct KeyDecoder {
     state: EscapeState,
@@ -196,7 +193,7 @@ impl KeyDecoder {
         let is_new_input =
             self.last_input_at.replace(now).is_none_or(|last| now - last > KEY_SEQUENCE_TIMEOUT);
         if is_new_input {
-            // An ESC alone is the key Esc.
+            // After a pause, an unfinished sequence was just the Esc key, and a paste has ended.
             (self.state, self.pasting) = (EscapeState::Plain, false);
         }
         let typed: Vec<char> = bytes
@@ -208,7 +205,8 @@ impl KeyDecoder {
         if self.pasting { Vec::new() } else { typed }
     }
 
-    /// Whether this byte is outside escape sequences.
+    /// Advances the state by one byte, and returns whether that byte is outside any escape
+    /// sequence.
     fn advance(&mut self, byte: u8) -> bool {
         let previous = self.state;
         self.state = match (previous, byte) {
@@ -239,7 +237,7 @@ impl KeyDecoder {
 /// The position within an escape sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum EscapeState {
-    /// Outside.
+    /// Not in an escape sequence.
     #[default]
     Plain,
     /// After ESC; the next byte gives the kind of the sequence.
@@ -248,7 +246,7 @@ enum EscapeState {
     Csi { at_start: bool },
     /// After `ESC O`: one letter follows, possibly after digits.
     Ss3,
-    /// In a text for programs, which ends with BEL or `ESC \`.
+    /// In a control string, such as a terminal's reply to a query, which ends with BEL or `ESC \`.
     ControlString { after_escape: bool },
 }
 
@@ -282,7 +280,7 @@ mod tests {
         );
         assert_eq!(parse_keys("qq"), [DevCommand::Hint(CONFIRM_QUIT_HINT), DevCommand::Quit]);
         assert_eq!(parse_keys("\u{4}"), [DevCommand::Quit]);
-        // A letter is forgotten after any other key; noise is nothing.
+        // Any other key cancels a pending letter, and unknown keys do nothing.
         assert_eq!(parse_keys("kx2"), [DevCommand::Hint(MISSING_LETTER_HINT)]);
         assert_eq!(parse_keys("x0\u{1b}[A\u{fffd}"), []);
     }
@@ -348,7 +346,8 @@ mod tests {
         for (name, bytes) in SPECIAL_KEYS {
             let mut decoder = KeyDecoder::default();
             assert_eq!(decode_to_string(&mut decoder, bytes.as_bytes(), now), "", "{name}");
-            // A slow line brings them byte by byte, and what is typed then counts.
+            // Over a slow connection the sequences arrive byte by byte. A key typed after them
+            // still counts.
             for byte in bytes.as_bytes() {
                 assert_eq!(decode_to_string(&mut decoder, &[*byte], now), "", "{name}");
             }
@@ -368,7 +367,11 @@ mod tests {
     fn a_paste_is_not_typed() {
         let (mut decoder, now) = (KeyDecoder::default(), Instant::now());
         assert_eq!(decode_to_string(&mut decoder, b"redis-cli -p 17000 SET key 1\n", now), "");
-        assert_eq!(decode_to_string(&mut decoder, b"23", now), "", "its end comes a little later");
+        assert_eq!(
+            decode_to_string(&mut decoder, b"23", now),
+            "",
+            "the end of the paste arrives in a later read"
+        );
         assert_eq!(decode_to_string(&mut decoder, b"3", now + 2 * KEY_SEQUENCE_TIMEOUT), "3");
     }
 }

@@ -1,4 +1,8 @@
-//! `redis-hive dev`: a whole hive on this machine, for demonstrations and tests.
+//! `redis-hive dev`: a whole hive on this machine, to try it out.
+//!
+//! This file starts the nodes and runs the console: one thread owns the nodes, executes the user's
+//! commands and redraws the table. Tests and benchmarks start their nodes with [`nodes`] and
+//! [`process`] too.
 
 mod endpoint;
 mod input;
@@ -29,9 +33,9 @@ use super::node_api;
 
 /// Number of networks (127.0.0, 127.0.1, ...) to try if addresses are already in use.
 const MAX_NETWORK_ATTEMPTS: u8 = 20;
-/// Interval between two status requests to a node, and between two tables.
+/// The interval between two status requests to a node, and between two redraws.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout of a status request.
+/// Short, so that the table soon shows that a node has stopped answering.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Runs `dev` until the user quits. Returns the exit codes described in `redis-hive --help`.
@@ -72,7 +76,7 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
         hive.start(host).map_err(|error| (EXIT_FAILED, format!("node {host}: {error}")))?;
     }
     match run_console(&mut hive, write_endpoint, read_endpoint, port) {
-        // The reader of the output is gone: a normal end.
+        // A closed output, as in `redis-hive dev | head`, is a normal end.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err((EXIT_FAILED, error.to_string()))
         }
@@ -80,7 +84,7 @@ fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
     }
 }
 
-/// Prepares nodes on the first free network, which is 127.0.0 if nothing listens there.
+/// Reserves the first loopback network on which the nodes' ports are free, starting with 127.0.0.
 fn reserve_local_hive(options: &LocalHiveOptions, nodes: u8) -> io::Result<LocalHive> {
     let try_network = |third_octet: u8| {
         let network = Some([127, 0, third_octet]);
@@ -190,7 +194,8 @@ fn apply_node_action(hive: &mut LocalHive, action: NodeAction, part: NodePart, h
         NodeAction::Restart => ("started, empty,", hive.restart(host, part)),
         NodeAction::Freeze => ("frozen", hive.freeze(host, part)),
         NodeAction::Thaw => ("thawed", hive.thaw(host, part)),
-        // The table shows when it has stopped. Waiting here would block everything else.
+        // Do not wait for the process to end, which would block the console. The table shows when
+        // it has.
         _ => ("sent SIGTERM", hive.stop(host, part, Duration::ZERO).map(|_| ())),
     };
     let subject = match part {
@@ -223,7 +228,8 @@ fn write_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
     rows.iter().filter(is_running).map(|r| (r.ip, PROXY_PORT).into()).collect()
 }
 
-/// The nodes with a copy in sync, or all living nodes if none reports one.
+/// The Redis servers whose copy is in sync, or all running Redis servers if no node reports such a
+/// copy.
 fn read_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
     let is_in_sync =
         |r: &DevNodeState| r.status.as_ref().is_some_and(|status| status.redis.current);
@@ -237,7 +243,8 @@ fn read_targets(rows: &[DevNodeState]) -> Vec<SocketAddr> {
     if in_sync.is_empty() { pick(true) } else { in_sync }
 }
 
-/// Serves the two endpoints, receives signals and polls the status of all nodes, on one thread.
+/// Starts the thread that serves the two endpoints, receives signals and polls the status of all
+/// nodes.
 fn spawn_endpoints(
     write: DevEndpoint,
     read: DevEndpoint,
@@ -273,7 +280,7 @@ fn spawn_endpoints(
     Ok(statuses)
 }
 
-/// Polls the status of one node.
+/// Keeps `statuses[index]` up to date with the status of the node at `addr`.
 async fn poll_node_status(addr: SocketAddr, index: usize, statuses: SharedStatuses) {
     loop {
         let status =

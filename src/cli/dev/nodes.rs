@@ -1,7 +1,8 @@
-//! Nodes on this machine, with real Redis servers and sidecars. Each node has its own loopback
-//! address and uses the default ports.
+//! Starts, stops and freezes nodes on this machine, with real Redis servers and sidecars. Each node
+//! has its own loopback address and uses the default ports. A node is identified by its `host`: the
+//! last byte of its address.
 //!
-//! All functions block. `dev` and the tests with real servers call them from ordinary threads.
+//! All functions block. `dev`, the tests and the benchmarks call them from ordinary threads.
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -13,18 +14,16 @@ use std::{fs, io};
 
 use super::process::ChildProcess;
 
-/// The local Redis of every node.
 pub const REDIS_PORT: u16 = 6379;
-/// The write endpoint of every sidecar.
+/// The port of the write endpoint.
 pub const PROXY_PORT: u16 = 6380;
-/// The read endpoint of every sidecar.
+/// The port of the read endpoint.
 pub const READ_PORT: u16 = 6381;
-/// The peer protocol of every sidecar.
 pub const PEER_PORT: u16 = 6390;
-/// HTTP of every sidecar.
 pub const HTTP_PORT: u16 = 6391;
 
-/// The flags with which every Redis starts, so that it does not start as a master.
+/// The flags with which every Redis starts. They make it a replica of an address where nothing
+/// listens, so that an empty Redis never starts as a master, and they switch persistence off.
 pub const BOOT_FENCE: [&str; 17] = [
     "--replicaof",
     "127.0.0.1",
@@ -45,7 +44,7 @@ pub const BOOT_FENCE: [&str; 17] = [
     "yes",
 ];
 
-/// The settings of a test setup. Start from [`LocalHiveOptions::new`].
+/// The settings of a [`LocalHive`].
 #[derive(Clone)]
 pub struct LocalHiveOptions {
     /// The `redis-hive` program, for sidecars and for `dev --guard`.
@@ -55,22 +54,23 @@ pub struct LocalHiveOptions {
     /// The first three bytes of all addresses, or `None` for a free network in 127.0.0.0/8, in
     /// which the addresses 1 to 3 are known to be free.
     pub network: Option<[u8; 3]>,
-    /// More arguments for every sidecar.
+    /// Additional arguments for every sidecar.
     pub sidecar_args: Vec<String>,
-    /// More arguments for every Redis.
+    /// Additional arguments for every Redis.
     pub redis_args: Vec<String>,
 }
 
 impl LocalHiveOptions {
-    /// A free network, and no more arguments.
+    /// Options with a random free network and no additional arguments.
     #[must_use]
     pub fn new(exe: PathBuf, redis_server: PathBuf) -> Self {
         Self { exe, redis_server, network: None, sidecar_args: Vec::new(), redis_args: Vec::new() }
     }
 }
 
-/// All nodes of a test setup. Dropping it kills every process and deletes every file. The thread
-/// that starts the nodes must live as long as they do (see [`ChildProcess::start`]).
+/// The nodes of a hive on this machine. Dropping this value kills every process and deletes every
+/// file. The thread that starts the nodes must live as long as they do (see
+/// [`ChildProcess::start`]).
 pub struct LocalHive {
     options: LocalHiveOptions,
     network: LoopbackNetwork,
@@ -79,7 +79,7 @@ pub struct LocalHive {
 }
 
 impl LocalHive {
-    /// Prepares a setup without nodes.
+    /// Reserves the network and creates the directory. No node is started yet.
     ///
     /// # Errors
     ///
@@ -93,19 +93,18 @@ impl LocalHive {
         Ok(Self { options, network, dir, nodes: Vec::new() })
     }
 
-    /// The directory with all files.
+    /// The temporary directory with the logs and data of all nodes.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir.path
     }
 
-    /// The settings.
     #[must_use]
     pub fn options(&self) -> &LocalHiveOptions {
         &self.options
     }
 
-    /// The settings of processes that start from now on.
+    /// Changes to the options only affect processes that start afterwards.
     pub fn options_mut(&mut self) -> &mut LocalHiveOptions {
         &mut self.options
     }
@@ -116,7 +115,6 @@ impl LocalHive {
         self.options.sidecar_args.extend(peers);
     }
 
-    /// The address with this last byte.
     #[must_use]
     pub fn ip(&self, host: u8) -> Ipv4Addr {
         self.network.ip(host)
@@ -128,12 +126,11 @@ impl LocalHive {
         &self.nodes
     }
 
-    /// All nodes, for changes.
     pub fn nodes_mut(&mut self) -> &mut [LocalNode] {
         &mut self.nodes
     }
 
-    /// The node with this last byte.
+    /// Finds a node by the last byte of its address.
     ///
     /// # Errors
     ///
@@ -200,7 +197,7 @@ impl LocalHive {
         Ok(())
     }
 
-    /// Sends SIGKILL and waits for the end.
+    /// Sends SIGKILL and waits for the processes to end.
     ///
     /// # Errors
     ///
@@ -215,9 +212,9 @@ impl LocalHive {
         Ok(())
     }
 
-    /// Sends SIGTERM, and waits at most `limit` for the end. Returns `Ok(false)` if something is
-    /// still running. With both, Redis receives its signal after the sidecar has ended, as in a
-    /// pod.
+    /// Sends SIGTERM, and waits at most `timeout` for each process to end. Returns `Ok(false)` if
+    /// one is still running. With [`NodePart::Both`], Redis receives its signal after the sidecar
+    /// has ended, as in a pod.
     ///
     /// # Errors
     ///
@@ -238,7 +235,7 @@ impl LocalHive {
         Ok(true)
     }
 
-    /// SIGSTOP.
+    /// Suspends the processes with SIGSTOP. Their sockets stay open, as on a machine that hangs.
     ///
     /// # Errors
     ///
@@ -248,7 +245,7 @@ impl LocalHive {
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes suspended processes with SIGCONT.
     ///
     /// # Errors
     ///
@@ -272,7 +269,7 @@ impl LocalHive {
 
 impl Drop for LocalHive {
     fn drop(&mut self) {
-        // All at the same time, so that no remaining node starts an election.
+        // Suspend all processes before any is killed, so that no remaining node starts an election.
         for node in &mut self.nodes {
             node.processes(NodePart::Both).for_each(ChildProcess::freeze);
         }
@@ -280,7 +277,7 @@ impl Drop for LocalHive {
     }
 }
 
-/// A node: the last byte of its address and its two processes.
+/// A node of a [`LocalHive`]: a Redis and a sidecar at one loopback address.
 #[derive(Debug)]
 pub struct LocalNode {
     host: u8,
@@ -293,19 +290,16 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    /// The last byte of its address.
     #[must_use]
     pub fn host(&self) -> u8 {
         self.host
     }
 
-    /// Its address.
     #[must_use]
     pub fn ip(&self) -> Ipv4Addr {
         self.ip
     }
 
-    /// A port of it.
     #[must_use]
     pub fn addr(&self, port: u16) -> SocketAddr {
         SocketAddr::from((self.ip, port))
@@ -339,13 +333,13 @@ impl LocalNode {
             .collect()
     }
 
-    /// The log file of the sidecar, for all its starts.
+    /// The log file of the sidecar. Every restart appends to it.
     #[must_use]
     pub fn sidecar_log(&self) -> PathBuf {
         self.dir.join("hive.log")
     }
 
-    /// The log file of Redis, for all its starts.
+    /// The log file of Redis. Every restart appends to it.
     #[must_use]
     pub fn redis_log(&self) -> PathBuf {
         self.dir.join("redis.log")
@@ -362,11 +356,8 @@ impl LocalNode {
 /// Selects processes of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodePart {
-    /// The Redis server.
     Redis,
-    /// The sidecar.
     Sidecar,
-    /// Both.
     Both,
 }
 
@@ -384,7 +375,7 @@ impl NodePart {
 ///
 /// # Errors
 ///
-/// A sentence that says how to install one.
+/// Neither is found. The message says how to install one.
 pub fn find_redis_server() -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     ["redis-server", "valkey-server"]
@@ -407,7 +398,8 @@ fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Chil
     let mut push = |key: &str, value: &str| args.extend([key.into(), value.into()]);
     push("--port", &REDIS_PORT.to_string());
     push("--bind", &node.ip.to_string());
-    // All loopback connections come from 127.0.0.1, so the master cannot see this address itself.
+    // All loopback connections come from 127.0.0.1, so the master would list every replica under
+    // that address.
     push("--replica-announce-ip", &node.ip.to_string());
     push("--protected-mode", "no");
     push("--dir", &data_dir.to_string_lossy());
@@ -416,7 +408,8 @@ fn launch_redis(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Chil
     ChildProcess::start(&options.exe, &options.redis_server, args, node.redis_log())
 }
 
-/// Starts a node's sidecar.
+/// Starts the sidecar of a node. A `--redis` among the additional arguments replaces the default,
+/// because clap rejects a repeated flag.
 fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<ChildProcess> {
     let mut args = base_sidecar_args(node.ip);
     let extra_args = || options.sidecar_args.iter().chain(&node.sidecar_args);
@@ -429,7 +422,7 @@ fn launch_sidecar(options: &LocalHiveOptions, node: &LocalNode) -> io::Result<Ch
     ChildProcess::start(&options.exe, &options.exe, args, node.sidecar_log())
 }
 
-/// The arguments of a sidecar at `ip`, except how it finds the others.
+/// The arguments of a sidecar at `ip`, without `--service` or `--peer`.
 #[must_use]
 pub fn base_sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
     let mut args: Vec<OsString> = vec!["run".into()];
@@ -440,7 +433,7 @@ pub fn base_sidecar_args(ip: Ipv4Addr) -> Vec<OsString> {
     args
 }
 
-/// Whether all ports of a node are free at this address.
+/// Checks that all ports of a node are free at this address.
 ///
 /// # Errors
 ///
@@ -454,13 +447,13 @@ pub(super) fn ensure_ports_free(ip: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
-/// A network that is reserved while this value exists: the ports of its first addresses are free,
-/// and no other test setup can reserve it.
+/// A loopback network that is reserved while this value exists, so that tests that run in parallel
+/// never share addresses.
 #[derive(Debug)]
 struct LoopbackNetwork {
     prefix: [u8; 3],
-    /// Two processes that start at the same time both see free ports, but only one can open this
-    /// socket.
+    /// The lock: two processes that start together both see free TCP ports, but only one can bind
+    /// this socket.
     _reservation: UdpSocket,
 }
 
@@ -478,7 +471,7 @@ impl LoopbackNetwork {
         let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
         for _ in 0..50 {
             let [b, c, ..] = random_u64().to_be_bytes();
-            // Other servers of the user listen in 127.0.*.
+            // Avoid 127.0.*, where the user's own servers listen.
             match Self::reserve([127, b.max(1), c], 3) {
                 Ok(network) => return Ok(network),
                 Err(error) => last_error = error,
@@ -487,7 +480,6 @@ impl LoopbackNetwork {
         Err(last_error)
     }
 
-    /// The address with this last byte.
     fn ip(&self, host: u8) -> Ipv4Addr {
         let [a, b, c] = self.prefix;
         Ipv4Addr::new(a, b, c, host)
@@ -519,7 +511,7 @@ fn create_private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).recursive(true).create(path)
 }
 
-/// Unpredictable enough for a directory name; the keys of a hash map come from the kernel.
+/// A random number without a further dependency: the keys of `RandomState` come from the kernel.
 fn random_u64() -> u64 {
     std::hash::RandomState::new().build_hasher().finish()
 }

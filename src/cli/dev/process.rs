@@ -1,4 +1,5 @@
-//! A child process that cannot outlive its parent.
+//! Child processes that cannot outlive their parent, so that a killed `dev` or test leaves no
+//! servers behind.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -27,7 +28,8 @@ impl ChildProcess {
     /// Starts `program` with `args` through `exe dev --guard`. The output is appended to `log`. The
     /// process does not inherit `POD_IP` and variables that start with `HIVE_`.
     ///
-    /// The calling thread must live as long as the process should.
+    /// The calling thread must live as long as the process should: the kernel kills the process
+    /// when that thread ends.
     ///
     /// # Errors
     ///
@@ -52,28 +54,27 @@ impl ChildProcess {
         Ok(Self { child: command.spawn()?, log, frozen: false })
     }
 
-    /// Its process id.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// The file with its output.
+    /// The file to which the process writes its output.
     #[must_use]
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// Whether it was suspended with SIGSTOP.
+    /// Whether the process is suspended by [`ChildProcess::freeze`].
     #[must_use]
     pub fn is_frozen(&self) -> bool {
         self.frozen
     }
 
-    /// Its exit status, or `None` while it runs.
+    /// The exit status, or `None` while the process runs.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        // An error means that its status was already read elsewhere: it has ended, and its status
-        // is unknown.
+        // An error means that the process was already reaped elsewhere: it has ended, with an
+        // unknown status.
         self.child.try_wait().unwrap_or_else(|_| Some(ExitStatus::from_raw(0)))
     }
 
@@ -87,7 +88,7 @@ impl ChildProcess {
         }
     }
 
-    /// SIGTERM; returns at once.
+    /// Sends SIGTERM, without waiting for the process to end.
     pub fn terminate(&mut self) {
         self.send_signal(Signal::TERM);
     }
@@ -98,13 +99,13 @@ impl ChildProcess {
         self.frozen = true;
     }
 
-    /// SIGCONT.
+    /// Resumes a suspended process with SIGCONT.
     pub fn thaw(&mut self) {
         self.send_signal(Signal::CONT);
         self.frozen = false;
     }
 
-    /// Waits at most `limit` for the end. Returns `None` if it is still running.
+    /// Waits at most `timeout` for the process to end. Returns `None` if it is still running.
     pub fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -138,7 +139,7 @@ pub(super) fn exec_guarded(parent: u32, command: &[std::ffi::OsString]) -> io::E
     if let Err(error) = rustix::process::set_parent_process_death_signal(Some(Signal::KILL)) {
         return error.into();
     }
-    // The parent may have ended before the previous line; then there will be no signal.
+    // If the parent ended before the death signal was set, the kernel will never send it.
     let current_parent =
         rustix::process::getppid().map(|pid| pid.as_raw_nonzero().get().unsigned_abs());
     if current_parent != Some(parent) {

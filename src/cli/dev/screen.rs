@@ -1,4 +1,5 @@
-//! Formats the state of the nodes: a table for a terminal, otherwise a line for each change.
+//! The output of `dev`: a table of the nodes that is redrawn on a terminal, otherwise a line for
+//! each change.
 
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
@@ -24,23 +25,20 @@ const DEV_COLUMNS: [Column; 9] = [
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct DevNodeState {
-    /// The last byte of its address, which is also its name.
+    /// The number of the node, which is the last byte of its address.
     pub host: u8,
-    /// Its address.
     pub ip: Ipv4Addr,
-    /// Whether its Redis is running.
     pub redis_running: bool,
-    /// Whether its sidecar is running.
     pub sidecar_running: bool,
-    /// Whether one of them is suspended.
+    /// Whether Redis or the sidecar is suspended with SIGSTOP.
     pub frozen: bool,
-    /// The ids of its running processes.
     pub pids: Vec<u32>,
     /// The latest answer to `/status`; `None` if there was none.
     pub status: Option<Status>,
 }
 
-/// The output: a table that is redrawn on a terminal, otherwise a line for each change.
+/// Writes to standard output, and remembers what it wrote last, to overwrite the table or to print
+/// only changes.
 pub(super) struct DevScreen {
     is_terminal: bool,
     /// Number of lines of the last table, which the next one overwrites.
@@ -130,7 +128,7 @@ pub(super) fn banner_lines(hive: &LocalHive, port: u16) -> Vec<String> {
     lines
 }
 
-/// The lines of the table, without line ends, at most `room` characters wide.
+/// The lines of the table, without line ends, at most `max_width` characters wide.
 fn render_dev_table(rows: &[DevNodeState], max_width: usize) -> Vec<String> {
     let cells: Vec<[String; 9]> = rows.iter().map(row_cells).collect();
     let layout = TableLayout::new(&DEV_COLUMNS, &cells, max_width);
@@ -142,7 +140,8 @@ fn render_dev_table(rows: &[DevNodeState], max_width: usize) -> Vec<String> {
         .collect()
 }
 
-/// The values whose change is worth a line: roles and which nodes are running, but not offsets.
+/// The line about a node for outputs other than a terminal. It is printed whenever it changes, so
+/// it omits offsets, which change with every write.
 fn summary_line(row: &DevNodeState) -> String {
     let cells = row_cells(row);
     let [node, address, sidecar, epoch, redis, _, _, master, _] = &cells;
@@ -249,7 +248,8 @@ mod tests {
         }
     }
 
-    /// What is longer than the terminal is written over its last column.
+    /// Wrapping is switched off, so the end of a line that is too long would overwrite the last
+    /// column.
     #[test]
     fn the_table_fits_the_terminal() {
         let mut status = follower_status();
@@ -273,7 +273,7 @@ mod tests {
         }
     }
 
-    /// An old answer of a sidecar that is gone or frozen must not look like news.
+    /// The last status of a sidecar that is dead or frozen must not be shown as current.
     #[test]
     fn an_unresponsive_node_does_not_show_its_old_status() {
         let mut gone = node_state(Some(follower_status()));

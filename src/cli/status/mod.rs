@@ -1,4 +1,5 @@
-//! `redis-hive status`: the state of the hive for people and programs, once or repeatedly.
+//! `redis-hive status`: fetches the status of a node and prints it as text or JSON, once or, with
+//! `--watch`, every second. `page` formats the text.
 
 mod page;
 use std::io::{self, IsTerminal, Write};
@@ -20,7 +21,8 @@ use super::terminal::{
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Asks and prints, once or until interrupted.
+/// Prints the status. Without `--watch`, the command fails if the hive has a problem, so that
+/// scripts can test the exit code.
 pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
     if args.watch {
         return watch_status(&args).await;
@@ -39,31 +41,31 @@ pub(super) async fn run(args: StatusArgs) -> Result<(), CommandError> {
         Some(cause) if args.json => {
             Err((EXIT_FAILED, format!("degraded: {}", sanitize(&cause.text))))
         }
-        // The text has all problems.
+        // The error has no message, because the page already lists the problems.
         Some(_) => Err((EXIT_FAILED, String::new())),
     }
 }
 
-/// An answer.
 struct StatusResponse {
     status: Status,
-    /// The answer, unchanged.
+    /// The JSON as the node sent it, for `--json`: it may have fields that this version does not
+    /// know.
     body: String,
 }
 
-/// Asks for the status. The error is a sentence that names the address.
+/// Fetches the status. The error is a sentence that names the address.
 async fn request_status(addr: &str) -> Result<StatusResponse, String> {
     let response = node_api::get(addr, "/status", None).await?;
     Ok(StatusResponse { status: node_api::parse_json(addr, &response)?, body: response.body })
 }
 
-/// The width of the terminal; pipes get the width that every terminal has.
+/// The width of the terminal, or [`DEFAULT_WIDTH`] for a pipe.
 fn output_width() -> usize {
     if io::stdout().is_terminal() { terminal_size().0 } else { DEFAULT_WIDTH }
 }
 
-/// Asks once a second until it is interrupted or the output is closed. While no node answers, the last table stays
-/// visible.
+/// Prints the status once a second, until a signal arrives or the output is closed. While no node
+/// answers, the last page stays visible.
 async fn watch_status(args: &StatusArgs) -> Result<(), CommandError> {
     let listen_for = |kind| signal(kind).map_err(|error| (EXIT_FAILED, error.to_string()));
     let mut interrupt = listen_for(SignalKind::interrupt())?;
@@ -88,14 +90,15 @@ async fn watch_status(args: &StatusArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The node that is asked, and the nodes that can take its place.
+/// Polls one node, and switches to one of its peers if that node stops answering.
 struct StatusPoller {
     current: String,
     fallbacks: Vec<SocketAddr>,
 }
 
 impl StatusPoller {
-    /// Asks the node, or if it does not answer, the first of the others that does.
+    /// Fetches the status from the current node. If that fails, asks all its peers at once and
+    /// continues with the first that answers.
     async fn poll(&mut self) -> Result<StatusResponse, String> {
         let reason = match request_status(&self.current).await {
             Ok(response) => {
@@ -121,10 +124,10 @@ impl StatusPoller {
 }
 
 struct WatchScreen {
-    /// The output is a terminal, on which the table is redrawn.
+    /// True on a terminal, where the page is redrawn. Other outputs get one page after another.
     redraws: bool,
     detail: DetailLevel,
-    /// The last table.
+    /// The last page from a node, which is shown while no node answers.
     last_page: Vec<StyledLine>,
 }
 
@@ -158,16 +161,16 @@ impl WatchScreen {
         out.flush()
     }
 
-    /// Moves the prompt of the shell below the table.
+    /// Moves the cursor below the page, for the prompt of the shell.
     fn finish(&self) {
         if self.redraws {
-            // A closed output is no error here.
+            // The command is ending anyway, so a closed output is ignored.
             let _ = writeln!(io::stdout());
         }
     }
 }
 
-/// The page while the node does not answer.
+/// The page while no node answers: the reason, and the last known state in faint text.
 fn unreachable_page(reason: &str, last_page: &[StyledLine]) -> Vec<StyledLine> {
     let reason = format!("! {}; retrying every second", sanitize(reason));
     let mut page: Vec<StyledLine> =
@@ -179,7 +182,8 @@ fn unreachable_page(reason: &str, last_page: &[StyledLine]) -> Vec<StyledLine> {
     page
 }
 
-/// Overwrites the previous table. Lines are not wrapped, and lines below the end of the terminal are left out.
+/// Formats a page that overwrites the previous one. Lines are not wrapped and surplus lines are
+/// left out, because scrolling would break the next redraw.
 fn format_redraw(page: &[StyledLine], rows: usize) -> String {
     let max_lines = rows.max(2) - 1;
     let mut text = "\x1b[?7l\x1b[H".to_owned();
@@ -199,7 +203,7 @@ fn format_redraw(page: &[StyledLine], rows: usize) -> String {
     text
 }
 
-/// A block behind the others, with its time.
+/// Formats a page for a file or pipe, headed by its time.
 fn format_block(page: &[StyledLine], timestamp: &str) -> String {
     let lines = page.iter().map(|(_, line)| format!("{line}\n"));
     format!("-- {timestamp}\n{}\n", lines.collect::<String>())

@@ -1,4 +1,8 @@
-//! A status as a page: problems first, then all nodes by address, then the details of the node that answered.
+//! Formats a status as text.
+//!
+//! A healthy hive takes four lines by default. Otherwise the page has the problems, each cause with
+//! its consequences and advice, then the table of all nodes, and with `--all` the details of the
+//! node that answered.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,19 +19,19 @@ use crate::cli::terminal::{
     text_column, truncate_line, wrap, wrap_with_label,
 };
 
-/// Number of transitions shown.
+/// The details show only this many of the newest journal entries.
 const MAX_SHOWN_TRANSITIONS: usize = 5;
-/// Column of the values in the details.
+/// The column at which the values begin in the details of a node.
 const DETAILS_INDENT: usize = 8;
-/// Column of the values.
+/// The column at which the values begin in the four-line summary.
 const BRIEF_INDENT: usize = 10;
-/// Maximum number of causes shown; `--json` has all.
+/// Further causes are only counted, so that the table of nodes stays visible. `--json` has all.
 const MAX_CAUSES: usize = 8;
 /// Maximum number of consequences shown for each cause.
 const MAX_CONSEQUENCES: usize = 4;
 /// Advice for a node of an older version, which sends none.
 const FALLBACK_ADVICE: &str = "see docs/operations.md, problems that `status` reports";
-/// Columns before the first cell, for the mark of the leader.
+/// The width of the `* ` that marks the leader's row.
 const LEADER_MARK_WIDTH: usize = 2;
 
 const NODE_COLUMNS: [Column; 8] = [
@@ -41,20 +45,18 @@ const NODE_COLUMNS: [Column; 8] = [
     number_column("LAG", 9, 0),
 ];
 
-/// The kinds of entries that begin an epoch.
+/// The kinds of journal entries that begin an epoch.
 const LEADER_CHANGE_KINDS: [&str; 4] = ["failover", "switchover", "leads", "follows"];
 
-/// A line and how it is shown.
 pub(super) type StyledLine = (TextStyle, String);
 
-/// How much is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DetailLevel {
-    /// Four lines, or the problems with all nodes.
+    /// Four lines if the hive is healthy, otherwise as `Nodes`.
     Brief,
-    /// Problems and all nodes.
+    /// The problems and the table of all nodes.
     Nodes,
-    /// The details of one node too.
+    /// As `Nodes`, followed by the details of the node that answered.
     All,
 }
 
@@ -100,7 +102,7 @@ fn header_lines(status: &Status, problems: usize, width: usize) -> [StyledLine; 
     ]
 }
 
-/// The name of the hive, and how it is.
+/// The name of the hive, followed by `healthy` or the number of problems.
 fn health_line(status: &Status, problems: usize, width: usize) -> String {
     let health = match problems {
         0 => "healthy".to_owned(),
@@ -117,7 +119,7 @@ fn health_line(status: &Status, problems: usize, width: usize) -> String {
     format!("{name}: {health}")
 }
 
-/// Shortens a text to `room` characters by leaving out its middle.
+/// Shortens a text to `max_width` characters by leaving out its middle.
 fn truncate_middle(text: &str, max_width: usize) -> String {
     let chars: Vec<char> = text.chars().collect();
     let (head_len, tail_len) =
@@ -130,12 +132,13 @@ fn plain_line(text: impl Into<String>) -> StyledLine {
     (TextStyle::Plain, text.into())
 }
 
-/// Health, master, replicas, clients, and the first site of a standby site.
+/// The summary of a healthy hive: health, master, replicas and clients. A standby site has a fifth
+/// line about the first site.
 fn brief_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     let labelled_line = |name: &str, parts: &[String]| {
         let mut text = format!("{name:BRIEF_INDENT$}");
         for (index, part) in parts.iter().enumerate() {
-            // The first part is the answer; the others are left out of a narrow terminal.
+            // The first part is always shown; the others only as far as they fit the terminal.
             if index > 0 && text.chars().count() + part.chars().count() > width {
                 break;
             }
@@ -205,15 +208,18 @@ fn clients_summary(status: &Status) -> Vec<String> {
     vec![format!("{total} at {node_name}"), "; all nodes: redis-hive status --all".to_owned()]
 }
 
-/// The cause of the most severe problem: without a master, the reason for that.
+/// The cause of the most severe problem, or `None` if the hive is healthy. If there is no master,
+/// this is the reason.
 pub(in crate::cli) fn primary_cause(status: &Status) -> Option<Diagnosis> {
     group_problems(status).into_iter().next().map(|group| group.cause)
 }
 
-/// The problems, the most severe first.
+/// Groups the problems by cause, the most severe first. The node sends each cause directly before
+/// its consequences.
 fn group_problems(status: &Status) -> Vec<ProblemGroup> {
     let mut groups: Vec<ProblemGroup> = Vec::new();
-    // A standby site refuses clients and is healthy. Older versions have none.
+    // Older nodes send no diagnosis, so it is inferred. That must not happen for a standby site,
+    // which refuses clients although it is healthy; older nodes are never standby sites.
     let is_older_version = status.diagnosis.is_empty() && status.standby.is_none();
     let problems =
         if is_older_version { diagnose_older_node(status) } else { status.diagnosis.clone() };
@@ -226,7 +232,8 @@ fn group_problems(status: &Status) -> Vec<ProblemGroup> {
     groups
 }
 
-/// A node of version 0.1.0 sends only sentences, and none for a missing master or for clients that wait.
+/// Builds a diagnosis for an older node, which reports problems only as sentences, and does not
+/// report a missing master or waiting clients at all.
 fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
     let mut inferred = Vec::new();
     if status.master.is_none() {
@@ -250,7 +257,6 @@ fn diagnose_older_node(status: &Status) -> Vec<Diagnosis> {
     inferred.iter().map(Diagnosis::from).chain(reported).collect()
 }
 
-/// The groups as lines.
 fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
     let mut lines: Vec<StyledLine> =
         groups.iter().take(MAX_CAUSES).flat_map(|group| group.lines(width)).collect();
@@ -260,7 +266,7 @@ fn problem_lines(groups: &[ProblemGroup], width: usize) -> Vec<StyledLine> {
     lines
 }
 
-/// A problem without a known cause, and its consequences.
+/// A problem that no other problem explains, and the problems that follow from it.
 struct ProblemGroup {
     cause: Diagnosis,
     consequences: Vec<Diagnosis>,
@@ -289,7 +295,7 @@ impl ProblemGroup {
     }
 }
 
-/// The table, for a terminal of this width.
+/// The table of all nodes, with as many columns as fit into `width`.
 fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     let rows = node_rows(status);
     let cells: Vec<&Vec<String>> = rows.iter().map(|row| &row.cells).collect();
@@ -316,7 +322,6 @@ fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     lines
 }
 
-/// A node in the table.
 struct NodeRow {
     ip: IpAddr,
     cells: Vec<String>,
@@ -356,7 +361,8 @@ fn node_rows(status: &Status) -> Vec<NodeRow> {
     rows
 }
 
-/// What is known of a node; the same fields for the local node and its peers.
+/// The fields that the node that answered and its peers have in common, so that one function
+/// formats both.
 struct NodeSummary<'a> {
     names: &'a NodeNames,
     role: Option<ReportedRole>,
@@ -394,7 +400,7 @@ impl NodeSummary<'_> {
             Reachability::Reachable => self.role.map_or("unknown", ReportedRole::as_str),
             reach => reach.as_str(),
         };
-        // Without a name the address stands in its place.
+        // A node without a name has its address in the first column.
         let (name, address) = match names.name(ip) {
             Some(name) => (name.to_owned(), address),
             None => (address, String::new()),
@@ -415,7 +421,7 @@ impl NodeSummary<'_> {
     }
 }
 
-/// Role, copy and lag of a Redis.
+/// The cells of the columns REDIS, COPY and LAG.
 fn redis_cells(redis: &RedisStatus) -> (&'static str, String, String) {
     if !redis.up {
         return ("down", "-".to_owned(), "-".to_owned());
@@ -438,7 +444,7 @@ fn redis_cells(redis: &RedisStatus) -> (&'static str, String, String) {
     (role, copy.to_owned(), lag)
 }
 
-/// Whether nodes or Redis servers of several versions run.
+/// Whether the sidecars or the Redis servers differ in their versions, as during a rolling update.
 fn has_mixed_versions(status: &Status) -> bool {
     let mut peers = status.peers.iter().filter(|peer| peer.role.is_some());
     let sidecars_differ = peers.any(|peer| peer.version.as_ref() != Some(&status.version));
@@ -548,7 +554,8 @@ pub(in crate::cli) fn leader_changes(
     transitions.iter().filter(|it| LEADER_CHANGE_KINDS.contains(&it.kind.as_str()))
 }
 
-/// The change that made this Redis the master, or else the oldest known change with this master.
+/// The journal entry in which `master` became the master. If the journal does not reach back that
+/// far, its oldest entry with this master.
 pub(in crate::cli) fn master_since(
     master: Option<SocketAddr>,
     transitions: &[Transition],
@@ -578,7 +585,8 @@ mod tests {
     use super::*;
     use crate::cli::terminal::DEFAULT_WIDTH;
 
-    /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
+    /// The status of 10.0.0.2, in a healthy hive whose leader is 10.0.0.1 and whose third node is
+    /// 10.0.0.3.
     fn example_status() -> Status {
         let json = include_str!("../../../tests/support/status.json");
         serde_json::from_str(json).expect("the example is a status")
@@ -604,8 +612,8 @@ mod tests {
             redis: Some(status.redis.clone()),
         };
         let index =
-            status.peers.iter().position(|peer| peer.addr.ip() != status.leader.expect("one"));
-        let third = status.peers.remove(index.expect("the third hive"));
+            status.peers.iter().position(|peer| peer.addr.ip() != status.leader.expect("a leader"));
+        let third = status.peers.remove(index.expect("the third node"));
         status.node = third.addr.ip();
         status.redis = third.redis.expect("its Redis");
         status.peers.push(own);
@@ -619,7 +627,7 @@ mod tests {
         page
     }
 
-    /// The lines of the hives, the heading included.
+    /// The table of nodes, including its heading.
     fn render_node_table(status: &Status) -> String {
         let page = render_page(status);
         let (_, rest) = page.split_once("\n\n").expect("a table");
@@ -658,7 +666,7 @@ mod tests {
         assert_eq!(group_problems(&status).len(), 0);
     }
 
-    /// The same hive in Kubernetes.
+    /// The same hive with the names of pods and machines, as in Kubernetes.
     fn status_with_names() -> Status {
         let mut status = example_status();
         let names = |index: usize| NodeNames {
@@ -716,7 +724,7 @@ mod tests {
         assert!(third_page.contains("\ndetails of 10.0.0.3;"), "{third_page}");
     }
 
-    /// As a node tells of these.
+    /// The status of a node that reports these problems.
     fn status_with_problems(problems: Vec<Problem>) -> Status {
         let diagnoses = sort_by_cause(problems);
         let mut status = example_status();
@@ -777,7 +785,7 @@ mod tests {
         assert!(page.contains(": 40 problems\n"), "{page}");
     }
 
-    /// It has sentences only, and leaves out what other fields say.
+    /// An older node reports problems only as sentences, and omits those that other fields show.
     #[test]
     fn an_older_node_is_understood() {
         let mut status = example_status();
@@ -810,7 +818,10 @@ mod tests {
         }
         status.epoch = 7;
         status.node = "fd00:10:244:1::17".parse().expect("an IP");
-        assert!(render_page(&status).contains("\n  fd00:10:244:1::17 "), "short ones have not");
+        assert!(
+            render_page(&status).contains("\n  fd00:10:244:1::17 "),
+            "a short address stays in its row"
+        );
     }
 
     #[test]
@@ -924,7 +935,7 @@ mod tests {
             "{}",
             render_page(&status)
         );
-        assert!(!text.contains("\nchange"), "a problem says it: {text}");
+        assert!(!text.contains("\nchange"), "a problem already reports the change: {text}");
     }
 
     #[test]
@@ -938,7 +949,7 @@ mod tests {
         assert!(render_node_table(&witness).contains("\n  10.0.0.2  witness        7  none     -"));
     }
 
-    /// One said it before it had these fields.
+    /// Older nodes do not send versions, memory, or the Redis of their peers.
     #[test]
     fn a_node_of_an_older_version_is_shown_with_the_fields_it_has() {
         let mut json: serde_json::Value = serde_json::to_value(example_status()).expect("JSON");
