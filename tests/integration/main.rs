@@ -7,5 +7,6 @@ pub(crate) mod discovery;
 pub(crate) mod http;
 pub(crate) mod linear;
 pub(crate) mod peer;
+pub(crate) mod released_api;
 pub(crate) mod resp;
 pub(crate) mod sentinel;
