@@ -1,4 +1,5 @@
-//! What the HTTP port of this proxy shows.
+//! The HTTP port of an application proxy (`--http-listen`): `/livez`, `/metrics` and `/clients`, in
+//! the same formats as at a node.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -53,7 +53,7 @@ const EVENT_QUEUE_SIZE: usize = 64;
 ///
 /// # Errors
 ///
-/// The address cannot be listened on.
+/// The proxy cannot listen on `--listen` or `--http-listen`.
 pub async fn run(config: AppProxyConfig) -> anyhow::Result<()> {
     let drain_timeout = config.drain_timeout;
     let mut app_proxy = AppProxy::start(config)?;
@@ -284,7 +284,7 @@ impl AppProxy {
         let Some(master) = self.selector.route().master() else { return };
         let reports = self.links.reports().into_iter().map(|report| &report.notice);
         let reports = reports.filter(|notice| notice.route.master() == Some(master));
-        // Without a report the last lease expires by itself.
+        // If no node reports this master any more, the last lease is left to expire.
         let Some(notice) = reports.max_by_key(|notice| notice.lease) else { return };
         if notice.lease != self.lease {
             self.lease = notice.lease;

@@ -210,7 +210,7 @@ impl RoutePublisher {
                     self.commands = Some(commands);
                     self.send_command(PublisherCommand::FreeConnections(self.free_connections));
                 }
-                // The connection closes, and the proxy uses another node.
+                // Returning closes the connection, so the proxy uses another node.
                 Err(error) => return tracing::debug!(%error, "no thread for routes"),
             }
         }
@@ -231,7 +231,7 @@ impl RoutePublisher {
 /// it any longer.
 pub type RouteAckCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
-/// How often a line is sent if the route does not change.
+/// How often a keepalive is sent while the route does not change.
 #[derive(Clone, Copy, Debug)]
 struct KeepaliveIntervals {
     without_lease: Duration,
@@ -278,7 +278,8 @@ fn spawn_publisher_thread(
             .build_local(LocalOptions::default());
         match runtime {
             Ok(runtime) => runtime.block_on(run_publisher(commands, notice, intervals, on_applied)),
-            // The channel closes, and the connections of all proxies with it.
+            // The thread ends and its channel closes, so proxies are disconnected and use another
+            // node.
             Err(error) => tracing::debug!(%error, "no runtime for routes"),
         }
     })?;

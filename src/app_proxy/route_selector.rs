@@ -21,7 +21,8 @@ pub(crate) struct NodeReport {
     pub is_pushed: bool,
 }
 
-/// The two clocks of this process, in microseconds.
+/// The current time, and what is needed to convert boot times to the clock of the data plane. Both
+/// values are in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProxyClock {
     /// The current [`hive_net::boot_time_us`].
@@ -30,7 +31,7 @@ pub(crate) struct ProxyClock {
     pub origin: u64,
 }
 
-/// The current route of the clients, and the state that decides about the next one.
+/// Holds the proxy's current route, and decides from the nodes' reports when it changes.
 #[derive(Debug)]
 pub(crate) struct RouteSelector {
     route: PublishedRoute,

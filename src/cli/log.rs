@@ -181,7 +181,7 @@ impl EventText {
         // Writing to a String cannot fail.
         let _ = match field.name() {
             "message" => write!(self.0, "{separator}{value}"),
-            // The message is enough to recognise the line.
+            // The `event` field adds nothing: the message already identifies the line.
             "event" => Ok(()),
             name => write!(self.0, "{separator}{name}={value}"),
         };

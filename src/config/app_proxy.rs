@@ -18,7 +18,7 @@ pub struct AppProxyConfig {
     pub peers: Vec<SocketAddr>,
     /// The address to which the application connects.
     pub listen: SocketAddr,
-    /// Where `/metrics`, `/clients` and `/livez` are served; `None`: nowhere.
+    /// The address for `/metrics`, `/clients` and `/livez`; `None` switches the server off.
     pub http_listen: Option<SocketAddr>,
     /// The HTTP port of the nodes that DNS lists.
     pub http_port: u16,

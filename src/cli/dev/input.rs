@@ -35,7 +35,8 @@ pub(super) enum DevEvent {
     Stop,
 }
 
-/// Reads standard input on a thread: keys of a terminal, or lines. The end of the input does not stop `dev`.
+/// Reads standard input on a thread: keys from a terminal, otherwise lines. The end of the input
+/// does not stop `dev`.
 pub(super) fn spawn_input_reader(events: Sender<DevEvent>, is_terminal: bool) -> io::Result<()> {
     std::thread::Builder::new().name("dev-input".into()).spawn(move || {
         let stdin = io::stdin();
@@ -71,7 +72,7 @@ impl RawModeGuard {
         }
         let original = tcgetattr(io::stdin()).ok()?;
         let mut raw = original.clone();
-        // Ctrl-C still sends a signal.
+        // `ISIG` stays set, so Ctrl-C still sends SIGINT.
         raw.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
         tcsetattr(io::stdin(), OptionalActions::Now, &raw).ok()?;
         Some(Self(original))
@@ -100,7 +101,7 @@ pub(super) enum DevCommand {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeAction {
-    /// SIGKILL.
+    /// Send SIGKILL.
     Kill,
     /// Start the processes that are not running. Redis starts empty.
     Restart,
@@ -108,11 +109,11 @@ pub(super) enum NodeAction {
     ToggleRunning,
     /// `Thaw` if a process is frozen, otherwise `Freeze`.
     ToggleFreeze,
-    /// SIGSTOP.
+    /// Suspend the processes with SIGSTOP.
     Freeze,
-    /// SIGCONT.
+    /// Resume the processes with SIGCONT.
     Thaw,
-    /// SIGTERM.
+    /// Send SIGTERM, for an orderly shutdown.
     Stop,
 }
 
@@ -317,7 +318,7 @@ mod tests {
         }
     }
 
-    /// What xterm, its relatives, rxvt, the Linux console and tmux send for keys that are no characters.
+    /// What xterm, rxvt, the Linux console and tmux send for keys that are not characters.
     const SPECIAL_KEYS: &[(&str, &str)] = &[
         ("arrows", "\x1b[A\x1b[B\x1b[C\x1b[D\x1bOA\x1bOB\x1bOC\x1bOD"),
         ("arrows with Ctrl, Shift and Alt", "\x1b[1;5A\x1b[1;2D\x1b[1;3C\x1bOa\x1b[a\x1b\x1b[A"),

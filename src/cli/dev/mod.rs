@@ -54,7 +54,8 @@ pub(super) fn run(args: &DevArgs) -> ExitCode {
     }
 }
 
-/// Starts the hive and runs until the user quits. All started processes have ended when this returns.
+/// Starts the hive and runs until the user quits. All started processes have ended when this
+/// returns.
 fn run_local_hive(args: &DevArgs) -> Result<(), CommandError> {
     let unavailable = |reason: String| (EXIT_UNAVAILABLE, reason);
     let exe = std::env::current_exe()

@@ -305,7 +305,7 @@ impl LocalNode {
         SocketAddr::from((self.ip, port))
     }
 
-    /// Whether the process was started and has not ended. [`NodePart::Both`]: whether both are running.
+    /// Whether all processes that `part` selects were started and have not ended.
     pub fn is_running(&mut self, part: NodePart) -> bool {
         let is_up = |process: &mut Option<ChildProcess>| {
             process.as_mut().is_some_and(|process| process.exit_status().is_none())
@@ -353,7 +353,7 @@ impl LocalNode {
     }
 }
 
-/// Selects processes of a node.
+/// Selects which of a node's two processes an operation affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodePart {
     Redis,

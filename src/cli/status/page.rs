@@ -301,7 +301,7 @@ fn node_table_lines(status: &Status, width: usize) -> Vec<StyledLine> {
     let cells: Vec<&Vec<String>> = rows.iter().map(|row| &row.cells).collect();
     let max_width = width.saturating_sub(LEADER_MARK_WIDTH);
     let mut layout = TableLayout::new(&NODE_COLUMNS, &cells, max_width);
-    // Long names get a line of their own.
+    // A name that does not fit into the narrowed column gets a line of its own.
     let name_width = layout.shrink_first_column(max_width);
     let mut lines = vec![(TextStyle::Faint, format!("  {}", layout.format_header()))];
     for row in &rows {
@@ -592,7 +592,7 @@ mod tests {
         serde_json::from_str(json).expect("the example is a status")
     }
 
-    /// The same hive, asked at 10.0.0.3.
+    /// The same hive as in [`example_status`], as 10.0.0.3 reports it.
     fn status_from_third_node() -> Status {
         let mut status = example_status();
         let own = PeerStatus {
