@@ -4,18 +4,12 @@
 //! describes itself ([`crate::worker`], listing). Data is forwarded in between, and nothing is stored without a
 //! request.
 
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
+use hive_election::string_enum;
 use tokio::sync::oneshot;
-
-use crate::ProxyCounters;
-use crate::protocol::ClientState;
-use crate::session::Session;
-use crate::upstream::DedicatedReason;
-use crate::worker::{ProxyShared, WorkerJob};
 
 /// Maximum length of a text that the client has chosen, in bytes.
 const MAX_CLIENT_TEXT_BYTES: usize = 64;
@@ -53,6 +47,57 @@ pub struct ClientInfo {
     pub upstream: Option<SocketAddr>,
 }
 
+string_enum! {
+    /// What a client does.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum ClientState {
+        /// Its requests are forwarded.
+        Forwarded = "forwarded",
+        /// It waits for a master.
+        Held = "held",
+        /// It gets a connection to the master.
+        Connecting = "connecting",
+        /// It was idle when the master changed, and gets a connection with its next request.
+        Waiting = "waiting",
+        /// It waits for the reply to a blocking command.
+        Blocked = "blocked",
+        /// It has begun a transaction.
+        Transaction = "transaction",
+        /// It receives messages.
+        Subscribed = "subscribed",
+        /// The proxy cannot read its protocol, such as TLS.
+        Unknown = "unknown",
+    }
+}
+
+string_enum! {
+    /// Why a session has its own connection.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum DedicatedReason {
+        /// `--pool-mode session`, or the read endpoint.
+        Mode = "own",
+        /// A request that cannot share a connection.
+        Command = "command",
+        /// A request whose effect or reply belongs to this connection.
+        Bound = "bound",
+        /// Large values or long pipelines.
+        Large = "large",
+        /// The client reads its replies slowly.
+        Slow = "slow",
+        /// Redis does not serve its user on a shared connection, or there are too many users and databases.
+        Login = "login",
+        /// A switchover interrupted a request.
+        Moved = "moved",
+    }
+}
+
+impl DedicatedReason {
+    /// Whether the session uses only its own connection from now on. Otherwise its ordinary requests can share again.
+    pub(crate) fn is_permanent(self) -> bool {
+        !matches!(self, DedicatedReason::Command | DedicatedReason::Moved)
+    }
+}
+
 /// Clients, by their addresses.
 #[derive(Clone, Debug, Default)]
 pub struct ClientListing {
@@ -64,49 +109,9 @@ pub struct ClientListing {
     pub total: u64,
 }
 
-/// What a worker is asked for.
-pub(crate) struct ListRequest {
-    /// Maximum number of clients.
-    pub(crate) limit: usize,
-    pub(crate) reply_to: oneshot::Sender<ClientListing>,
-}
-
-/// Lists the clients of a proxy.
-#[derive(Clone)]
-pub struct ClientLister(pub(super) Arc<ProxyShared>);
-
-impl ClientLister {
-    /// The current counters.
-    pub fn counters(&self) -> ProxyCounters {
-        self.0.counters()
-    }
-
-    /// The first `limit` clients by address, and the numbers of all. Sessions that are being opened or closed
-    /// may be missing in the list. This takes as long as the workers need to give every session a turn.
-    pub async fn list(&self, limit: usize) -> ClientListing {
-        let request_list = |handle: &crate::worker::WorkerHandle| {
-            let (reply_to, receiver) = oneshot::channel();
-            handle
-                .inbox
-                .send(WorkerJob::ListClients(ListRequest { limit, reply_to }))
-                .ok()
-                .map(|()| receiver)
-        };
-        let receivers: Vec<_> = self.0.workers.iter().filter_map(request_list).collect();
-        let mut merged = ClientListing::default();
-        for receiver in receivers {
-            // A worker that stops has no clients.
-            merged.merge(receiver.await.unwrap_or_default());
-        }
-        merged.sort_and_truncate(limit);
-        merged.total = self.0.counters.clients.load(Ordering::Relaxed) as u64;
-        merged
-    }
-}
-
 impl ClientListing {
     /// Adds a client, and keeps not many more than `limit`.
-    pub(crate) fn push(&mut self, client: ClientInfo, limit: usize) {
+    fn push(&mut self, client: ClientInfo, limit: usize) {
         *self.users.entry(client.user.clone()).or_default() += 1;
         if limit > 0 {
             self.clients.push(client);
@@ -132,39 +137,57 @@ impl ClientListing {
     }
 }
 
-impl ClientInfo {
-    /// Describes a client. `state` overrides what its session does. `None`: the client has disconnected.
-    pub(crate) fn from_session(
-        session: &Session,
-        client_state: Option<ClientState>,
-    ) -> Option<ClientInfo> {
-        let Session { client, slot, state, .. } = session;
-        let addr = client.peer_addr().ok()?;
-        let identity = state.identity();
-        let [bytes_up, bytes_down] = slot.stats().bytes();
-        let [age, idle] = slot.stats().age_and_idle(slot.worker().now());
-        Some(ClientInfo {
-            addr: SocketAddr::new(addr.ip().to_canonical(), addr.port()),
-            via_read_port: slot.is_redirected() || slot.worker().shared().fallback.is_some(),
-            user: truncate_lossy(identity.user),
-            name: truncate_lossy(identity.name),
-            library: truncate_lossy(identity.library),
-            version: truncate_lossy(identity.version),
-            db: identity.db,
-            state: client_state.unwrap_or_else(|| state.client_state()),
-            age,
-            idle,
-            bytes_up,
-            bytes_down,
-            dedicated: slot.stats().dedicated.get(),
-            upstream: None,
-        })
-    }
+/// What a worker is asked for.
+pub(crate) struct ListRequest {
+    /// Maximum number of clients.
+    pub(crate) limit: usize,
+    pub(crate) reply_to: oneshot::Sender<ClientListing>,
 }
 
 /// The beginning of a text that may have any bytes.
-fn truncate_lossy(bytes: &[u8]) -> String {
+pub(crate) fn truncate_lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..MAX_CLIENT_TEXT_BYTES).unwrap_or(bytes)).into_owned()
+}
+
+/// Collects the list of one worker's clients, which add themselves when their tasks run.
+#[derive(Default)]
+pub(crate) struct ClientCollector {
+    /// The limit of the list that is being collected; `None` between lists.
+    limit: Cell<Option<usize>>,
+    list: RefCell<ClientListing>,
+    /// The tasks whose clients are in the list. A task may run several times during one listing.
+    task_ids: RefCell<BTreeSet<u32>>,
+    /// Makes a second request wait until the first list is complete.
+    lock: tokio::sync::Mutex<()>,
+}
+
+impl ClientCollector {
+    /// Answers a request with the clients that add themselves while `wake_all` runs.
+    pub(crate) async fn collect(&self, request: ListRequest, wake_all: impl Future<Output = ()>) {
+        let _guard = self.lock.lock().await;
+        self.limit.set(Some(request.limit));
+        wake_all.await;
+        self.limit.set(None);
+        self.task_ids.take();
+        // The requester may have disconnected.
+        let _ = request.reply_to.send(self.list.take());
+    }
+
+    /// Whether sessions have to add their clients now.
+    #[inline]
+    pub(crate) fn is_collecting(&self) -> bool {
+        self.limit.get().is_some()
+    }
+
+    /// Adds the client of this task, unless the list has it already.
+    pub(crate) fn add(&self, task_id: u32, client: impl FnOnce() -> Option<ClientInfo>) {
+        if let Some(limit) = self.limit.get()
+            && self.task_ids.borrow_mut().insert(task_id)
+            && let Some(client) = client()
+        {
+            self.list.borrow_mut().push(client, limit);
+        }
+    }
 }
 
 #[cfg(test)]

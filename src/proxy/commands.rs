@@ -8,6 +8,91 @@ use std::sync::LazyLock;
 
 use CommandEffect::*;
 
+/// The effect of a request with these first two words. `second` is only called if it matters.
+pub fn command_effect<'a>(
+    command: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> CommandEffect {
+    let index = COMMAND_HASH.indices[hash_slot(hash_key(command), COMMAND_HASH.multiplier)];
+    let Some((name, effect)) = COMMAND_EFFECTS.get(usize::from(index)) else { return NoEffect };
+    if !command.eq_ignore_ascii_case(name.as_bytes()) {
+        return NoEffect;
+    }
+    let subcommands =
+        COMMAND_EFFECTS[usize::from(index) + 1..].iter().map_while(|(full_name, effect)| {
+            let rest = full_name.strip_prefix(name)?.strip_prefix(' ')?;
+            Some((rest, effect))
+        });
+    let mut subcommands = subcommands.peekable();
+    if subcommands.peek().is_none() {
+        return *effect;
+    }
+    let subcommand = subcommand().unwrap_or_default();
+    let entry = subcommands
+        .find(|(subcommand_name, _)| subcommand.eq_ignore_ascii_case(subcommand_name.as_bytes()));
+    *entry.map_or(effect, |(_, effect)| effect)
+}
+
+/// Fast check for first words whose requests have no effect on their session. If it returns false,
+/// [`command_effect`] decides.
+#[inline]
+pub(crate) fn is_plain_command(command: &[u8]) -> bool {
+    let key = hash_key(command);
+    let index = COMMAND_HASH.indices[hash_slot(key, COMMAND_HASH.multiplier)];
+    COMMAND_HASH.keys.get(usize::from(index)).is_none_or(|other| *other != key)
+}
+
+/// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
+/// called if it matters.
+pub(crate) fn poolable_kind<'a>(
+    name: &[u8],
+    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
+) -> Option<PoolableKind> {
+    match (command_effect(name, subcommand), command_flags(name)) {
+        (
+            CommandEffect::Set(_)
+            | CommandEffect::SetInfo
+            | CommandEffect::MaintNotifications
+            | CommandEffect::Hello,
+            _,
+        ) => Some(PoolableKind::Setup),
+        (CommandEffect::NoEffect, CommandFlags { poolable_write: true, .. }) => {
+            Some(PoolableKind::Write)
+        }
+        (CommandEffect::NoEffect, CommandFlags { read_only: true, needs_dedicated: false, .. }) => {
+            Some(PoolableKind::Read)
+        }
+        _ => None,
+    }
+}
+
+/// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
+/// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
+pub(crate) fn pins_connection<'a>(name: &[u8], subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>) -> bool {
+    match command_effect(name, subcommand) {
+        CommandEffect::NoEffect => {
+            let CommandFlags { read_only, poolable_write, other, .. } = command_flags(name);
+            !(read_only || poolable_write || other) || name.eq_ignore_ascii_case(b"CLIENT")
+        }
+        CommandEffect::Hello
+        | CommandEffect::Tracking
+        | CommandEffect::ClientReply
+        | CommandEffect::ServerLocal(_)
+        | CommandEffect::Pin => true,
+        _ => false,
+    }
+}
+
+/// Whether this command changes no data. One that is not known may.
+pub fn is_read_only(name: &[u8]) -> bool {
+    command_flags(name).read_only
+}
+
+/// Whether the reply to this command may show data.
+pub(crate) fn may_return_data(name: &[u8]) -> bool {
+    !command_flags(name).dataless
+}
+
 /// The effect of a request on its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandEffect {
@@ -89,6 +174,47 @@ pub enum SessionSetting {
     NoTouch,
 }
 
+impl SessionSetting {
+    /// All, in their order.
+    pub const ALL: [SessionSetting; 8] = [
+        SessionSetting::Auth,
+        SessionSetting::Protocol,
+        SessionSetting::Db,
+        SessionSetting::Name,
+        SessionSetting::LibName,
+        SessionSetting::LibVer,
+        SessionSetting::NoEvict,
+        SessionSetting::NoTouch,
+    ];
+
+    /// The words of the request that changes it, without the value.
+    pub fn prefix(self) -> &'static [&'static [u8]] {
+        match self {
+            SessionSetting::Auth => &[b"AUTH"],
+            SessionSetting::Protocol => &[b"HELLO"],
+            SessionSetting::Db => &[b"SELECT"],
+            SessionSetting::Name => &[b"CLIENT", b"SETNAME"],
+            SessionSetting::LibName => &[b"CLIENT", b"SETINFO", b"LIB-NAME"],
+            SessionSetting::LibVer => &[b"CLIENT", b"SETINFO", b"LIB-VER"],
+            SessionSetting::NoEvict => &[b"CLIENT", b"NO-EVICT"],
+            SessionSetting::NoTouch => &[b"CLIENT", b"NO-TOUCH"],
+        }
+    }
+
+    /// Whether a new connection has this value anyway.
+    pub(crate) fn is_default(self, value: &[u8]) -> bool {
+        match self {
+            SessionSetting::Auth => false,
+            SessionSetting::Protocol => value == b"2",
+            SessionSetting::Db => value == b"0",
+            SessionSetting::Name | SessionSetting::LibName | SessionSetting::LibVer => {
+                value.is_empty()
+            }
+            SessionSetting::NoEvict | SessionSetting::NoTouch => value.eq_ignore_ascii_case(b"OFF"),
+        }
+    }
+}
+
 /// Kinds of channels, which are counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelKind {
@@ -120,6 +246,18 @@ pub enum ServerLocalRef {
     WithOption(&'static [&'static str]),
     /// The same, or if its only argument is an address.
     WithOptionOrAddress(&'static [&'static str]),
+}
+
+/// Requests that do not need a connection of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PoolableKind {
+    /// Changes nothing, so it can be asked again on another connection.
+    Read,
+    /// Changes data. Its reply is small.
+    Write,
+    /// Changes settings of the session, such as the user, and leaves the connection as another one with these
+    /// settings.
+    Setup,
 }
 
 /// By name. The entry of a command with subcommands applies to all subcommands without an entry.
@@ -201,80 +339,59 @@ pub const COMMAND_EFFECTS: &[(&str, CommandEffect)] = &[
     ("ZSCAN", Scan(2)),
 ];
 
-impl SessionSetting {
-    /// All, in their order.
-    pub const ALL: [SessionSetting; 8] = [
-        SessionSetting::Auth,
-        SessionSetting::Protocol,
-        SessionSetting::Db,
-        SessionSetting::Name,
-        SessionSetting::LibName,
-        SessionSetting::LibVer,
-        SessionSetting::NoEvict,
-        SessionSetting::NoTouch,
-    ];
+/// Commands that change no data, sorted. Some of them change the session.
+#[rustfmt::skip]
+const READ_COMMANDS: &[&str] = &[
+    "ARCOUNT", "ARGET", "ARGETRANGE", "ARGREP", "ARINFO", "ARLASTITEMS", "ARLEN", "ARMGET", "ARNEXT", "AROP",
+    "ARSCAN", "AUTH", "BITCOUNT", "BITFIELD_RO", "BITPOS", "CLIENT", "COMMAND", "DBSIZE", "DIGEST", "DISCARD",
+    "DUMP", "ECHO", "EVALSHA_RO", "EVAL_RO", "EXISTS", "EXPIRETIME", "FCALL_RO", "GEODIST", "GEOHASH", "GEOPOS",
+    "GEORADIUSBYMEMBER_RO", "GEORADIUS_RO", "GEOSEARCH", "GET", "GETBIT", "GETRANGE", "HELLO", "HEXISTS",
+    "HEXPIRETIME", "HGET", "HGETALL", "HKEYS", "HLEN", "HMGET", "HPEXPIRETIME", "HPTTL", "HRANDFIELD", "HSCAN",
+    "HSTRLEN", "HTTL", "HVALS", "INFO", "KEYS", "LASTSAVE", "LCS", "LINDEX", "LLEN", "LPOS", "LRANGE", "MEMORY",
+    "MGET", "MULTI", "OBJECT", "PEXPIRETIME", "PING", "PSUBSCRIBE", "PTTL", "PUNSUBSCRIBE", "QUIT", "RANDOMKEY",
+    "RESET", "ROLE", "SCAN", "SCARD", "SDIFF", "SELECT", "SINTER", "SINTERCARD", "SISMEMBER", "SLOWLOG", "SMEMBERS",
+    "SMISMEMBER", "SORT_RO", "SRANDMEMBER", "SSCAN", "SSUBSCRIBE", "STRLEN", "SUBSCRIBE", "SUBSTR", "SUNION",
+    "SUNSUBSCRIBE", "TIME", "TTL", "TYPE", "UNSUBSCRIBE", "UNWATCH", "VCARD", "VDIM", "VEMB", "VGETATTR", "VINFO",
+    "VISMEMBER", "VLINKS", "VRANDMEMBER", "VRANGE", "VSIM", "WATCH", "XINFO", "XLEN", "XPENDING", "XRANGE", "XREAD",
+    "XREVRANGE", "ZCARD", "ZCOUNT", "ZDIFF", "ZINTER", "ZINTERCARD", "ZLEXCOUNT", "ZMSCORE", "ZRANDMEMBER",
+    "ZRANGE", "ZRANGEBYLEX", "ZRANGEBYSCORE", "ZRANK", "ZREVRANGE", "ZREVRANGEBYLEX", "ZREVRANGEBYSCORE",
+    "ZREVRANK", "ZSCAN", "ZSCORE", "ZUNION",
+];
 
-    /// The words of the request that changes it, without the value.
-    pub fn prefix(self) -> &'static [&'static [u8]] {
-        match self {
-            SessionSetting::Auth => &[b"AUTH"],
-            SessionSetting::Protocol => &[b"HELLO"],
-            SessionSetting::Db => &[b"SELECT"],
-            SessionSetting::Name => &[b"CLIENT", b"SETNAME"],
-            SessionSetting::LibName => &[b"CLIENT", b"SETINFO", b"LIB-NAME"],
-            SessionSetting::LibVer => &[b"CLIENT", b"SETINFO", b"LIB-VER"],
-            SessionSetting::NoEvict => &[b"CLIENT", b"NO-EVICT"],
-            SessionSetting::NoTouch => &[b"CLIENT", b"NO-TOUCH"],
-        }
-    }
+/// Of these, the commands whose replies show no data, sorted. Clients send them to set up and check a connection.
+const DATALESS_COMMANDS: &[&str] = &[
+    "AUTH", "CLIENT", "COMMAND", "DISCARD", "ECHO", "HELLO", "MULTI", "PING", "QUIT", "RESET",
+    "SELECT", "UNWATCH", "WATCH",
+];
+/// Of the commands that change no data, those that need the session's own connection, sorted. Their replies depend on
+/// the connection, they run code, or they may take long or be large, and would have to be repeated then.
+const DEDICATED_READ_COMMANDS: &[&str] = &[
+    "ARGREP", "AROP", "CLIENT", "COMMAND", "FCALL_RO", "KEYS", "LCS", "MEMORY", "SLOWLOG",
+    "SORT_RO", "VSIM",
+];
 
-    /// Whether a new connection has this value anyway.
-    pub(crate) fn is_default(self, value: &[u8]) -> bool {
-        match self {
-            SessionSetting::Auth => false,
-            SessionSetting::Protocol => value == b"2",
-            SessionSetting::Db => value == b"0",
-            SessionSetting::Name | SessionSetting::LibName | SessionSetting::LibVer => {
-                value.is_empty()
-            }
-            SessionSetting::NoEvict | SessionSetting::NoTouch => value.eq_ignore_ascii_case(b"OFF"),
-        }
-    }
-}
+/// Commands that change data and have small replies, sorted. Those that return a value are missing: a large one
+/// would have to wait in memory for its client.
+#[rustfmt::skip]
+const POOLABLE_WRITE_COMMANDS: &[&str] = &[
+    "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GEOADD",
+    "GEOSEARCHSTORE", "HDEL", "HEXPIRE", "HEXPIREAT", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HPERSIST", "HPEXPIRE",
+    "HPEXPIREAT", "HSET", "HSETEX", "HSETNX", "INCR", "INCRBY", "INCRBYFLOAT", "LINSERT", "LPUSH", "LPUSHX", "LREM",
+    "LSET", "LTRIM", "MSET", "MSETEX", "MSETNX", "PERSIST", "PEXPIRE", "PEXPIREAT", "PFADD", "PFCOUNT", "PFMERGE",
+    "PSETEX", "PUBLISH", "RENAME", "RENAMENX", "RPUSH", "RPUSHX", "SADD", "SDIFFSTORE", "SET", "SETBIT", "SETEX",
+    "SETNX", "SETRANGE", "SINTERSTORE", "SMOVE", "SPUBLISH", "SREM", "SUNIONSTORE", "TOUCH", "UNLINK", "XACK",
+    "XADD", "XDEL", "XTRIM", "ZADD", "ZDIFFSTORE", "ZINCRBY", "ZINTERSTORE", "ZRANGESTORE", "ZREM",
+    "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZUNIONSTORE",
+];
 
-/// Fast check for first words whose requests have no effect on their session. If it returns false,
-/// [`command_effect`] decides.
-#[inline]
-pub(crate) fn is_plain_command(command: &[u8]) -> bool {
-    let key = hash_key(command);
-    let index = COMMAND_HASH.indices[hash_slot(key, COMMAND_HASH.multiplier)];
-    COMMAND_HASH.keys.get(usize::from(index)).is_none_or(|other| *other != key)
-}
-
-/// The effect of a request with these first two words. `second` is only called if it matters.
-pub fn command_effect<'a>(
-    command: &[u8],
-    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
-) -> CommandEffect {
-    let index = COMMAND_HASH.indices[hash_slot(hash_key(command), COMMAND_HASH.multiplier)];
-    let Some((name, effect)) = COMMAND_EFFECTS.get(usize::from(index)) else { return NoEffect };
-    if !command.eq_ignore_ascii_case(name.as_bytes()) {
-        return NoEffect;
-    }
-    let subcommands =
-        COMMAND_EFFECTS[usize::from(index) + 1..].iter().map_while(|(full_name, effect)| {
-            let rest = full_name.strip_prefix(name)?.strip_prefix(' ')?;
-            Some((rest, effect))
-        });
-    let mut subcommands = subcommands.peekable();
-    if subcommands.peek().is_none() {
-        return *effect;
-    }
-    let subcommand = subcommand().unwrap_or_default();
-    let entry = subcommands
-        .find(|(subcommand_name, _)| subcommand.eq_ignore_ascii_case(subcommand_name.as_bytes()));
-    *entry.map_or(effect, |(_, effect)| effect)
-}
+/// Further commands that applications use, sorted. They need the session's own connection, and leave nothing behind in it.
+#[rustfmt::skip]
+const OTHER_KNOWN_COMMANDS: &[&str] = &[
+    "ACL", "BITFIELD", "CONFIG", "FCALL", "FLUSHALL", "FLUSHDB", "FUNCTION", "GEORADIUS", "GEORADIUSBYMEMBER",
+    "GETDEL", "GETEX", "GETSET", "HGETDEL", "HGETEX", "LMOVE", "LMPOP", "LPOP", "MOVE", "PUBSUB", "RESTORE", "RPOP",
+    "RPOPLPUSH", "SCRIPT", "SORT", "SPOP", "VADD", "VREM", "VSETATTR", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX",
+    "XGROUP", "XSETID", "ZMPOP", "ZPOPMAX", "ZPOPMIN",
+];
 
 /// Size of the hash table, a power of two. It is much larger than the number of commands, so that
 /// other commands nearly always find an empty slot.
@@ -345,73 +462,6 @@ const fn hash_slot(key: u64, multiplier: u64) -> usize {
     (key.wrapping_mul(multiplier) >> (u64::BITS - HASH_TABLE_SIZE.ilog2())) as usize
 }
 
-/// Requests that do not need a connection of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PoolableKind {
-    /// Changes nothing, so it can be asked again on another connection.
-    Read,
-    /// Changes data. Its reply is small.
-    Write,
-    /// Changes settings of the session, such as the user, and leaves the connection as another one with these
-    /// settings.
-    Setup,
-}
-
-/// Commands that change no data, sorted. Some of them change the session.
-#[rustfmt::skip]
-pub(crate) const READ_COMMANDS: &[&str] = &[
-    "ARCOUNT", "ARGET", "ARGETRANGE", "ARGREP", "ARINFO", "ARLASTITEMS", "ARLEN", "ARMGET", "ARNEXT", "AROP",
-    "ARSCAN", "AUTH", "BITCOUNT", "BITFIELD_RO", "BITPOS", "CLIENT", "COMMAND", "DBSIZE", "DIGEST", "DISCARD",
-    "DUMP", "ECHO", "EVALSHA_RO", "EVAL_RO", "EXISTS", "EXPIRETIME", "FCALL_RO", "GEODIST", "GEOHASH", "GEOPOS",
-    "GEORADIUSBYMEMBER_RO", "GEORADIUS_RO", "GEOSEARCH", "GET", "GETBIT", "GETRANGE", "HELLO", "HEXISTS",
-    "HEXPIRETIME", "HGET", "HGETALL", "HKEYS", "HLEN", "HMGET", "HPEXPIRETIME", "HPTTL", "HRANDFIELD", "HSCAN",
-    "HSTRLEN", "HTTL", "HVALS", "INFO", "KEYS", "LASTSAVE", "LCS", "LINDEX", "LLEN", "LPOS", "LRANGE", "MEMORY",
-    "MGET", "MULTI", "OBJECT", "PEXPIRETIME", "PING", "PSUBSCRIBE", "PTTL", "PUNSUBSCRIBE", "QUIT", "RANDOMKEY",
-    "RESET", "ROLE", "SCAN", "SCARD", "SDIFF", "SELECT", "SINTER", "SINTERCARD", "SISMEMBER", "SLOWLOG", "SMEMBERS",
-    "SMISMEMBER", "SORT_RO", "SRANDMEMBER", "SSCAN", "SSUBSCRIBE", "STRLEN", "SUBSCRIBE", "SUBSTR", "SUNION",
-    "SUNSUBSCRIBE", "TIME", "TTL", "TYPE", "UNSUBSCRIBE", "UNWATCH", "VCARD", "VDIM", "VEMB", "VGETATTR", "VINFO",
-    "VISMEMBER", "VLINKS", "VRANDMEMBER", "VRANGE", "VSIM", "WATCH", "XINFO", "XLEN", "XPENDING", "XRANGE", "XREAD",
-    "XREVRANGE", "ZCARD", "ZCOUNT", "ZDIFF", "ZINTER", "ZINTERCARD", "ZLEXCOUNT", "ZMSCORE", "ZRANDMEMBER",
-    "ZRANGE", "ZRANGEBYLEX", "ZRANGEBYSCORE", "ZRANK", "ZREVRANGE", "ZREVRANGEBYLEX", "ZREVRANGEBYSCORE",
-    "ZREVRANK", "ZSCAN", "ZSCORE", "ZUNION",
-];
-
-/// Of these, the commands whose replies show no data, sorted. Clients send them to set up and check a connection.
-const DATALESS_COMMANDS: &[&str] = &[
-    "AUTH", "CLIENT", "COMMAND", "DISCARD", "ECHO", "HELLO", "MULTI", "PING", "QUIT", "RESET",
-    "SELECT", "UNWATCH", "WATCH",
-];
-
-/// Of the commands that change no data, those that need the session's own connection, sorted. Their replies depend on
-/// the connection, they run code, or they may take long or be large, and would have to be repeated then.
-const DEDICATED_READ_COMMANDS: &[&str] = &[
-    "ARGREP", "AROP", "CLIENT", "COMMAND", "FCALL_RO", "KEYS", "LCS", "MEMORY", "SLOWLOG",
-    "SORT_RO", "VSIM",
-];
-
-/// Commands that change data and have small replies, sorted. Those that return a value are missing: a large one
-/// would have to wait in memory for its client.
-#[rustfmt::skip]
-const POOLABLE_WRITE_COMMANDS: &[&str] = &[
-    "APPEND", "BITOP", "COPY", "DECR", "DECRBY", "DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GEOADD",
-    "GEOSEARCHSTORE", "HDEL", "HEXPIRE", "HEXPIREAT", "HINCRBY", "HINCRBYFLOAT", "HMSET", "HPERSIST", "HPEXPIRE",
-    "HPEXPIREAT", "HSET", "HSETEX", "HSETNX", "INCR", "INCRBY", "INCRBYFLOAT", "LINSERT", "LPUSH", "LPUSHX", "LREM",
-    "LSET", "LTRIM", "MSET", "MSETEX", "MSETNX", "PERSIST", "PEXPIRE", "PEXPIREAT", "PFADD", "PFCOUNT", "PFMERGE",
-    "PSETEX", "PUBLISH", "RENAME", "RENAMENX", "RPUSH", "RPUSHX", "SADD", "SDIFFSTORE", "SET", "SETBIT", "SETEX",
-    "SETNX", "SETRANGE", "SINTERSTORE", "SMOVE", "SPUBLISH", "SREM", "SUNIONSTORE", "TOUCH", "UNLINK", "XACK",
-    "XADD", "XDEL", "XTRIM", "ZADD", "ZDIFFSTORE", "ZINCRBY", "ZINTERSTORE", "ZRANGESTORE", "ZREM",
-    "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZUNIONSTORE",
-];
-
-/// Further commands that applications use, sorted. They need the session's own connection, and leave nothing behind in it.
-#[rustfmt::skip]
-const OTHER_KNOWN_COMMANDS: &[&str] = &[
-    "ACL", "BITFIELD", "CONFIG", "FCALL", "FLUSHALL", "FLUSHDB", "FUNCTION", "GEORADIUS", "GEORADIUSBYMEMBER",
-    "GETDEL", "GETEX", "GETSET", "HGETDEL", "HGETEX", "LMOVE", "LMPOP", "LPOP", "MOVE", "PUBSUB", "RESTORE", "RPOP",
-    "RPOPLPUSH", "SCRIPT", "SORT", "SPOP", "VADD", "VREM", "VSETATTR", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX",
-    "XGROUP", "XSETID", "ZMPOP", "ZPOPMAX", "ZPOPMIN",
-];
-
 /// The lists that have a command.
 #[derive(Clone, Copy, Default)]
 struct CommandFlags {
@@ -451,60 +501,6 @@ fn command_flags(name: &[u8]) -> CommandFlags {
     let mut entries = probe_sequence(name).map_while(|slot| COMMAND_FLAGS[slot]);
     let entry = entries.find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
     entry.map(|(_, flags)| flags).unwrap_or_default()
-}
-
-/// Whether this command changes no data. One that is not known may.
-pub fn is_read_only(name: &[u8]) -> bool {
-    command_flags(name).read_only
-}
-
-/// Whether the reply to this command may show data.
-pub fn may_return_data(name: &[u8]) -> bool {
-    !command_flags(name).dataless
-}
-
-/// The kind of a request with these first two words. `None`: it needs the session's own connection. `second` is only
-/// called if it matters.
-pub fn poolable_kind<'a>(
-    name: &[u8],
-    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
-) -> Option<PoolableKind> {
-    match (command_effect(name, subcommand), command_flags(name)) {
-        (
-            CommandEffect::Set(_)
-            | CommandEffect::SetInfo
-            | CommandEffect::MaintNotifications
-            | CommandEffect::Hello,
-            _,
-        ) => Some(PoolableKind::Setup),
-        (CommandEffect::NoEffect, CommandFlags { poolable_write: true, .. }) => {
-            Some(PoolableKind::Write)
-        }
-        (CommandEffect::NoEffect, CommandFlags { read_only: true, needs_dedicated: false, .. }) => {
-            Some(PoolableKind::Read)
-        }
-        _ => None,
-    }
-}
-
-/// Whether later requests may depend on the connection that executed this one, in a way that the session state does not know.
-/// `CLIENT` and `HELLO` report the id of the connection, and an unknown command can be a renamed `SELECT` or the login of a module.
-pub fn pins_connection<'a>(
-    name: &[u8],
-    subcommand: impl FnOnce() -> Option<Cow<'a, [u8]>>,
-) -> bool {
-    match command_effect(name, subcommand) {
-        CommandEffect::NoEffect => {
-            let CommandFlags { read_only, poolable_write, other, .. } = command_flags(name);
-            !(read_only || poolable_write || other) || name.eq_ignore_ascii_case(b"CLIENT")
-        }
-        CommandEffect::Hello
-        | CommandEffect::Tracking
-        | CommandEffect::ClientReply
-        | CommandEffect::ServerLocal(_)
-        | CommandEffect::Pin => true,
-        _ => false,
-    }
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ mod route;
 mod scripts;
 mod server;
 mod session;
+mod settings;
 mod socket;
 mod splice;
 mod sync;
@@ -37,52 +38,23 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
-pub use clients::{ClientInfo, ClientLister, ClientListing};
+use clients::ListRequest;
+pub use clients::{ClientInfo, ClientListing, ClientState, DedicatedReason};
 use hive_net::lock;
 use limits::UserLimiter;
 pub use limits::fit_max_clients;
-pub use metrics::{ERROR_CODES, LATENCY_BUCKETS};
-pub use protocol::{ClientState, CloseReason};
+pub use metrics::{ERROR_CODES, LATENCY_BUCKETS, ProxyCounters};
+pub use protocol::CloseReason;
+pub use route::RouteCallback;
 use route::{Gate, RouteTable};
-use server::AcceptorHandle;
+use server::spawn_worker;
+pub use settings::ProxySettings;
+use socket::{AcceptorHandle, ListenerSet};
 pub use sync::MarkerTracker;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-pub use upstream::DedicatedReason;
-use worker::{ProxyShared, SharedCounters, SingleWriterCounter, WorkerHandle, WorkerJob};
-
-/// Settings of the data plane.
-#[derive(Clone, Debug)]
-pub struct ProxySettings {
-    /// Addresses for clients: usually one, `[::]:6380` (which accepts IPv4 too) or `0.0.0.0:6380`.
-    /// With port 0 the system chooses, see [`Proxy::addresses`].
-    pub listen: Vec<SocketAddr>,
-    /// `--proxy-threads`: worker threads; 0 counts as 1.
-    pub threads: usize,
-    /// `--hold-timeout`: how long a client waits for a master before it receives an error.
-    pub hold_timeout: Duration,
-    /// `--max-clients`: maximum number of clients, including held ones and those of the other
-    /// endpoint. Further ones receive an error.
-    pub max_clients: usize,
-    /// `--max-clients-per-user`: maximum number of clients with the same login; 0: no limit. Of the read
-    /// endpoint, the limit of the write endpoint counts, for both together.
-    pub max_clients_per_user: usize,
-    /// `--splice`: whether large values may move through pipes, by `splice(2)`.
-    pub splice: bool,
-    /// `--pool-mode shared`: whether clients share connections to the master.
-    pub shared_pool: bool,
-    /// `--move-sessions`: whether sessions continue on another master if possible.
-    pub move_sessions: bool,
-    /// The zero of the control plane's clock.
-    pub origin: Instant,
-    /// Whether data is only forwarded until the time given to [`Proxy::refresh_gate`].
-    pub needs_refresh: bool,
-    /// Whether replies to writes wait for copies until [`Proxy::set_sync_replicas`] says otherwise.
-    pub sync_replicas: bool,
-    /// `--sync-reads`: everything else that may show data waits with them.
-    pub sync_reads: bool,
-}
+use worker::{ProxyShared, SharedCounters, WorkerHandle, WorkerJob};
 
 /// Why the data plane did not start. No thread or socket remains.
 #[derive(Debug, thiserror::Error)]
@@ -100,55 +72,6 @@ pub enum ProxyError {
     #[error("cannot start a proxy thread: {0}")]
     Thread(io::Error),
 }
-
-/// Counters of all threads together, since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ProxyCounters {
-    /// Clients connected now.
-    pub clients: u64,
-    /// Of these, clients that wait for a master: new ones, and ones with a request to send.
-    pub held: u64,
-    /// Of these, clients that have a connection to a master.
-    pub attached: u64,
-    /// Of these, clients that do not share connections.
-    pub dedicated: u64,
-    /// Of these, clients that will need another connection: when they send a request, or as soon as there is a master.
-    pub unattached: u64,
-    /// Of these, clients of the read endpoint, which are served here because there is no local copy
-    /// to read from.
-    pub redirected_readers: u64,
-    /// Accepted connections, including those above the limit.
-    pub accepted_total: u64,
-    /// Clients that received an error and were closed.
-    pub refused_total: u64,
-    /// Of these, clients above the limit.
-    pub over_limit_total: u64,
-    /// Clients that received an error because their user had too many. They are not in `refused_total`.
-    pub over_user_limit_total: u64,
-    /// Sessions that continued on another master, counted each time.
-    pub moved_total: u64,
-    /// Sessions that were closed because the master changed and they could not continue.
-    pub cut_total: u64,
-    /// The same by reason, in the order of [`CloseReason::ALL`].
-    pub cut_by_reason: [u64; CloseReason::ALL.len()],
-    /// Bytes forwarded from clients to masters.
-    pub bytes_up: u64,
-    /// Bytes forwarded from masters to clients.
-    pub bytes_down: u64,
-    /// Bytes in both directions that moved through pipes, by `splice(2)`.
-    pub bytes_spliced: u64,
-    /// Answered requests.
-    pub answered_total: u64,
-    /// Errors among the replies, by the first word, in the order of [`ERROR_CODES`].
-    pub errors: [u64; ERROR_CODES.len()],
-    /// Timed requests: one count for each of [`LATENCY_BUCKETS`], not cumulative, and one for longer ones.
-    pub latency_buckets: [u64; LATENCY_BUCKETS.len() + 1],
-    /// Sum of the times of these requests, in microseconds.
-    pub latency_sum_micros: u64,
-}
-
-/// Called once for every id given to [`Proxy::set_route`], from a proxy thread. It must not block.
-pub type RouteCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// Starts the data plane. It holds all clients until the first [`Proxy::set_route`].
 ///
@@ -182,7 +105,7 @@ fn start_with_fallback(
     on_applied: RouteCallback,
     fallback: Option<Arc<ProxyShared>>,
 ) -> Result<Proxy, ProxyError> {
-    let listeners = server::bind_listeners(&settings.listen)?;
+    let listeners = bind_listeners(&settings.listen)?;
     let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect();
     let (workers, inboxes) = WorkerHandle::create_all(settings.threads.max(1));
     let new_users = || Arc::new(UserLimiter::new(settings.max_clients_per_user));
@@ -207,17 +130,30 @@ fn start_with_fallback(
     });
     // From here on an error drops `proxy`, which stops everything that was started.
     let proxy = Proxy { shared, addresses, threads: Mutex::default(), acceptor: Mutex::default() };
-    let (listener_set, acceptor) = server::new_listener_set(listeners);
+    let (listener_set, acceptor) = ListenerSet::new(listeners);
     // The first worker accepts clients, and starts last, when all others are ready.
     let mut listener_set = Some(listener_set);
     for (index, inbox) in inboxes.into_iter().enumerate().rev() {
         let listener_set = if index == 0 { listener_set.take() } else { None };
-        let thread = worker::spawn_worker(proxy.shared.clone(), index, inbox, listener_set);
+        let thread = spawn_worker(proxy.shared.clone(), index, inbox, listener_set);
         let thread = thread.map_err(ProxyError::Thread)?;
         lock(&proxy.threads).push(thread);
     }
     *lock(&proxy.acceptor) = Some(acceptor);
     Ok(proxy)
+}
+
+/// Opens all listeners, or none.
+///
+/// # Errors
+///
+/// [`ProxyError::Listen`] with the first address that failed.
+fn bind_listeners(addresses: &[SocketAddr]) -> Result<Vec<std::net::TcpListener>, ProxyError> {
+    // IPv6 sockets also accept IPv4, unless IPv4 has its own listener.
+    let only_v6 = addresses.iter().any(SocketAddr::is_ipv4);
+    let bind =
+        |&addr| socket::listen(addr, only_v6).map_err(|source| ProxyError::Listen { addr, source });
+    addresses.iter().map(bind).collect()
 }
 
 /// The running data plane. Dropping it is [`Proxy::shutdown`].
@@ -323,12 +259,15 @@ impl Proxy {
     /// Closes each redirected reader with a chance of 1 in `one_in`, after its last reply. The
     /// client reconnects to the read endpoint.
     pub fn evict_redirected_readers(&self, one_in: u32) {
-        worker::request_reader_eviction(&self.shared.workers, one_in);
+        for handle in &self.shared.workers {
+            handle.evict_one_in.store(one_in.max(1), Ordering::SeqCst);
+            handle.wake.notify_one();
+        }
     }
 
     /// The current counters.
     pub fn counters(&self) -> ProxyCounters {
-        self.shared.counters()
+        self.shared.sum_counters()
     }
 
     /// Lists the clients, also while the proxy is used elsewhere.
@@ -358,8 +297,7 @@ impl Proxy {
         if acceptor.is_none()
             && let Some(first_worker) = self.shared.workers.first()
         {
-            let (listener_set, new_acceptor) =
-                server::new_listener_set(server::bind_listeners(&self.addresses)?);
+            let (listener_set, new_acceptor) = ListenerSet::new(bind_listeners(&self.addresses)?);
             // This only fails while the worker stops, which closes the listeners.
             let _ = first_worker.inbox.send(WorkerJob::Accept(listener_set));
             *acceptor = Some(new_acceptor);
@@ -387,38 +325,35 @@ impl Drop for Proxy {
     }
 }
 
-impl ProxyShared {
-    fn counters(&self) -> ProxyCounters {
-        let mut sum = ProxyCounters {
-            clients: self.counters.clients.load(Ordering::Relaxed) as u64,
-            redirected_readers: self.counters.redirected_readers.load(Ordering::Relaxed) as u64,
-            accepted_total: self.counters.accepted.load(Ordering::Relaxed),
-            refused_total: self.counters.over_limit.load(Ordering::Relaxed),
-            over_limit_total: self.counters.over_limit.load(Ordering::Relaxed),
-            ..ProxyCounters::default()
+/// Lists the clients of a proxy.
+#[derive(Clone)]
+pub struct ClientLister(Arc<ProxyShared>);
+
+impl ClientLister {
+    /// The current counters.
+    pub fn counters(&self) -> ProxyCounters {
+        self.0.sum_counters()
+    }
+
+    /// The first `limit` clients by address, and the numbers of all. Sessions that are being opened or closed
+    /// may be missing in the list. This takes as long as the workers need to give every session a turn.
+    pub async fn list(&self, limit: usize) -> ClientListing {
+        let request_list = |handle: &WorkerHandle| {
+            let (reply_to, receiver) = oneshot::channel();
+            handle
+                .inbox
+                .send(WorkerJob::ListClients(ListRequest { limit, reply_to }))
+                .ok()
+                .map(|()| receiver)
         };
-        for worker in &self.workers {
-            sum.held += worker.counters.held.get();
-            sum.attached += worker.counters.attached.get();
-            sum.dedicated += worker.counters.dedicated.get();
-            sum.unattached += worker
-                .counters
-                .dedicated
-                .get()
-                .saturating_sub(worker.counters.dedicated_attached.get());
-            sum.refused_total += worker.counters.refused.get();
-            sum.moved_total += worker.counters.moved.get();
-            SingleWriterCounter::add_all(&worker.counters.cut, &mut sum.cut_by_reason);
-            sum.bytes_up += worker.counters.bytes_up.get();
-            sum.bytes_down += worker.counters.bytes_down.get();
-            sum.bytes_spliced += worker.counters.bytes_spliced.get();
-            sum.over_user_limit_total += worker.counters.over_user_limit.get();
-            worker.counters.requests.add_to(&mut sum);
+        let receivers: Vec<_> = self.0.workers.iter().filter_map(request_list).collect();
+        let mut merged = ClientListing::default();
+        for receiver in receivers {
+            // A worker that stops has no clients.
+            merged.merge(receiver.await.unwrap_or_default());
         }
-        if !self.settings.shared_pool || self.fallback.is_some() {
-            sum.unattached = sum.clients.saturating_sub(sum.attached);
-        }
-        sum.cut_total = sum.cut_by_reason.iter().sum();
-        sum
+        merged.sort_and_truncate(limit);
+        merged.total = self.0.counters.clients.load(Ordering::Relaxed) as u64;
+        merged
     }
 }

@@ -9,6 +9,34 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Above this number of names, those without clients are removed.
 const USER_CLEANUP_THRESHOLD: usize = 1024;
+/// A client and its connection to a Redis.
+const FDS_PER_CLIENT: u64 = 2;
+
+/// Raises the limit on open files as far as possible. Returns `max_clients`, or the number that fits beside
+/// `own` files for other purposes.
+pub fn fit_max_clients(max_clients: usize, reserved: u64) -> usize {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
+    let limit = if raised { maximum } else { current };
+    let fitting = clients_within_fd_limit(limit.unwrap_or(u64::MAX), reserved);
+    if fitting < max_clients {
+        let open_files = limit.unwrap_or_default();
+        tracing::warn!(
+            event = "max_clients_lowered",
+            fitting,
+            max_clients,
+            open_files,
+            "--max-clients is lowered: the limit on open files (ulimit -n) is too low"
+        );
+    }
+    fitting.min(max_clients)
+}
+
+/// Number of clients that fit. If the limit is low, half of it stays reserved.
+fn clients_within_fd_limit(limit: u64, reserved: u64) -> usize {
+    let available = limit - reserved.min(limit / 2);
+    usize::try_from(available / FDS_PER_CLIENT).unwrap_or(usize::MAX).max(1)
+}
 
 /// The number of clients of each user, at both endpoints of a node together.
 #[derive(Debug)]
@@ -23,10 +51,6 @@ struct UserEntry {
     name: Box<[u8]>,
     clients: AtomicUsize,
 }
-
-/// A client that is counted for its user while this value exists.
-#[derive(Debug)]
-pub(crate) struct UserPermit(Arc<UserEntry>);
 
 impl UserLimiter {
     /// At most `limit` clients for each user; 0: no limit.
@@ -60,6 +84,10 @@ impl UserLimiter {
     }
 }
 
+/// A client that is counted for its user while this value exists.
+#[derive(Debug)]
+pub(crate) struct UserPermit(Arc<UserEntry>);
+
 impl UserPermit {
     /// Whether the client is counted for this user.
     pub(crate) fn is_for_user(&self, name: &[u8]) -> bool {
@@ -71,35 +99,6 @@ impl Drop for UserPermit {
     fn drop(&mut self) {
         self.0.clients.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-/// A client and its connection to a Redis.
-const FDS_PER_CLIENT: u64 = 2;
-
-/// Raises the limit on open files as far as possible. Returns `max_clients`, or the number that fits beside
-/// `own` files for other purposes.
-pub fn fit_max_clients(max_clients: usize, reserved: u64) -> usize {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
-    let limit = if raised { maximum } else { current };
-    let fitting = clients_within_fd_limit(limit.unwrap_or(u64::MAX), reserved);
-    if fitting < max_clients {
-        let open_files = limit.unwrap_or_default();
-        tracing::warn!(
-            event = "max_clients_lowered",
-            fitting,
-            max_clients,
-            open_files,
-            "--max-clients is lowered: the limit on open files (ulimit -n) is too low"
-        );
-    }
-    fitting.min(max_clients)
-}
-
-/// Number of clients that fit. If the limit is low, half of it stays reserved.
-fn clients_within_fd_limit(limit: u64, reserved: u64) -> usize {
-    let available = limit - reserved.min(limit / 2);
-    usize::try_from(available / FDS_PER_CLIENT).unwrap_or(usize::MAX).max(1)
 }
 
 #[cfg(test)]

@@ -2,19 +2,15 @@
 //! request of many.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use hive_election::Time;
 use hive_resp::{Replies, Reply};
 
-use crate::ProxyCounters;
-use crate::limits::UserPermit;
-use crate::session::Direction;
-use crate::upstream::DedicatedReason;
-use crate::worker::SingleWriterCounter;
+use crate::protocol::CloseReason;
 
 /// One in this many pieces of requests is timed. It is a prime, so that clients that take turns are all timed.
 const LATENCY_SAMPLE_PERIOD: u32 = 61;
-
 /// Upper bounds of the times that are counted separately, in seconds.
 pub const LATENCY_BUCKETS: [f64; 15] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
@@ -45,28 +41,112 @@ pub const ERROR_CODES: [&str; 20] = [
     "other",
 ];
 
+/// Ages are measured in units of 2^20 microseconds, about a second: a shift is cheaper than a division.
+const AGE_UNIT_SHIFT: u32 = 20;
+
+/// Counters of all threads together, since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProxyCounters {
+    /// Clients connected now.
+    pub clients: u64,
+    /// Of these, clients that wait for a master: new ones, and ones with a request to send.
+    pub held: u64,
+    /// Of these, clients that have a connection to a master.
+    pub attached: u64,
+    /// Of these, clients that do not share connections.
+    pub dedicated: u64,
+    /// Of these, clients that will need another connection: when they send a request, or as soon as there is a master.
+    pub unattached: u64,
+    /// Of these, clients of the read endpoint, which are served here because there is no local copy
+    /// to read from.
+    pub redirected_readers: u64,
+    /// Accepted connections, including those above the limit.
+    pub accepted_total: u64,
+    /// Clients that received an error and were closed.
+    pub refused_total: u64,
+    /// Of these, clients above the limit.
+    pub over_limit_total: u64,
+    /// Clients that received an error because their user had too many. They are not in `refused_total`.
+    pub over_user_limit_total: u64,
+    /// Sessions that continued on another master, counted each time.
+    pub moved_total: u64,
+    /// Sessions that were closed because the master changed and they could not continue.
+    pub cut_total: u64,
+    /// The same by reason, in the order of [`CloseReason::ALL`].
+    pub cut_by_reason: [u64; CloseReason::ALL.len()],
+    /// Bytes forwarded from clients to masters.
+    pub bytes_up: u64,
+    /// Bytes forwarded from masters to clients.
+    pub bytes_down: u64,
+    /// Bytes in both directions that moved through pipes, by `splice(2)`.
+    pub bytes_spliced: u64,
+    /// Answered requests.
+    pub answered_total: u64,
+    /// Errors among the replies, by the first word, in the order of [`ERROR_CODES`].
+    pub errors: [u64; ERROR_CODES.len()],
+    /// Timed requests: one count for each of [`LATENCY_BUCKETS`], not cumulative, and one for longer ones.
+    pub latency_buckets: [u64; LATENCY_BUCKETS.len() + 1],
+    /// Sum of the times of these requests, in microseconds.
+    pub latency_sum_micros: u64,
+}
+
+/// Counters that one worker updates and any thread reads. They have cache lines of their own.
+#[derive(Default)]
+#[repr(align(128))]
+pub(crate) struct WorkerCounters {
+    pub(crate) held: SingleWriterCounter,
+    pub(crate) attached: SingleWriterCounter,
+    /// Clients that need their own connections.
+    pub(crate) dedicated: SingleWriterCounter,
+    /// Of these, clients that have them now.
+    pub(crate) dedicated_attached: SingleWriterCounter,
+    pub(crate) refused: SingleWriterCounter,
+    /// Clients whose user had too many.
+    pub(crate) over_user_limit: SingleWriterCounter,
+    /// Sessions that continued on another master.
+    pub(crate) moved: SingleWriterCounter,
+    /// Closed sessions by reason, in the order of [`CloseReason::ALL`].
+    pub(crate) cut: [SingleWriterCounter; CloseReason::ALL.len()],
+    pub(crate) bytes_up: SingleWriterCounter,
+    pub(crate) bytes_down: SingleWriterCounter,
+    pub(crate) bytes_spliced: SingleWriterCounter,
+    pub(crate) requests: RequestCounters,
+}
+
+impl WorkerCounters {
+    pub(crate) fn add_to(&self, sum: &mut ProxyCounters) {
+        sum.held += self.held.get();
+        sum.attached += self.attached.get();
+        sum.dedicated += self.dedicated.get();
+        sum.unattached += self.dedicated.get().saturating_sub(self.dedicated_attached.get());
+        sum.refused_total += self.refused.get();
+        sum.over_user_limit_total += self.over_user_limit.get();
+        sum.moved_total += self.moved.get();
+        sum.bytes_up += self.bytes_up.get();
+        sum.bytes_down += self.bytes_down.get();
+        sum.bytes_spliced += self.bytes_spliced.get();
+        sum.answered_total += self.requests.answered.get();
+        sum.latency_sum_micros += self.requests.latency_sum_micros.get();
+        SingleWriterCounter::add_all(&self.cut, &mut sum.cut_by_reason);
+        SingleWriterCounter::add_all(&self.requests.errors, &mut sum.errors);
+        SingleWriterCounter::add_all(&self.requests.latency_buckets, &mut sum.latency_buckets);
+    }
+}
+
 /// Requests of a worker.
 #[derive(Default)]
 pub(crate) struct RequestCounters {
     /// Replies, without push messages.
     pub(crate) answered: SingleWriterCounter,
     /// Errors among them, in the order of [`ERROR_CODES`].
-    pub(crate) errors: [SingleWriterCounter; ERROR_CODES.len()],
+    errors: [SingleWriterCounter; ERROR_CODES.len()],
     /// Timed requests, one count for each of [`LATENCY_BUCKETS`] and one for longer ones.
-    pub(crate) latency_buckets: [SingleWriterCounter; LATENCY_BUCKETS.len() + 1],
+    latency_buckets: [SingleWriterCounter; LATENCY_BUCKETS.len() + 1],
     /// Sum of their times in microseconds.
-    pub(crate) latency_sum_micros: SingleWriterCounter,
+    latency_sum_micros: SingleWriterCounter,
 }
 
 impl RequestCounters {
-    /// Adds the numbers to those of other workers.
-    pub(crate) fn add_to(&self, sum: &mut ProxyCounters) {
-        sum.answered_total += self.answered.get();
-        sum.latency_sum_micros += self.latency_sum_micros.get();
-        SingleWriterCounter::add_all(&self.errors, &mut sum.errors);
-        SingleWriterCounter::add_all(&self.latency_buckets, &mut sum.latency_buckets);
-    }
-
     /// Counts a timed request.
     pub(crate) fn record_latency(&self, micros: u64) {
         let seconds = micros as f64 / 1e6;
@@ -96,6 +176,29 @@ fn error_code_index(error: &[u8]) -> usize {
     let text = error.get(1..).unwrap_or_default();
     let code = text.split(|byte| matches!(byte, b' ' | b'\r')).next().unwrap_or_default();
     ERROR_CODES.iter().position(|known| known.as_bytes() == code).unwrap_or(ERROR_CODES.len() - 1)
+}
+
+/// A counter with a single writer, which needs no locked instructions.
+#[derive(Default)]
+pub(crate) struct SingleWriterCounter(AtomicU64);
+
+impl SingleWriterCounter {
+    pub(crate) fn add(&self, amount: u64) {
+        self.0.store(self.get().wrapping_add(amount), Ordering::Relaxed);
+    }
+
+    pub(crate) fn decrement(&self) {
+        self.0.store(self.get().saturating_sub(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Adds the counters of one worker to those of others.
+    fn add_all(counts: &[SingleWriterCounter], sums: &mut [u64]) {
+        sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get());
+    }
 }
 
 /// Selects the requests that are timed.
@@ -136,26 +239,15 @@ impl RequestTimer {
     }
 }
 
-/// The times and bytes of one client, wherever its session goes.
+/// The times and bytes of one client, for the list of clients.
 #[derive(Default)]
 pub(crate) struct ClientStats {
-    /// When it was accepted, and when data last passed, in units of [`AGE_UNIT_SHIFT`] since
-    /// [`crate::ProxySettings::origin`].
+    /// This time and the next one are in the units of [`AGE_UNIT_SHIFT`].
     accepted_at: u32,
     last_active_at: Cell<u32>,
-    /// Bytes from the client, and to it.
-    bytes_up: Cell<u64>,
-    bytes_down: Cell<u64>,
-    /// It was told that its request waits for a master.
-    pub(crate) hold_notified: Cell<bool>,
-    /// Its timed request.
+    pub(crate) bytes_up: SingleWriterCounter,
+    pub(crate) bytes_down: SingleWriterCounter,
     pub(crate) request_timer: RequestTimer,
-    /// Its place among the clients of its user, if those are limited.
-    pub(crate) user_permit: Cell<Option<UserPermit>>,
-    /// Why it has its own connection to the master; `None` while it needs none.
-    pub(crate) dedicated: Cell<Option<DedicatedReason>>,
-    /// How many of its last sends on that connection could have been shared.
-    pub(crate) poolable_sends: Cell<u8>,
 }
 
 impl ClientStats {
@@ -171,20 +263,6 @@ impl ClientStats {
         self.last_active_at.set(to_age_units(now));
     }
 
-    /// Counts forwarded bytes.
-    pub(crate) fn record_bytes(&self, direction: Direction, bytes: u64) {
-        let counter = match direction {
-            Direction::Requests => &self.bytes_up,
-            Direction::Replies => &self.bytes_down,
-        };
-        counter.set(counter.get().wrapping_add(bytes));
-    }
-
-    /// Bytes from the client, and to it.
-    pub(crate) fn bytes(&self) -> [u64; 2] {
-        [self.bytes_up.get(), self.bytes_down.get()]
-    }
-
     /// Seconds since it was accepted, and since data last passed.
     pub(crate) fn age_and_idle(&self, now: Time) -> [u32; 2] {
         let seconds = |age: u32| (u64::from(age) << AGE_UNIT_SHIFT) / 1_000_000;
@@ -193,9 +271,6 @@ impl ClientStats {
         ages.map(|age| u32::try_from(seconds(age)).unwrap_or(u32::MAX))
     }
 }
-
-/// Ages are measured in units of 2^20 microseconds, about a second: a shift is cheaper than a division.
-const AGE_UNIT_SHIFT: u32 = 20;
 
 fn to_age_units(time: Time) -> u32 {
     (time.0 >> AGE_UNIT_SHIFT) as u32

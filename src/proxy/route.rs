@@ -9,8 +9,15 @@ use std::time::Instant;
 use hive_election::{Epoch, MovePolicy, Route, Time};
 use hive_net::{boot_time_us, lock};
 
-use crate::RouteCallback;
 use crate::protocol::{CloseReason, MasterChangeKind};
+
+/// Number of changes that are remembered. A session that missed more of them is closed.
+const MAX_ROUTE_HISTORY: usize = 64;
+/// Value of a lease that never ends.
+const NO_LEASE: u64 = u64::MAX;
+
+/// Called once for every id given to [`Proxy::set_route`], from a proxy thread. It must not block.
+pub type RouteCallback = Arc<dyn Fn(u64) + Send + Sync>;
 
 /// A route as the worker threads use it.
 #[derive(Debug)]
@@ -77,16 +84,13 @@ struct RouteTableState {
     sequence: u64,
     /// Replies wait for copies.
     sync_replicas: bool,
-    history: RouteHistory,
+    /// For each of the last generations, which sessions may enter it. The current one comes last.
+    history: VecDeque<MovePolicy>,
 }
 
 impl RouteTable {
     /// Starts with all clients held, for this many workers. `awaits`: replies wait for copies.
-    pub(crate) fn new(
-        workers: usize,
-        sync_replicas: bool,
-        on_applied: RouteCallback,
-    ) -> RouteTable {
+    pub(crate) fn new(workers: usize, sync_replicas: bool, on_applied: RouteCallback) -> RouteTable {
         let current = ActiveRoute { generation: 0, route: Route::Hold, since: Instant::now() };
         RouteTable {
             stamp: AtomicU64::new(RouteStamp::new(0, &Route::Hold, sync_replicas).0),
@@ -95,7 +99,7 @@ impl RouteTable {
                 max_epoch: Epoch::default(),
                 sequence: 0,
                 sync_replicas,
-                history: RouteHistory::default(),
+                history: VecDeque::new(),
             }),
             acks: WorkerRouteAcks::new(workers, on_applied),
         }
@@ -117,7 +121,10 @@ impl RouteTable {
             let old = state.current.clone();
             let same_generation = is_same_generation(&old.route, &route);
             if !same_generation {
-                state.history.push(policy);
+                if state.history.len() == MAX_ROUTE_HISTORY {
+                    state.history.pop_front();
+                }
+                state.history.push_back(policy);
             }
             let generation = if same_generation { old.generation } else { old.generation + 1 };
             let same_kind = same_generation && discriminant(&old.route) == discriminant(&route);
@@ -156,22 +163,41 @@ impl RouteTable {
     /// # Errors
     ///
     /// The reason why the session is closed.
-    pub(crate) fn check_move(
-        &self,
-        from: u64,
-        last_reply: Time,
-    ) -> Result<MoveDecision, CloseReason> {
+    pub(crate) fn check_move(&self, from: u64, last_reply: Time) -> Result<MoveDecision, CloseReason> {
         let state = lock(&self.state);
-        let generation = state.current.generation;
-        let change = state.history.check_move(state.generations_since(from), last_reply)?;
-        Ok(MoveDecision { generation, change })
+        let mut change = MasterChangeKind::Switchover;
+        for policy in state.policies_since(from).ok_or(CloseReason::Stale)? {
+            let replied_before = match policy {
+                MovePolicy::None => return Err(CloseReason::Stale),
+                MovePolicy::Lossless => continue,
+                MovePolicy::Failover { replied_before } => {
+                    change = MasterChangeKind::Failover;
+                    replied_before
+                }
+                MovePolicy::Switchover { replied_before } => replied_before,
+            };
+            if last_reply >= *replied_before {
+                return Err(CloseReason::Stale);
+            }
+        }
+        Ok(MoveDecision { generation: state.current.generation, change })
     }
 
     /// Whether the newest master has all that the master of generation `from` had sent before this time. `None`:
     /// there is no master yet.
     pub(crate) fn has_data_before(&self, from: u64, time: Time) -> Option<bool> {
         let state = lock(&self.state);
-        let has_data = state.history.has_data_before(state.generations_since(from), time);
+        let keeps_data = |policy: &MovePolicy| match policy {
+            // A time of `u64::MAX` means that the same run of Redis is the master again. All of
+            // its sessions may continue, but it may have loaded other data in between.
+            MovePolicy::None | MovePolicy::Switchover { replied_before: Time(u64::MAX) } => false,
+            MovePolicy::Lossless => true,
+            MovePolicy::Failover { replied_before } | MovePolicy::Switchover { replied_before } => {
+                time < *replied_before
+            }
+        };
+        let has_data =
+            state.policies_since(from).is_some_and(|mut policies| policies.all(keeps_data));
         let has_master = matches!(state.current.route, Route::Forward { .. } | Route::Held { .. });
         (has_master || !has_data).then_some(has_data)
     }
@@ -180,14 +206,17 @@ impl RouteTable {
     /// it had. So its last replies may still go out.
     pub(crate) fn is_lossless_since(&self, from: u64) -> bool {
         let state = lock(&self.state);
-        state.history.is_lossless(state.generations_since(from))
+        state
+            .policies_since(from)
+            .is_some_and(|mut policies| policies.all(|policy| *policy == MovePolicy::Lossless))
     }
 }
 
 impl RouteTableState {
-    /// Number of generations that began after this one.
-    fn generations_since(&self, generation: u64) -> usize {
-        self.current.generation.saturating_sub(generation) as usize
+    /// The policies of all changes after this generation; `None` if some of them are forgotten.
+    fn policies_since(&self, generation: u64) -> Option<impl Iterator<Item = &MovePolicy>> {
+        let count = self.current.generation.saturating_sub(generation) as usize;
+        Some(self.history.iter().skip(self.history.len().checked_sub(count)?))
     }
 }
 
@@ -202,78 +231,6 @@ fn is_same_generation(old: &Route, new: &Route) -> bool {
         ) => old_master == new_master && old_run_id == new_run_id,
         (Route::Hold, Route::Hold) | (Route::Refuse { .. }, Route::Refuse { .. }) => true,
         _ => false,
-    }
-}
-
-/// Number of changes that are remembered. A session that missed more of them is closed.
-const MAX_ROUTE_HISTORY: usize = 64;
-
-/// Which sessions may enter each of the last generations. The current generation comes last.
-#[derive(Default)]
-pub(crate) struct RouteHistory(VecDeque<MovePolicy>);
-
-impl RouteHistory {
-    /// A generation begins.
-    pub(crate) fn push(&mut self, policy: MovePolicy) {
-        if self.0.len() == MAX_ROUTE_HISTORY {
-            self.0.pop_front();
-        }
-        self.0.push_back(policy);
-    }
-
-    /// The last changes, this many; `None`: not all are remembered.
-    fn last_n(&self, count: usize) -> Option<impl Iterator<Item = &MovePolicy>> {
-        let skipped = self.0.len().checked_sub(count)?;
-        Some(self.0.iter().skip(skipped))
-    }
-
-    /// What the last changes are together for a session with this last reply. A crash outweighs a switchover.
-    ///
-    /// # Errors
-    ///
-    /// One of them does not allow the session to continue.
-    pub(crate) fn check_move(
-        &self,
-        count: usize,
-        last_reply: Time,
-    ) -> Result<MasterChangeKind, CloseReason> {
-        let mut change = MasterChangeKind::Switchover;
-        for policy in self.last_n(count).ok_or(CloseReason::Stale)? {
-            let before = match policy {
-                MovePolicy::None => return Err(CloseReason::Stale),
-                MovePolicy::Lossless => continue,
-                MovePolicy::Failover { replied_before: before } => {
-                    change = MasterChangeKind::Failover;
-                    before
-                }
-                MovePolicy::Switchover { replied_before: before } => before,
-            };
-            if last_reply >= *before {
-                return Err(CloseReason::Stale);
-            }
-        }
-        Ok(change)
-    }
-
-    /// Whether the newest master has all that the master before these changes had sent before this time.
-    pub(crate) fn has_data_before(&self, count: usize, time: Time) -> bool {
-        self.last_n(count).is_some_and(|mut policies| {
-            policies.all(|policy| match policy {
-                // A run that returns may have taken other data meanwhile, whatever its sessions may do.
-                MovePolicy::None | MovePolicy::Switchover { replied_before: Time(u64::MAX) } => {
-                    false
-                }
-                MovePolicy::Lossless => true,
-                MovePolicy::Failover { replied_before: before }
-                | MovePolicy::Switchover { replied_before: before } => time < *before,
-            })
-        })
-    }
-
-    /// Whether the newest master has all that the master before these changes had.
-    pub(crate) fn is_lossless(&self, count: usize) -> bool {
-        self.last_n(count)
-            .is_some_and(|mut policies| policies.all(|policy| *policy == MovePolicy::Lossless))
     }
 }
 
@@ -294,7 +251,7 @@ struct RouteAckState {
 }
 
 impl WorkerRouteAcks {
-    pub(crate) fn new(workers: usize, on_applied: RouteCallback) -> WorkerRouteAcks {
+    fn new(workers: usize, on_applied: RouteCallback) -> WorkerRouteAcks {
         let (pending, applied, in_callback) = (VecDeque::new(), vec![0; workers], false);
         WorkerRouteAcks {
             state: Mutex::new(RouteAckState { pending, applied, in_callback }),
@@ -303,7 +260,7 @@ impl WorkerRouteAcks {
     }
 
     /// All workers have to confirm the route with this count, which has this id for the control plane.
-    pub(crate) fn register(&self, sequence: u64, id: u64) {
+    fn register(&self, sequence: u64, id: u64) {
         lock(&self.state).pending.push_back((sequence, id));
     }
 
@@ -345,9 +302,6 @@ impl RouteAckState {
         Some(id)
     }
 }
-
-/// Value of a lease that never ends.
-const NO_LEASE: u64 = u64::MAX;
 
 /// Shared by all threads. Its limits are microseconds of the boot-time clock.
 pub(crate) struct Gate {
@@ -403,7 +357,7 @@ mod tests {
 
     use super::*;
 
-    pub fn forward(epoch: u64, port: u16, run: u8) -> Route {
+    fn forward(epoch: u64, port: u16, run: u8) -> Route {
         Route::Forward {
             epoch: Epoch(epoch),
             master: RedisAddr::new(Ipv4Addr::LOCALHOST.into(), port),
@@ -418,7 +372,7 @@ mod tests {
         }
     }
 
-    pub fn routes(workers: usize) -> (RouteTable, Arc<Mutex<Vec<u64>>>) {
+    fn routes(workers: usize) -> (RouteTable, Arc<Mutex<Vec<u64>>>) {
         let applied: Arc<Mutex<Vec<u64>>> = Arc::default();
         let list = applied.clone();
         (RouteTable::new(workers, false, Arc::new(move |id| lock(&list).push(id))), applied)
@@ -487,9 +441,9 @@ mod tests {
         assert_eq!(*lock(&applied), [10, 11, 12]);
     }
 
-    const CRASH: fn(u64) -> MovePolicy =
+    const FAILOVER: fn(u64) -> MovePolicy =
         |before| MovePolicy::Failover { replied_before: Time(before) };
-    const PLANNED: fn(u64) -> MovePolicy =
+    const SWITCHOVER: fn(u64) -> MovePolicy =
         |before| MovePolicy::Switchover { replied_before: Time(before) };
 
     /// Every change on the way has its say, and one crash makes it a crash.
@@ -502,11 +456,11 @@ mod tests {
         };
         assert_eq!(moved(1, 99), Ok(MasterChangeKind::Switchover), "nothing has happened");
         assert_eq!(moved(0, 0), Err(CloseReason::Stale));
-        routes.set(0, forward(2, 2, 2), PLANNED(50));
+        routes.set(0, forward(2, 2, 2), SWITCHOVER(50));
         assert_eq!(moved(1, 49), Ok(MasterChangeKind::Switchover));
         assert_eq!(moved(1, 50), Err(CloseReason::Stale));
-        routes.set(0, Route::Hold, CRASH(40));
-        routes.set(0, forward(3, 3, 3), CRASH(60));
+        routes.set(0, Route::Hold, FAILOVER(40));
+        routes.set(0, forward(3, 3, 3), FAILOVER(60));
         assert_eq!(moved(1, 39), Ok(MasterChangeKind::Failover));
         assert_eq!(moved(1, 40), Err(CloseReason::Stale));
         assert_eq!(moved(3, 59), Ok(MasterChangeKind::Failover));
@@ -522,13 +476,13 @@ mod tests {
     fn a_master_inherits_what_came_before_it() {
         let (routes, _) = routes(1);
         routes.set(0, forward(1, 1, 1), MovePolicy::None);
-        routes.set(0, Route::Hold, PLANNED(60));
+        routes.set(0, Route::Hold, SWITCHOVER(60));
         assert_eq!(routes.has_data_before(1, Time(59)), None, "no master yet");
         assert_eq!(routes.has_data_before(1, Time(60)), Some(false));
-        routes.set(0, forward(2, 2, 2), PLANNED(50));
+        routes.set(0, forward(2, 2, 2), SWITCHOVER(50));
         assert_eq!(routes.has_data_before(1, Time(49)), Some(true));
         assert_eq!(routes.has_data_before(1, Time(50)), Some(false));
-        routes.set(0, forward(3, 1, 1), PLANNED(u64::MAX));
+        routes.set(0, forward(3, 1, 1), SWITCHOVER(u64::MAX));
         assert_eq!(
             routes.has_data_before(1, Time(49)),
             Some(false),
@@ -542,10 +496,10 @@ mod tests {
         routes.set(0, forward(1, 1, 1), MovePolicy::None);
         for step in 0..MAX_ROUTE_HISTORY {
             assert!(routes.check_move(1, Time(0)).is_ok(), "after {step}");
-            routes.set(0, forward(1, 1, step as u8 + 2), PLANNED(1));
+            routes.set(0, forward(1, 1, step as u8 + 2), SWITCHOVER(1));
         }
         assert!(routes.check_move(1, Time(0)).is_ok());
-        routes.set(0, Route::Hold, PLANNED(1));
+        routes.set(0, Route::Hold, SWITCHOVER(1));
         assert_eq!(routes.check_move(1, Time(0)), Err(CloseReason::Stale));
         assert!(routes.check_move(2, Time(0)).is_ok());
     }

@@ -32,24 +32,6 @@ pub(crate) struct ScriptCache {
     resolved_misses: AtomicU32,
 }
 
-#[derive(Default)]
-struct ScriptLru {
-    scripts: HashMap<u64, CachedScript>,
-    by_sha: HashMap<ScriptSha, u64>,
-    /// Scripts that were requested and are missing.
-    missing: BTreeSet<ScriptSha>,
-    /// Scripts by the time of their last use, oldest first.
-    by_last_use: BTreeMap<u64, u64>,
-    use_counter: u64,
-    bytes: usize,
-}
-
-struct CachedScript {
-    text: Arc<[u8]>,
-    sha: ScriptSha,
-    last_use: u64,
-}
-
 impl ScriptCache {
     /// Keeps a text, in the form in which it was sent to a master. Returns its SHA-1, unless it is too long.
     pub(crate) fn insert(&self, text: &[u8]) -> Option<ScriptSha> {
@@ -87,10 +69,7 @@ impl ScriptCache {
     }
 
     /// The known ones of these scripts. The missing ones are looked for.
-    pub(crate) fn filter_cached<'a>(
-        &self,
-        shas: impl IntoIterator<Item = &'a ScriptSha>,
-    ) -> Vec<ScriptSha> {
+    pub(crate) fn filter_cached<'a>(&self, shas: impl IntoIterator<Item = &'a ScriptSha>) -> Vec<ScriptSha> {
         let mut lru = lock(&self.lru);
         let (cached, missing): (Vec<ScriptSha>, Vec<ScriptSha>) =
             shas.into_iter().copied().partition(|sha| lru.by_sha.contains_key(sha));
@@ -107,6 +86,24 @@ impl ScriptCache {
     pub(crate) fn resolved_misses(&self) -> u32 {
         self.resolved_misses.load(Ordering::Relaxed)
     }
+}
+
+#[derive(Default)]
+struct ScriptLru {
+    scripts: HashMap<u64, CachedScript>,
+    by_sha: HashMap<ScriptSha, u64>,
+    /// Scripts that were requested and are missing.
+    missing: BTreeSet<ScriptSha>,
+    /// Scripts by the time of their last use, oldest first.
+    by_last_use: BTreeMap<u64, u64>,
+    use_counter: u64,
+    bytes: usize,
+}
+
+struct CachedScript {
+    text: Arc<[u8]>,
+    sha: ScriptSha,
+    last_use: u64,
 }
 
 impl ScriptLru {

@@ -6,111 +6,144 @@
 //! benches/README.md has the measurements.
 
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 
 use hive_net::Listener;
 use tokio::net::TcpStream;
+use tokio::runtime;
+use tokio::runtime::LocalOptions;
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
 use tokio_util::sync::CancellationToken;
 
-use crate::session::ClientIntake;
-use crate::worker::{ProxyShared, WorkerHandle, WorkerJob};
-use crate::{ProxyError, socket};
+use crate::session::{ClientIntake, send_errors_and_close};
+use crate::socket::ListenerSet;
+use crate::upstream::{ConnectionPool, UpstreamState};
+use crate::worker::{ProxyShared, Worker, WorkerJob};
 
-/// Maximum number of clients above the limit that receive an error at the same time. Further ones
-/// are closed without one.
-const MAX_CONCURRENT_REJECTS: usize = 256;
 /// Maximum number of connections that are still accepted from the queue of a listener that is being
 /// closed.
 const MAX_ACCEPTS_ON_CLOSE: usize = 4096;
 
-/// Opens all listeners, or none.
+/// Starts the thread of worker `index`. With an `entry` it also accepts clients.
 ///
 /// # Errors
 ///
-/// [`ProxyError::Listen`] with the first address that failed.
-pub(crate) fn bind_listeners(
-    addresses: &[SocketAddr],
-) -> Result<Vec<std::net::TcpListener>, ProxyError> {
-    // IPv6 sockets also accept IPv4, unless IPv4 has its own listener.
-    let only_v6 = addresses.iter().any(SocketAddr::is_ipv4);
-    let bind =
-        |&addr| socket::listen(addr, only_v6).map_err(|source| ProxyError::Listen { addr, source });
-    addresses.iter().map(bind).collect()
-}
-
-/// The listeners: those of the system, and later those in the runtime of the accepting worker.
-pub(crate) struct ListenerSet<L = std::net::TcpListener> {
-    listeners: Vec<L>,
-    stop: CancellationToken,
-    /// Nothing is sent on this channel: it closes when the last listener is dropped.
-    closed: std::sync::mpsc::Sender<()>,
-}
-
-/// Stops the accepting.
-pub(crate) struct AcceptorHandle {
-    stop: CancellationToken,
-    closed: std::sync::mpsc::Receiver<()>,
-}
-
-/// Creates the two halves: the listeners for the worker, and the handle that stops them.
-pub(crate) fn new_listener_set(
-    listeners: Vec<std::net::TcpListener>,
-) -> (ListenerSet, AcceptorHandle) {
-    let stop = CancellationToken::new();
-    let (closed, all_closed) = std::sync::mpsc::channel();
-    (
-        ListenerSet { listeners, stop: stop.clone(), closed },
-        AcceptorHandle { stop, closed: all_closed },
-    )
-}
-
-impl AcceptorHandle {
-    /// Closes the listeners, and waits until they are closed.
-    pub(crate) fn stop(self) {
-        self.stop.cancel();
-        // An error means that all senders are dropped.
-        while self.closed.recv().is_ok() {}
-    }
-}
-
-impl ListenerSet {
-    /// Registers the listeners in the current runtime.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
-    pub(crate) fn register(self) -> io::Result<ListenerSet<Listener>> {
-        let listeners = self.listeners.into_iter().map(|it| Listener::new(it, "proxy"));
-        let listeners = listeners.collect::<io::Result<_>>()?;
-        Ok(ListenerSet { listeners, stop: self.stop, closed: self.closed })
-    }
-}
-
-impl ListenerSet<Listener> {
-    /// Accepts clients from now on. `door` belongs to the worker of this thread.
-    pub(crate) fn start_accepting(self, intake: &Rc<ClientIntake>) {
-        for listener in self.listeners {
-            let (intake, stop, closed) = (intake.clone(), self.stop.clone(), self.closed.clone());
-            tokio::task::spawn_local(async move {
-                accept_loop(listener, &intake, &stop).await;
-                drop(closed);
+/// An error of the system about the thread, the runtime or the listeners.
+pub(crate) fn spawn_worker(
+    shared: Arc<ProxyShared>,
+    index: usize,
+    inbox: mpsc::UnboundedReceiver<WorkerJob>,
+    listener_set: Option<ListenerSet>,
+) -> io::Result<JoinHandle<()>> {
+    let (started_tx, started_rx) = std::sync::mpsc::sync_channel(1);
+    let thread =
+        std::thread::Builder::new().name(format!("hive-proxy-{index}")).spawn(move || {
+            // Tasks that other threads wake run first, so that a new route waits for one task at
+            // most.
+            let runtime = runtime::Builder::new_current_thread()
+                .enable_all()
+                .global_queue_interval(1)
+                .build_local(LocalOptions::default());
+            let runtime = match runtime {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(started_tx.send(Err(error))),
+            };
+            runtime.block_on(async {
+                match listener_set.map(ListenerSet::register).transpose() {
+                    Ok(listener_set) => {
+                        let _ = started_tx.send(Ok(()));
+                        run_worker(shared, index, inbox, listener_set).await;
+                    }
+                    Err(error) => drop(started_tx.send(Err(error))),
+                }
             });
+            // Dropping the runtime drops all sessions and resets their connections.
+        })?;
+    started_rx.recv().unwrap_or_else(|_| Err(io::Error::other("the thread ended")))?;
+    Ok(thread)
+}
+
+async fn run_worker(
+    shared: Arc<ProxyShared>,
+    index: usize,
+    inbox: mpsc::UnboundedReceiver<WorkerJob>,
+    listener_set: Option<ListenerSet<Listener>>,
+) {
+    let stop = shared.stop.clone();
+    let worker = Rc::new(Worker::new(shared, index));
+    let upstream = Rc::new(UpstreamState::new(worker.clone()));
+    let pool = Rc::new(ConnectionPool::new(upstream.clone()));
+    let [direct, redirected] = [false, true].map(|redirected| {
+        let (worker, upstream, pool) = (worker.clone(), upstream.clone(), pool.clone());
+        Rc::new(ClientIntake { worker, upstream, pool, redirected })
+    });
+    spawn_local(worker.run_events(move |master_changed| {
+        if master_changed {
+            pool.handle_master_change();
         }
+        upstream.refresh_successors();
+    }));
+    if let Some(listener_set) = listener_set {
+        start_accepting(listener_set, &direct);
+    }
+    spawn_local(run_inbox(inbox, direct, redirected));
+    stop.cancelled().await;
+}
+
+/// Does the jobs that other threads send to this worker.
+async fn run_inbox(
+    mut inbox: mpsc::UnboundedReceiver<WorkerJob>,
+    direct_intake: Rc<ClientIntake>,
+    redirected_intake: Rc<ClientIntake>,
+) {
+    let worker = &direct_intake.worker;
+    while let Some(job) = inbox.recv().await {
+        match job {
+            WorkerJob::Serve { client, redirected } => {
+                let intake = if redirected { &redirected_intake } else { &direct_intake };
+                intake.start_session(TcpStream::from_std(client));
+            }
+            WorkerJob::Reject(client) => drop(spawn_local(send_rejection(client, worker.clone()))),
+            WorkerJob::ListClients(request) => {
+                drop(spawn_local(worker.clone().list_clients(request)))
+            }
+            WorkerJob::Accept(listener_set) => match listener_set.register() {
+                Ok(listener_set) => start_accepting(listener_set, &direct_intake),
+                Err(error) => tracing::warn!(
+                    event = "reopen_failed", %error,
+                    "this node is needed again, but cannot accept new clients"
+                ),
+            },
+        }
+    }
+}
+
+fn start_accepting(listener_set: ListenerSet<Listener>, intake: &Rc<ClientIntake>) {
+    let ListenerSet { listeners, stop, closed } = listener_set;
+    for listener in listeners {
+        let (intake, stop, closed) = (intake.clone(), stop.clone(), closed.clone());
+        spawn_local(async move {
+            accept_loop(listener, &intake, &stop).await;
+            drop(closed);
+        });
     }
 }
 
 async fn accept_loop(mut listener: Listener, intake: &Rc<ClientIntake>, stop: &CancellationToken) {
     while let Some((client, _)) = stop.run_until_cancelled(listener.accept()).await {
-        intake.handle_accepted(client);
+        handle_accepted(client, intake);
     }
+    // Closing the listener would reset the connections in its queue, so they are accepted first.
     let Ok(listener) = listener.into_std() else { return };
     for _ in 0..MAX_ACCEPTS_ON_CLOSE {
         match listener.accept() {
             Ok((client, _)) if client.set_nonblocking(true).is_ok() => {
                 if let Ok(client) = TcpStream::from_std(client) {
-                    intake.handle_accepted(client);
+                    handle_accepted(client, intake);
                 }
             }
             Ok(_) => {}
@@ -119,54 +152,27 @@ async fn accept_loop(mut listener: Listener, intake: &Rc<ClientIntake>, stop: &C
     }
 }
 
-/// Gives a client to the least loaded worker, or sends an error if there are too many.
-pub(crate) fn assign_client(client: std::net::TcpStream, shared: &ProxyShared, redirected: bool) {
-    let Some(handle) = least_loaded_worker(shared) else { return };
-    if try_reserve_slot(shared, handle, redirected) {
-        // This only fails while the worker stops, which closes the socket.
-        let _ = handle.inbox.send(WorkerJob::Serve { client, redirected });
-    } else {
-        reject_client(client, shared, handle);
+/// Serves a new client on this thread if this worker is the least loaded one. Otherwise sends the
+/// client to that worker.
+fn handle_accepted(client: TcpStream, intake: &Rc<ClientIntake>) {
+    let (shared, handle) = (&*intake.worker.shared, intake.worker.handle());
+    shared.counters.accepted.fetch_add(1, Ordering::Relaxed);
+    let is_least_loaded =
+        shared.least_loaded_worker().is_some_and(|least| std::ptr::eq(least, handle));
+    if is_least_loaded && shared.try_reserve_slot(handle, false) {
+        return intake.start_session(Ok(client));
+    }
+    // This only fails while the runtime shuts down, which closes the socket.
+    match client.into_std() {
+        Ok(client) if is_least_loaded => shared.reject_client(client, handle),
+        Ok(client) => shared.assign_client(client, false),
+        Err(_) => {}
     }
 }
 
-/// The worker with the fewest clients.
-pub(crate) fn least_loaded_worker(shared: &ProxyShared) -> Option<&WorkerHandle> {
-    shared.workers.iter().min_by_key(|handle| handle.clients.load(Ordering::Relaxed))
-}
-
-/// Counts a client in at this worker; false if there are too many.
-pub(crate) fn try_reserve_slot(
-    shared: &ProxyShared,
-    handle: &WorkerHandle,
-    redirected: bool,
-) -> bool {
-    let counters = &shared.counters;
-    let proxy_clients = counters.clients.fetch_add(1, Ordering::Relaxed);
-    let total_clients = shared.total_clients.fetch_add(1, Ordering::Relaxed);
-    if proxy_clients < counters.client_limit.load(Ordering::Relaxed)
-        && total_clients < shared.settings.max_clients
-    {
-        handle.clients.fetch_add(1, Ordering::Relaxed);
-        counters.redirected_readers.fetch_add(usize::from(redirected), Ordering::Relaxed);
-        return true;
+async fn send_rejection(client: std::net::TcpStream, worker: Rc<Worker>) {
+    if let Ok(client) = TcpStream::from_std(client) {
+        send_errors_and_close(&client, &worker, "-ERR max number of clients reached\r\n").await;
     }
-    shared.total_clients.fetch_sub(1, Ordering::Relaxed);
-    counters.clients.fetch_sub(1, Ordering::Relaxed);
-    counters.over_limit.fetch_add(1, Ordering::Relaxed);
-    false
-}
-
-/// Sends an error to a client above the limit, unless too many of them are being served already.
-pub(crate) fn reject_client(
-    client: std::net::TcpStream,
-    shared: &ProxyShared,
-    handle: &WorkerHandle,
-) {
-    let rejecting = &shared.counters.rejecting;
-    if rejecting.fetch_add(1, Ordering::Relaxed) < MAX_CONCURRENT_REJECTS {
-        let _ = handle.inbox.send(WorkerJob::Reject(client));
-    } else {
-        rejecting.fetch_sub(1, Ordering::Relaxed);
-    }
+    worker.shared.counters.rejecting.fetch_sub(1, Ordering::Relaxed);
 }

@@ -6,16 +6,16 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
+use std::sync::mpsc;
 use std::time::Duration;
 
-use hive_election::RedisAddr;
+use hive_net::Listener;
 use rustix::net::{RecvFlags, SendFlags};
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::Interest;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
 
-/// Connect timeout for a master.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Silence before the first keepalive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval between keepalive probes.
@@ -27,6 +27,49 @@ const USER_TIMEOUT: Duration = Duration::from_secs(90);
 /// Length of the accept queue; `somaxconn` limits it.
 const BACKLOG: i32 = 4096;
 
+/// The listeners: those of the system, and later those in the runtime of the accepting worker.
+pub(crate) struct ListenerSet<L = TcpListener> {
+    pub(crate) listeners: Vec<L>,
+    pub(crate) stop: CancellationToken,
+    /// Nothing is sent on this channel: it closes when the last listener is dropped.
+    pub(crate) closed: mpsc::Sender<()>,
+}
+
+impl ListenerSet {
+    pub(crate) fn new(listeners: Vec<TcpListener>) -> (ListenerSet, AcceptorHandle) {
+        let stop = CancellationToken::new();
+        let (closed, all_closed) = mpsc::channel();
+        let acceptor = AcceptorHandle { stop: stop.clone(), closed: all_closed };
+        (ListenerSet { listeners, stop, closed }, acceptor)
+    }
+
+    /// Registers the listeners in the current runtime.
+    ///
+    /// # Errors
+    ///
+    /// An error of the system.
+    pub(crate) fn register(self) -> io::Result<ListenerSet<Listener>> {
+        let listeners = self.listeners.into_iter().map(|it| Listener::new(it, "proxy"));
+        let listeners = listeners.collect::<io::Result<_>>()?;
+        Ok(ListenerSet { listeners, stop: self.stop, closed: self.closed })
+    }
+}
+
+/// Stops the accepting.
+pub(crate) struct AcceptorHandle {
+    stop: CancellationToken,
+    closed: mpsc::Receiver<()>,
+}
+
+impl AcceptorHandle {
+    /// Closes the listeners, and waits until they are closed.
+    pub(crate) fn stop(self) {
+        self.stop.cancel();
+        // An error means that all senders are dropped.
+        while self.closed.recv().is_ok() {}
+    }
+}
+
 /// A nonblocking listener. Accepted sockets inherit all its options, which saves system calls.
 pub(crate) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
     let socket = hive_net::bind_socket(addr, only_v6)?;
@@ -35,32 +78,7 @@ pub(crate) fn listen(addr: SocketAddr, only_v6: bool) -> io::Result<TcpListener>
     Ok(socket.into())
 }
 
-/// Connects to a master.
-///
-/// # Errors
-///
-/// `TimedOut` after a second, otherwise an error of the system.
-pub(crate) async fn connect(addr: RedisAddr) -> io::Result<TcpStream> {
-    let addr = SocketAddr::new(addr.ip, addr.port);
-    let kind = Type::STREAM.nonblocking();
-    let socket = Socket::new(Domain::for_address(addr), kind, Some(Protocol::TCP))?;
-    set_options(&socket)?;
-    let connecting = TcpSocket::from_std_stream(socket.into()).connect(addr);
-    tokio::select! {
-        biased;
-        connected = connecting => connected,
-        () = connect_timeout() => Err(io::ErrorKind::TimedOut.into()),
-    }
-}
-
-/// If a new timer is the next one to fire, it costs a system call. A nearby master accepts the
-/// connection before the timer is created.
-async fn connect_timeout() {
-    tokio::task::yield_now().await;
-    tokio::time::sleep(CONNECT_TIMEOUT).await;
-}
-
-fn set_options(socket: &Socket) -> io::Result<()> {
+pub(crate) fn set_options(socket: &Socket) -> io::Result<()> {
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
     socket.set_tcp_keepalive(&keepalive)?;
@@ -150,12 +168,12 @@ pub(crate) fn is_retryable(error: &io::Error) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A side that vanishes is noticed, whether it has something to acknowledge or not.
     #[cfg(target_os = "linux")]
-    fn assert_options_set(socket: SockRef<'_>) {
+    pub(crate) fn assert_options_set(socket: SockRef<'_>) {
         assert!(socket.tcp_nodelay().unwrap());
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEPALIVE_IDLE);
@@ -173,15 +191,6 @@ mod tests {
         listener.set_nonblocking(false).unwrap();
         let (accepted, _) = listener.accept().unwrap();
         assert_options_set(SockRef::from(&accepted));
-    }
-
-    #[cfg(target_os = "linux")]
-    #[tokio::test]
-    async fn connections_to_a_master_have_the_options_too() {
-        let master = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let addr = master.local_addr().unwrap();
-        let stream = connect(RedisAddr::new(addr.ip(), addr.port())).await.unwrap();
-        assert_options_set(SockRef::from(&stream));
     }
 
     /// Keepalive alone finds a vanished idle peer before the user timeout could.

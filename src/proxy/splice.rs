@@ -30,14 +30,6 @@ pub(crate) struct PipePool {
     create_pipe: fn() -> io::Result<(OwnedFd, OwnedFd)>,
 }
 
-/// A pipe with a single user.
-pub(crate) struct SplicePipe {
-    read: OwnedFd,
-    write: OwnedFd,
-    buffered: usize,
-    open_count: Rc<Cell<usize>>,
-}
-
 impl PipePool {
     /// Creates an empty pool.
     pub(crate) fn new() -> PipePool {
@@ -85,6 +77,14 @@ impl PipePool {
     pub(crate) fn enable(&mut self) {
         self.disabled = false;
     }
+}
+
+/// A pipe with a single user.
+pub(crate) struct SplicePipe {
+    read: OwnedFd,
+    write: OwnedFd,
+    buffered: usize,
+    open_count: Rc<Cell<usize>>,
 }
 
 impl SplicePipe {

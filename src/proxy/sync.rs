@@ -97,14 +97,15 @@ pub(crate) struct MarkerWait {
 
 impl MarkerWait {
     /// Replies of this size, which wait for this marker.
-    pub(crate) fn new(
-        marker: u64,
-        since: Time,
-        total_bytes: &UnconfirmedBytes,
-        bytes: usize,
-    ) -> MarkerWait {
+    pub(crate) fn new(marker: u64, since: Time, total_bytes: &UnconfirmedBytes, bytes: usize) -> MarkerWait {
         total_bytes.0.set(total_bytes.0.get() + bytes);
         MarkerWait { marker, since, total_bytes: total_bytes.0.clone(), bytes }
+    }
+}
+
+impl Drop for MarkerWait {
+    fn drop(&mut self) {
+        self.total_bytes.set(self.total_bytes.get().saturating_sub(self.bytes));
     }
 }
 
@@ -115,12 +116,6 @@ pub(crate) struct UnconfirmedBytes(Rc<Cell<usize>>);
 impl UnconfirmedBytes {
     pub(crate) fn is_full(&self) -> bool {
         self.0.get() > MAX_UNCONFIRMED_BYTES
-    }
-}
-
-impl Drop for MarkerWait {
-    fn drop(&mut self) {
-        self.total_bytes.set(self.total_bytes.get().saturating_sub(self.bytes));
     }
 }
 

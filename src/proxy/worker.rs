@@ -1,40 +1,31 @@
 //! A worker: one thread with one runtime, and the state that its sessions share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
-use std::convert::Infallible;
-use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, Waker};
-use std::thread::JoinHandle;
+use std::task::Waker;
 use std::time::Duration;
 
 use hive_election::{RedisAddr, Route, RunId, Time};
-use hive_net::{Listener, lock};
-use tokio::net::TcpStream;
-use tokio::runtime;
-use tokio::runtime::LocalOptions;
+use hive_net::lock;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::task::yield_now;
+use tokio::task::{spawn_local, yield_now};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::{ClientInfo, ClientListing, ListRequest};
+use crate::clients::{ClientCollector, ListRequest};
 use crate::limits::UserLimiter;
-use crate::metrics::{LatencySampler, RequestCounters};
-use crate::protocol::{ClientState, CloseReason, RetrySpan, SessionState};
+use crate::metrics::{LatencySampler, ProxyCounters, WorkerCounters};
+use crate::protocol;
+use crate::protocol::{RetrySpan, SessionState};
 use crate::route::{ActiveRoute, Gate, RouteTable};
 use crate::scripts::ScriptCache;
-use crate::server::ListenerSet;
-use crate::session::{ClientIntake, Session, send_errors_and_close};
+use crate::settings::ProxySettings;
+use crate::socket::ListenerSet;
 use crate::splice::PipePool;
 use crate::sync::{MarkerTracker, MarkerWait, UnconfirmedBytes};
-use crate::upstream::{UpstreamState, refresh_successors};
-use crate::{ProxySettings, protocol};
 
 /// Buffer size: the most that one receive and one send move.
 const IO_BUFFER_BYTES: usize = 64 * 1024;
@@ -46,301 +37,30 @@ const MAX_PARTIAL_BYTES_PER_WORKER: usize = 4 * 1024 * 1024;
 pub(crate) const LATE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often half-closed sessions are checked for progress.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of relays woken at a time, for example when a generation ends. If ten thousand woke at once, relays
+/// with data to send would wait until all others had disconnected from their old master.
+const WAKE_BATCH_SIZE: usize = 32;
+/// A hold is confirmed after this time even if replies are outstanding. Clients wait in the
+/// meantime, and a session with a slower request is closed (ELECTION 6.2).
+const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(50);
+/// Clients that asked for notifications get one if their requests are held for longer than this. Most switchovers are faster,
+/// and no client has a timeout as short as this.
+const LONG_HOLD_THRESHOLD: Duration = Duration::from_millis(50);
+/// How often waiting sessions check their time limit.
+const MARKER_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Size of the ring. Memory is only used as far as it was ever needed.
+const RETRY_BUFFER_BYTES: usize = 256 * 1024;
+/// Requests that arrive in a longer piece are not remembered.
+const MAX_RETRY_CHUNK_BYTES: usize = 4 * 1024;
+/// Maximum number of clients above the limit that receive an error at the same time. Further ones
+/// are closed without one.
+const MAX_CONCURRENT_REJECTS: usize = 256;
 
-/// Starts the thread of worker `index`. With an `entry` it also accepts clients.
-///
-/// # Errors
-///
-/// An error of the system about the thread, the runtime or the listeners.
-pub(crate) fn spawn_worker(
-    shared: Arc<ProxyShared>,
-    index: usize,
-    inbox: mpsc::UnboundedReceiver<WorkerJob>,
-    listener_set: Option<ListenerSet>,
-) -> io::Result<JoinHandle<()>> {
-    let (started_tx, started_rx) = std::sync::mpsc::sync_channel(1);
-    let thread =
-        std::thread::Builder::new().name(format!("hive-proxy-{index}")).spawn(move || {
-            // Tasks that other threads wake run first, so that a new route waits for one task at
-            // most.
-            let runtime = runtime::Builder::new_current_thread()
-                .enable_all()
-                .global_queue_interval(1)
-                .build_local(LocalOptions::default());
-            let runtime = match runtime {
-                Ok(runtime) => runtime,
-                Err(error) => return drop(started_tx.send(Err(error))),
-            };
-            runtime.block_on(async {
-                match listener_set.map(ListenerSet::register).transpose() {
-                    Ok(listener_set) => {
-                        let _ = started_tx.send(Ok(()));
-                        run_worker(shared, index, inbox, listener_set).await;
-                    }
-                    Err(error) => drop(started_tx.send(Err(error))),
-                }
-            });
-            // Dropping the runtime drops all sessions and resets their connections.
-        })?;
-    started_rx.recv().unwrap_or_else(|_| Err(io::Error::other("the thread ended")))?;
-    Ok(thread)
-}
-
-async fn run_worker(
-    shared: Arc<ProxyShared>,
-    index: usize,
-    mut inbox: mpsc::UnboundedReceiver<WorkerJob>,
-    listener_set: Option<ListenerSet<Listener>>,
-) {
-    let stop = shared.stop.clone();
-    let worker = Rc::new(Worker::new(shared, index));
-    let control = worker.clone();
-    tokio::task::spawn_local(async move {
-        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
-        // While the process was stopped it did not watch its clients: do not catch up on missed
-        // ticks.
-        sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                biased;
-                () = control.handle().wake.notified() => control.handle_wakeup(),
-                () = control.wait_for_hold_ack_deadline() => control.ack_pending_hold(),
-                () = control.wait_for_long_hold() => control.handle_long_hold(),
-                () = control.handle().confirm_notify.notified() => control.wake_confirmed(),
-                () = control.wait_for_recheck() => control.wake_marker_waiters(),
-                () = tokio::task::yield_now(), if control.tasks.borrow().is_waking() => {
-                    control.tasks.borrow_mut().wake_next_batch();
-                }
-                _ = sweep.tick() => control.sweep(),
-            }
-        }
-    });
-    let [direct_intake, redirected_intake] = [false, true].map(|redirected_intake| {
-        let worker = worker.clone();
-        Rc::new(ClientIntake { worker, redirected: redirected_intake })
-    });
-    if let Some(listener_set) = listener_set {
-        listener_set.start_accepting(&direct_intake);
-    }
-    tokio::task::spawn_local(async move {
-        while let Some(job) = inbox.recv().await {
-            match job {
-                WorkerJob::Serve { client, redirected } => {
-                    let intake = if redirected { &redirected_intake } else { &direct_intake };
-                    intake.start_session(TcpStream::from_std(client));
-                }
-                WorkerJob::Reject(client) => worker.reject_client(client),
-                WorkerJob::ListClients(request) => {
-                    drop(tokio::task::spawn_local(worker.clone().list_clients(request)))
-                }
-                WorkerJob::Accept(listener_set) => match listener_set.register() {
-                    Ok(listener_set) => listener_set.start_accepting(&direct_intake),
-                    Err(error) => tracing::warn!(
-                        event = "reopen_failed", %error,
-                        "this node is needed again, but cannot accept new clients"
-                    ),
-                },
-            }
-        }
-    });
-    stop.cancelled().await;
-}
-
-/// Returns at this time; never if there is none.
-async fn sleep_until_or_forever(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// The state of a worker's thread.
-pub(crate) struct Worker {
-    pub(crate) shared: Arc<ProxyShared>,
-    index: usize,
-    pub(crate) route_tx: watch::Sender<RouteSnapshot>,
-    /// All small pieces of data go through this buffer, so that an idle session needs none.
-    pub(crate) buffer: RefCell<Box<[u8]>>,
-    /// Pipes for large values.
-    pub(crate) pipes: RefCell<PipePool>,
-    /// Recent requests, which can be sent again.
-    pub(crate) retry_buffer: RefCell<RetryBuffer>,
-    /// Connections to the master.
-    pub(crate) upstream: UpstreamState,
-    /// Selects the requests that are timed.
-    pub(crate) latency_sampler: LatencySampler,
-    /// The sessions that run, and what they wait for.
-    pub(crate) tasks: RefCell<TaskTable>,
-    /// A client without a master waits for the gate.
-    gate_awaited: Cell<bool>,
-    sweep_count: Cell<u8>,
-    hold: WorkerHold,
-    listing: ListingState,
-    /// Sessions whose replies wait for copies.
-    marker_waiters: MarkerWaiters,
-    /// The bytes of these.
-    pub(crate) unconfirmed_bytes: UnconfirmedBytes,
-    /// Bytes that sessions hold back.
-    partial_bytes: Cell<usize>,
-    /// Sessions end as soon as they have no open requests.
-    draining: Cell<bool>,
-}
-
-/// The state that sessions without a master watch.
-#[derive(Clone)]
-pub(crate) struct RouteSnapshot {
-    /// The route this worker has confirmed.
-    pub(crate) active: Arc<ActiveRoute>,
-    /// The number of the running probe while the master refuses connections, otherwise 0.
-    pub(crate) probe_id: u32,
-}
-
-impl Worker {
-    fn new(shared: Arc<ProxyShared>, index: usize) -> Worker {
-        let (_, active) = shared.routes.latest();
-        Worker {
-            shared,
-            index,
-            route_tx: watch::Sender::new(RouteSnapshot { active, probe_id: 0 }),
-            buffer: RefCell::new(vec![0; IO_BUFFER_BYTES].into_boxed_slice()),
-            pipes: RefCell::new(PipePool::new()),
-            retry_buffer: RefCell::new(RetryBuffer::new()),
-            upstream: UpstreamState::default(),
-            latency_sampler: LatencySampler::default(),
-            tasks: RefCell::default(),
-            gate_awaited: Cell::new(false),
-            sweep_count: Cell::new(0),
-            hold: WorkerHold::default(),
-            listing: ListingState::default(),
-            marker_waiters: MarkerWaiters::default(),
-            unconfirmed_bytes: UnconfirmedBytes::default(),
-            partial_bytes: Cell::new(0),
-            draining: Cell::new(false),
-        }
-    }
-
-    pub(crate) fn shared(&self) -> &ProxyShared {
-        &self.shared
-    }
-
-    /// Subscribes to the route and the state of its master.
-    pub(crate) fn watch_route(&self) -> watch::Receiver<RouteSnapshot> {
-        self.route_tx.subscribe()
-    }
-
-    pub(crate) fn counters(&self) -> &WorkerCounters {
-        &self.handle().counters
-    }
-
-    /// Updates the number of bytes that a session holds back.
-    pub(crate) fn update_partial_bytes(&self, before: u32, after: u32) {
-        let others = self.partial_bytes.get().saturating_sub(before as usize);
-        self.partial_bytes.set(others + after as usize);
-    }
-
-    /// Whether sessions hold back more bytes than allowed.
-    pub(crate) fn is_low_on_memory(&self) -> bool {
-        self.partial_bytes.get() > MAX_PARTIAL_BYTES_PER_WORKER
-    }
-
-    /// The time in milliseconds, as the session states use it.
-    pub(crate) fn now_millis(&self) -> u64 {
-        self.shared.settings.origin.elapsed().as_millis() as u64
-    }
-
-    /// Handles a wake-up from another thread: a new route, a touch of the gate, other possible next
-    /// masters, the start of a shutdown, or several of them.
-    fn handle_wakeup(&self) {
-        let (sequence, active) = self.shared.routes.latest();
-        let old = self.route_tx.borrow().active.clone();
-        let master_changed = old.generation != active.generation;
-        let held = matches!(active.route, Route::Held { .. });
-        // From now on every relay of an older generation notices before its next write that it is
-        // outdated. If clients are held, no relay forwards a new request.
-        self.ack_route(sequence, held && !master_changed);
-        if !Arc::ptr_eq(&old, &active) {
-            if master_changed || !held {
-                self.tasks.borrow_mut().wake_blocked(BlockedOn::Hold);
-            }
-            self.route_tx.send_replace(RouteSnapshot { active, probe_id: 0 });
-            if master_changed {
-                self.upstream.handle_master_change();
-                self.tasks.borrow_mut().start_waking_all();
-            }
-        }
-        match self.handle().evict_one_in.swap(0, Ordering::SeqCst) {
-            0 => {}
-            one_in => self.tasks.borrow_mut().evict_redirected_readers(one_in),
-        }
-        refresh_successors(self);
-        self.wake_gate_waiters();
-        let draining = self.shared.draining.load(Ordering::SeqCst);
-        if self.draining.replace(draining) != draining {
-            self.route_tx.send_modify(|_| {});
-            self.tasks.borrow_mut().start_waking_all();
-        }
-    }
-
-    /// Whether this node stops: sessions are closed as soon as they have no open requests.
-    pub(crate) fn is_draining(&self) -> bool {
-        self.draining.get()
-    }
-
-    /// Gives every session a turn, a few at a time.
-    pub(crate) fn wake_all(&self) {
-        self.tasks.borrow_mut().start_waking_all();
-        self.handle().wake.notify_one();
-    }
-
-    /// Remembers the texts of the scripts in these requests, because other masters may lack them.
-    pub(crate) fn cache_scripts(&self, sent: &[u8], state: &mut SessionState) {
-        for text in protocol::script_texts(sent) {
-            if let Some(sha) = self.shared.scripts.insert(&text) {
-                state.record_eval_script(sha);
-            }
-        }
-    }
-
-    /// The client of the relay in `slot` has closed: wakes the relay when the time for the last
-    /// replies is over.
-    pub(crate) fn start_late_reply_timer(self: &Rc<Worker>, task_id: u32) {
-        let worker = self.clone();
-        tokio::task::spawn_local(async move {
-            tokio::time::sleep(LATE_REPLY_TIMEOUT).await;
-            worker.tasks.borrow_mut().set_flag_and_wake(task_id, TaskFlag::LateReplyTimeout, true);
-        });
-    }
-
-    /// Number of past checks of half-closed relays.
-    pub(crate) fn sweep_count(&self) -> u8 {
-        self.sweep_count.get()
-    }
-
-    fn sweep(&self) {
-        self.pipes.borrow_mut().enable();
-        self.sweep_count.set(self.sweep_count.get().wrapping_add(1));
-        self.tasks.borrow().wake_half_closed();
-    }
-
-    fn reject_client(self: &Rc<Worker>, client: std::net::TcpStream) {
-        let worker = self.clone();
-        tokio::task::spawn_local(async move {
-            if let Ok(client) = TcpStream::from_std(client) {
-                send_errors_and_close(&client, &worker, "-ERR max number of clients reached\r\n")
-                    .await;
-            }
-            worker.shared.counters.rejecting.fetch_sub(1, Ordering::Relaxed);
-        });
-    }
-
-    pub(crate) fn handle(&self) -> &WorkerHandle {
-        // The index was assigned when these values were created, so it is always valid.
-        &self.shared.workers[self.index]
-    }
-}
-
-/// A Redis that may become the next master: its address and run id.
-pub(crate) type SuccessorRedis = (RedisAddr, RunId);
+const _: () = assert!(
+    RETRY_BUFFER_BYTES.is_power_of_two()
+        && MAX_RETRY_CHUNK_BYTES <= RETRY_BUFFER_BYTES
+        && MAX_RETRY_CHUNK_BYTES <= RetrySpan::MAX_LEN
+);
 
 /// State that all threads share.
 pub(crate) struct ProxyShared {
@@ -366,10 +86,70 @@ pub(crate) struct ProxyShared {
     pub(crate) stop: CancellationToken,
 }
 
+/// A Redis that may become the next master: its address and run id.
+pub(crate) type SuccessorRedis = (RedisAddr, RunId);
+
+/// Counters that several threads update.
+#[derive(Default)]
+pub(crate) struct SharedCounters {
+    pub(crate) clients: AtomicUsize,
+    /// How many of them the proxy of the read endpoint has handed over.
+    pub(crate) redirected_readers: AtomicUsize,
+    /// Current limit on clients, in addition to `--max-clients`.
+    pub(crate) client_limit: AtomicUsize,
+    pub(crate) rejecting: AtomicUsize,
+    pub(crate) accepted: AtomicU64,
+    pub(crate) over_limit: AtomicU64,
+}
+
 impl ProxyShared {
     /// Wakes all workers, so that they read the newest route.
     pub(crate) fn wake_workers(&self) {
         self.workers.iter().for_each(|handle| handle.wake.notify_one());
+    }
+
+    /// Gives a client to the least loaded worker, or rejects the client if there are too many.
+    pub(crate) fn assign_client(&self, client: std::net::TcpStream, redirected: bool) {
+        let Some(handle) = self.least_loaded_worker() else { return };
+        if self.try_reserve_slot(handle, redirected) {
+            // This only fails while the worker stops, which closes the socket.
+            let _ = handle.inbox.send(WorkerJob::Serve { client, redirected });
+        } else {
+            self.reject_client(client, handle);
+        }
+    }
+
+    pub(crate) fn least_loaded_worker(&self) -> Option<&WorkerHandle> {
+        self.workers.iter().min_by_key(|handle| handle.clients.load(Ordering::Relaxed))
+    }
+
+    /// Counts a new client of this worker. Returns `false` if the proxy has too many clients.
+    pub(crate) fn try_reserve_slot(&self, handle: &WorkerHandle, redirected: bool) -> bool {
+        let counters = &self.counters;
+        let proxy_clients = counters.clients.fetch_add(1, Ordering::Relaxed);
+        let total_clients = self.total_clients.fetch_add(1, Ordering::Relaxed);
+        if proxy_clients < counters.client_limit.load(Ordering::Relaxed)
+            && total_clients < self.settings.max_clients
+        {
+            handle.clients.fetch_add(1, Ordering::Relaxed);
+            counters.redirected_readers.fetch_add(usize::from(redirected), Ordering::Relaxed);
+            return true;
+        }
+        self.total_clients.fetch_sub(1, Ordering::Relaxed);
+        counters.clients.fetch_sub(1, Ordering::Relaxed);
+        counters.over_limit.fetch_add(1, Ordering::Relaxed);
+        false
+    }
+
+    /// Lets a worker send an error to a client above the limit. If too many clients are receiving
+    /// that error already, closes the client without it.
+    pub(crate) fn reject_client(&self, client: std::net::TcpStream, handle: &WorkerHandle) {
+        let rejecting = &self.counters.rejecting;
+        if rejecting.fetch_add(1, Ordering::Relaxed) < MAX_CONCURRENT_REJECTS {
+            let _ = handle.inbox.send(WorkerJob::Reject(client));
+        } else {
+            rejecting.fetch_sub(1, Ordering::Relaxed);
+        }
     }
 
     /// The possible next masters. The same `Arc` is returned until they change.
@@ -390,19 +170,24 @@ impl ProxyShared {
             self.wake_workers();
         }
     }
-}
 
-/// Counters that several threads update.
-#[derive(Default)]
-pub(crate) struct SharedCounters {
-    pub(crate) clients: AtomicUsize,
-    /// How many of them the proxy of the read endpoint has handed over.
-    pub(crate) redirected_readers: AtomicUsize,
-    /// Current limit on clients, in addition to `--max-clients`.
-    pub(crate) client_limit: AtomicUsize,
-    pub(crate) rejecting: AtomicUsize,
-    pub(crate) accepted: AtomicU64,
-    pub(crate) over_limit: AtomicU64,
+    /// Adds up the counters of all workers.
+    pub(crate) fn sum_counters(&self) -> ProxyCounters {
+        let mut sum = ProxyCounters {
+            clients: self.counters.clients.load(Ordering::Relaxed) as u64,
+            redirected_readers: self.counters.redirected_readers.load(Ordering::Relaxed) as u64,
+            accepted_total: self.counters.accepted.load(Ordering::Relaxed),
+            refused_total: self.counters.over_limit.load(Ordering::Relaxed),
+            over_limit_total: self.counters.over_limit.load(Ordering::Relaxed),
+            ..ProxyCounters::default()
+        };
+        self.workers.iter().for_each(|worker| worker.counters.add_to(&mut sum));
+        if !self.settings.shared_pool || self.fallback.is_some() {
+            sum.unattached = sum.clients.saturating_sub(sum.attached);
+        }
+        sum.cut_total = sum.cut_by_reason.iter().sum();
+        sum
+    }
 }
 
 /// How other threads reach a worker.
@@ -410,7 +195,7 @@ pub(crate) struct WorkerHandle {
     pub(crate) wake: Notify,
     pub(crate) inbox: mpsc::UnboundedSender<WorkerJob>,
     /// Rings when copies were confirmed that a session waits for.
-    pub(crate) confirm_notify: Notify,
+    confirm_notify: Notify,
     /// Set before a session waits for copies: the next confirmation has to ring.
     awaits_marker: AtomicBool,
     /// Number of clients of this worker.
@@ -419,7 +204,7 @@ pub(crate) struct WorkerHandle {
     pub(crate) evict_one_in: AtomicU32,
     /// Set before a session waits for the gate: the next touch has to wake this worker.
     awaits_gate: AtomicBool,
-    pub(crate) counters: WorkerCounters,
+    counters: WorkerCounters,
 }
 
 /// Messages to a worker, mostly from the acceptor. The limit on clients also limits the queue.
@@ -436,9 +221,7 @@ pub(crate) enum WorkerJob {
 
 impl WorkerHandle {
     /// Creates the shared state of this many workers, and the receivers of their queues.
-    pub(crate) fn create_all(
-        workers: usize,
-    ) -> (Vec<WorkerHandle>, Vec<mpsc::UnboundedReceiver<WorkerJob>>) {
+    pub(crate) fn create_all(workers: usize) -> (Vec<WorkerHandle>, Vec<mpsc::UnboundedReceiver<WorkerJob>>) {
         let create = |_| {
             let (inbox, jobs) = mpsc::unbounded_channel();
             let handle = WorkerHandle {
@@ -457,20 +240,8 @@ impl WorkerHandle {
     }
 
     /// A session is about to wait for the gate, and will check it once more before that.
-    pub(crate) fn mark_awaiting_gate(&self) {
+    fn mark_awaiting_gate(&self) {
         self.awaits_gate.store(true, Ordering::SeqCst);
-    }
-
-    /// A session is about to wait for copies and will look at them once more.
-    pub(crate) fn mark_awaiting_marker(&self) {
-        self.awaits_marker.store(true, Ordering::SeqCst);
-    }
-
-    /// Copies were confirmed: rings if a session may wait for them, as in [`WorkerHandle::notify_gate_changed`].
-    pub(crate) fn notify_confirmed(&self) {
-        if self.awaits_marker.swap(false, Ordering::SeqCst) {
-            self.confirm_notify.notify_one();
-        }
     }
 
     /// The gate was touched: wakes the worker if a session may wait for it. No wake-up is lost:
@@ -481,260 +252,62 @@ impl WorkerHandle {
             self.wake.notify_one();
         }
     }
-}
 
-/// Counters that one worker updates and any thread reads. They have cache lines of their own.
-#[derive(Default)]
-#[repr(align(128))]
-pub(crate) struct WorkerCounters {
-    pub(crate) held: SingleWriterCounter,
-    pub(crate) attached: SingleWriterCounter,
-    /// Clients that need their own connections.
-    pub(crate) dedicated: SingleWriterCounter,
-    /// Of these, clients that have them now.
-    pub(crate) dedicated_attached: SingleWriterCounter,
-    pub(crate) refused: SingleWriterCounter,
-    /// Clients whose user had too many.
-    pub(crate) over_user_limit: SingleWriterCounter,
-    /// Sessions that continued on another master.
-    pub(crate) moved: SingleWriterCounter,
-    /// Closed sessions by reason, in the order of [`CloseReason::ALL`].
-    pub(crate) cut: [SingleWriterCounter; CloseReason::ALL.len()],
-    pub(crate) bytes_up: SingleWriterCounter,
-    pub(crate) bytes_down: SingleWriterCounter,
-    pub(crate) bytes_spliced: SingleWriterCounter,
-    pub(crate) requests: RequestCounters,
-}
-
-/// A counter with a single writer, which needs no locked instructions.
-#[derive(Default)]
-pub(crate) struct SingleWriterCounter(AtomicU64);
-
-impl SingleWriterCounter {
-    pub(crate) fn add(&self, amount: u64) {
-        self.0.store(self.get().wrapping_add(amount), Ordering::Relaxed);
+    /// A session is about to wait for copies and will look at them once more.
+    fn mark_awaiting_marker(&self) {
+        self.awaits_marker.store(true, Ordering::SeqCst);
     }
 
-    /// Adds the counters of one worker to those of others.
-    pub(crate) fn add_all(counts: &[SingleWriterCounter], sums: &mut [u64]) {
-        sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count.get());
-    }
-
-    pub(crate) fn decrement(&self) {
-        self.0.store(self.get().saturating_sub(1), Ordering::Relaxed);
-    }
-
-    pub(crate) fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// Number of relays woken at a time, for example when a generation ends. If ten thousand woke at once, relays
-/// with data to send would wait until all others had disconnected from their old master.
-const WAKE_BATCH_SIZE: usize = 32;
-
-/// What the requests of a session wait for.
-#[derive(Clone, Copy)]
-pub(crate) enum BlockedOn {
-    /// The end of a hold.
-    Hold,
-    /// The gate.
-    Gate,
-}
-
-/// What else a relay waits for, and what has happened to it.
-#[derive(Clone, Copy)]
-pub(crate) enum TaskFlag {
-    /// It moves bytes in one direction only, and is checked regularly for progress.
-    HalfClosed,
-    /// It waits for the last replies of an old master.
-    AwaitsLateReplies,
-    /// The master has had its time for the last replies. (If another relay has this slot by now and its client has closed
-    /// too, that relay waits for a shorter time.)
-    LateReplyTimeout,
-    /// It waits for copies.
-    AwaitsMarker,
-    /// A redirected reader whose session ends with its next complete reply.
-    Evicted,
-}
-
-/// The running relays of a worker, by slot.
-#[derive(Default)]
-pub(crate) struct TaskTable {
-    entries: Vec<Option<TaskEntry>>,
-    free_ids: Vec<u32>,
-    /// Slots that wait, by [`BlockedOn`].
-    blocked: [Vec<u32>; 2],
-    /// The next slot to wake, while some still have to be woken.
-    wake_cursor: Option<usize>,
-    /// The same for relays whose sessions run scripts.
-    script_wake_cursor: Option<usize>,
-}
-
-pub(crate) struct TaskEntry {
-    waker: Waker,
-    redirected: bool,
-    /// The last round in which the session reported its scripts, if it runs any by their SHA-1.
-    script_round: Option<u32>,
-    /// By [`BlockedOn`].
-    blocked: [bool; 2],
-    /// By [`TaskFlag`].
-    flags: [bool; 5],
-}
-
-impl TaskTable {
-    /// Reserves a slot for a relay, which is woken when the route changes.
-    pub(crate) fn register(&mut self, waker: Waker, redirected: bool) -> u32 {
-        let (blocked, flags) = Default::default();
-        let entry = Some(TaskEntry { waker, redirected, script_round: None, blocked, flags });
-        if let Some(index) = self.free_ids.pop() {
-            self.entries[index as usize] = entry;
-            return index;
-        }
-        self.entries.push(entry);
-        (self.entries.len() - 1) as u32
-    }
-
-    /// Frees the slot. Returns false if it was not in use.
-    pub(crate) fn unregister(&mut self, task_id: u32) -> bool {
-        let old = self.entries.get_mut(task_id as usize).and_then(Option::take);
-        let Some(old) = old else { return false };
-        self.free_ids.push(task_id);
-        for (blocked, _) in
-            self.blocked.iter_mut().zip(old.blocked).filter(|(_, is_blocked)| *is_blocked)
-        {
-            blocked.retain(|&other| other != task_id);
-        }
-        true
-    }
-
-    /// Records that the session of this slot reports its scripts in this round. Returns whether it has not done so yet.
-    pub(crate) fn record_script_round(&mut self, task: u32, round: u32) -> bool {
-        self.get_mut(task).is_none_or(|task| task.script_round.replace(round) != Some(round))
-    }
-
-    /// Makes the requests of this slot wait. If they wait for the end of a hold, no wake-up is lost: the route that
-    /// ends the hold wakes this thread after it has seen the hold. See [`DiscoveryTask::block_on_gate`] for the gate.
-    pub(crate) fn block_on(&mut self, task_id: u32, blocked_on: BlockedOn) {
-        let was_blocked =
-            |it: &mut TaskEntry| std::mem::replace(&mut it.blocked[blocked_on as usize], true);
-        if self.get_mut(task_id).is_some_and(|it| !was_blocked(it)) {
-            self.blocked[blocked_on as usize].push(task_id);
+    /// Copies were confirmed: rings if a session may wait for them, as in [`WorkerHandle::notify_gate_changed`].
+    pub(crate) fn notify_confirmed(&self) {
+        if self.awaits_marker.swap(false, Ordering::SeqCst) {
+            self.confirm_notify.notify_one();
         }
     }
-
-    /// Wakes all slots whose requests waited for this.
-    pub(crate) fn wake_blocked(&mut self, blocked_on: BlockedOn) {
-        for task in std::mem::take(&mut self.blocked[blocked_on as usize]) {
-            if let Some(task) = self.get_mut(task) {
-                task.blocked[blocked_on as usize] = false;
-                task.waker.wake_by_ref();
-            }
-        }
-    }
-
-    /// Whether any slot waits for the gate. Then other relays need not read data that they could not forward.
-    pub(crate) fn has_gate_waiters(&self) -> bool {
-        !self.blocked[BlockedOn::Gate as usize].is_empty()
-    }
-
-    /// Sets or clears a flag of this slot. Returns whether it has changed.
-    pub(crate) fn set_flag(&mut self, task_id: u32, flag: TaskFlag, value: bool) -> bool {
-        self.get_mut(task_id)
-            .is_some_and(|it| std::mem::replace(&mut it.flags[flag as usize], value) != value)
-    }
-
-    /// The same, and wakes the relay.
-    pub(crate) fn set_flag_and_wake(&mut self, task: u32, flag: TaskFlag, value: bool) {
-        self.set_flag(task, flag, value);
-        self.get(task).inspect(|task| task.waker.wake_by_ref());
-    }
-
-    pub(crate) fn has_flag(&self, task: u32, flag: TaskFlag) -> bool {
-        self.get(task).is_some_and(|task| task.flags[flag as usize])
-    }
-
-    /// Wakes the relays that move bytes in one direction only.
-    pub(crate) fn wake_half_closed(&self) {
-        let half_closed = self
-            .entries
-            .iter()
-            .flatten()
-            .filter(|entry| entry.flags[TaskFlag::HalfClosed as usize]);
-        half_closed.for_each(|entry| entry.waker.wake_by_ref());
-    }
-
-    /// Starts to wake all relays, a few at a time.
-    pub(crate) fn start_waking_all(&mut self) {
-        self.wake_cursor = Some(0);
-    }
-
-    /// The same for relays whose sessions run scripts.
-    pub(crate) fn start_waking_script_users(&mut self) {
-        self.script_wake_cursor = Some(0);
-    }
-
-    /// Whether some relays still have to be woken.
-    pub(crate) fn is_waking(&self) -> bool {
-        self.wake_cursor.is_some() || self.script_wake_cursor.is_some()
-    }
-
-    /// Wakes the next few relays.
-    pub(crate) fn wake_next_batch(&mut self) {
-        self.wake_cursor = self.wake_cursor.and_then(|from| self.wake_batch_from(from, |_| true));
-        self.script_wake_cursor = self
-            .script_wake_cursor
-            .and_then(|from| self.wake_batch_from(from, |it| it.script_round.is_some()));
-    }
-
-    /// Whether the requests of this slot wait for the end of a hold, or for the gate.
-    pub(crate) fn is_held(&self, task: u32) -> bool {
-        self.get(task).is_some_and(|task| task.blocked.contains(&true))
-    }
-
-    /// Wakes some relays, starting at this slot. Returns the slot at which to continue.
-    pub(crate) fn wake_batch_from(
-        &self,
-        from: usize,
-        predicate: impl Fn(&TaskEntry) -> bool,
-    ) -> Option<usize> {
-        let rest = self.entries.get(from..).unwrap_or_default();
-        let batch = rest.iter().take(WAKE_BATCH_SIZE).flatten().filter(|entry| predicate(entry));
-        batch.for_each(|entry| entry.waker.wake_by_ref());
-        (rest.len() > WAKE_BATCH_SIZE).then_some(from + WAKE_BATCH_SIZE)
-    }
-
-    /// Ends the sessions of 1 in `one_in` redirected readers as soon as they have no open requests.
-    pub(crate) fn evict_redirected_readers(&mut self, one_in: u32) {
-        let random = RandomState::new();
-        for task_id in 0..self.entries.len() as u32 {
-            if self.get(task_id).is_some_and(|it| it.redirected)
-                && is_selected_for_eviction(&random, task_id, one_in)
-            {
-                self.set_flag_and_wake(task_id, TaskFlag::Evicted, true);
-            }
-        }
-    }
-
-    fn get(&self, task_id: u32) -> Option<&TaskEntry> {
-        self.entries.get(task_id as usize)?.as_ref()
-    }
-
-    fn get_mut(&mut self, task_id: u32) -> Option<&mut TaskEntry> {
-        self.entries.get_mut(task_id as usize)?.as_mut()
-    }
 }
 
-/// A hold is confirmed after this time even if replies are outstanding. Clients wait in the
-/// meantime, and a session with a slower request is closed (ELECTION 6.2).
-const HOLD_ACK_TIMEOUT: Duration = Duration::from_millis(50);
-/// Clients that asked for notifications get one if their requests are held for longer than this. Most switchovers are faster,
-/// and no client has a timeout as short as this.
-const LONG_HOLD_THRESHOLD: Duration = Duration::from_millis(50);
+/// The state of a worker's thread.
+pub(crate) struct Worker {
+    pub(crate) shared: Arc<ProxyShared>,
+    index: usize,
+    pub(crate) route_tx: watch::Sender<RouteSnapshot>,
+    /// All small pieces of data go through this buffer, so that an idle session needs none.
+    pub(crate) buffer: RefCell<Box<[u8]>>,
+    /// Pipes for large values.
+    pub(crate) pipes: RefCell<PipePool>,
+    /// Recent requests, which can be sent again.
+    pub(crate) retry_buffer: RefCell<RetryBuffer>,
+    /// Selects the requests that are timed.
+    pub(crate) latency_sampler: LatencySampler,
+    /// The sessions that run, and what they wait for.
+    pub(crate) tasks: RefCell<TaskTable>,
+    /// A client without a master waits for the gate.
+    gate_awaited: Cell<bool>,
+    sweep_count: Cell<u8>,
+    hold: WorkerHold,
+    pub(crate) listing: ClientCollector,
+    /// Sessions whose replies wait for copies.
+    marker_waiters: MarkerWaiters,
+    /// The bytes of these.
+    pub(crate) unconfirmed_bytes: UnconfirmedBytes,
+    /// Bytes that sessions hold back.
+    partial_bytes: Cell<usize>,
+    /// Sessions end as soon as they have no open requests.
+    draining: Cell<bool>,
+}
+
+/// The state that sessions without a master watch.
+#[derive(Clone)]
+pub(crate) struct RouteSnapshot {
+    /// The route this worker has confirmed.
+    pub(crate) active: Arc<ActiveRoute>,
+    /// The number of the running probe while the master refuses connections, otherwise 0.
+    pub(crate) probe_id: u32,
+}
 
 /// What a worker knows of outstanding replies.
 #[derive(Default)]
-pub(crate) struct WorkerHold {
+struct WorkerHold {
     /// Relays with outstanding replies.
     busy_sessions: Cell<usize>,
     /// A hold that is confirmed when no relay is busy.
@@ -755,19 +328,125 @@ struct PendingHoldAck {
     deadline: Instant,
 }
 
+/// Who waits, and for which marker.
+#[derive(Default)]
+struct MarkerWaiters {
+    waiters: RefCell<Vec<(u64, u32)>>,
+    /// When all look again, while there are any.
+    recheck_at: Cell<Option<Instant>>,
+}
+
 impl Worker {
-    /// One relay more, or one less, has outstanding replies.
-    pub(crate) fn update_busy_sessions(&self, became_busy: bool) {
-        let busy = self.hold.busy_sessions.get();
-        self.hold.busy_sessions.set(if became_busy { busy + 1 } else { busy.saturating_sub(1) });
-        if self.hold.busy_sessions.get() == 0 {
-            self.ack_pending_hold();
+    pub(crate) fn new(shared: Arc<ProxyShared>, index: usize) -> Worker {
+        let (_, active) = shared.routes.latest();
+        Worker {
+            shared,
+            index,
+            route_tx: watch::Sender::new(RouteSnapshot { active, probe_id: 0 }),
+            buffer: RefCell::new(vec![0; IO_BUFFER_BYTES].into_boxed_slice()),
+            pipes: RefCell::new(PipePool::new()),
+            retry_buffer: RefCell::new(RetryBuffer::new()),
+
+            latency_sampler: LatencySampler::default(),
+            tasks: RefCell::default(),
+            gate_awaited: Cell::new(false),
+            sweep_count: Cell::new(0),
+            hold: WorkerHold::default(),
+            listing: ClientCollector::default(),
+            marker_waiters: MarkerWaiters::default(),
+            unconfirmed_bytes: UnconfirmedBytes::default(),
+            partial_bytes: Cell::new(0),
+            draining: Cell::new(false),
+        }
+    }
+
+    pub(crate) fn handle(&self) -> &WorkerHandle {
+        // The index was assigned when these values were created, so it is always valid.
+        &self.shared.workers[self.index]
+    }
+
+    pub(crate) fn counters(&self) -> &WorkerCounters {
+        &self.handle().counters
+    }
+
+    /// The time since [`crate::ProxySettings::origin`].
+    pub(crate) fn now(&self) -> Time {
+        Time(self.shared.settings.origin.elapsed().as_micros() as u64)
+    }
+
+    /// Subscribes to the route and the state of its master.
+    pub(crate) fn watch_route(&self) -> watch::Receiver<RouteSnapshot> {
+        self.route_tx.subscribe()
+    }
+
+    /// Whether this node stops: sessions are closed as soon as they have no open requests.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.get()
+    }
+
+    /// Handles wake-ups from other threads, and the timers of this worker. Never returns.
+    ///
+    /// `on_wakeup` lets the upstream connections react to each wake-up before the sessions do. Its
+    /// argument is whether the master has changed.
+    pub(crate) async fn run_events(self: Rc<Worker>, on_wakeup: impl Fn(bool)) {
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
+        // While the process was stopped its clients could make no progress, so missed sweeps must
+        // not count against them.
+        sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let hold_ack_deadline = self.hold.pending_ack.get().map(|pending| pending.deadline);
+            let (long_hold_at, recheck_at) =
+                (self.hold.long_at.get(), self.marker_waiters.recheck_at.get());
+            tokio::select! {
+                biased;
+                () = self.handle().wake.notified() => self.handle_wakeup(&on_wakeup),
+                () = sleep_until_or_forever(hold_ack_deadline) => self.ack_pending_hold(),
+                () = sleep_until_or_forever(long_hold_at) => self.handle_long_hold(),
+                () = self.handle().confirm_notify.notified() => self.wake_confirmed(),
+                () = sleep_until_or_forever(recheck_at) => self.wake_marker_waiters(),
+                () = yield_now(), if self.tasks.borrow().is_waking() => {
+                    self.tasks.borrow_mut().wake_next_batch();
+                }
+                _ = sweep.tick() => self.sweep(),
+            }
+        }
+    }
+
+    /// Handles a wake-up from another thread: a new route, a touch of the gate, other possible next
+    /// masters, the start of a shutdown, or several of them.
+    fn handle_wakeup(&self, on_wakeup: impl Fn(bool)) {
+        let (sequence, active) = self.shared.routes.latest();
+        let old = self.route_tx.borrow().active.clone();
+        let master_changed = old.generation != active.generation;
+        let held = matches!(active.route, Route::Held { .. });
+        // From now on every relay of an older generation notices before its next write that it is
+        // outdated. If clients are held, no relay forwards a new request.
+        self.ack_route(sequence, held && !master_changed);
+        if !Arc::ptr_eq(&old, &active) {
+            if master_changed || !held {
+                self.tasks.borrow_mut().wake_blocked(BlockedOn::Hold);
+            }
+            self.route_tx.send_replace(RouteSnapshot { active, probe_id: 0 });
+        }
+        on_wakeup(master_changed);
+        if master_changed {
+            self.tasks.borrow_mut().start_waking_all();
+        }
+        match self.handle().evict_one_in.swap(0, Ordering::SeqCst) {
+            0 => {}
+            one_in => self.tasks.borrow_mut().evict_redirected_readers(one_in),
+        }
+        self.wake_gate_waiters();
+        let draining = self.shared.draining.load(Ordering::SeqCst);
+        if self.draining.replace(draining) != draining {
+            self.route_tx.send_modify(|_| {});
+            self.tasks.borrow_mut().start_waking_all();
         }
     }
 
     /// This worker uses the route with this count. `settles`: it is a hold, which is confirmed only
     /// when the replies have arrived.
-    pub(crate) fn ack_route(&self, sequence: u64, is_hold: bool) {
+    fn ack_route(&self, sequence: u64, is_hold: bool) {
         self.hold.is_acked.set(false);
         self.hold.is_long.set(is_hold && self.hold.is_long.get());
         let long_at =
@@ -793,28 +472,20 @@ impl Worker {
     }
 
     /// Confirms the waiting hold.
-    pub(crate) fn ack_pending_hold(&self) {
+    fn ack_pending_hold(&self) {
         if let Some(pending) = self.hold.pending_ack.take() {
             self.hold.is_acked.set(true);
             self.shared.routes.acks.ack(self.index, pending.sequence);
         }
     }
 
-    /// Whether clients are held for so long that those who asked are notified.
-    pub(crate) fn is_long_hold(&self) -> bool {
-        self.hold.is_long.get()
-    }
-
-    /// Returns when a hold becomes a long one.
-    pub(crate) async fn wait_for_long_hold(&self) {
-        sleep_until_or_forever(self.hold.long_at.get()).await;
-    }
-
-    /// Lets the sessions whose requests wait notify their clients.
-    pub(crate) fn handle_long_hold(&self) {
-        self.hold.long_at.set(None);
-        self.hold.is_long.set(true);
-        self.tasks.borrow_mut().wake_blocked(BlockedOn::Hold);
+    /// One relay more, or one less, has outstanding replies.
+    pub(crate) fn update_busy_sessions(&self, became_busy: bool) {
+        let busy = self.hold.busy_sessions.get();
+        self.hold.busy_sessions.set(if became_busy { busy + 1 } else { busy.saturating_sub(1) });
+        if self.hold.busy_sessions.get() == 0 {
+            self.ack_pending_hold();
+        }
     }
 
     /// Whether a hold is confirmed and still the newest route of this worker.
@@ -822,24 +493,70 @@ impl Worker {
         self.hold.is_acked.get()
     }
 
-    /// Returns when the hold has to be confirmed at the latest.
-    pub(crate) async fn wait_for_hold_ack_deadline(&self) {
-        sleep_until_or_forever(self.hold.pending_ack.get().map(|pending| pending.deadline)).await;
+    /// Lets the sessions whose requests wait notify their clients.
+    fn handle_long_hold(&self) {
+        self.hold.long_at.set(None);
+        self.hold.is_long.set(true);
+        self.tasks.borrow_mut().wake_blocked(BlockedOn::Hold);
     }
-}
 
-/// How often waiting sessions check their time limit.
-const MARKER_RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+    /// Whether clients are held for so long that those who asked are notified.
+    pub(crate) fn is_long_hold(&self) -> bool {
+        self.hold.is_long.get()
+    }
 
-/// Who waits, and for which marker.
-#[derive(Default)]
-pub(crate) struct MarkerWaiters {
-    waiters: RefCell<Vec<(u64, u32)>>,
-    /// When all look again, while there are any.
-    recheck_at: Cell<Option<Instant>>,
-}
+    /// Whether the gate is open. If it is closed, the view changes when it opens, for clients
+    /// without a master.
+    pub(crate) fn check_gate(&self) -> bool {
+        if self.shared.gate.is_open() {
+            return true;
+        }
+        self.handle().mark_awaiting_gate();
+        let open = self.shared.gate.is_open();
+        if !open {
+            self.gate_awaited.set(true);
+        }
+        open
+    }
 
-impl Worker {
+    /// Makes the relay in `slot` wait for the gate. If the gate has opened in the meantime, returns
+    /// the time instead.
+    pub(crate) fn block_on_gate(&self, task_id: u32) -> Option<Time> {
+        let mut tasks = self.tasks.borrow_mut();
+        if !tasks.has_gate_waiters() {
+            self.handle().mark_awaiting_gate();
+            if let Some(now) = self.shared.gate.now_if_open() {
+                return Some(now);
+            }
+        }
+        tasks.block_on(task_id, BlockedOn::Gate);
+        None
+    }
+
+    /// Wakes the sessions that wait for the gate, if it is open.
+    fn wake_gate_waiters(&self) {
+        let mut tasks = self.tasks.borrow_mut();
+        if !tasks.has_gate_waiters() && !self.gate_awaited.get() {
+            return;
+        }
+        if !self.shared.gate.is_open() {
+            self.handle().mark_awaiting_gate();
+            if !self.shared.gate.is_open() {
+                return;
+            }
+        }
+        tasks.wake_blocked(BlockedOn::Gate);
+        if self.gate_awaited.take() {
+            // The value is unchanged, but subscribers check again.
+            self.route_tx.send_modify(|_| {});
+        }
+    }
+
+    /// Makes replies of this size, which arrived before `now`, wait for the next marker.
+    pub(crate) fn new_marker_wait(&self, now: Time, bytes: usize) -> MarkerWait {
+        MarkerWait::new(self.shared.markers.next_marker(), now, &self.unconfirmed_bytes, bytes)
+    }
+
     /// Whether enough copies have what came before this marker; if not, wakes the relay in `slot` when they
     /// have.
     pub(crate) fn check_marker(&self, task_id: u32, marker: u64) -> bool {
@@ -870,7 +587,7 @@ impl Worker {
     }
 
     /// Copies were confirmed.
-    pub(crate) fn wake_confirmed(&self) {
+    fn wake_confirmed(&self) {
         if self.marker_waiters.waiters.borrow().is_empty() {
             return;
         }
@@ -882,7 +599,7 @@ impl Worker {
     }
 
     /// All look again.
-    pub(crate) fn wake_marker_waiters(&self) {
+    fn wake_marker_waiters(&self) {
         self.marker_waiters.recheck_at.set(None);
         self.wake_marker_waiters_if(|_| true);
     }
@@ -898,191 +615,273 @@ impl Worker {
         });
     }
 
-    /// Returns when the waiting sessions have to check again.
-    pub(crate) async fn wait_for_recheck(&self) {
-        sleep_until_or_forever(self.marker_waiters.recheck_at.get()).await;
+    fn sweep(&self) {
+        self.pipes.borrow_mut().enable();
+        self.sweep_count.set(self.sweep_count.get().wrapping_add(1));
+        self.tasks.borrow().wake_half_closed();
     }
-}
 
-impl Worker {
-    /// Wakes the sessions that wait for the gate, if it is open.
-    pub(crate) fn wake_gate_waiters(&self) {
-        let mut tasks = self.tasks.borrow_mut();
-        if !tasks.has_gate_waiters() && !self.gate_awaited.get() {
-            return;
-        }
-        if !self.shared.gate.is_open() {
-            self.handle().mark_awaiting_gate();
-            if !self.shared.gate.is_open() {
-                return;
+    /// Number of past checks of half-closed relays.
+    pub(crate) fn sweep_count(&self) -> u8 {
+        self.sweep_count.get()
+    }
+
+    /// Updates the number of bytes that a session holds back.
+    pub(crate) fn update_partial_bytes(&self, before: u32, after: u32) {
+        let others = self.partial_bytes.get().saturating_sub(before as usize);
+        self.partial_bytes.set(others + after as usize);
+    }
+
+    /// Whether sessions hold back more bytes than allowed.
+    pub(crate) fn is_low_on_memory(&self) -> bool {
+        self.partial_bytes.get() > MAX_PARTIAL_BYTES_PER_WORKER
+    }
+
+    /// Gives every session a turn, a few at a time.
+    pub(crate) fn wake_all(&self) {
+        self.tasks.borrow_mut().start_waking_all();
+        self.handle().wake.notify_one();
+    }
+
+    /// Remembers the texts of the scripts in these requests, because other masters may lack them.
+    pub(crate) fn cache_scripts(&self, sent: &[u8], state: &mut SessionState) {
+        for text in protocol::script_texts(sent) {
+            if let Some(sha) = self.shared.scripts.insert(&text) {
+                state.record_eval_script(sha);
             }
         }
-        tasks.wake_blocked(BlockedOn::Gate);
-        if self.gate_awaited.take() {
-            // The value is unchanged, but subscribers check again.
-            self.route_tx.send_modify(|_| {});
-        }
     }
 
-    /// Whether the gate is open. If it is closed, the view changes when it opens, for clients
-    /// without a master.
-    pub(crate) fn check_gate(&self) -> bool {
-        if self.shared.gate.is_open() {
-            return true;
-        }
-        self.handle().mark_awaiting_gate();
-        let open = self.shared.gate.is_open();
-        if !open {
-            self.gate_awaited.set(true);
-        }
-        open
-    }
-
-    /// Makes the relay in `slot` wait for the gate. If the gate has opened in the meantime, returns
-    /// the time instead.
-    pub(crate) fn block_on_gate(&self, task_id: u32) -> Option<Time> {
-        let mut tasks = self.tasks.borrow_mut();
-        if !tasks.has_gate_waiters() {
-            self.handle().mark_awaiting_gate();
-            if let Some(now) = self.shared.gate.now_if_open() {
-                return Some(now);
-            }
-        }
-        tasks.block_on(task_id, BlockedOn::Gate);
-        None
-    }
-}
-
-/// The list that is being made.
-#[derive(Default)]
-pub(crate) struct ListingState {
-    /// A list is being made.
-    running: Cell<bool>,
-    limit: Cell<usize>,
-    collected: RefCell<CollectedClients>,
-    /// One list at a time.
-    lock: tokio::sync::Mutex<()>,
-}
-
-#[derive(Default)]
-struct CollectedClients {
-    list: ClientListing,
-    /// The slots whose clients it includes.
-    task_ids: BTreeSet<u32>,
-}
-
-impl ListingState {
-    /// Adds the client of this slot to the list, unless it is included.
-    fn add(&self, task_id: u32, client: impl FnOnce() -> Option<ClientInfo>) {
-        let mut collected = self.collected.borrow_mut();
-        if collected.task_ids.insert(task_id)
-            && let Some(client) = client()
-        {
-            collected.list.push(client, self.limit.get());
-        }
-    }
-}
-
-impl Worker {
-    /// Makes a list, while sessions continue.
-    pub(crate) async fn list_clients(self: Rc<Worker>, request: ListRequest) {
-        let _guard = self.listing.lock.lock().await;
-        self.listing.limit.set(request.limit);
-        self.listing.running.set(true);
-        let mut next = Some(0);
-        while let Some(from) = next {
-            next = self.tasks.borrow().wake_batch_from(from, |_| true);
-            yield_now().await;
-        }
-        // Tasks run in the order in which they were woken, so all of them have had their turn.
-        self.listing.running.set(false);
-        // The client of the list may have disconnected.
-        let _ = request.reply_to.send(self.listing.collected.take().list);
-    }
-
-    /// The time since [`crate::ProxySettings::origin`].
-    pub(crate) fn now(&self) -> Time {
-        Time(self.shared.settings.origin.elapsed().as_micros() as u64)
-    }
-
-    /// Whether sessions have to describe themselves now.
-    #[inline]
-    pub(crate) fn is_listing(&self) -> bool {
-        self.listing.running.get()
-    }
-
-    /// Adds a client with a master to the list. `upstream`: its own connection.
-    pub(crate) fn list_session(&self, session: &Session, upstream: Option<&TcpStream>) {
-        let task_id = session.slot.task_id();
-        let held = self.tasks.borrow().is_held(task_id).then_some(ClientState::Held);
-        self.listing.add(task_id, || {
-            let client = ClientInfo::from_session(session, held)?;
-            let upstream = upstream.and_then(|upstream| upstream.local_addr().ok());
-            Some(ClientInfo { upstream, ..client })
+    /// The client of the relay in `slot` has closed: wakes the relay when the time for the last
+    /// replies is over.
+    pub(crate) fn start_late_reply_timer(self: &Rc<Worker>, task_id: u32) {
+        let worker = self.clone();
+        spawn_local(async move {
+            tokio::time::sleep(LATE_REPLY_TIMEOUT).await;
+            worker.tasks.borrow_mut().set_flag_and_wake(task_id, TaskFlag::LateReplyTimeout, true);
         });
     }
 
-    /// The state of a client without a relay that needs a master.
-    fn state_without_master(&self) -> ClientState {
-        let view = self.route_tx.borrow();
-        match view.active.route {
-            Route::Forward { .. } if view.probe_id == 0 && self.shared.gate.is_open() => {
-                ClientState::Connecting
+    /// Lists the clients of this worker. Their tasks are woken a few at a time, so that data is
+    /// forwarded in between.
+    pub(crate) async fn list_clients(self: Rc<Worker>, request: ListRequest) {
+        let wake_all = async {
+            let mut next = Some(0);
+            while let Some(from) = next {
+                next = self.tasks.borrow().wake_batch_from(from, |_| true);
+                // Tasks run in the order in which they were woken, so this batch runs first.
+                yield_now().await;
             }
-            _ => ClientState::Held,
+        };
+        self.listing.collect(request, wake_all).await;
+    }
+}
+
+/// Returns at this time; never if there is none.
+async fn sleep_until_or_forever(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// The running relays of a worker, by slot.
+#[derive(Default)]
+pub(crate) struct TaskTable {
+    entries: Vec<Option<TaskEntry>>,
+    free_ids: Vec<u32>,
+    /// Slots that wait, by [`BlockedOn`].
+    blocked: [Vec<u32>; 2],
+    /// The next slot to wake, while some still have to be woken.
+    wake_cursor: Option<usize>,
+    /// The same for relays whose sessions run scripts.
+    script_wake_cursor: Option<usize>,
+}
+
+struct TaskEntry {
+    waker: Waker,
+    redirected: bool,
+    /// The last round in which the session reported its scripts, if it runs any by their SHA-1.
+    script_round: Option<u32>,
+    /// By [`BlockedOn`].
+    blocked: [bool; 2],
+    /// By [`TaskFlag`].
+    flags: [bool; 5],
+}
+
+/// What the requests of a session wait for.
+#[derive(Clone, Copy)]
+pub(crate) enum BlockedOn {
+    /// The end of a hold.
+    Hold,
+    /// The gate.
+    Gate,
+}
+
+/// What else a relay waits for, and what has happened to it.
+#[derive(Clone, Copy)]
+pub(crate) enum TaskFlag {
+    /// It moves bytes in one direction only, and is checked regularly for progress.
+    HalfClosed,
+    /// It waits for the last replies of an old master.
+    AwaitsLateReplies,
+    /// The master has had its time for the last replies. (If another relay has this slot by now and its client has closed
+    /// too, that relay waits for a shorter time.)
+    LateReplyTimeout,
+    /// It waits for copies.
+    AwaitsMarker,
+    /// A redirected reader whose session ends with its next complete reply.
+    Evicted,
+}
+
+impl TaskTable {
+    /// Reserves a slot for a relay, which is woken when the route changes.
+    pub(crate) fn register(&mut self, waker: Waker, redirected: bool) -> u32 {
+        let (blocked, flags) = Default::default();
+        let entry = Some(TaskEntry { waker, redirected, script_round: None, blocked, flags });
+        if let Some(index) = self.free_ids.pop() {
+            self.entries[index as usize] = entry;
+            return index;
+        }
+        self.entries.push(entry);
+        (self.entries.len() - 1) as u32
+    }
+
+    /// Frees the slot. Returns false if it was not in use.
+    pub(crate) fn unregister(&mut self, task_id: u32) -> bool {
+        let old = self.entries.get_mut(task_id as usize).and_then(Option::take);
+        let Some(old) = old else { return false };
+        self.free_ids.push(task_id);
+        for (blocked, _) in
+            self.blocked.iter_mut().zip(old.blocked).filter(|(_, is_blocked)| *is_blocked)
+        {
+            blocked.retain(|&other| other != task_id);
+        }
+        true
+    }
+
+    /// Records that the session of this slot reports its scripts in this round. Returns whether it has not done so yet.
+    pub(crate) fn record_script_round(&mut self, task_id: u32, round: u32) -> bool {
+        self.get_mut(task_id).is_none_or(|task| task.script_round.replace(round) != Some(round))
+    }
+
+    /// Makes the requests of this slot wait. If they wait for the end of a hold, no wake-up is lost: the route that
+    /// ends the hold wakes this thread after it has seen the hold. See [`DiscoveryTask::block_on_gate`] for the gate.
+    pub(crate) fn block_on(&mut self, task_id: u32, blocked_on: BlockedOn) {
+        let was_blocked =
+            |it: &mut TaskEntry| std::mem::replace(&mut it.blocked[blocked_on as usize], true);
+        if self.get_mut(task_id).is_some_and(|it| !was_blocked(it)) {
+            self.blocked[blocked_on as usize].push(task_id);
         }
     }
-}
 
-/// Never ends, and includes a client without a relay in lists meanwhile. `wants`: it needs a master now.
-pub(crate) fn list_while_waiting(
-    session: &Session,
-    needs_upstream: bool,
-) -> impl Future<Output = Infallible> {
-    let mut registration = None;
-    poll_fn(move |cx| {
-        let worker = session.worker();
-        let task_id = registration
-            .get_or_insert_with(|| TaskRegistration::new(worker, cx.waker().clone()))
-            .task_id;
-        if worker.is_listing() {
-            let state =
-                if needs_upstream { worker.state_without_master() } else { ClientState::Waiting };
-            let client = || ClientInfo::from_session(session, Some(state));
-            worker.listing.add(task_id, client);
+    /// Wakes all slots whose requests waited for this.
+    fn wake_blocked(&mut self, blocked_on: BlockedOn) {
+        for task_id in std::mem::take(&mut self.blocked[blocked_on as usize]) {
+            if let Some(task) = self.get_mut(task_id) {
+                task.blocked[blocked_on as usize] = false;
+                task.waker.wake_by_ref();
+            }
         }
-        Poll::Pending
-    })
-}
+    }
 
-/// The slot of a client without a relay.
-struct TaskRegistration<'a> {
-    worker: &'a Worker,
-    task_id: u32,
-}
+    /// Whether any slot waits for the gate. Then other relays need not read data that they could not forward.
+    pub(crate) fn has_gate_waiters(&self) -> bool {
+        !self.blocked[BlockedOn::Gate as usize].is_empty()
+    }
 
-impl TaskRegistration<'_> {
-    fn new(worker: &Worker, waker: Waker) -> TaskRegistration<'_> {
-        TaskRegistration { worker, task_id: worker.tasks.borrow_mut().register(waker, false) }
+    /// Sets or clears a flag of this slot. Returns whether it has changed.
+    pub(crate) fn set_flag(&mut self, task_id: u32, flag: TaskFlag, value: bool) -> bool {
+        self.get_mut(task_id)
+            .is_some_and(|it| std::mem::replace(&mut it.flags[flag as usize], value) != value)
+    }
+
+    /// The same, and wakes the relay.
+    fn set_flag_and_wake(&mut self, task_id: u32, flag: TaskFlag, value: bool) {
+        self.set_flag(task_id, flag, value);
+        self.get(task_id).inspect(|task| task.waker.wake_by_ref());
+    }
+
+    pub(crate) fn has_flag(&self, task_id: u32, flag: TaskFlag) -> bool {
+        self.get(task_id).is_some_and(|task| task.flags[flag as usize])
+    }
+
+    /// Wakes the relays that move bytes in one direction only.
+    fn wake_half_closed(&self) {
+        let half_closed = self
+            .entries
+            .iter()
+            .flatten()
+            .filter(|entry| entry.flags[TaskFlag::HalfClosed as usize]);
+        half_closed.for_each(|entry| entry.waker.wake_by_ref());
+    }
+
+    /// Starts to wake all relays, a few at a time.
+    fn start_waking_all(&mut self) {
+        self.wake_cursor = Some(0);
+    }
+
+    /// The same for relays whose sessions run scripts.
+    pub(crate) fn start_waking_script_users(&mut self) {
+        self.script_wake_cursor = Some(0);
+    }
+
+    /// Whether some relays still have to be woken.
+    fn is_waking(&self) -> bool {
+        self.wake_cursor.is_some() || self.script_wake_cursor.is_some()
+    }
+
+    /// Wakes the next few relays.
+    fn wake_next_batch(&mut self) {
+        self.wake_cursor = self.wake_cursor.and_then(|from| self.wake_batch_from(from, |_| true));
+        self.script_wake_cursor = self
+            .script_wake_cursor
+            .and_then(|from| self.wake_batch_from(from, |it| it.script_round.is_some()));
+    }
+
+    /// Whether the requests of this slot wait for the end of a hold, or for the gate.
+    pub(crate) fn is_held(&self, task_id: u32) -> bool {
+        self.get(task_id).is_some_and(|task| task.blocked.contains(&true))
+    }
+
+    /// Wakes some relays, starting at this slot. Returns the slot at which to continue.
+    fn wake_batch_from(
+        &self,
+        from: usize,
+        predicate: impl Fn(&TaskEntry) -> bool,
+    ) -> Option<usize> {
+        let rest = self.entries.get(from..).unwrap_or_default();
+        let batch = rest.iter().take(WAKE_BATCH_SIZE).flatten().filter(|entry| predicate(entry));
+        batch.for_each(|entry| entry.waker.wake_by_ref());
+        (rest.len() > WAKE_BATCH_SIZE).then_some(from + WAKE_BATCH_SIZE)
+    }
+
+    /// Ends the sessions of 1 in `one_in` redirected readers as soon as they have no open requests.
+    fn evict_redirected_readers(&mut self, one_in: u32) {
+        let random = RandomState::new();
+        for task_id in 0..self.entries.len() as u32 {
+            if self.get(task_id).is_some_and(|it| it.redirected)
+                && is_selected_for_eviction(&random, task_id, one_in)
+            {
+                self.set_flag_and_wake(task_id, TaskFlag::Evicted, true);
+            }
+        }
+    }
+
+    fn get(&self, task_id: u32) -> Option<&TaskEntry> {
+        self.entries.get(task_id as usize)?.as_ref()
+    }
+
+    fn get_mut(&mut self, task_id: u32) -> Option<&mut TaskEntry> {
+        self.entries.get_mut(task_id as usize)?.as_mut()
     }
 }
 
-impl Drop for TaskRegistration<'_> {
-    fn drop(&mut self) {
-        self.worker.tasks.borrow_mut().unregister(self.task_id);
-    }
+/// Whether this reader is selected, with a chance of 1 in `one_in`. If it is called with values
+/// that count down to 1, each reader is selected at a different time.
+fn is_selected_for_eviction(random: &RandomState, task_id: u32, one_in: u32) -> bool {
+    random.hash_one(task_id).is_multiple_of(u64::from(one_in.max(1)))
 }
-
-/// Size of the ring. Memory is only used as far as it was ever needed.
-const RETRY_BUFFER_BYTES: usize = 256 * 1024;
-/// Requests that arrive in a longer piece are not remembered.
-const MAX_RETRY_CHUNK_BYTES: usize = 4 * 1024;
-
-const _: () = assert!(
-    RETRY_BUFFER_BYTES.is_power_of_two()
-        && MAX_RETRY_CHUNK_BYTES <= RETRY_BUFFER_BYTES
-        && MAX_RETRY_CHUNK_BYTES <= RetrySpan::MAX_LEN
-);
 
 /// One for each worker.
 pub(crate) struct RetryBuffer {
@@ -1092,7 +891,7 @@ pub(crate) struct RetryBuffer {
 }
 
 impl RetryBuffer {
-    pub(crate) fn new() -> RetryBuffer {
+    fn new() -> RetryBuffer {
         RetryBuffer {
             ring: vec![0; RETRY_BUFFER_BYTES].into_boxed_slice(),
             write_position: RETRY_BUFFER_BYTES as u64,
@@ -1129,27 +928,6 @@ impl RetryBuffer {
 
 fn ring_offset(position: u64) -> usize {
     position as usize % RETRY_BUFFER_BYTES
-}
-
-/// Asks every worker to disconnect 1 in `one_in` of its redirected readers, on average.
-pub(crate) fn request_reader_eviction(workers: &[WorkerHandle], one_in: u32) {
-    for handle in workers {
-        handle.evict_one_in.store(one_in.max(1), Ordering::SeqCst);
-        handle.wake.notify_one();
-    }
-}
-
-/// Whether this reader is selected, with a chance of 1 in `one_in`. If it is called with values
-/// that count down to 1, each reader is selected at a different time.
-pub(crate) fn is_selected_for_eviction(random: &RandomState, task_id: u32, one_in: u32) -> bool {
-    random.hash_one(task_id).is_multiple_of(u64::from(one_in.max(1)))
-}
-
-impl Worker {
-    /// Makes replies of this size, which arrived before `now`, wait for the next marker.
-    pub(crate) fn new_marker_wait(&self, now: Time, bytes: usize) -> MarkerWait {
-        MarkerWait::new(self.shared.markers.next_marker(), now, &self.unconfirmed_bytes, bytes)
-    }
 }
 
 #[cfg(test)]

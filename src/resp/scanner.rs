@@ -6,6 +6,13 @@ use std::borrow::Cow;
 const MAX_INLINE_BYTES: u32 = 64 * 1024;
 /// Maximum number of arguments of a request.
 const MAX_REQUEST_ARGS: u64 = i32::MAX as u64;
+/// Maximum length of a line without its line end. Lines of Redis itself are far shorter, but
+/// scripts and modules may answer anything.
+const MAX_REPLY_LINE_BYTES: u32 = 64 * 1024;
+/// Maximum length.
+const MAX_PREFIX_BYTES: usize = 48;
+/// Maximum number of digits for [`parse_header_fast`]. Integers of this length always fit.
+const MAX_FAST_DIGITS: usize = 18;
 
 /// Finds the ends of requests: arrays of bulk strings, and inline requests.
 ///
@@ -149,6 +156,7 @@ impl Requests {
     }
 
     /// Whether the next byte starts a request.
+    #[inline]
     pub fn is_at_boundary(&self) -> bool {
         matches!(self.state, RequestScanState::Start)
     }
@@ -261,9 +269,154 @@ fn plain_request_len(
     Some(8 + name.len() + 2 + headers.bulks_len(usize::from(count - b'1'), rest)?)
 }
 
-/// Maximum length of a line without its line end. Lines of Redis itself are far shorter, but
-/// scripts and modules may answer anything.
-const MAX_REPLY_LINE_BYTES: u32 = 64 * 1024;
+/// The position relative to quotes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum QuoteState {
+    /// Outside of quotes.
+    #[default]
+    Outside,
+    /// After a `"`.
+    Double,
+    /// After a `"` and a backslash, which escapes the next byte.
+    DoubleEscape,
+    /// After a `'`.
+    Single,
+    /// After a `'` and a backslash, which escapes a `'`.
+    SingleEscape,
+    /// After a closing quote: the argument must end here.
+    Closed,
+}
+
+impl QuoteState {
+    /// Processes the next byte of the line. Returns false if it is not allowed.
+    fn push(&mut self, byte: u8) -> bool {
+        *self = match (*self, byte) {
+            (QuoteState::Outside, b'"') => QuoteState::Double,
+            (QuoteState::Outside, b'\'') => QuoteState::Single,
+            (QuoteState::Outside, _) => QuoteState::Outside,
+            (QuoteState::Double, b'"') | (QuoteState::Single, b'\'') => QuoteState::Closed,
+            (QuoteState::Double, b'\\') => QuoteState::DoubleEscape,
+            (QuoteState::Double | QuoteState::DoubleEscape, _) => QuoteState::Double,
+            (QuoteState::Single | QuoteState::SingleEscape, b'\\') => QuoteState::SingleEscape,
+            (QuoteState::Single | QuoteState::SingleEscape, _) => QuoteState::Single,
+            (QuoteState::Closed, b' ' | b'\t' | b'\r') => QuoteState::Outside,
+            (QuoteState::Closed, _) => return false,
+        };
+        true
+    }
+
+    /// Whether the line may end here.
+    fn may_end(self) -> bool {
+        matches!(self, QuoteState::Outside | QuoteState::Closed)
+    }
+}
+
+/// The arguments of a complete request, in either form (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n` or
+/// `GET k\r\n`).
+///
+/// The request must have been found complete by [`crate::PendingSwitchovers`]. An empty request (`\r\n`,
+/// `*0\r\n`) has no arguments.
+#[inline]
+pub fn args(request: &[u8]) -> ArgIter<'_> {
+    match request.first() {
+        Some(b'*') => {
+            let header_len =
+                parse_header_fast(request).map_or(request.len(), |(_, header_len)| header_len);
+            ArgIter { rest: request.get(header_len..).unwrap_or_default(), is_inline: false }
+        }
+        _ => ArgIter { rest: request, is_inline: true },
+    }
+}
+
+/// Iterates over the arguments. Quotes of the inline form are removed, so an argument is not always
+/// a part of the input.
+#[derive(Clone, Debug)]
+pub struct ArgIter<'a> {
+    rest: &'a [u8],
+    is_inline: bool,
+}
+
+impl<'a> Iterator for ArgIter<'a> {
+    type Item = Cow<'a, [u8]>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.is_inline { self.next_inline() } else { self.next_bulk().map(Cow::Borrowed) }
+    }
+}
+
+impl<'a> ArgIter<'a> {
+    #[inline]
+    fn next_bulk(&mut self) -> Option<&'a [u8]> {
+        let (length, header_len) = parse_header_fast(self.rest)?;
+        let body = self.rest.get(header_len..)?;
+        let arg = body.get(..usize::try_from(length).ok()?)?;
+        self.rest = body.get(arg.len() + 2..).unwrap_or_default();
+        Some(arg)
+    }
+
+    fn next_inline(&mut self) -> Option<Cow<'a, [u8]>> {
+        let start = self.rest.iter().position(|&byte| !is_space(byte))?;
+        let rest = self.rest.get(start..)?;
+        let is_delimiter = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b'"' | b'\'');
+        let end = rest.iter().position(is_delimiter).unwrap_or(rest.len());
+        let (unquoted, after) = rest.split_at_checked(end)?;
+        match after.split_first() {
+            Some((&quote @ (b'"' | b'\''), quoted)) => {
+                let mut arg = unquoted.to_vec();
+                self.rest = unquote(quote, quoted, &mut arg);
+                Some(Cow::Owned(arg))
+            }
+            _ => {
+                self.rest = after;
+                Some(Cow::Borrowed(unquoted))
+            }
+        }
+    }
+}
+
+/// C's `isspace`.
+fn is_space(byte: u8) -> bool {
+    matches!(byte, b' ' | b'\t'..=b'\r')
+}
+
+/// Appends the text before the closing `quote` to `word`, and returns the text after it.
+fn unquote<'a>(quote: u8, mut rest: &'a [u8], arg: &mut Vec<u8>) -> &'a [u8] {
+    loop {
+        let (byte, after) = match (quote, rest) {
+            (_, []) => return rest,
+            (_, [byte, after @ ..]) if *byte == quote => return after,
+            (b'\'', [b'\\', b'\'', after @ ..]) => (b'\'', after),
+            (b'"', [b'\\', b'x', high, low, after @ ..])
+                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
+            {
+                (hex_value(*high) << 4 | hex_value(*low), after)
+            }
+            (b'"', [b'\\', byte, after @ ..]) => (unescape(*byte), after),
+            (_, [byte, after @ ..]) => (*byte, after),
+        };
+        arg.push(byte);
+        rest = after;
+    }
+}
+
+fn hex_value(digit: u8) -> u8 {
+    match digit {
+        b'0'..=b'9' => digit - b'0',
+        _ => (digit | 0x20) - b'a' + 10,
+    }
+}
+
+fn unescape(byte: u8) -> u8 {
+    match byte {
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'b' => 8,
+        b'a' => 7,
+        _ => byte,
+    }
+}
 
 /// Finds the ends of replies, for all types of RESP2 and RESP3.
 ///
@@ -428,12 +581,14 @@ impl Replies {
     }
 
     /// Whether the next byte starts a frame.
+    #[inline]
     pub fn is_at_boundary(&self) -> bool {
         self.open_frames == 0
     }
 
     /// The first bytes (up to 48) of the last complete frame, without attributes, even if it
     /// arrived in pieces. `whole` is the input of the last call of `next`, up to the returned end.
+    #[inline]
     pub fn prefix<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
         self.prefix.get(input)
     }
@@ -563,6 +718,7 @@ impl Replies {
 
 /// The length of the frame with which `input` starts, if it is a simple one. Errors are left to [`Replies::next`],
 /// because they are counted.
+#[inline]
 fn cache_simple_frame(input: &[u8], cached: &mut CachedHeader) -> Option<usize> {
     if input.first() == Some(&b'-') {
         return None;
@@ -589,155 +745,6 @@ fn parse_simple_frame(input: &[u8]) -> Option<(usize, ReplyFrame)> {
     };
     Some((end, ReplyFrame { kind, last_integer }))
 }
-
-/// The arguments of a complete request, in either form (`*2\r\n$3\r\nGET\r\n$1\r\nk\r\n` or
-/// `GET k\r\n`).
-///
-/// The request must have been found complete by [`crate::PendingSwitchovers`]. An empty request (`\r\n`,
-/// `*0\r\n`) has no arguments.
-pub fn args(request: &[u8]) -> ArgIter<'_> {
-    match request.first() {
-        Some(b'*') => {
-            let header_len =
-                parse_header_fast(request).map_or(request.len(), |(_, header_len)| header_len);
-            ArgIter { rest: request.get(header_len..).unwrap_or_default(), is_inline: false }
-        }
-        _ => ArgIter { rest: request, is_inline: true },
-    }
-}
-
-/// Iterates over the arguments. Quotes of the inline form are removed, so an argument is not always
-/// a part of the input.
-#[derive(Clone, Debug)]
-pub struct ArgIter<'a> {
-    rest: &'a [u8],
-    is_inline: bool,
-}
-
-impl<'a> Iterator for ArgIter<'a> {
-    type Item = Cow<'a, [u8]>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.is_inline { self.next_inline() } else { self.next_bulk().map(Cow::Borrowed) }
-    }
-}
-
-impl<'a> ArgIter<'a> {
-    fn next_bulk(&mut self) -> Option<&'a [u8]> {
-        let (length, header_len) = parse_header_fast(self.rest)?;
-        let body = self.rest.get(header_len..)?;
-        let arg = body.get(..usize::try_from(length).ok()?)?;
-        self.rest = body.get(arg.len() + 2..).unwrap_or_default();
-        Some(arg)
-    }
-
-    fn next_inline(&mut self) -> Option<Cow<'a, [u8]>> {
-        let start = self.rest.iter().position(|&byte| !is_space(byte))?;
-        let rest = self.rest.get(start..)?;
-        let is_delimiter = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n' | b'"' | b'\'');
-        let end = rest.iter().position(is_delimiter).unwrap_or(rest.len());
-        let (unquoted, after) = rest.split_at_checked(end)?;
-        match after.split_first() {
-            Some((&quote @ (b'"' | b'\''), quoted)) => {
-                let mut arg = unquoted.to_vec();
-                self.rest = unquote(quote, quoted, &mut arg);
-                Some(Cow::Owned(arg))
-            }
-            _ => {
-                self.rest = after;
-                Some(Cow::Borrowed(unquoted))
-            }
-        }
-    }
-}
-
-/// Appends the text before the closing `quote` to `word`, and returns the text after it.
-fn unquote<'a>(quote: u8, mut rest: &'a [u8], arg: &mut Vec<u8>) -> &'a [u8] {
-    loop {
-        let (byte, after) = match (quote, rest) {
-            (_, []) => return rest,
-            (_, [byte, after @ ..]) if *byte == quote => return after,
-            (b'\'', [b'\\', b'\'', after @ ..]) => (b'\'', after),
-            (b'"', [b'\\', b'x', high, low, after @ ..])
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                (hex_value(*high) << 4 | hex_value(*low), after)
-            }
-            (b'"', [b'\\', byte, after @ ..]) => (unescape(*byte), after),
-            (_, [byte, after @ ..]) => (*byte, after),
-        };
-        arg.push(byte);
-        rest = after;
-    }
-}
-
-fn hex_value(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        _ => (digit | 0x20) - b'a' + 10,
-    }
-}
-
-fn unescape(byte: u8) -> u8 {
-    match byte {
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'b' => 8,
-        b'a' => 7,
-        _ => byte,
-    }
-}
-
-/// The position relative to quotes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum QuoteState {
-    /// Outside of quotes.
-    #[default]
-    Outside,
-    /// After a `"`.
-    Double,
-    /// After a `"` and a backslash, which escapes the next byte.
-    DoubleEscape,
-    /// After a `'`.
-    Single,
-    /// After a `'` and a backslash, which escapes a `'`.
-    SingleEscape,
-    /// After a closing quote: the argument must end here.
-    Closed,
-}
-
-impl QuoteState {
-    /// Processes the next byte of the line. Returns false if it is not allowed.
-    fn push(&mut self, byte: u8) -> bool {
-        *self = match (*self, byte) {
-            (QuoteState::Outside, b'"') => QuoteState::Double,
-            (QuoteState::Outside, b'\'') => QuoteState::Single,
-            (QuoteState::Outside, _) => QuoteState::Outside,
-            (QuoteState::Double, b'"') | (QuoteState::Single, b'\'') => QuoteState::Closed,
-            (QuoteState::Double, b'\\') => QuoteState::DoubleEscape,
-            (QuoteState::Double | QuoteState::DoubleEscape, _) => QuoteState::Double,
-            (QuoteState::Single | QuoteState::SingleEscape, b'\\') => QuoteState::SingleEscape,
-            (QuoteState::Single | QuoteState::SingleEscape, _) => QuoteState::Single,
-            (QuoteState::Closed, b' ' | b'\t' | b'\r') => QuoteState::Outside,
-            (QuoteState::Closed, _) => return false,
-        };
-        true
-    }
-
-    /// Whether the line may end here.
-    fn may_end(self) -> bool {
-        matches!(self, QuoteState::Outside | QuoteState::Closed)
-    }
-}
-
-/// C's `isspace`.
-fn is_space(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t'..=b'\r')
-}
-
-/// Maximum length.
-const MAX_PREFIX_BYTES: usize = 48;
 
 /// The first bytes of a frame that arrives in pieces. Empty if the frame arrived in one piece,
 /// because the input has them then. This saves memory in idle sessions.
@@ -803,6 +810,76 @@ impl FramePrefix {
             })
         };
         self.0.get_or_insert_with(new_buffer)
+    }
+}
+
+/// The last headers of up to eight consecutive bulk strings.
+#[derive(Debug, Default)]
+pub struct HeaderCache([CachedHeader; 8]);
+
+impl HeaderCache {
+    /// The length of the `count` bulk strings with which `input` starts, if they are complete.
+    #[inline(always)]
+    pub fn bulks_len(&mut self, count: usize, input: &[u8]) -> Option<usize> {
+        let mut end = 0;
+        for cached in self.0.get_mut(..count)? {
+            end += cached.bulk_len(input.get(end..)?)?;
+        }
+        Some(end)
+    }
+}
+
+/// The previous header. In a pipeline the next one is often the same, and comparing is faster than
+/// parsing.
+#[derive(Clone, Copy, Debug, Default)]
+struct CachedHeader {
+    /// Its first eight bytes, as far as they belong to its line.
+    header: u64,
+    mask: u64,
+    length: usize,
+}
+
+impl CachedHeader {
+    /// The length of the frame with which `input` starts, if its header is the same.
+    #[inline(always)]
+    fn matching_len(&self, input: &[u8]) -> Option<usize> {
+        let head = u64::from_le_bytes(*input.first_chunk()?);
+        let body = input.get(..self.length)?;
+        (head & self.mask == self.header && body.ends_with(b"\r\n")).then_some(self.length)
+    }
+
+    /// Remembers the header of the frame with which `input` starts, a bulk string or a line, if it
+    /// is short enough.
+    #[inline(always)]
+    fn store(&mut self, input: &[u8], length: usize) {
+        let header_len = match input {
+            [b'$', ..] if length < 16 => 4,
+            [b'$', ..] if length < 100 => 5,
+            _ => length,
+        };
+        if let Some(head) = input.first_chunk()
+            && header_len <= head.len()
+        {
+            self.mask = u64::MAX >> (64 - 8 * header_len);
+            self.header = u64::from_le_bytes(*head) & self.mask;
+            self.length = length;
+        }
+    }
+
+    /// Like [`bulk_len`].
+    #[inline(always)]
+    fn bulk_len(&mut self, input: &[u8]) -> Option<usize> {
+        if let Some(length) = self.matching_len(input) {
+            return Some(length);
+        }
+        self.parse_and_store(input)
+    }
+
+    #[inline(never)]
+    fn parse_and_store(&mut self, input: &[u8]) -> Option<usize> {
+        let length = bulk_len(input)?;
+        self.store(input, length);
+        Some(length)
     }
 }
 
@@ -872,9 +949,6 @@ impl IntegerParser {
     }
 }
 
-/// Maximum number of digits for [`parse_header_fast`]. Integers of this length always fit.
-const MAX_FAST_DIGITS: usize = 18;
-
 /// The integer between a type byte, with which `input` starts, and its line end, and their length
 /// together. Only for common integers that are complete: without a sign, with 1 to 18 digits.
 /// [`IntegerParser`] handles the others.
@@ -901,6 +975,7 @@ fn parse_header_fast(input: &[u8]) -> Option<(u64, usize)> {
     }
 }
 
+#[inline]
 fn digit_value(byte: u8) -> u64 {
     u64::from(byte - b'0')
 }
@@ -925,80 +1000,11 @@ fn bulk_len(input: &[u8]) -> Option<usize> {
 }
 
 /// The same for a common integer as its length.
+#[inline]
 fn long_bulk_len(input: &[u8]) -> Option<usize> {
     let (length, header_len) = parse_header_fast(input).filter(|_| input.first() == Some(&b'$'))?;
     let end = usize::try_from(length).ok()?.checked_add(header_len)?;
     input.get(end..)?.starts_with(b"\r\n").then_some(end + 2)
-}
-
-/// The previous header. In a pipeline the next one is often the same, and comparing is faster than
-/// parsing.
-#[derive(Clone, Copy, Debug, Default)]
-struct CachedHeader {
-    /// Its first eight bytes, as far as they belong to its line.
-    header: u64,
-    mask: u64,
-    length: usize,
-}
-
-impl CachedHeader {
-    /// The length of the frame with which `input` starts, if its header is the same.
-    #[inline(always)]
-    fn matching_len(&self, input: &[u8]) -> Option<usize> {
-        let head = u64::from_le_bytes(*input.first_chunk()?);
-        let body = input.get(..self.length)?;
-        (head & self.mask == self.header && body.ends_with(b"\r\n")).then_some(self.length)
-    }
-
-    /// Remembers the header of the frame with which `input` starts, a bulk string or a line, if it
-    /// is short enough.
-    #[inline(always)]
-    fn store(&mut self, input: &[u8], length: usize) {
-        let header_len = match input {
-            [b'$', ..] if length < 16 => 4,
-            [b'$', ..] if length < 100 => 5,
-            _ => length,
-        };
-        if let Some(head) = input.first_chunk()
-            && header_len <= head.len()
-        {
-            self.mask = u64::MAX >> (64 - 8 * header_len);
-            self.header = u64::from_le_bytes(*head) & self.mask;
-            self.length = length;
-        }
-    }
-
-    /// Like [`bulk_len`].
-    #[inline(always)]
-    fn bulk_len(&mut self, input: &[u8]) -> Option<usize> {
-        if let Some(length) = self.matching_len(input) {
-            return Some(length);
-        }
-        self.parse_and_store(input)
-    }
-
-    #[inline(never)]
-    fn parse_and_store(&mut self, input: &[u8]) -> Option<usize> {
-        let length = bulk_len(input)?;
-        self.store(input, length);
-        Some(length)
-    }
-}
-
-/// The last headers of up to eight consecutive bulk strings.
-#[derive(Debug, Default)]
-pub struct HeaderCache([CachedHeader; 8]);
-
-impl HeaderCache {
-    /// The length of the `count` bulk strings with which `input` starts, if they are complete.
-    #[inline(always)]
-    pub fn bulks_len(&mut self, count: usize, input: &[u8]) -> Option<usize> {
-        let mut end = 0;
-        for cached in self.0.get_mut(..count)? {
-            end += cached.bulk_len(input.get(end..)?)?;
-        }
-        Some(end)
-    }
 }
 
 /// Whether the bytes equal the pattern, in which a question mark stands for any byte.

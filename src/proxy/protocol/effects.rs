@@ -1,15 +1,19 @@
 //! The effects of requests on the session state.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 
-use hive_resp::{HeaderCache, Replies, ReplyFrame, args};
+use hive_resp::{HeaderCache, ReplyFrame, Request, args};
 
-use super::retry::RetryRequest;
+use super::retry::{RetryRequest, is_blocking_request};
 use super::rewrite::WaitBarrier;
-use super::settings::SessionSettings;
-use super::{CloseReason, PendingEffect, ProtocolState, ReplyMode, retry};
+use super::settings::{MAX_SETTINGS_BYTES, SessionSettings};
+use super::{
+    CloseReason, ExtendedState, NextTracked, ProtocolState, ReplyMode, SessionState, split_requests,
+};
 use crate::commands;
-use crate::commands::{ChannelKind, CommandEffect, ServerLocalRef, SessionSetting};
+use crate::commands::{ChannelKind, CommandEffect, ServerLocalRef, SessionSetting, TimeoutArg};
+use crate::scripts::ScriptSha;
 
 /// An incomplete request is held back up to this size,
 const MAX_PARTIAL_REQUEST_BYTES: usize = 32 * 1024;
@@ -19,6 +23,152 @@ const MIN_STREAMED_BODY_BYTES: u64 = 16 * 1024;
 const MAX_INSPECTED_REQUEST_BYTES: u64 = 1024 * 1024;
 /// The limit while memory is short, which is enough for any command name.
 const LOW_MEMORY_PARTIAL_BYTES: usize = 512;
+
+/// The beginnings of subscription messages after the type byte, their lengths with the line end,
+/// and the number of following elements.
+const PUBSUB_MESSAGE_HEADERS: [(&[u8; 15], usize, usize); 3] = [
+    (b"3\r\n$7\r\nmessage\r", 16, 2),
+    (b"4\r\n$8\r\npmessage", 17, 3),
+    (b"3\r\n$8\r\nsmessage", 17, 2),
+];
+
+/// Maximum number of remembered cursors. The oldest are forgotten first.
+const MAX_SCAN_CURSORS: usize = 64;
+/// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from `EVAL`.
+const MAX_SESSION_SCRIPTS: usize = 64;
+/// Maximum number of outstanding requests whose replies have an effect.
+const MAX_TRACKED_REQUESTS: usize = 2048;
+/// Capacity that is kept for them.
+const IDLE_TRACKED_CAPACITY: usize = 8;
+
+/// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
+/// not be valid scripts.
+pub fn script_texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    // The beginning of a large request is released when its text is complete.
+    let requests = split_requests(sent).filter(|(scanned, _)| *scanned != Request::Invalid);
+    requests.filter_map(|(_, request)| script_text(request))
+}
+
+/// The text of the script in a request. Its beginning is enough.
+fn script_text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
+    match request_effect(request)? {
+        CommandEffect::Eval => args(request).nth(1),
+        CommandEffect::ScriptLoad => args(request).nth(2),
+        _ => None,
+    }
+}
+
+/// The effect of a request, whose beginning is enough. `None`: it is empty.
+pub(super) fn request_effect(request: &[u8]) -> Option<CommandEffect> {
+    let subcommand = || args(request).nth(1);
+    match command_name_fast(request) {
+        Some(name) => Some(commands::command_effect(name, subcommand)),
+        None => args(request).next().map(|name| commands::command_effect(&name, subcommand)),
+    }
+}
+
+/// The name of the command, if the request has at most nine arguments and the name at most nine
+/// bytes.
+fn command_name_fast(request: &[u8]) -> Option<&[u8]> {
+    match request {
+        [b'*', _, b'\r', b'\n', b'$', length @ b'1'..=b'9', b'\r', b'\n', rest @ ..] => {
+            rest.get(..usize::from(length - b'0'))
+        }
+        _ => None,
+    }
+}
+
+/// Whether a complete request, which has this effect, may change the user.
+pub(super) fn is_login_request(effect: CommandEffect, request: &[u8]) -> bool {
+    match effect {
+        CommandEffect::Set(SessionSetting::Auth) => true,
+        CommandEffect::Hello => args(request).any(|arg| arg.eq_ignore_ascii_case(b"AUTH")),
+        _ => false,
+    }
+}
+
+/// A request whose reply has an effect.
+#[derive(Debug)]
+pub(super) struct TrackedRequest {
+    number: u64,
+    pub(super) effect: PendingEffect,
+}
+
+/// The effect of such a request, if its reply confirms it.
+#[derive(Debug)]
+pub(super) enum PendingEffect {
+    Set(SessionSettings),
+    /// `doubtful`: even with an error as its reply, it may have taken effect in part. `unknown`: if it succeeds, it does
+    /// more than is known.
+    Hello {
+        values: SessionSettings,
+        may_apply_partly: bool,
+        has_unknown_option: bool,
+    },
+    Multi,
+    Exec,
+    Discard,
+    Watch,
+    Unwatch,
+    Reset,
+    /// This many replies follow.
+    Subscribe(ChannelKind, u32),
+    /// This many replies follow; 0: one for each current subscription, but at least one.
+    Unsubscribe(ChannelKind, u32),
+    Monitor,
+    Tracking {
+        on: bool,
+    },
+    ReplyOn,
+    Pin,
+    ScriptLoad,
+    /// With the request, if it can be sent to another master.
+    Block(Option<Box<RetryRequest>>),
+    /// WAIT or WAITAOF.
+    Wait,
+    Scan,
+}
+
+impl PendingEffect {
+    /// Whether its reply may change the user.
+    pub(super) fn is_login(&self) -> bool {
+        match self {
+            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => {
+                values.contains(SessionSetting::Auth)
+            }
+            _ => false,
+        }
+    }
+
+    /// Size of its values.
+    fn value_bytes(&self) -> usize {
+        match self {
+            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => values.len(),
+            _ => 0,
+        }
+    }
+}
+
+impl ExtendedState {
+    /// The outstanding requests whose replies have an effect.
+    pub(super) fn tracked(&self) -> impl Iterator<Item = &PendingEffect> {
+        self.tracked.iter().map(|request| &request.effect)
+    }
+}
+
+impl SessionState {
+    /// The client has sent the text of the script with this SHA-1.
+    pub fn record_eval_script(&mut self, sha: ScriptSha) {
+        let ExtendedState { scripts, eval_scripts, .. } = self.protocol.extended_mut();
+        if scripts.contains(&sha) || eval_scripts.contains(&sha) {
+            return;
+        }
+        if eval_scripts.len() == MAX_SESSION_SCRIPTS {
+            eval_scripts.remove(0);
+        }
+        eval_scripts.push(sha);
+    }
+}
 
 impl ProtocolState {
     /// Processes a complete request that is sent now. Returns whether it has the text of a script.
@@ -283,7 +433,7 @@ impl ProtocolState {
         }
     }
 
-    fn track_blocking(&mut self, request: &[u8], timeout: commands::TimeoutArg, now: u64) {
+    fn track_blocking(&mut self, request: &[u8], timeout: TimeoutArg, now: u64) {
         if !self.may_block(request, timeout) {
             return self.count_request();
         }
@@ -294,129 +444,82 @@ impl ProtocolState {
     }
 
     /// Whether this request may block. Its beginning is enough.
-    fn may_block(&self, request: &[u8], timeout: commands::TimeoutArg) -> bool {
+    fn may_block(&self, request: &[u8], timeout: TimeoutArg) -> bool {
         // Nothing blocks in a transaction.
-        !self.sent_transaction.multi && retry::is_blocking_request(request, timeout)
+        !self.sent_transaction.multi && is_blocking_request(request, timeout)
     }
-}
 
-/// The text of the script in a request. Its beginning is enough.
-pub(super) fn script_text(request: &[u8]) -> Option<Cow<'_, [u8]>> {
-    match request_effect(request)? {
-        CommandEffect::Eval => args(request).nth(1),
-        CommandEffect::ScriptLoad => args(request).nth(2),
-        _ => None,
-    }
-}
-
-/// Whether a complete request, which has this effect, may change the user.
-pub(super) fn is_login_request(effect: CommandEffect, request: &[u8]) -> bool {
-    match effect {
-        CommandEffect::Set(SessionSetting::Auth) => true,
-        CommandEffect::Hello => args(request).any(|arg| arg.eq_ignore_ascii_case(b"AUTH")),
-        _ => false,
-    }
-}
-
-/// The effect of a request, whose beginning is enough. `None`: it is empty.
-pub(super) fn request_effect(request: &[u8]) -> Option<CommandEffect> {
-    let subcommand = || args(request).nth(1);
-    match command_name_fast(request) {
-        Some(name) => Some(commands::command_effect(name, subcommand)),
-        None => args(request).next().map(|name| commands::command_effect(&name, subcommand)),
-    }
-}
-
-/// The name of the command, if the request has at most nine arguments and the name at most nine
-/// bytes.
-fn command_name_fast(request: &[u8]) -> Option<&[u8]> {
-    match request {
-        [b'*', _, b'\r', b'\n', b'$', length @ b'1'..=b'9', b'\r', b'\n', rest @ ..] => {
-            rest.get(..usize::from(length - b'0'))
+    /// Remembers a script by its SHA-1, if the argument is one.
+    fn record_script(&mut self, sha: &[u8]) {
+        let Ok(mut sha) = ScriptSha::try_from(sha) else { return };
+        if !sha.iter().all(u8::is_ascii_hexdigit) {
+            return;
         }
-        _ => None,
-    }
-}
-
-/// A master that becomes a replica sends this to all blocked clients, and closes.
-const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED force unblock";
-/// A replica sends these to a blocking command that would write, and to WAIT and WAITAOF.
-const NOT_MASTER_ERRORS: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT"];
-
-/// The beginnings of subscription messages after the type byte, their lengths with the line end,
-/// and the number of following elements.
-const PUBSUB_MESSAGE_HEADERS: [(&[u8; 15], usize, usize); 3] = [
-    (b"3\r\n$7\r\nmessage\r", 16, 2),
-    (b"4\r\n$8\r\npmessage", 17, 3),
-    (b"3\r\n$8\r\nsmessage", 17, 2),
-];
-
-/// Whether a reply states that its request was not executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReplyRefusal {
-    NotRefused,
-    /// More data is needed.
-    Incomplete,
-    /// It was not executed, and can be sent to another master.
-    Retryable,
-    /// It was not executed, and cannot be sent again. The client does not receive this error, which
-    /// a master never sends on its own.
-    NotRetryable,
-}
-
-/// A reply to one argument of SUBSCRIBE or UNSUBSCRIBE, or something that looks like one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct SubscriptionAck {
-    kind: ChannelKind,
-    is_subscribe: bool,
-}
-
-/// Whether a reply starts with one of these errors; `None` if more data is needed to decide.
-fn starts_with_error(errors: &[&[u8]], reply: &[u8]) -> Option<bool> {
-    if errors.iter().any(|error| reply.starts_with(error)) {
-        return Some(true);
-    }
-    (!errors.iter().any(|error| error.starts_with(reply))).then_some(false)
-}
-
-impl ProtocolState {
-    /// Frames with lower numbers are replies without an effect, except for push messages.
-    pub(super) fn plain_until(&self) -> u64 {
-        if self.subscribed && !self.resp3 { 0 } else { self.next_tracked.0.min(self.sent) }
-    }
-
-    /// Skips replies without an effect up to this number, and subscription messages, if they are
-    /// complete and of common kinds. Returns their length.
-    #[inline(always)]
-    pub(super) fn skip_plain_replies(
-        &mut self,
-        scanner: &Replies,
-        input: &[u8],
-        until: u64,
-    ) -> usize {
-        let (count, end) = scanner.skip_simple(input, until.saturating_sub(self.answered));
-        self.answered += count;
-        match input.get(end..) {
-            Some(rest) if self.subscribed && scanner.is_at_boundary() => {
-                end + self.pubsub_messages_len(rest)
+        sha.make_ascii_lowercase();
+        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
+        if !scripts.contains(&sha) {
+            if scripts.len() < MAX_SESSION_SCRIPTS {
+                scripts.push(sha);
+                eval_scripts.retain(|other| *other != sha);
+            } else {
+                self.has_untracked_script = true;
             }
-            _ => end,
         }
     }
 
-    /// Length of the subscription messages at the start of the input, up to the first frame of
-    /// another kind or the first incomplete one. They have no effect on the session.
-    #[inline(always)]
-    fn pubsub_messages_len(&self, input: &[u8]) -> usize {
-        let message_kind = if self.resp3 { b'>' } else { b'*' };
-        let (mut at, mut headers) = (0, HeaderCache::default());
-        while let Some([first, rest @ ..]) = input.get(at..)
-            && *first == message_kind
-            && let Some(length) = pubsub_message_len(rest, &mut headers)
-        {
-            at += 1 + length;
+    /// Counts a sent request whose reply has an effect. It must have a reply.
+    pub(super) fn push_tracked(&mut self, effect: PendingEffect) {
+        let number = self.sent;
+        self.count_request();
+        debug_assert!(self.sent > number, "it gets a reply");
+        let bytes = effect.value_bytes();
+        let extended = self.extended_mut();
+        extended.tracked.push_back(TrackedRequest { number, effect });
+        extended.tracked_bytes += bytes;
+        if extended.tracked.len() > MAX_TRACKED_REQUESTS {
+            return self.enter_tunnel(CloseReason::Bound);
         }
-        at
+        if extended.tracked_bytes + extended.settings.len() > MAX_SETTINGS_BYTES {
+            return self.enter_tunnel(CloseReason::Bound);
+        }
+        self.next_tracked.0 = self.next_tracked.0.min(number);
+    }
+
+    /// The next request to be answered, if its reply has an effect and is not complete.
+    pub(super) fn front_tracked(&mut self) -> Option<&mut PendingEffect> {
+        if self.next_tracked.0 != self.answered {
+            return None;
+        }
+        self.extended.as_mut()?.tracked.front_mut().map(|request| &mut request.effect)
+    }
+
+    /// The reply to [`Self::front_tracked`] is complete.
+    pub(super) fn pop_tracked(&mut self) -> Option<PendingEffect> {
+        let tracked = &mut self.extended.as_mut()?.tracked;
+        let effect = tracked.pop_front()?.effect;
+        self.next_tracked =
+            tracked.front().map_or(NextTracked::NONE, |next| NextTracked(next.number));
+        if tracked.is_empty() && tracked.capacity() > IDLE_TRACKED_CAPACITY {
+            *tracked = VecDeque::new();
+        }
+        self.answered += 1;
+        self.extended_mut().tracked_bytes -= effect.value_bytes();
+        Some(effect)
+    }
+
+    /// Whether a blocking request is outstanding, possibly among others.
+    pub(super) fn has_blocking_request(&self) -> bool {
+        let mut tracked = self.extended().into_iter().flat_map(|extended| &extended.tracked);
+        tracked
+            .any(|request| matches!(request.effect, PendingEffect::Block(_) | PendingEffect::Wait))
+    }
+
+    /// Whether exactly one request is outstanding, and it is a blocking command.
+    pub(super) fn is_blocked(&self) -> bool {
+        let front = self.extended().and_then(|extended| extended.tracked.front());
+        self.sent == self.answered + 1
+            && self.next_tracked.0 == self.answered
+            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(_)))
     }
 
     /// Processes a complete frame, which starts with `lead`.
@@ -434,58 +537,6 @@ impl ProtocolState {
             _ if is_push || self.is_resp2_message(frame, prefix) => {}
             _ => self.handle_reply(frame, prefix),
         }
-    }
-
-    /// What the next replies state about all outstanding requests. `held`: a switchover is in
-    /// progress.
-    pub(super) fn classify_refusal(&mut self, replies: &[u8], held: bool) -> ReplyRefusal {
-        let is_blocking =
-            matches!(self.front_tracked(), Some(PendingEffect::Block(_) | PendingEffect::Wait));
-        if replies.is_empty() || self.sent == self.answered || !(held || is_blocking) {
-            return ReplyRefusal::NotRefused;
-        }
-        let errors = [UNBLOCKED_ERROR, NOT_MASTER_ERRORS[0], NOT_MASTER_ERRORS[1]];
-        let errors = if held && is_blocking { &errors[..] } else { &errors[..1] };
-        match starts_with_error(errors, replies) {
-            Some(true) if held && self.is_blocked_retryable() => return ReplyRefusal::Retryable,
-            Some(true) => return ReplyRefusal::NotRetryable,
-            None => return ReplyRefusal::Incomplete,
-            Some(false) if held && self.may_be_refused() => {}
-            Some(false) => return ReplyRefusal::NotRefused,
-        }
-        match retry::are_all_refused(replies, self.sent - self.answered) {
-            Some(true) => ReplyRefusal::Retryable,
-            Some(false) => {
-                if replies.starts_with(retry::READONLY_ERROR) {
-                    // The client receives a reply, so the remaining requests count as executed.
-                    self.retry_span = None;
-                }
-                ReplyRefusal::NotRefused
-            }
-            None => ReplyRefusal::Incomplete,
-        }
-    }
-
-    /// The only outstanding request, a blocking command that is kept, was not executed.
-    pub(super) fn prepare_blocking_retry(&mut self) {
-        if let Some(PendingEffect::Block(retry)) = self.pop_tracked() {
-            self.extended_mut().retry = retry;
-        }
-    }
-
-    /// The timeout of the only outstanding request, a blocking command, has passed.
-    pub(super) fn record_block_timeout(&mut self) {
-        self.prepare_blocking_retry();
-        self.extended_mut().retry = Some(Box::new(RetryRequest::timed_out()));
-    }
-
-    /// The outstanding requests, which are the last ones of `sent`, were not executed.
-    pub(super) fn prepare_plain_retry(&mut self, sent: &[u8]) -> bool {
-        let count = self.sent - self.answered;
-        let Some(requests) = retry::last_retryable_requests(sent, count) else { return false };
-        self.extended_mut().retry = Some(Box::new(RetryRequest::plain(requests, count)));
-        self.sent = self.answered;
-        true
     }
 
     fn handle_reply(&mut self, frame: ReplyFrame, prefix: &[u8]) {
@@ -653,6 +704,21 @@ impl ProtocolState {
     fn subscription_count(&self, kind: ChannelKind) -> u32 {
         self.extended().map_or(0, |extended| extended.subscriptions[kind as usize])
     }
+
+    /// Length of the subscription messages at the start of the input, up to the first frame of
+    /// another kind or the first incomplete one. They have no effect on the session.
+    #[inline(always)]
+    pub(super) fn pubsub_messages_len(&self, input: &[u8]) -> usize {
+        let message_kind = if self.resp3 { b'>' } else { b'*' };
+        let (mut at, mut headers) = (0, HeaderCache::default());
+        while let Some([first, rest @ ..]) = input.get(at..)
+            && *first == message_kind
+            && let Some(length) = pubsub_message_len(rest, &mut headers)
+        {
+            at += 1 + length;
+        }
+        at
+    }
 }
 
 /// Length of the message that starts, after its type byte, with these bytes.
@@ -663,6 +729,13 @@ fn pubsub_message_len(bytes: &[u8], headers: &mut HeaderCache) -> Option<usize> 
         PUBSUB_MESSAGE_HEADERS.iter().find(|(message, ..)| *message == head)?;
     let rest = bytes.get(header_len - 2..)?.strip_prefix(b"\r\n")?;
     Some(header_len + headers.bulks_len(*elements, rest)?)
+}
+
+/// A reply to one argument of SUBSCRIBE or UNSUBSCRIBE, or something that looks like one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SubscriptionAck {
+    kind: ChannelKind,
+    is_subscribe: bool,
 }
 
 fn parse_subscription_ack(frame: ReplyFrame, prefix: &[u8]) -> Option<SubscriptionAck> {
@@ -681,17 +754,14 @@ fn parse_subscription_ack(frame: ReplyFrame, prefix: &[u8]) -> Option<Subscripti
     Some(SubscriptionAck { kind, is_subscribe })
 }
 
-/// Maximum number of remembered cursors. The oldest are forgotten first.
-const MAX_SCAN_CURSORS: usize = 64;
-
 /// The SCAN cursors that the current master has given to this session.
 #[derive(Debug, Default)]
-pub(crate) struct ScanCursors(Vec<u64>);
+pub(super) struct ScanCursors(Vec<u64>);
 
 impl ScanCursors {
     /// Remembers the cursor in the reply to a command of the SCAN family. `lead` is the beginning
     /// of that reply.
-    pub(super) fn record(&mut self, prefix: &[u8]) {
+    fn record(&mut self, prefix: &[u8]) {
         let text = first_element(prefix).and_then(|line| std::str::from_utf8(line).ok());
         let Some(cursor) = text.and_then(|text| text.parse().ok()) else { return };
         if !self.0.contains(&cursor) {
@@ -703,7 +773,7 @@ impl ScanCursors {
     }
 
     /// Whether this request refers to something that only exists on another server.
-    pub(super) fn is_foreign_request(&self, effect: CommandEffect, request: &[u8]) -> bool {
+    fn is_foreign_request(&self, effect: CommandEffect, request: &[u8]) -> bool {
         let has_option = |names: &[&str]| {
             let mut options = args(request).skip(2);
             options.any(|arg| names.iter().any(|name| arg.eq_ignore_ascii_case(name.as_bytes())))
@@ -726,15 +796,10 @@ impl ScanCursors {
         let cursor = std::str::from_utf8(cursor).ok().and_then(|text| text.parse().ok());
         cursor.is_some_and(|cursor: u64| cursor == 0 || self.0.contains(&cursor))
     }
-
-    /// Forgets the cursors, because their master is no longer used.
-    pub(super) fn clear(&mut self) {
-        self.0 = Vec::new();
-    }
 }
 
 /// The first element of an array that begins with a bulk string.
-pub(super) fn first_element(prefix: &[u8]) -> Option<&[u8]> {
+fn first_element(prefix: &[u8]) -> Option<&[u8]> {
     let mut lines = prefix.split(|&byte| byte == b'\n').map(|line| line.trim_ascii_end());
     lines.nth(1).filter(|line| line.starts_with(b"$"))?;
     lines.next()

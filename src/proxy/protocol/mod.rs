@@ -8,31 +8,64 @@ mod retry;
 mod rewrite;
 mod settings;
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::num::NonZeroU64;
 
-use effects::{ReplyRefusal, ScanCursors, is_login_request, request_effect};
+pub use effects::script_texts;
+use effects::{PendingEffect, ScanCursors, TrackedRequest, is_login_request, request_effect};
 use hive_election::string_enum;
 use hive_resp::{Replies, Reply, Request, Requests, args};
-use retry::RetryRequest;
-pub use retry::RetrySpan;
+pub use retry::RetryAction;
+use retry::{ReplyRefusal, RetryRequest};
 use rewrite::WaitBarrier;
 pub use rewrite::{Rewrite, WAIT_BARRIER_REQUEST};
-pub use settings::ClientState;
 use settings::SessionSettings;
-use zeroize::Zeroizing;
+pub(crate) use settings::SetupRequests;
 
+use crate::clients::ClientState;
 use crate::commands;
-use crate::commands::{ChannelKind, CommandEffect, SessionSetting, is_read_only, may_return_data};
+use crate::commands::{CommandEffect, SessionSetting, is_read_only, may_return_data};
+use crate::scripts::ScriptSha;
 
 /// The first byte of TLS: the type of a handshake record.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+/// What a client gets instead of a reply that was not confirmed.
+const UNCONFIRMED_ERROR: &[u8] =
+    b"-UNCONFIRMED executed by the master, but not confirmed by enough replicas: what it \
+    wrote or read may be lost (redis-hive)\r\n";
+/// Settings that belong to one connection, and mean something only there.
+const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionSetting::NoTouch];
 
-/// Requests that set up a connection, and the number of their replies. Contains passwords.
-pub(crate) type SetupRequests = (Zeroizing<Vec<u8>>, u32);
+/// The state of one session. It is small, because every idle session has one.
+#[derive(Debug, Default)]
+pub struct SessionState {
+    request_scanner: Requests,
+    reply_scanner: Replies,
+    /// The input of the next call starts with this many bytes that `up` has already parsed.
+    buffered: u32,
+    /// Memory is short: hold back little.
+    low_memory: bool,
+    /// What the last replies contained.
+    last_replies: LastReplies,
+    /// Number of scripts already reported to the worker.
+    reported_scripts: u8,
+    /// The next request waits until all earlier ones are answered.
+    request_deferred: bool,
+    protocol: ProtocolState,
+}
+
+/// What replies contained, as far as it matters later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LastReplies {
+    #[default]
+    Other,
+    /// Nothing but that the timeout of a blocking command has passed, while clients were held.
+    BlockTimeout,
+    Error,
+}
 
 /// What to do with bytes from the client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestDecision {
     /// Number of bytes of the input that may be sent now: complete requests, and the beginning of a
     /// large one. The caller passes the rest again, in front of the next data. The rest is at most
@@ -76,355 +109,6 @@ pub struct ReplyDecision {
     pub block_timed_out: bool,
     /// After these bytes comes the reply to a request of the proxy. Pass the input behind it again.
     pub rewrite: Option<Rewrite>,
-}
-
-/// How to handle a request that the old master did not execute.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RetryAction {
-    /// Send it to the new master, before any other data of the client. The session state already
-    /// includes it, so do not pass it to [`SessionState::inspect_requests`].
-    Resend(Vec<u8>),
-    /// Its timeout has passed: send this to the client.
-    TimeoutReply(&'static [u8]),
-}
-
-/// What replies contained, as far as it matters later.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum LastReplies {
-    #[default]
-    Other,
-    /// Nothing but that the timeout of a blocking command has passed, while clients were held.
-    BlockTimeout,
-    Error,
-}
-
-/// The state of one session. It is small, because every idle session has one.
-#[derive(Debug, Default)]
-pub struct SessionState {
-    request_scanner: Requests,
-    reply_scanner: Replies,
-    /// The input of the next call starts with this many bytes that `up` has already parsed.
-    buffered: u32,
-    /// Memory is short: hold back little.
-    low_memory: bool,
-    /// What the last replies contained.
-    last_replies: LastReplies,
-    /// Number of scripts already reported to the worker.
-    reported_scripts: u8,
-    /// The next request waits until all earlier ones are answered.
-    request_deferred: bool,
-    protocol: ProtocolState,
-}
-
-impl SessionState {
-    /// While `thrifty`, only requests of up to a few hundred bytes are held back. A larger one that
-    /// has to be understood is forwarded without parsing, and the session is not followed from then
-    /// on.
-    pub fn set_low_memory(&mut self, low_memory: bool) {
-        self.low_memory = low_memory;
-    }
-
-    /// Inspects data from the client before it is sent. Bytes that may be sent count as sent.
-    /// `now`: milliseconds of any steady clock.
-    pub fn inspect_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
-        self.release_requests(input, now, |_| false)
-    }
-
-    /// The same while clients are held: only allows the rest of a started request or transaction,
-    /// if there is one ([`SessionState::is_mid_request_or_transaction`]).
-    pub fn inspect_held_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
-        self.release_requests(input, now, |state| !state.is_mid_request_or_transaction())
-    }
-
-    /// Records bytes of a request that were forwarded without parsing.
-    pub fn skip_request_body(&mut self, bytes: u64) {
-        if self.protocol.tunnel.is_none() && self.request_scanner.skip_body(bytes) {
-            self.protocol.mid_request = false;
-        }
-    }
-
-    /// Inspects data from the master before it is forwarded. `held`: a switchover is in progress,
-    /// so that the new master can execute what the old one refuses.
-    pub fn inspect_replies(&mut self, input: &[u8], held: bool) -> ReplyDecision {
-        let block_timed_out = held && self.is_block_timeout(input);
-        self.last_replies =
-            if block_timed_out { LastReplies::BlockTimeout } else { LastReplies::Other };
-        let protocol = &mut self.protocol;
-        let (mut at, mut plain_until) = (0, protocol.plain_until());
-        while protocol.tunnel.is_none() {
-            // Each reply has to be inspected if one of them may be a refusal.
-            if !held {
-                at += protocol.skip_plain_replies(&self.reply_scanner, &input[at..], plain_until);
-            }
-            let rest = &input[at..];
-            if self.reply_scanner.is_at_boundary() {
-                if protocol.expects_barrier_reply(rest) {
-                    return ReplyDecision {
-                        released: at,
-                        rewrite: protocol.consume_barrier_reply(rest),
-                        ..ReplyDecision::default()
-                    };
-                }
-                match protocol.classify_refusal(rest, held) {
-                    ReplyRefusal::NotRefused => {}
-                    ReplyRefusal::Incomplete => {
-                        return ReplyDecision { released: at, ..ReplyDecision::default() };
-                    }
-                    ReplyRefusal::Retryable => {
-                        if !protocol.may_be_refused() {
-                            protocol.prepare_blocking_retry();
-                        }
-                        return ReplyDecision {
-                            released: at,
-                            not_executed: true,
-                            ..ReplyDecision::default()
-                        };
-                    }
-                    ReplyRefusal::NotRetryable => {
-                        return ReplyDecision {
-                            released: at,
-                            cut: Some(CloseReason::Blocked),
-                            ..ReplyDecision::default()
-                        };
-                    }
-                }
-            }
-            match self.reply_scanner.next(rest) {
-                Reply::Complete { end, frame } => {
-                    if frame.kind == b'-' {
-                        self.last_replies = LastReplies::Error;
-                    }
-                    at += end;
-                    if frame.kind != b'>' && protocol.answered < plain_until {
-                        protocol.answered += 1;
-                    } else {
-                        protocol.handle_frame(frame, self.reply_scanner.prefix(&rest[..end]));
-                        plain_until = protocol.plain_until();
-                    }
-                }
-                Reply::Partial { body_remaining } => {
-                    return ReplyDecision {
-                        released: input.len(),
-                        body_remaining,
-                        block_timed_out,
-                        ..ReplyDecision::default()
-                    };
-                }
-                Reply::Invalid => protocol.enter_tunnel(CloseReason::Tunnel),
-            }
-        }
-        ReplyDecision { released: input.len(), block_timed_out, ..ReplyDecision::default() }
-    }
-
-    /// Whether this is exactly the reply for the timeout of a blocking command.
-    fn is_block_timeout(&self, input: &[u8]) -> bool {
-        matches!(input, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
-            && self.protocol.is_blocked()
-            && self.reply_scanner.is_at_boundary()
-    }
-
-    /// Accepts unforwarded data of a master if it is the reply for the timeout of a blocking
-    /// command. [`SessionState::take_retry`] then returns that reply.
-    pub(crate) fn accept_block_timeout(&mut self, input: &[u8]) -> bool {
-        let block_timed_out = self.is_block_timeout(input);
-        if block_timed_out {
-            self.protocol.record_block_timeout();
-        }
-        block_timed_out
-    }
-
-    /// Sets where the last bytes are stored that [`SessionState::inspect_requests`] released, if they were plain.
-    #[inline]
-    pub fn set_retry_span(&mut self, span: Option<RetrySpan>) {
-        self.protocol.retry_span = span;
-    }
-
-    /// Where the requests are stored that the old master did not execute. [`SessionState::prepare_retry`] needs
-    /// them.
-    pub fn refused_span(&self) -> Option<RetrySpan> {
-        self.protocol.retry_span.filter(|_| self.protocol.may_be_refused())
-    }
-
-    /// Takes back the outstanding requests, which were the last of these bytes and were refused.
-    /// Returns `false` if they cannot be sent again; then the next call of [`SessionState::inspect_replies`]
-    /// forwards the refusal.
-    pub fn prepare_retry(&mut self, sent: Option<&[u8]>) -> bool {
-        self.protocol.retry_span = None;
-        sent.is_some_and(|sent| self.protocol.prepare_plain_retry(sent))
-    }
-
-    /// Whether an old master may still report that it did not execute the outstanding requests.
-    pub(crate) fn may_be_retried(&self) -> bool {
-        self.protocol.may_be_retried()
-    }
-
-    /// Records bytes of a reply that were forwarded without parsing.
-    pub fn skip_reply_body(&mut self, bytes: u64) {
-        if self.protocol.tunnel.is_some() {
-            return;
-        }
-        if let Some(frame) = self.reply_scanner.skip_body(bytes) {
-            self.protocol.handle_frame(frame, self.reply_scanner.prefix(&[]));
-        }
-    }
-
-    /// Whether nothing is outstanding: no reply except of blocking commands, no half request, and
-    /// no open transaction or WATCH. A hold waits for this, for at most 50 ms.
-    pub fn is_idle(&self) -> bool {
-        let protocol = &self.protocol;
-        let is_answered = protocol.sent == protocol.answered || protocol.is_blocked();
-        // If the protocol cannot be parsed, this is unknown.
-        protocol.tunnel.is_some()
-            || (is_answered
-                && !self.is_mid_request_or_transaction()
-                && self.reply_scanner.is_at_boundary())
-    }
-
-    /// Whether the master has read and answered every complete request, so that closing the
-    /// connection loses nothing.
-    pub(crate) fn is_answered(&self) -> bool {
-        let protocol = &self.protocol;
-        protocol.expects_all_replies()
-            && protocol.sent <= protocol.answered + u64::from(protocol.mid_request)
-            && !self.has_buffered_request()
-    }
-
-    /// Whether the master must be informed at once that the client is gone: it waits for the rest
-    /// of a request, or would send a reply later.
-    pub(crate) fn needs_eof_forwarded(&self) -> bool {
-        self.protocol.mid_request
-            || self.has_buffered_request()
-            || self.protocol.has_blocking_request()
-    }
-
-    /// Whether the master closes because the client sent QUIT.
-    pub(crate) fn has_quit(&self) -> bool {
-        self.protocol.reply_mode == ReplyMode::Quit && self.protocol.sent == self.protocol.answered
-    }
-
-    /// Whether requests may continue although clients are held: half of a request was sent, or a
-    /// transaction is open.
-    pub fn is_mid_request_or_transaction(&self) -> bool {
-        self.protocol.mid_request || self.protocol.sent_transaction.is_active()
-    }
-
-    /// Whether the next request is held back until all earlier ones are answered, those of the proxy included.
-    pub fn is_request_deferred(&self) -> bool {
-        matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
-            || (self.request_deferred && self.outstanding() > 0)
-    }
-
-    /// Whether the beginning of a request is held back.
-    pub(crate) fn has_buffered_request(&self) -> bool {
-        self.buffered > 0
-    }
-
-    /// Number of bytes that are held back.
-    pub fn buffered_bytes(&self) -> u32 {
-        self.buffered
-    }
-
-    /// Whether the protocol is not parsed, so that there are no known boundaries between requests.
-    pub(crate) fn is_tunnel(&self) -> bool {
-        self.protocol.tunnel.is_some()
-    }
-
-    /// Whether this session can continue on another master.
-    ///
-    /// # Errors
-    ///
-    /// The reason why not.
-    pub fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
-        self.protocol.check_move(change)?;
-        if self.last_replies == LastReplies::BlockTimeout && change == MasterChangeKind::Failover {
-            return Err(CloseReason::Stale);
-        }
-        // Half a push message was forwarded.
-        if self.reply_scanner.is_at_boundary() { Ok(()) } else { Err(CloseReason::Outstanding) }
-    }
-
-    /// Returns, once, the request that was not executed; a blocking one with the rest of its
-    /// timeout. Call this before the next [`SessionState::inspect_requests`].
-    pub fn take_retry(&mut self, now: u64) -> Option<RetryAction> {
-        self.protocol.take_retry(now)
-    }
-
-    /// The session has moved: resets the state of the old connection, but keeps the settings and
-    /// the request for [`SessionState::take_retry`].
-    pub fn mark_moved(&mut self) {
-        self.protocol.mark_moved();
-        self.reported_scripts = 0;
-    }
-
-    /// The session writes on a shared connection.
-    pub fn record_shared_write(&mut self) {
-        self.protocol.wait_barrier = WaitBarrier::NeededAfterSharedWrite;
-    }
-
-    /// Whether it did so since its last change of the master.
-    pub(crate) fn has_written_shared(&self) -> bool {
-        self.protocol.wait_barrier == WaitBarrier::NeededAfterSharedWrite
-    }
-
-    /// The requests that repeat the settings on a new connection, and the number of their replies,
-    /// none of which may be an error. Contains passwords.
-    pub fn setup_requests(&self) -> SetupRequests {
-        self.requests_for(&SessionSetting::ALL)
-    }
-
-    /// The same, only for the login.
-    pub(crate) fn login_requests(&self) -> SetupRequests {
-        self.requests_for(&[SessionSetting::Auth])
-    }
-
-    /// The same, for some of the settings.
-    fn requests_for(&self, settings: &[SessionSetting]) -> SetupRequests {
-        self.protocol.settings().map(|values| values.requests(settings)).unwrap_or_default()
-    }
-
-    /// Whether there are scripts that were not reported to the worker yet. True once; after a move
-    /// all scripts count as new.
-    #[inline]
-    pub(crate) fn take_has_new_scripts(&mut self) -> bool {
-        // The number is far below 256.
-        let scripts = self.scripts().len() as u8;
-        std::mem::replace(&mut self.reported_scripts, scripts) != scripts
-    }
-
-    /// The scripts that this session has run or loaded by their SHA-1 (40 lower-case hex digits
-    /// each).
-    pub fn scripts(&self) -> &[[u8; 40]] {
-        self.protocol.extended().map_or(&[], |extended| &extended.scripts)
-    }
-
-    /// The client has sent the text of the script with this SHA-1.
-    pub fn record_eval_script(&mut self, sha: [u8; 40]) {
-        self.protocol.record_eval_script(sha);
-    }
-
-    /// The last scripts whose text the client has sent, without those in [`SessionState::scripts`]. It may run them by their
-    /// SHA-1 next: ioredis does so after one `EVAL`, even in a transaction, where it cannot repeat the command.
-    pub fn eval_scripts(&self) -> &[[u8; 40]] {
-        self.protocol.extended().map_or(&[], |extended| &extended.eval_scripts)
-    }
-}
-
-/// The texts of the scripts in released requests: EVAL, EVAL_RO and SCRIPT LOAD. Some of them may
-/// not be valid scripts.
-pub fn script_texts(sent: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
-    // The beginning of a large request is released when its text is complete.
-    let requests = split_requests(sent).filter(|(scanned, _)| *scanned != Request::Invalid);
-    requests.filter_map(|(_, request)| effects::script_text(request))
-}
-
-/// The requests in these bytes. If the last one is incomplete or malformed, it has all remaining bytes.
-pub(crate) fn split_requests(mut rest: &[u8]) -> impl Iterator<Item = (Request, &[u8])> {
-    let mut scanner = Requests::default();
-    std::iter::from_fn(move || {
-        let scanned = (!rest.is_empty()).then(|| scanner.next(rest))?;
-        let end = if let Request::Complete { end } = scanned { end } else { rest.len() };
-        Some((scanned, rest.split_off(..end)?))
-    })
 }
 
 string_enum! {
@@ -471,412 +155,27 @@ pub enum MasterChangeKind {
     Failover,
 }
 
-/// Maximum number of scripts remembered for a session: this many from `EVALSHA`, and as many from `EVAL`.
-const MAX_SESSION_SCRIPTS: usize = 64;
-/// Maximum number of outstanding requests whose replies have an effect.
-const MAX_TRACKED_REQUESTS: usize = 2048;
-/// Capacity that is kept for them.
-const IDLE_TRACKED_CAPACITY: usize = 8;
-/// Length of the shortest request with a reply: a letter and a line feed.
-const MIN_REQUEST_BYTES: u64 = 2;
-/// The number of the first request whose reply has an effect, counted from 0. No request has the highest number.
-#[derive(Debug, PartialEq)]
-pub(crate) struct NextTracked(pub(super) u64);
-
-impl NextTracked {
-    const NONE: NextTracked = NextTracked(u64::MAX);
-}
-
-impl Default for NextTracked {
-    fn default() -> NextTracked {
-        NextTracked::NONE
-    }
-}
-
-/// The state of a session, except for parsing.
-#[derive(Debug, Default)]
-pub(crate) struct ProtocolState {
-    /// Number of sent requests with a reply.
-    pub(crate) sent: u64,
-    /// Number of answered requests.
-    pub(crate) answered: u64,
-    pub(crate) next_tracked: NextTracked,
-    /// `None` while it would be empty.
-    extended: Option<Box<ExtendedState>>,
-    /// Why the protocol is no longer parsed.
-    pub(crate) tunnel: Option<CloseReason>,
-    /// Half a request was sent.
-    pub(crate) mid_request: bool,
-    /// Transactions begun by sent requests.
-    pub(crate) sent_transaction: TransactionState,
-    /// Transactions begun by answered requests.
-    pub(crate) open_transaction: TransactionState,
-    /// Which replies are suppressed.
-    pub(crate) reply_mode: ReplyMode,
-    /// Replies may have been suppressed since the last one that shows the position in the stream.
-    pub(crate) replies_suppressed: bool,
-    /// The session uses RESP3.
-    pub(crate) resp3: bool,
-    pub(crate) subscribed: bool,
-    pub(crate) tracking: bool,
-    pub(crate) pinned: bool,
-    pub(crate) used_wait: bool,
-    /// A script was used that could not be remembered.
-    pub(crate) has_untracked_script: bool,
-    pub(crate) moved: bool,
-    pub(crate) wait_barrier: WaitBarrier,
-    /// The last released bytes, if they are complete requests whose replies have no effect.
-    pub(crate) retry_span: Option<RetrySpan>,
-}
-
-/// An open transaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TransactionState {
-    pub(crate) multi: bool,
-    pub(crate) watch: bool,
-}
-
-/// Which replies are suppressed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReplyMode {
-    #[default]
-    On,
-    Skip,
-    Off,
-    /// QUIT was sent: the master executes nothing after it.
-    Quit,
-}
-
-/// State that few sessions have, or only for a short time.
-#[derive(Debug, Default)]
-pub(crate) struct ExtendedState {
-    /// In the order of the requests.
-    tracked: VecDeque<TrackedRequest>,
-    /// Size of the values in `specials`.
-    tracked_bytes: usize,
-    pub(crate) settings: SessionSettings,
-    pub(crate) scripts: Vec<[u8; 40]>,
-    pub(crate) eval_scripts: Vec<[u8; 40]>,
-    pub(crate) cursors: ScanCursors,
-    /// A request that the old master did not execute.
-    pub(crate) retry: Option<Box<RetryRequest>>,
-    /// Subscriptions to each of [`ChannelKind`].
-    pub(crate) subscriptions: [u32; 3],
-    /// The client asked for notifications of maintenance.
-    pub(crate) wants_notifications: bool,
-    /// Replies to the requests from this number to before that one wait for copies.
-    pub(crate) sync_range: (u64, u64),
-}
-
-/// A request whose reply has an effect.
-#[derive(Debug)]
-struct TrackedRequest {
-    number: u64,
-    effect: PendingEffect,
-}
-
-/// The effect of such a request, if its reply confirms it.
-#[derive(Debug)]
-pub(crate) enum PendingEffect {
-    Set(SessionSettings),
-    /// `doubtful`: even with an error as its reply, it may have taken effect in part. `unknown`: if it succeeds, it does
-    /// more than is known.
-    Hello {
-        values: SessionSettings,
-        may_apply_partly: bool,
-        has_unknown_option: bool,
-    },
-    Multi,
-    Exec,
-    Discard,
-    Watch,
-    Unwatch,
-    Reset,
-    /// This many replies follow.
-    Subscribe(ChannelKind, u32),
-    /// This many replies follow; 0: one for each current subscription, but at least one.
-    Unsubscribe(ChannelKind, u32),
-    Monitor,
-    Tracking {
-        on: bool,
-    },
-    ReplyOn,
-    Pin,
-    ScriptLoad,
-    /// With the request, if it can be sent to another master.
-    Block(Option<Box<RetryRequest>>),
-    /// WAIT or WAITAOF.
-    Wait,
-    Scan,
-}
-
-impl TransactionState {
-    pub(crate) fn is_active(self) -> bool {
-        self.multi || self.watch
-    }
-}
-
-impl ProtocolState {
-    pub(crate) fn extended(&self) -> Option<&ExtendedState> {
-        self.extended.as_deref()
-    }
-
-    pub(crate) fn settings(&self) -> Option<&SessionSettings> {
-        self.extended().map(|extended| &extended.settings)
-    }
-
-    pub(crate) fn extended_mut(&mut self) -> &mut ExtendedState {
-        self.extended.get_or_insert_default()
-    }
-
-    /// Stops parsing, and forgets all other state, passwords first.
-    pub(crate) fn enter_tunnel(&mut self, reason: CloseReason) {
-        *self = ProtocolState { tunnel: self.tunnel.or(Some(reason)), ..ProtocolState::default() };
-    }
-
-    /// Counts a sent request.
-    #[inline]
-    pub(crate) fn count_request(&mut self) {
-        match self.reply_mode {
-            ReplyMode::On => self.sent += 1,
-            ReplyMode::Skip => self.reply_mode = ReplyMode::On,
-            ReplyMode::Off | ReplyMode::Quit => {}
-        }
-    }
-
-    /// Counts a sent request whose reply has an effect. It must have a reply.
-    pub(crate) fn push_tracked(&mut self, effect: PendingEffect) {
-        let number = self.sent;
-        self.count_request();
-        debug_assert!(self.sent > number, "it gets a reply");
-        let bytes = effect.value_bytes();
-        let extended = self.extended_mut();
-        extended.tracked.push_back(TrackedRequest { number, effect });
-        extended.tracked_bytes += bytes;
-        if extended.tracked.len() > MAX_TRACKED_REQUESTS {
-            return self.enter_tunnel(CloseReason::Bound);
-        }
-        if extended.tracked_bytes + extended.settings.len() > settings::MAX_SETTINGS_BYTES {
-            return self.enter_tunnel(CloseReason::Bound);
-        }
-        self.next_tracked.0 = self.next_tracked.0.min(number);
-    }
-
-    /// The next request to be answered, if its reply has an effect and is not complete.
-    pub(crate) fn front_tracked(&mut self) -> Option<&mut PendingEffect> {
-        if self.next_tracked.0 != self.answered {
-            return None;
-        }
-        self.extended.as_mut()?.tracked.front_mut().map(|request| &mut request.effect)
-    }
-
-    /// The reply to [`Self::front_tracked`] is complete.
-    pub(crate) fn pop_tracked(&mut self) -> Option<PendingEffect> {
-        let tracked = &mut self.extended.as_mut()?.tracked;
-        let effect = tracked.pop_front()?.effect;
-        self.next_tracked =
-            tracked.front().map_or(NextTracked::NONE, |next| NextTracked(next.number));
-        if tracked.is_empty() && tracked.capacity() > IDLE_TRACKED_CAPACITY {
-            *tracked = VecDeque::new();
-        }
-        self.answered += 1;
-        self.extended_mut().tracked_bytes -= effect.value_bytes();
-        Some(effect)
-    }
-
-    /// Whether every request gets its reply, and the protocol is parsed.
-    pub(crate) fn expects_all_replies(&self) -> bool {
-        self.tunnel.is_none() && self.reply_mode == ReplyMode::On && !self.replies_suppressed
-    }
-
-    /// Whether a blocking request is outstanding, possibly among others.
-    pub(crate) fn has_blocking_request(&self) -> bool {
-        let mut tracked = self.extended().into_iter().flat_map(|extended| &extended.tracked);
-        tracked
-            .any(|request| matches!(request.effect, PendingEffect::Block(_) | PendingEffect::Wait))
-    }
-
-    /// Whether exactly one request is outstanding, and it is a blocking command.
-    pub(crate) fn is_blocked(&self) -> bool {
-        let front = self.extended().and_then(|extended| extended.tracked.front());
-        self.sent == self.answered + 1
-            && self.next_tracked.0 == self.answered
-            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(_)))
-    }
-
-    /// Forgets the blocking command that could be sent to another master, outstanding or refused.
-    pub(crate) fn clear_retry(&mut self) {
-        let Some(extended) = &mut self.extended else { return };
-        extended.retry = None;
-        for request in &mut extended.tracked {
-            if let PendingEffect::Block(retry) = &mut request.effect {
-                *retry = None;
-            }
-        }
-    }
-
-    /// Whether exactly one blocking command is outstanding, and it can be sent to another master.
-    pub(crate) fn is_blocked_retryable(&self) -> bool {
-        let front = self.extended().and_then(|extended| extended.tracked.front());
-        self.is_blocked()
-            && front.is_some_and(|request| matches!(request.effect, PendingEffect::Block(Some(_))))
-    }
-
-    /// Whether the next replies may be withheld from the client.
-    pub(crate) fn may_be_retried(&self) -> bool {
-        self.may_be_refused() || self.is_blocked_retryable()
-    }
-
-    /// The same for requests that do not block. Replies to requests before the last released ones
-    /// need not be withheld.
-    pub(crate) fn may_be_refused(&self) -> bool {
-        let outstanding = self.sent - self.answered;
-        let max_requests = |span: RetrySpan| span.len() as u64 / MIN_REQUEST_BYTES;
-        outstanding > 0 && self.retry_span.is_some_and(|span| outstanding <= max_requests(span))
-    }
-
-    /// Whether every request gets one reply without an effect, and the session can continue on
-    /// another master.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.next_tracked == NextTracked::NONE
-            && !self.mid_request
-            && self.reply_mode == ReplyMode::On
-            && !self.replies_suppressed
-            && !self.sent_transaction.is_active()
-            && !self.open_transaction.is_active()
-            && self.tunnel.is_none()
-            && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
-    }
-
-    /// Whether the old master did not execute a request, which is kept.
-    fn has_pending_retry(&self) -> bool {
-        self.extended().is_some_and(|extended| extended.retry.is_some())
-    }
-
-    /// As [`SessionState::take_retry`].
-    pub(crate) fn take_retry(&mut self, now: u64) -> Option<RetryAction> {
-        let mut retry = self.extended.as_mut()?.retry.take()?;
-        if !retry.update_timeout(now) {
-            return Some(RetryAction::TimeoutReply(if self.resp3 { b"_\r\n" } else { b"*-1\r\n" }));
-        }
-        let request = retry.request().to_vec();
-        if retry.plain_count() == 0 {
-            self.push_tracked(PendingEffect::Block(Some(retry)));
-        } else {
-            self.sent += retry.plain_count();
-        }
-        Some(RetryAction::Resend(request))
-    }
-
-    /// As [`SessionState::mark_moved`].
-    pub(crate) fn mark_moved(&mut self) {
-        (self.moved, self.retry_span, self.wait_barrier) =
-            (true, None, WaitBarrier::NeededAfterMove);
-        if let Some(extended) = &mut self.extended {
-            extended.cursors.clear();
-        }
-    }
-
-    /// Remembers a script by its SHA-1, if the argument is one.
-    pub(crate) fn record_script(&mut self, sha: &[u8]) {
-        let Ok(mut sha) = <[u8; 40]>::try_from(sha) else { return };
-        if !sha.iter().all(u8::is_ascii_hexdigit) {
-            return;
-        }
-        sha.make_ascii_lowercase();
-        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
-        if !scripts.contains(&sha) {
-            if scripts.len() < MAX_SESSION_SCRIPTS {
-                scripts.push(sha);
-                eval_scripts.retain(|other| *other != sha);
-            } else {
-                self.has_untracked_script = true;
-            }
-        }
-    }
-
-    /// As [`SessionState::record_eval_script`].
-    pub(crate) fn record_eval_script(&mut self, sha: [u8; 40]) {
-        let ExtendedState { scripts, eval_scripts, .. } = self.extended_mut();
-        if scripts.contains(&sha) || eval_scripts.contains(&sha) {
-            return;
-        }
-        if eval_scripts.len() == MAX_SESSION_SCRIPTS {
-            eval_scripts.remove(0);
-        }
-        eval_scripts.push(sha);
-    }
-
-    /// As [`SessionState::check_move`].
-    pub(crate) fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
-        let is_failover = change == MasterChangeKind::Failover;
-        let reasons = [
-            (self.mid_request, CloseReason::HalfRequest),
-            (
-                self.open_transaction.is_active() || self.sent_transaction.is_active(),
-                CloseReason::Transaction,
-            ),
-            (self.subscribed, CloseReason::Subscribed),
-            (self.tracking, CloseReason::Tracking),
-            (self.pinned || self.replies_suppressed, CloseReason::Bound),
-            (self.is_blocked(), CloseReason::Blocked),
-            // After QUIT the client waits for the end of the connection.
-            (
-                self.sent != self.answered || self.reply_mode == ReplyMode::Quit,
-                CloseReason::Outstanding,
-            ),
-            (is_failover && self.has_pending_retry(), CloseReason::Outstanding),
-            (is_failover && self.used_wait, CloseReason::Waited),
-            (self.has_untracked_script, CloseReason::Script),
-        ];
-        let blocker = self.tunnel.or_else(|| Some(reasons.iter().find(|(applies, _)| *applies)?.1));
-        blocker.map_or(Ok(()), Err)
-    }
-}
-
-impl ExtendedState {
-    /// The outstanding requests whose replies have an effect.
-    pub(crate) fn tracked(&self) -> impl Iterator<Item = &PendingEffect> {
-        self.tracked.iter().map(|request| &request.effect)
-    }
-}
-
-impl PendingEffect {
-    /// Whether its reply may change the user.
-    pub(crate) fn is_login(&self) -> bool {
-        match self {
-            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => {
-                values.contains(SessionSetting::Auth)
-            }
-            _ => false,
-        }
-    }
-
-    /// Size of its values.
-    fn value_bytes(&self) -> usize {
-        match self {
-            PendingEffect::Set(values) | PendingEffect::Hello { values, .. } => values.len(),
-            _ => 0,
-        }
-    }
-}
-
 impl SessionState {
+    /// Inspects data from the client before it is sent. Bytes that may be sent count as sent.
+    /// `now`: milliseconds of any steady clock.
+    pub fn inspect_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
+        self.release_requests(input, now, |_| false)
+    }
+
+    /// The same while clients are held: only allows the rest of a started request or transaction,
+    /// if there is one ([`SessionState::is_mid_request_or_transaction`]).
+    pub fn inspect_held_requests(&mut self, input: &[u8], now: u64) -> RequestDecision {
+        self.release_requests(input, now, |state| !state.is_mid_request_or_transaction())
+    }
+
     /// Releases complete requests, and parts that need not be held back, until `ends`.
-    pub(crate) fn release_requests(
+    fn release_requests(
         &mut self,
         input: &[u8],
         now: u64,
         should_stop: impl Fn(&SessionState) -> bool,
     ) -> RequestDecision {
-        let mut decision = RequestDecision {
-            released: 0,
-            body_remaining: 0,
-            cut: None,
-            first_script_at: None,
-            retryable: false,
-            rewrite: None,
-        };
+        let mut decision = RequestDecision::default();
         let was_mid_request = self.protocol.mid_request;
         self.request_deferred = false;
         let mut parsed = self.buffered as usize;
@@ -962,15 +261,6 @@ impl SessionState {
         bytes
     }
 
-    /// Whether this request has to wait until all earlier ones are answered, those of the proxy included. Redis 8 does not
-    /// answer a refused login if it has another reply to send at the same time. Then nobody knows which replies belong to
-    /// which requests.
-    fn must_defer(&self, effect: CommandEffect, is_login: bool) -> bool {
-        matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
-            || (self.outstanding() > 0
-                && (is_login || self.protocol.needs_wait_barrier(effect, is_login)))
-    }
-
     fn release_partial(
         &mut self,
         partial: &[u8],
@@ -984,63 +274,171 @@ impl SessionState {
         self.protocol.mid_request = outcome.is_some() && self.protocol.tunnel.is_none();
         Ok(outcome)
     }
-}
 
-impl SessionState {
-    /// Number of answered requests.
+    /// Whether this request has to wait until all earlier ones are answered, those of the proxy included. Redis 8 does not
+    /// answer a refused login if it has another reply to send at the same time. Then nobody knows which replies belong to
+    /// which requests.
+    fn must_defer(&self, effect: CommandEffect, is_login: bool) -> bool {
+        matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
+            || (self.outstanding() > 0
+                && (is_login || self.protocol.needs_wait_barrier(effect, is_login)))
+    }
+
+    /// Records bytes of a request that were forwarded without parsing.
+    pub fn skip_request_body(&mut self, bytes: u64) {
+        if self.protocol.tunnel.is_none() && self.request_scanner.skip_body(bytes) {
+            self.protocol.mid_request = false;
+        }
+    }
+
+    /// While `thrifty`, only requests of up to a few hundred bytes are held back. A larger one that
+    /// has to be understood is forwarded without parsing, and the session is not followed from then
+    /// on.
+    pub fn set_low_memory(&mut self, low_memory: bool) {
+        self.low_memory = low_memory;
+    }
+
+    /// Sets where the last bytes are stored that [`SessionState::inspect_requests`] released, if they were plain.
     #[inline]
-    pub(crate) fn answered(&self) -> u64 {
-        self.protocol.answered
+    pub fn set_retry_span(&mut self, span: Option<RetrySpan>) {
+        self.protocol.retry_span = span;
     }
 
-    /// Number of outstanding replies.
-    #[inline]
-    pub(crate) fn outstanding(&self) -> u64 {
-        self.protocol.sent.saturating_sub(self.protocol.answered)
+    /// Inspects data from the master before it is forwarded. `held`: a switchover is in progress,
+    /// so that the new master can execute what the old one refuses.
+    pub fn inspect_replies(&mut self, input: &[u8], held: bool) -> ReplyDecision {
+        let block_timed_out = held && self.is_block_timeout(input);
+        self.last_replies =
+            if block_timed_out { LastReplies::BlockTimeout } else { LastReplies::Other };
+        let protocol = &mut self.protocol;
+        let (mut at, mut plain_until) = (0, protocol.plain_until());
+        while protocol.tunnel.is_none() {
+            // Each reply has to be inspected if one of them may be a refusal.
+            if !held {
+                at += protocol.skip_plain_replies(&self.reply_scanner, &input[at..], plain_until);
+            }
+            let rest = &input[at..];
+            if self.reply_scanner.is_at_boundary() {
+                if protocol.expects_barrier_reply(rest) {
+                    return ReplyDecision {
+                        released: at,
+                        rewrite: protocol.consume_barrier_reply(rest),
+                        ..ReplyDecision::default()
+                    };
+                }
+                match protocol.classify_refusal(rest, held) {
+                    ReplyRefusal::NotRefused => {}
+                    ReplyRefusal::Incomplete => {
+                        return ReplyDecision { released: at, ..ReplyDecision::default() };
+                    }
+                    ReplyRefusal::Retryable => {
+                        if !protocol.may_be_refused() {
+                            protocol.prepare_blocking_retry();
+                        }
+                        return ReplyDecision {
+                            released: at,
+                            not_executed: true,
+                            ..ReplyDecision::default()
+                        };
+                    }
+                    ReplyRefusal::NotRetryable => {
+                        return ReplyDecision {
+                            released: at,
+                            cut: Some(CloseReason::Blocked),
+                            ..ReplyDecision::default()
+                        };
+                    }
+                }
+            }
+            match self.reply_scanner.next(rest) {
+                Reply::Complete { end, frame } => {
+                    if frame.kind == b'-' {
+                        self.last_replies = LastReplies::Error;
+                    }
+                    at += end;
+                    if frame.kind != b'>' && protocol.answered < plain_until {
+                        protocol.answered += 1;
+                    } else {
+                        protocol.handle_frame(frame, self.reply_scanner.prefix(&rest[..end]));
+                        plain_until = protocol.plain_until();
+                    }
+                }
+                Reply::Partial { body_remaining } => {
+                    return ReplyDecision {
+                        released: input.len(),
+                        body_remaining,
+                        block_timed_out,
+                        ..ReplyDecision::default()
+                    };
+                }
+                Reply::Invalid => protocol.enter_tunnel(CloseReason::Tunnel),
+            }
+        }
+        ReplyDecision { released: input.len(), block_timed_out, ..ReplyDecision::default() }
     }
 
-    /// Whether requests are outstanding, and none of them can block.
-    pub(crate) fn has_only_plain_outstanding(&self) -> bool {
-        self.outstanding() > 0 && self.protocol.is_plain()
+    /// Records bytes of a reply that were forwarded without parsing.
+    pub fn skip_reply_body(&mut self, bytes: u64) {
+        if self.protocol.tunnel.is_some() {
+            return;
+        }
+        if let Some(frame) = self.reply_scanner.skip_body(bytes) {
+            self.protocol.handle_frame(frame, self.reply_scanner.prefix(&[]));
+        }
     }
 
-    /// Whether the last replies contained an error.
-    #[inline]
-    pub(crate) fn last_replies_had_error(&self) -> bool {
-        self.last_replies == LastReplies::Error
+    /// Whether this session can continue on another master.
+    ///
+    /// # Errors
+    ///
+    /// The reason why not.
+    pub fn check_move(&self, change: MasterChangeKind) -> Result<(), CloseReason> {
+        let protocol = &self.protocol;
+        let has_retry = || protocol.extended().is_some_and(|extended| extended.retry.is_some());
+        let is_failover = change == MasterChangeKind::Failover;
+        let reasons = [
+            (protocol.mid_request, CloseReason::HalfRequest),
+            (
+                protocol.open_transaction.is_active() || protocol.sent_transaction.is_active(),
+                CloseReason::Transaction,
+            ),
+            (protocol.subscribed, CloseReason::Subscribed),
+            (protocol.tracking, CloseReason::Tracking),
+            (protocol.pinned || protocol.replies_suppressed, CloseReason::Bound),
+            (protocol.is_blocked(), CloseReason::Blocked),
+            // After QUIT the client waits for the end of the connection.
+            (
+                protocol.sent != protocol.answered || protocol.reply_mode == ReplyMode::Quit,
+                CloseReason::Outstanding,
+            ),
+            (is_failover && has_retry(), CloseReason::Outstanding),
+            (is_failover && protocol.used_wait, CloseReason::Waited),
+            (protocol.has_untracked_script, CloseReason::Script),
+        ];
+        if let Some(reason) =
+            protocol.tunnel.or_else(|| Some(reasons.iter().find(|(applies, _)| *applies)?.1))
+        {
+            return Err(reason);
+        }
+        // The reply to a blocking command that timed out did not count for the time of the last
+        // reply, which is only safe in a switchover.
+        if self.last_replies == LastReplies::BlockTimeout && is_failover {
+            return Err(CloseReason::Stale);
+        }
+        // Half a push message was forwarded.
+        if self.reply_scanner.is_at_boundary() { Ok(()) } else { Err(CloseReason::Outstanding) }
     }
 
-    /// The state of the parser of replies, to parse the next ones again.
-    #[inline]
-    pub(crate) fn reply_scanner(&self) -> Option<Replies> {
-        (!self.reply_scanner.is_at_boundary()).then(|| self.reply_scanner.clone())
-    }
-}
-
-/// What a client gets instead of a reply that was not confirmed.
-const UNCONFIRMED_ERROR: &[u8] =
-    b"-UNCONFIRMED executed by the master, but not confirmed by enough replicas: what it \
-    wrote or read may be lost (redis-hive)\r\n";
-
-/// Whether the reply to one of these requests waits. Of the last one only the beginning need be here.
-fn any_needs_confirmation(sent: &[u8], sync_reads: bool) -> bool {
-    let needs_confirmation =
-        |name: &[u8]| if sync_reads { may_return_data(name) } else { !is_read_only(name) };
-    split_requests(sent).any(|(scanned, request)| {
-        scanned == Request::Invalid
-            || args(request).next().is_some_and(|name| needs_confirmation(&name))
-    })
-}
-
-impl SessionState {
-    /// How many requests were sent that get a reply.
-    pub(crate) fn sent(&self) -> u64 {
-        self.protocol.sent
-    }
-
-    /// Whether the beginning of a request was sent, and not yet its end.
-    pub(crate) fn is_mid_request(&self) -> bool {
-        self.protocol.mid_request
+    /// The session has moved: resets the state of the old connection, but keeps the settings and
+    /// the request for [`SessionState::take_retry`].
+    pub fn mark_moved(&mut self) {
+        self.protocol.moved = true;
+        self.protocol.retry_span = None;
+        self.protocol.wait_barrier = WaitBarrier::NeededAfterMove;
+        if let Some(extended) = &mut self.protocol.extended {
+            extended.cursors = ScanCursors::default();
+        }
+        self.reported_scripts = 0;
     }
 
     /// These bytes were let go when so many requests had been sent before. `begun`: they begin with the rest
@@ -1070,11 +468,6 @@ impl SessionState {
         in_range || self.is_tunnel() || (sync_reads && self.receives_messages())
     }
 
-    /// Whether the master may send messages between the replies.
-    pub(crate) fn receives_messages(&self) -> bool {
-        self.protocol.subscribed || self.protocol.tracking
-    }
-
     /// Takes whole replies that were not confirmed in time. Returns what the client gets, and how many bytes
     /// were taken.
     pub(crate) fn replace_unconfirmed(&mut self, input: &[u8], held: bool) -> (Vec<u8>, usize) {
@@ -1102,9 +495,304 @@ impl SessionState {
         }
         (out, at)
     }
+
+    /// Whether every ordinary request gets its reply on any connection that was set up with [`SessionState::pool_setup`].
+    pub(crate) fn is_poolable(&self) -> bool {
+        let is_pinned = self
+            .protocol
+            .settings()
+            .is_some_and(|it| PINNING_SETTINGS.iter().any(|setting| it.contains(*setting)));
+        self.protocol.is_plain() && !is_pinned
+    }
+
+    /// The session writes on a shared connection.
+    pub fn record_shared_write(&mut self) {
+        self.protocol.wait_barrier = WaitBarrier::NeededAfterSharedWrite;
+    }
+
+    /// Whether it did so since its last change of the master.
+    pub(crate) fn has_written_shared(&self) -> bool {
+        self.protocol.wait_barrier == WaitBarrier::NeededAfterSharedWrite
+    }
+
+    /// How many requests were sent that get a reply.
+    pub(crate) fn sent(&self) -> u64 {
+        self.protocol.sent
+    }
+
+    /// Number of answered requests.
+    #[inline]
+    pub(crate) fn answered(&self) -> u64 {
+        self.protocol.answered
+    }
+
+    /// Number of outstanding replies.
+    #[inline]
+    pub(crate) fn outstanding(&self) -> u64 {
+        self.protocol.sent.saturating_sub(self.protocol.answered)
+    }
+
+    /// Whether nothing is outstanding: no reply except of blocking commands, no half request, and
+    /// no open transaction or WATCH. A hold waits for this, for at most 50 ms.
+    pub fn is_idle(&self) -> bool {
+        let protocol = &self.protocol;
+        let is_answered = protocol.sent == protocol.answered || protocol.is_blocked();
+        // If the protocol cannot be parsed, this is unknown.
+        protocol.tunnel.is_some()
+            || (is_answered
+                && !self.is_mid_request_or_transaction()
+                && self.reply_scanner.is_at_boundary())
+    }
+
+    /// Whether the master has read and answered every complete request, so that closing the
+    /// connection loses nothing.
+    pub(crate) fn is_answered(&self) -> bool {
+        let protocol = &self.protocol;
+        protocol.expects_all_replies()
+            && protocol.sent <= protocol.answered + u64::from(protocol.mid_request)
+            && self.buffered == 0
+    }
+
+    /// Whether exactly one request is outstanding, and it is a blocking command.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.protocol.is_blocked()
+    }
+
+    /// Whether the beginning of a request was sent, and not yet its end.
+    pub(crate) fn is_mid_request(&self) -> bool {
+        self.protocol.mid_request
+    }
+
+    /// Whether the master must be informed at once that the client is gone: it waits for the rest
+    /// of a request, or would send a reply later.
+    pub(crate) fn needs_eof_forwarded(&self) -> bool {
+        self.protocol.mid_request || self.buffered > 0 || self.protocol.has_blocking_request()
+    }
+
+    /// Whether the master closes because the client sent QUIT.
+    pub(crate) fn has_quit(&self) -> bool {
+        self.protocol.reply_mode == ReplyMode::Quit && self.protocol.sent == self.protocol.answered
+    }
+
+    /// Whether requests may continue although clients are held: half of a request was sent, or a
+    /// transaction is open.
+    pub fn is_mid_request_or_transaction(&self) -> bool {
+        self.protocol.mid_request || self.protocol.sent_transaction.is_active()
+    }
+
+    /// Whether the next request is held back until all earlier ones are answered, those of the proxy included.
+    pub fn is_request_deferred(&self) -> bool {
+        matches!(self.protocol.wait_barrier, WaitBarrier::Sent { .. })
+            || (self.request_deferred && self.outstanding() > 0)
+    }
+
+    /// Number of bytes that are held back.
+    pub fn buffered_bytes(&self) -> u32 {
+        self.buffered
+    }
+
+    /// Whether the protocol is not parsed, so that there are no known boundaries between requests.
+    pub(crate) fn is_tunnel(&self) -> bool {
+        self.protocol.tunnel.is_some()
+    }
+
+    /// Whether there are scripts that were not reported to the worker yet. True once; after a move
+    /// all scripts count as new.
+    #[inline]
+    pub(crate) fn take_has_new_scripts(&mut self) -> bool {
+        // The number is far below 256.
+        let scripts = self.scripts().len() as u8;
+        std::mem::replace(&mut self.reported_scripts, scripts) != scripts
+    }
+
+    /// The scripts that this session has run or loaded by their SHA-1 (40 lower-case hex digits
+    /// each).
+    pub fn scripts(&self) -> &[ScriptSha] {
+        self.protocol.extended().map_or(&[], |extended| &extended.scripts)
+    }
+
+    /// The last scripts whose text the client has sent, without those in [`SessionState::scripts`]. It may run them by their
+    /// SHA-1 next: ioredis does so after one `EVAL`, even in a transaction, where it cannot repeat the command.
+    pub fn eval_scripts(&self) -> &[ScriptSha] {
+        self.protocol.extended().map_or(&[], |extended| &extended.eval_scripts)
+    }
+
+    /// Whether requests are outstanding, and none of them can block.
+    pub(crate) fn has_only_plain_outstanding(&self) -> bool {
+        self.outstanding() > 0 && self.protocol.is_plain()
+    }
+
+    /// Whether the last replies contained an error.
+    #[inline]
+    pub(crate) fn last_replies_had_error(&self) -> bool {
+        self.last_replies == LastReplies::Error
+    }
+
+    /// The state of the parser of replies, to parse the next ones again.
+    #[inline]
+    pub(crate) fn reply_scanner(&self) -> Option<Replies> {
+        (!self.reply_scanner.is_at_boundary()).then(|| self.reply_scanner.clone())
+    }
+
+    /// Whether the master may send messages between the replies.
+    pub(crate) fn receives_messages(&self) -> bool {
+        self.protocol.subscribed || self.protocol.tracking
+    }
+
+    /// What keeps this session busy.
+    pub(crate) fn client_state(&self) -> ClientState {
+        let protocol = &self.protocol;
+        match protocol.tunnel {
+            Some(CloseReason::Subscribed) => return ClientState::Subscribed,
+            Some(_) => return ClientState::Unknown,
+            None => {}
+        }
+        if protocol.has_blocking_request() {
+            ClientState::Blocked
+        } else if protocol.subscribed {
+            ClientState::Subscribed
+        } else if protocol.open_transaction.is_active() || protocol.sent_transaction.is_active() {
+            ClientState::Transaction
+        } else {
+            ClientState::Forwarded
+        }
+    }
+
+    /// Whether the client has received a reply.
+    pub(crate) fn has_received_reply(&self) -> bool {
+        self.protocol.answered > 0
+    }
+
+    /// Whether the client wants to know that requests take longer for a while.
+    pub(crate) fn wants_notifications(&self) -> bool {
+        self.protocol.resp3
+            && self.protocol.extended().is_some_and(|extended| extended.wants_notifications)
+    }
+}
+
+/// Whether the reply to one of these requests waits. Of the last one only the beginning need be here.
+fn any_needs_confirmation(sent: &[u8], sync_reads: bool) -> bool {
+    let needs_confirmation =
+        |name: &[u8]| if sync_reads { may_return_data(name) } else { !is_read_only(name) };
+    split_requests(sent).any(|(scanned, request)| {
+        scanned == Request::Invalid
+            || args(request).next().is_some_and(|name| needs_confirmation(&name))
+    })
+}
+
+/// The requests in these bytes. If the last one is incomplete or malformed, it has all remaining bytes.
+pub(crate) fn split_requests(mut rest: &[u8]) -> impl Iterator<Item = (Request, &[u8])> {
+    let mut scanner = Requests::default();
+    std::iter::from_fn(move || {
+        let scanned = (!rest.is_empty()).then(|| scanner.next(rest))?;
+        let end = if let Request::Complete { end } = scanned { end } else { rest.len() };
+        Some((scanned, rest.split_off(..end)?))
+    })
+}
+
+/// The state of a session, except for parsing.
+#[derive(Debug, Default)]
+struct ProtocolState {
+    /// Number of sent requests with a reply.
+    sent: u64,
+    /// Number of answered requests.
+    answered: u64,
+    next_tracked: NextTracked,
+    /// `None` while it would be empty.
+    extended: Option<Box<ExtendedState>>,
+    /// Why the protocol is no longer parsed.
+    tunnel: Option<CloseReason>,
+    /// Half a request was sent.
+    mid_request: bool,
+    /// Transactions begun by sent requests.
+    sent_transaction: TransactionState,
+    /// Transactions begun by answered requests.
+    open_transaction: TransactionState,
+    /// Which replies are suppressed.
+    reply_mode: ReplyMode,
+    /// Replies may have been suppressed since the last one that shows the position in the stream.
+    replies_suppressed: bool,
+    /// The session uses RESP3.
+    resp3: bool,
+    subscribed: bool,
+    tracking: bool,
+    pinned: bool,
+    pub(crate) used_wait: bool,
+    /// A script was used that could not be remembered.
+    has_untracked_script: bool,
+    moved: bool,
+    wait_barrier: WaitBarrier,
+    /// The last released bytes, if they are complete requests whose replies have no effect.
+    retry_span: Option<RetrySpan>,
+}
+
+/// State that few sessions have, or only for a short time.
+#[derive(Debug, Default)]
+struct ExtendedState {
+    /// In the order of the requests.
+    tracked: VecDeque<TrackedRequest>,
+    /// Size of the values in `specials`.
+    tracked_bytes: usize,
+    settings: SessionSettings,
+    scripts: Vec<ScriptSha>,
+    eval_scripts: Vec<ScriptSha>,
+    cursors: ScanCursors,
+    /// A request that the old master did not execute.
+    retry: Option<Box<RetryRequest>>,
+    /// Subscriptions to each of [`ChannelKind`].
+    subscriptions: [u32; 3],
+    /// The client asked for notifications of maintenance.
+    wants_notifications: bool,
+    /// Replies to the requests from this number to before that one wait for copies.
+    sync_range: (u64, u64),
 }
 
 impl ProtocolState {
+    fn extended(&self) -> Option<&ExtendedState> {
+        self.extended.as_deref()
+    }
+
+    fn settings(&self) -> Option<&SessionSettings> {
+        self.extended().map(|extended| &extended.settings)
+    }
+
+    fn extended_mut(&mut self) -> &mut ExtendedState {
+        self.extended.get_or_insert_default()
+    }
+
+    /// Stops parsing, and forgets all other state, passwords first.
+    fn enter_tunnel(&mut self, reason: CloseReason) {
+        *self = ProtocolState { tunnel: self.tunnel.or(Some(reason)), ..ProtocolState::default() };
+    }
+
+    /// Counts a sent request.
+    #[inline]
+    fn count_request(&mut self) {
+        match self.reply_mode {
+            ReplyMode::On => self.sent += 1,
+            ReplyMode::Skip => self.reply_mode = ReplyMode::On,
+            ReplyMode::Off | ReplyMode::Quit => {}
+        }
+    }
+
+    /// Whether every request gets its reply, and the protocol is parsed.
+    fn expects_all_replies(&self) -> bool {
+        self.tunnel.is_none() && self.reply_mode == ReplyMode::On && !self.replies_suppressed
+    }
+
+    /// Whether every request gets one reply without an effect, and the session can continue on
+    /// another master.
+    fn is_plain(&self) -> bool {
+        self.next_tracked == NextTracked::NONE
+            && !self.mid_request
+            && self.reply_mode == ReplyMode::On
+            && !self.replies_suppressed
+            && !self.sent_transaction.is_active()
+            && !self.open_transaction.is_active()
+            && self.tunnel.is_none()
+            && !(self.subscribed || self.tracking || self.pinned || self.has_untracked_script)
+    }
+
     /// Replies to the requests from this one to the last that was sent wait.
     fn extend_sync_range(&mut self, first: u64) {
         let (sent, answered) = (self.sent, self.answered);
@@ -1125,12 +813,84 @@ impl ProtocolState {
         let is_session_reply = self.front_tracked().is_some_and(|effect| !returns_data(effect));
         in_range && !is_session_reply
     }
+
+    /// Frames with lower numbers are replies without an effect, except for push messages.
+    fn plain_until(&self) -> u64 {
+        if self.subscribed && !self.resp3 { 0 } else { self.next_tracked.0.min(self.sent) }
+    }
+
+    /// Skips replies without an effect up to this number, and subscription messages, if they are
+    /// complete and of common kinds. Returns their length.
+    #[inline(always)]
+    fn skip_plain_replies(&mut self, scanner: &Replies, input: &[u8], until: u64) -> usize {
+        let (count, end) = scanner.skip_simple(input, until.saturating_sub(self.answered));
+        self.answered += count;
+        match input.get(end..) {
+            Some(rest) if self.subscribed && scanner.is_at_boundary() => {
+                end + self.pubsub_messages_len(rest)
+            }
+            _ => end,
+        }
+    }
 }
 
-impl SessionState {
-    /// Whether exactly one request is outstanding, and it is a blocking command.
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.protocol.is_blocked()
+/// The number of the first request whose reply has an effect, counted from 0. No request has the highest number.
+#[derive(Debug, PartialEq)]
+struct NextTracked(pub(super) u64);
+
+impl NextTracked {
+    const NONE: NextTracked = NextTracked(u64::MAX);
+}
+
+impl Default for NextTracked {
+    fn default() -> NextTracked {
+        NextTracked::NONE
+    }
+}
+
+/// An open transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct TransactionState {
+    multi: bool,
+    watch: bool,
+}
+
+impl TransactionState {
+    fn is_active(self) -> bool {
+        self.multi || self.watch
+    }
+}
+
+/// Which replies are suppressed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ReplyMode {
+    #[default]
+    On,
+    Skip,
+    Off,
+    /// QUIT was sent: the master executes nothing after it.
+    Quit,
+}
+
+/// Where the last bytes are stored that [`super::SessionState::inspect_requests`] released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetrySpan(NonZeroU64);
+
+impl RetrySpan {
+    /// Maximum length of a stored piece.
+    pub const MAX_LEN: usize = (1 << 13) - 1;
+
+    /// Marks a piece of `len` bytes at this position, which must be more than 0.
+    pub fn new(start: u64, len: usize) -> Option<RetrySpan> {
+        NonZeroU64::new(start << 13 | len as u64).map(RetrySpan)
+    }
+
+    pub(crate) fn start(self) -> u64 {
+        self.0.get() >> 13
+    }
+
+    pub(crate) fn len(self) -> usize {
+        self.0.get() as usize & RetrySpan::MAX_LEN
     }
 }
 
@@ -1141,19 +901,19 @@ mod tests {
     /// Requests are sent one by one, and each reply is given back.
     #[test]
     fn only_requests_that_cannot_block_are_plain() {
-        let mut state = super::SessionState::default();
+        let mut state = SessionState::default();
         for (request, plain) in [("GET a", true), ("SUBSCRIBE a", false), ("BLPOP a 0", false)] {
             assert_eq!(state.outstanding(), 0);
             state.inspect_requests(format!("{request}\r\n").as_bytes(), 0);
             assert_eq!(state.has_only_plain_outstanding(), plain, "{request}");
             assert_eq!(state.outstanding(), 1);
-            state = super::SessionState::default();
+            state = SessionState::default();
         }
     }
 
     #[test]
     fn errors_are_noticed_wherever_they_are() {
-        let mut state = super::SessionState::default();
+        let mut state = SessionState::default();
         state.inspect_requests(&b"PING\r\n".repeat(9), 0);
         for (replies, has_error) in [
             (&b"+OK\r\n+OK\r\n"[..], false),

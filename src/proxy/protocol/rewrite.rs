@@ -29,7 +29,7 @@ pub struct Rewrite {
 /// Writes of a session that `WAIT` would not include. Redis notes their offset for each connection, and they came on
 /// another one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum WaitBarrier {
+pub(super) enum WaitBarrier {
     #[default]
     NotNeeded,
     /// Writes on an earlier master. This one has them, but its replicas may still be receiving them.

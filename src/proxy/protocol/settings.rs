@@ -2,36 +2,141 @@
 
 use std::fmt;
 
-use hive_election::string_enum;
 use hive_resp::{append_request, encode_request, max_request_len};
 use zeroize::Zeroizing;
 
-use super::{CloseReason, ExtendedState, PendingEffect, SessionState, SetupRequests};
+use super::effects::PendingEffect;
+use super::{ExtendedState, SessionState};
 use crate::commands::SessionSetting;
 
 /// Maximum size of the values of a session, including unconfirmed ones.
 pub(super) const MAX_SETTINGS_BYTES: usize = 16 * 1024;
+/// Settings on which replies to ordinary requests depend.
+const POOL_SETTINGS: [SessionSetting; 3] =
+    [SessionSetting::Auth, SessionSetting::Protocol, SessionSetting::Db];
+/// Settings that only show people whose connection it is.
+const NAME_SETTINGS: [SessionSetting; 3] =
+    [SessionSetting::Name, SessionSetting::LibName, SessionSetting::LibVer];
+/// The user of a connection without a login.
+const DEFAULT_USER: &[u8] = b"default";
+
+/// Requests that set up a connection, and the number of their replies. Contains passwords.
+pub(crate) type SetupRequests = (Zeroizing<Vec<u8>>, u32);
+
+/// The settings of a session that identify the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ClientIdentity<'a> {
+    /// The user of the last successful login.
+    pub(crate) user: &'a [u8],
+    /// The name of the connection, or nothing.
+    pub(crate) name: &'a [u8],
+    /// The client library, or nothing.
+    pub(crate) library: &'a [u8],
+    /// Its version, or nothing.
+    pub(crate) version: &'a [u8],
+    /// The number of the database.
+    pub(crate) db: u32,
+}
+
+impl SessionState {
+    /// The requests that repeat the settings on a new connection, and the number of their replies,
+    /// none of which may be an error. Contains passwords.
+    pub fn setup_requests(&self) -> SetupRequests {
+        self.requests_for(&SessionSetting::ALL)
+    }
+
+    /// The same, only for the login.
+    pub(crate) fn login_requests(&self) -> SetupRequests {
+        self.requests_for(&[SessionSetting::Auth])
+    }
+
+    /// The requests that set up such a connection, and the number of their replies. Contains passwords.
+    pub(crate) fn pool_setup(&self) -> SetupRequests {
+        self.requests_for(&POOL_SETTINGS)
+    }
+
+    /// The requests that give a connection the names of this session, and the number of their replies.
+    pub(crate) fn set_name_requests(&self) -> SetupRequests {
+        self.requests_for(&NAME_SETTINGS)
+    }
+
+    /// The requests that remove these names.
+    pub(crate) fn clear_name_requests(&self) -> SetupRequests {
+        let (mut requests, mut replies) = SetupRequests::default();
+        let settings = self.protocol.settings();
+        for name in
+            NAME_SETTINGS.iter().filter(|name| settings.is_some_and(|it| it.contains(**name)))
+        {
+            requests.extend_from_slice(&encode_request(&[name.prefix(), &[b""]].concat()));
+            replies += 1;
+        }
+        (requests, replies)
+    }
+
+    /// The same, for some of the settings.
+    fn requests_for(&self, settings: &[SessionSetting]) -> SetupRequests {
+        self.protocol.settings().map(|values| values.requests(settings)).unwrap_or_default()
+    }
+
+    /// Whether the client has logged in.
+    pub(crate) fn has_login(&self) -> bool {
+        self.protocol.settings().is_some_and(|settings| settings.contains(SessionSetting::Auth))
+    }
+
+    /// The application of this session.
+    pub(crate) fn identity(&self) -> ClientIdentity<'_> {
+        let value_of = |setting| {
+            let settings = self.protocol.settings();
+            settings.into_iter().flat_map(move |settings| settings.args(setting)).next()
+        };
+        let db =
+            value_of(SessionSetting::Db).and_then(|db| std::str::from_utf8(db).ok()?.parse().ok());
+        ClientIdentity {
+            user: self.user(),
+            name: value_of(SessionSetting::Name).unwrap_or_default(),
+            library: value_of(SessionSetting::LibName).unwrap_or_default(),
+            version: value_of(SessionSetting::LibVer).unwrap_or_default(),
+            db: db.unwrap_or(0),
+        }
+    }
+
+    /// The user of the last successful login.
+    fn user(&self) -> &[u8] {
+        self.protocol.extended().and_then(logged_in_user).unwrap_or(DEFAULT_USER)
+    }
+
+    /// The user for whose clients this one counts. `None` while that is not known: before the first request, or
+    /// while a login is outstanding.
+    pub(crate) fn user_for_limit(&self) -> Option<&[u8]> {
+        let protocol = &self.protocol;
+        let outstanding = protocol.sent.saturating_sub(protocol.answered);
+        let (tracked, user) = match protocol.extended() {
+            Some(extended) if extended.tracked().any(PendingEffect::is_login) => return None,
+            Some(extended) => (extended.tracked().count() as u64, logged_in_user(extended)),
+            None => (0, None),
+        };
+        user.or((outstanding > tracked).then_some(DEFAULT_USER))
+    }
+}
+
+/// The user of the last successful login, if there was one.
+fn logged_in_user(extended: &ExtendedState) -> Option<&[u8]> {
+    let mut args = extended.settings.args(SessionSetting::Auth);
+    let first = args.next()?;
+    // A single argument is the password of the default user.
+    Some(if args.next().is_some() { first } else { DEFAULT_USER })
+}
 
 /// Values of some settings. They are wiped from memory when dropped.
 ///
 /// The format, for each setting in order: its number, the number of its arguments, and each
 /// argument after its length (two bytes). No arguments: the default of a new connection.
 #[derive(Default)]
-pub(crate) struct SessionSettings(Zeroizing<Box<[u8]>>);
-
-/// One setting of [`SessionSettings`].
-#[derive(Clone, Copy)]
-struct SessionSettingEntry<'a> {
-    setting: SessionSetting,
-    arg_count: u8,
-    encoded_args: &'a [u8],
-}
+pub(super) struct SessionSettings(Zeroizing<Box<[u8]>>);
 
 impl SessionSettings {
     /// `None` if they are larger than [`MAX_SETTINGS_BYTES`].
-    pub(super) fn new<W: AsRef<[u8]>>(
-        settings: &[(SessionSetting, &[W])],
-    ) -> Option<SessionSettings> {
+    pub(super) fn new<W: AsRef<[u8]>>(settings: &[(SessionSetting, &[W])]) -> Option<SessionSettings> {
         let encoded_len = |args: &[W]| args.iter().map(|arg| 2 + arg.as_ref().len()).sum::<usize>();
         let length = settings.iter().map(|(_, args)| 2 + encoded_len(args)).sum();
         if length > MAX_SETTINGS_BYTES
@@ -69,7 +174,7 @@ impl SessionSettings {
     }
 
     /// The requests that repeat these settings, and their number.
-    pub(super) fn requests(&self, settings: &[SessionSetting]) -> (Zeroizing<Vec<u8>>, u32) {
+    fn requests(&self, settings: &[SessionSetting]) -> (Zeroizing<Vec<u8>>, u32) {
         let entries = || settings.iter().filter_map(|setting| self.entry(*setting));
         let length = entries().map(|entry| max_request_len(entry.request_args())).sum();
         let mut out = Zeroizing::new(Vec::with_capacity(length));
@@ -85,7 +190,7 @@ impl SessionSettings {
     }
 
     /// The arguments of a setting; none if it has its default.
-    pub(super) fn args(&self, setting: SessionSetting) -> impl Iterator<Item = &[u8]> {
+    fn args(&self, setting: SessionSetting) -> impl Iterator<Item = &[u8]> {
         self.entry(setting).into_iter().flat_map(|entry| entry.args())
     }
 
@@ -106,8 +211,16 @@ impl SessionSettings {
 impl fmt::Debug for SessionSettings {
     /// Prints no secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Values").field("bytes", &self.len()).finish_non_exhaustive()
+        f.debug_struct("SessionSettings").field("bytes", &self.len()).finish_non_exhaustive()
     }
+}
+
+/// One setting of [`SessionSettings`].
+#[derive(Clone, Copy)]
+struct SessionSettingEntry<'a> {
+    setting: SessionSetting,
+    arg_count: u8,
+    encoded_args: &'a [u8],
 }
 
 impl<'a> SessionSettingEntry<'a> {
@@ -139,173 +252,10 @@ fn encode_entries<'a>(
     Zeroizing::new(out.into_boxed_slice())
 }
 
-/// Settings on which replies to ordinary requests depend.
-const POOL_SETTINGS: [SessionSetting; 3] =
-    [SessionSetting::Auth, SessionSetting::Protocol, SessionSetting::Db];
-/// Settings that only show people whose connection it is.
-const NAME_SETTINGS: [SessionSetting; 3] =
-    [SessionSetting::Name, SessionSetting::LibName, SessionSetting::LibVer];
-/// Settings that belong to one connection, and mean something only there.
-const PINNING_SETTINGS: [SessionSetting; 2] = [SessionSetting::NoEvict, SessionSetting::NoTouch];
-
-impl SessionState {
-    /// Whether every ordinary request gets its reply on any connection that was set up with [`SessionState::pool_setup`].
-    pub(crate) fn is_poolable(&self) -> bool {
-        let is_pinned = self
-            .protocol
-            .settings()
-            .is_some_and(|it| PINNING_SETTINGS.iter().any(|setting| it.contains(*setting)));
-        self.protocol.is_plain() && !is_pinned
-    }
-
-    /// The requests that set up such a connection, and the number of their replies. Contains passwords.
-    pub(crate) fn pool_setup(&self) -> SetupRequests {
-        self.requests_for(&POOL_SETTINGS)
-    }
-
-    /// The requests that give a connection the names of this session, and the number of their replies.
-    pub(crate) fn set_name_requests(&self) -> SetupRequests {
-        self.requests_for(&NAME_SETTINGS)
-    }
-
-    /// The requests that remove these names.
-    pub(crate) fn clear_name_requests(&self) -> SetupRequests {
-        let (mut requests, mut replies) = SetupRequests::default();
-        let settings = self.protocol.settings();
-        for name in
-            NAME_SETTINGS.iter().filter(|name| settings.is_some_and(|it| it.contains(**name)))
-        {
-            requests.extend_from_slice(&encode_request(&[name.prefix(), &[b""]].concat()));
-            replies += 1;
-        }
-        (requests, replies)
-    }
-
-    /// Whether the client has logged in.
-    pub(crate) fn has_login(&self) -> bool {
-        self.protocol.settings().is_some_and(|settings| settings.contains(SessionSetting::Auth))
-    }
-}
-
-/// The user of a connection without a login.
-pub(super) const DEFAULT_USER: &[u8] = b"default";
-
-/// The settings of a session that identify the application.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClientIdentity<'a> {
-    /// The user of the last successful login.
-    pub(crate) user: &'a [u8],
-    /// The name of the connection, or nothing.
-    pub(crate) name: &'a [u8],
-    /// The client library, or nothing.
-    pub(crate) library: &'a [u8],
-    /// Its version, or nothing.
-    pub(crate) version: &'a [u8],
-    /// The number of the database.
-    pub(crate) db: u32,
-}
-
-string_enum! {
-    /// What a client does.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum ClientState {
-        /// Its requests are forwarded.
-        Forwarded = "forwarded",
-        /// It waits for a master.
-        Held = "held",
-        /// It gets a connection to the master.
-        Connecting = "connecting",
-        /// It was idle when the master changed, and gets a connection with its next request.
-        Waiting = "waiting",
-        /// It waits for the reply to a blocking command.
-        Blocked = "blocked",
-        /// It has begun a transaction.
-        Transaction = "transaction",
-        /// It receives messages.
-        Subscribed = "subscribed",
-        /// The proxy cannot read its protocol, such as TLS.
-        Unknown = "unknown",
-    }
-}
-
-impl SessionState {
-    /// The application of this session.
-    pub(crate) fn identity(&self) -> ClientIdentity<'_> {
-        let value_of = |setting| {
-            let settings = self.protocol.settings();
-            settings.into_iter().flat_map(move |settings| settings.args(setting)).next()
-        };
-        let db =
-            value_of(SessionSetting::Db).and_then(|db| std::str::from_utf8(db).ok()?.parse().ok());
-        ClientIdentity {
-            user: self.user(),
-            name: value_of(SessionSetting::Name).unwrap_or_default(),
-            library: value_of(SessionSetting::LibName).unwrap_or_default(),
-            version: value_of(SessionSetting::LibVer).unwrap_or_default(),
-            db: db.unwrap_or(0),
-        }
-    }
-
-    /// Whether the client has received a reply.
-    pub(crate) fn has_received_reply(&self) -> bool {
-        self.protocol.answered > 0
-    }
-
-    /// Whether the client wants to know that requests take longer for a while.
-    pub(crate) fn wants_notifications(&self) -> bool {
-        self.protocol.resp3
-            && self.protocol.extended().is_some_and(|extra| extra.wants_notifications)
-    }
-
-    /// The user of the last successful login.
-    fn user(&self) -> &[u8] {
-        self.protocol.extended().and_then(logged_in_user).unwrap_or(DEFAULT_USER)
-    }
-
-    /// The user for whose clients this one counts. `None` while that is not known: before the first request, or
-    /// while a login is outstanding.
-    pub(crate) fn user_for_limit(&self) -> Option<&[u8]> {
-        let protocol = &self.protocol;
-        let outstanding = protocol.sent.saturating_sub(protocol.answered);
-        let (tracked, user) = match protocol.extended() {
-            Some(extra) if extra.tracked().any(PendingEffect::is_login) => return None,
-            Some(extra) => (extra.tracked().count() as u64, logged_in_user(extra)),
-            None => (0, None),
-        };
-        user.or((outstanding > tracked).then_some(DEFAULT_USER))
-    }
-
-    /// What keeps this session busy.
-    pub(crate) fn client_state(&self) -> ClientState {
-        let protocol = &self.protocol;
-        match protocol.tunnel {
-            Some(CloseReason::Subscribed) => return ClientState::Subscribed,
-            Some(_) => return ClientState::Unknown,
-            None => {}
-        }
-        if protocol.has_blocking_request() {
-            ClientState::Blocked
-        } else if protocol.subscribed {
-            ClientState::Subscribed
-        } else if protocol.open_transaction.is_active() || protocol.sent_transaction.is_active() {
-            ClientState::Transaction
-        } else {
-            ClientState::Forwarded
-        }
-    }
-}
-
-/// The user of the last successful login, if there was one.
-fn logged_in_user(extra: &ExtendedState) -> Option<&[u8]> {
-    let mut args = extra.settings.args(SessionSetting::Auth);
-    let first = args.next()?;
-    // A single argument is the password of the default user.
-    Some(if args.next().is_some() { first } else { DEFAULT_USER })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ClientState;
 
     /// Each request is sent after the reply to the one before.
     fn state_after_exchanges(exchanges: &[(&str, &str)]) -> SessionState {

@@ -5,33 +5,119 @@
 use std::borrow::Cow;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use hive_election::Time;
 use tokio::net::TcpStream;
+use tokio::task::spawn_local;
 
 use super::filter::{Direction, ForwardDecision, ForwardFilter, ForwardPermit};
 use super::master_change::{AttachedSession, poll_master_change, reconnect_or_cut};
+use super::pooled::{has_enough_poolable_sends, record_dedicated_send};
 use super::{
-    ReconnectReason, Session, SessionEnd, WaitingSession, drain_upstream, master_change, pooled,
-    update_hold_notification,
+    ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, discard_until_eof,
+    master_change, update_hold_notification,
 };
+use crate::clients::DedicatedReason;
 use crate::protocol::{CloseReason, MasterChangeKind, SessionState};
 use crate::splice::SplicePipe;
 use crate::sync::MarkerWait;
-use crate::upstream::{DedicatedReason, Upstream};
+use crate::upstream::{PoolHandle, Upstream};
 use crate::worker::TaskFlag;
 use crate::{socket, splice};
 
 /// A half-closed session ends after this many checks (every 10 s) without data.
 const MAX_IDLE_SWEEPS: u8 = 6;
+/// Size of the requests in one turn, in bytes. Redis executes that many small ones within a tenth of a millisecond.
+const THROTTLED_BUDGET_BYTES: usize = 4 * 1024;
+/// Number of outstanding requests above which the next turn has to wait. Some remain, so that Redis has work until the
+/// next ones arrive.
+const MAX_THROTTLED_OUTSTANDING: u64 = 64;
+/// Bytes moved in one direction before other sessions get their turn.
+const POLL_BUDGET_BYTES: usize = 512 * 1024;
+/// Minimum that a step counts towards [`POLL_BUDGET_BYTES`], however little it moves.
+const MIN_STEP_COST_BYTES: usize = 16 * 1024;
+/// The session state holds back less than this of a request.
+const MAX_BUFFERED_BYTES: usize = 2 * 1024 * 1024;
+/// Size of a body from which splicing is cheaper than copying.
+const MIN_SPLICE_BYTES: u64 = 64 * 1024;
+/// How long a master may take to finish the requests of a client that left without its replies.
+const UPSTREAM_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A session with a master. It ends with either side, or with its generation.
-pub(crate) struct Relay {
+pub(super) struct DedicatedTask {
     /// `None` after the end.
-    inner: Option<RelayState>,
+    inner: Option<DedicatedSession>,
 }
 
-struct RelayState {
+impl DedicatedTask {
+    /// Creates a relay on this connection. See [`WaitingSession::start`].
+    pub(super) fn new(
+        waiting: WaitingSession,
+        upstream: TcpStream,
+        retry: Vec<u8>,
+        force_read: bool,
+    ) -> DedicatedTask {
+        let WaitingSession { mut session, generation, unsent_requests, unsent_replies, reason } =
+            waiting;
+        if !session.slot.has_dedicated() {
+            session.slot.set_dedicated(DedicatedReason::Mode);
+        }
+        let worker = session.slot.worker();
+        if reason != ReconnectReason::New && worker.shared.routes.stamp().syncs_replicas() {
+            session.state.require_confirmation_of_all();
+        }
+        worker.update_partial_bytes(0, session.state.buffered_bytes());
+        let requests = Flow::new([&retry[..], &unsent_requests].concat(), retry.len(), force_read);
+        let (released, last_sweep) = (unsent_replies.len(), worker.sweep_count());
+        let replies = Flow::new(unsent_replies.into_vec(), released, false);
+        let inner = DedicatedSession {
+            session,
+            upstream,
+            requests,
+            replies,
+            generation,
+            last_sweep,
+            idle_sweeps: 0,
+            discards_replies: false,
+        };
+        DedicatedTask { inner: Some(inner) }
+    }
+}
+
+impl Future for DedicatedTask {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let task = self.get_mut();
+        let Some(inner) = &mut task.inner else { return Poll::Ready(()) };
+        let buffered_before = inner.session.state.buffered_bytes();
+        let end = inner.poll_session(cx);
+        inner
+            .session
+            .worker()
+            .update_partial_bytes(buffered_before, inner.session.state.buffered_bytes());
+        inner.session.report_to_worker(Some(&inner.upstream));
+        let end = ready!(end);
+        if let Some(inner) = task.inner.take() {
+            inner.finish(end);
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Drop for DedicatedTask {
+    fn drop(&mut self) {
+        if let Some(inner) = &self.inner {
+            // The worker is shutting down.
+            socket::reset_on_close(&inner.upstream);
+            socket::reset_on_close(&inner.session.client);
+            inner.unregister();
+        }
+    }
+}
+
+struct DedicatedSession {
     session: Session,
     upstream: TcpStream,
     requests: Flow,
@@ -43,83 +129,15 @@ struct RelayState {
     discards_replies: bool,
 }
 
-impl Relay {
-    /// Creates a relay on this connection. See [`WaitingSession::start`].
-    pub(super) fn new(
-        waiting: WaitingSession,
-        upstream: TcpStream,
-        retry: Vec<u8>,
-        force_read: bool,
-    ) -> Relay {
-        let WaitingSession { mut session, generation, unsent_requests, unsent_replies, reason } =
-            waiting;
-        if !session.slot.has_dedicated() {
-            session.slot.set_dedicated(DedicatedReason::Mode);
-        }
-        let worker = session.slot.worker();
-        if reason != ReconnectReason::New && worker.shared().routes.stamp().syncs_replicas() {
-            session.state.require_confirmation_of_all();
-        }
-        worker.update_partial_bytes(0, session.state.buffered_bytes());
-        let requests = Flow::new([&retry[..], &unsent_requests].concat(), retry.len(), force_read);
-        let (released, last_sweep) = (unsent_replies.len(), worker.sweep_count());
-        let replies = Flow::new(unsent_replies.into_vec(), released, false);
-        let inner = RelayState {
-            session,
-            upstream,
-            requests,
-            replies,
-            generation,
-            last_sweep,
-            idle_sweeps: 0,
-            discards_replies: false,
-        };
-        Relay { inner: Some(inner) }
-    }
-}
-
-impl Future for Relay {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let relay = self.get_mut();
-        let Some(inner) = &mut relay.inner else { return Poll::Ready(()) };
-        let buffered_before = inner.session.state.buffered_bytes();
-        let end = inner.poll_session(cx);
-        inner
-            .session
-            .worker()
-            .update_partial_bytes(buffered_before, inner.session.state.buffered_bytes());
-        inner.session.report_to_worker(Some(&inner.upstream));
-        let end = ready!(end);
-        if let Some(inner) = relay.inner.take() {
-            inner.finish(end);
-        }
-        Poll::Ready(())
-    }
-}
-
-impl Drop for Relay {
-    fn drop(&mut self) {
-        if let Some(inner) = &self.inner {
-            // The worker is shutting down.
-            socket::reset_on_close(&inner.upstream);
-            socket::reset_on_close(&inner.session.client);
-            inner.unregister();
-        }
-    }
-}
-
-impl RelayState {
+impl DedicatedSession {
     fn poll_session(&mut self, cx: &mut Context<'_>) -> Poll<SessionEnd> {
         self.session.slot.register_task(cx.waker());
         let is_current =
-            self.session.worker().shared().routes.stamp().generation() == self.generation;
-        match if is_current {
-            ready!(self.poll_forward(cx))
-        } else {
-            SessionEnd::Reconnect(ReconnectReason::MasterChanged)
-        } {
+            self.session.worker().shared.routes.stamp().generation() == self.generation;
+        if !is_current {
+            return poll_master_change(self, cx);
+        }
+        match ready!(self.poll_forward(cx)) {
             SessionEnd::Reconnect(ReconnectReason::MasterChanged) => poll_master_change(self, cx),
             SessionEnd::Reconnect(ReconnectReason::NotExecuted) => {
                 Poll::Ready(reconnect_or_cut(self, ReconnectReason::NotExecuted))
@@ -187,6 +205,23 @@ impl RelayState {
             .poll(cx, &mut DirectionIo { from, to, filter, state, last_released_at, budget })
     }
 
+    /// Whether this client has long pipelines, and others share connections.
+    fn is_throttled(&self) -> bool {
+        self.session.slot.dedicated.get() == Some(DedicatedReason::Large)
+            && self.session.slot.intake.upstream.is_pool_busy()
+    }
+
+    /// Whether replies have to come before the next requests are read. They wake this relay. A client that does not read its
+    /// replies may wait until all of its requests are taken.
+    fn is_over_budget(&self) -> bool {
+        self.session.state.outstanding() > MAX_THROTTLED_OUTSTANDING
+            && self.session.state.has_only_plain_outstanding()
+            && self.replies.is_empty()
+            // What waits to be sent has not reached the master, and no reply would come.
+            && !self.requests.is_committed()
+            && self.is_throttled()
+    }
+
     fn handle_replies_done(&mut self, result: Result<(), SessionEnd>) -> Option<SessionEnd> {
         match result {
             Ok(()) if self.session.state.has_quit() => return Some(SessionEnd::Complete),
@@ -215,7 +250,7 @@ impl RelayState {
             Ok(()) if self.session.state.needs_eof_forwarded() || self.replies.done => {
                 socket::shutdown_write(&self.upstream)
             }
-            Ok(()) => self.session.worker().start_late_reply_timer(self.session.slot.task_id()),
+            Ok(()) => self.session.worker().start_late_reply_timer(self.session.slot.task_id.get()),
             // The master may have sent a reply before that. The end of its data ends the session.
             Err(SessionEnd::UpstreamClosed) if !self.replies.done => {
                 self.requests = Flow::default()
@@ -258,17 +293,23 @@ impl RelayState {
             && self.session.state.check_move(MasterChangeKind::Switchover).is_ok()
     }
 
+    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
+    fn has_only_unsent_requests(&self) -> bool {
+        let client_has_data = || matches!(socket::peek_now(&self.session.client), Ok(1..));
+        self.is_idle() && (!self.requests.is_empty() || client_has_data())
+    }
+
     /// Whether the session can wait without a master, and possibly continue with another one.
     fn may_wait_for_master(&self) -> bool {
         self.move_blocker().is_none()
             && self.is_idle()
-            && self.session.worker().shared().settings.move_sessions
+            && self.session.worker().shared.settings.move_sessions
     }
 
     /// Whether the next requests can be shared: the last ones were ordinary, and their replies prove that they were executed.
     fn may_return_to_pool(&self) -> bool {
         let state = &self.session.state;
-        pooled::has_enough_poolable_sends(&self.session.slot)
+        has_enough_poolable_sends(&self.session.slot)
             && self.requests.is_empty()
             && self.move_blocker().is_none()
             && self.is_idle()
@@ -301,9 +342,9 @@ impl RelayState {
             // The client is gone, but its requests still have to be executed.
             SessionEnd::ClientGone => drain_upstream(self.upstream, self.session.slot),
             SessionEnd::Reconnect(reason @ ReconnectReason::SwitchUpstream(_)) => {
-                self.session.slot.stats().poolable_sends.set(0);
+                self.session.slot.poolable_sends.set(0);
                 let (waiting, stream) = self.into_waiting(reason);
-                waiting.start(Upstream::shared(Some(stream)), Vec::new(), true);
+                waiting.start(Upstream::Shared(PoolHandle::new(Some(stream))), Vec::new(), true);
             }
             SessionEnd::Reconnect(reason) => {
                 socket::reset_on_close(&self.upstream);
@@ -319,42 +360,8 @@ impl RelayState {
         }
     }
 
-    /// The worker no longer tracks this relay.
-    fn unregister(&self) {
-        self.session.worker().update_partial_bytes(self.session.state.buffered_bytes(), 0);
-        self.session.slot.unregister_task();
-    }
-}
-
-/// Size of the requests in one turn, in bytes. Redis executes that many small ones within a tenth of a millisecond.
-pub(super) const THROTTLED_BUDGET_BYTES: usize = 4 * 1024;
-/// Number of outstanding requests above which the next turn has to wait. Some remain, so that Redis has work until the
-/// next ones arrive.
-const MAX_THROTTLED_OUTSTANDING: u64 = 64;
-
-impl RelayState {
-    /// Whether this client has long pipelines, and others share connections.
-    pub(super) fn is_throttled(&self) -> bool {
-        let worker = self.session.worker();
-        self.session.slot.stats().dedicated.get() == Some(DedicatedReason::Large)
-            && worker.upstream.is_pool_busy(worker.now())
-    }
-
-    /// Whether replies have to come before the next requests are read. They wake this relay. A client that does not read its
-    /// replies may wait until all of its requests are taken.
-    pub(super) fn is_over_budget(&self) -> bool {
-        self.session.state.outstanding() > MAX_THROTTLED_OUTSTANDING
-            && self.session.state.has_only_plain_outstanding()
-            && self.replies.is_empty()
-            // What waits to be sent has not reached the master, and no reply would come.
-            && !self.requests.is_committed()
-            && self.is_throttled()
-    }
-}
-
-impl RelayState {
     /// The session, and its connection to the master.
-    pub(super) fn into_waiting(mut self, reason: ReconnectReason) -> (WaitingSession, TcpStream) {
+    fn into_waiting(mut self, reason: ReconnectReason) -> (WaitingSession, TcpStream) {
         let waiting = WaitingSession {
             session: self.session,
             generation: self.generation,
@@ -364,9 +371,13 @@ impl RelayState {
         };
         (waiting, self.upstream)
     }
-}
 
-impl RelayState {
+    /// The worker no longer tracks this relay.
+    fn unregister(&self) {
+        self.session.worker().update_partial_bytes(self.session.state.buffered_bytes(), 0);
+        self.session.slot.unregister_task();
+    }
+
     /// Whether replies are outstanding, and the session may continue elsewhere when they have come.
     fn expects_late_replies(&self) -> bool {
         let movable = self.session.state.check_move(MasterChangeKind::Switchover);
@@ -382,23 +393,15 @@ impl RelayState {
         // The first call also forgets what an earlier session has left in this slot.
         let timed_out = slot.set_flag(TaskFlag::LateReplyTimeout, false);
         if slot.set_flag(TaskFlag::AwaitsLateReplies, true) {
-            slot.worker().start_late_reply_timer(slot.task_id());
+            slot.worker().start_late_reply_timer(slot.task_id.get());
         } else if timed_out {
             return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
         }
         Poll::Pending
     }
-}
-
-impl RelayState {
-    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
-    pub(super) fn has_only_unsent_requests(&self) -> bool {
-        let client_has_data = || matches!(socket::peek_now(&self.session.client), Ok(1..));
-        self.is_idle() && (!self.requests.is_empty() || client_has_data())
-    }
 
     /// Sends released replies, as far as the client takes them now. Fails if the client is gone.
-    pub(super) fn flush_replies(&mut self) -> Result<(), SessionEnd> {
+    fn flush_replies(&mut self) -> Result<(), SessionEnd> {
         let (mut bytes, released) = self.replies.take();
         let sent = socket::send(&self.session.client, &bytes[..released])
             .map_err(|_| SessionEnd::ClientGone)?;
@@ -408,439 +411,7 @@ impl RelayState {
     }
 }
 
-/// Bytes moved in one direction before other sessions get their turn.
-pub(super) const POLL_BUDGET_BYTES: usize = 512 * 1024;
-/// Minimum that a step counts towards [`POLL_BUDGET_BYTES`], however little it moves.
-const MIN_STEP_COST_BYTES: usize = 16 * 1024;
-/// The session state holds back less than this of a request.
-const MAX_BUFFERED_BYTES: usize = 2 * 1024 * 1024;
-/// Size of a body from which splicing is cheaper than copying.
-const MIN_SPLICE_BYTES: u64 = 64 * 1024;
-
-/// One direction.
-#[derive(Default)]
-pub(super) struct Flow {
-    /// Data that was read and not yet written. Boxed, because an idle session has none.
-    buffered: Option<Box<FlowBuffer>>,
-    /// Number of following bytes to forward without parsing.
-    body_remaining: u64,
-    /// Read without waiting for readiness, until nothing is left.
-    force_read: bool,
-    eof: bool,
-    progressed: bool,
-    /// The end was forwarded, or the other side is closed.
-    pub(super) done: bool,
-}
-
-/// Both sockets of a direction, and everything that decides about its data.
-pub(super) struct DirectionIo<'a> {
-    pub(super) from: &'a TcpStream,
-    pub(super) to: &'a TcpStream,
-    pub(super) filter: ForwardFilter<'a>,
-    pub(super) state: &'a mut SessionState,
-    /// When data was last released.
-    pub(super) last_released_at: &'a mut Time,
-    /// Bytes that may be moved before other sessions get their turn.
-    pub(super) budget: usize,
-}
-
-/// At most one buffer, or one pipe.
-#[derive(Default)]
-struct FlowBuffer {
-    bytes: Vec<u8>,
-    /// Number of bytes already written.
-    sent: usize,
-    /// Number of bytes that the session state has released.
-    released: usize,
-    /// After these bytes comes data that the session state has not inspected.
-    needs_inspection: bool,
-    /// The rest waits for the end of a hold, and not for more data.
-    held: bool,
-    /// Data that follows the released bytes.
-    pipe: Option<SplicePipe>,
-    /// What happens after that.
-    end: Option<SessionEnd>,
-    /// They are replies that wait for copies.
-    marker_wait: Option<MarkerWait>,
-}
-
-impl Flow {
-    /// Creates a direction that starts with these bytes, of which `clear` are already released.
-    /// `unread`: the socket may have data for which the runtime will not report readiness again.
-    pub(super) fn new(bytes: Vec<u8>, released: usize, force_read: bool) -> Flow {
-        let mut flow = Flow { force_read, ..Flow::default() };
-        flow.put_back(bytes, released, None);
-        flow
-    }
-
-    /// Keeps these bytes, of which `clear` are released. The others may wait for copies.
-    pub(super) fn put_back(
-        &mut self,
-        bytes: Vec<u8>,
-        released: usize,
-        marker_wait: Option<MarkerWait>,
-    ) {
-        if !bytes.is_empty() {
-            self.set_buffered(FlowBuffer {
-                bytes,
-                released,
-                marker_wait,
-                needs_inspection: true,
-                ..FlowBuffer::default()
-            });
-        }
-    }
-
-    /// Takes all bytes that wait here, and the number of released ones among them, which come first.
-    pub(super) fn take(&mut self) -> (Vec<u8>, usize) {
-        let Some(mut buffered) = self.buffered.take() else { return Default::default() };
-        if let Some(pipe) = buffered.pipe {
-            let bytes = pipe.into_bytes();
-            let released = bytes.len();
-            return (bytes, released);
-        }
-        buffered.bytes.drain(..buffered.sent);
-        (buffered.bytes, buffered.released - buffered.sent)
-    }
-
-    /// Moves available data. Ready at the end of file, when everything before it is written, or when
-    /// the direction cannot continue.
-    pub(super) fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<(), SessionEnd>> {
-        let mut budget = io.budget;
-        while budget > 0 {
-            if self.eof && self.buffered.is_none() {
-                return Poll::Ready(Ok(()));
-            }
-            let moved = ready!(self.poll_step(cx, io))?;
-            budget = budget.saturating_sub(moved.max(MIN_STEP_COST_BYTES));
-        }
-        // Wakes this task after the sockets of all other sessions were polled.
-        let _ = pin!(tokio::task::yield_now()).poll(cx);
-        Poll::Pending
-    }
-
-    /// Whether the end of file was read, or released bytes wait here.
-    pub(super) fn is_committed(&self) -> bool {
-        self.eof || self.has_released()
-    }
-
-    /// Whether released bytes wait here.
-    pub(super) fn has_released(&self) -> bool {
-        self.buffered
-            .as_ref()
-            .is_some_and(|buffered| buffered.released > 0 || buffered.pipe.is_some())
-    }
-
-    /// Whether no bytes wait here.
-    pub(super) fn is_empty(&self) -> bool {
-        self.buffered.is_none()
-    }
-
-    /// Whether all bytes that wait here are released.
-    pub(super) fn is_all_released(&self) -> bool {
-        self.buffered.as_ref().is_none_or(|buffered| buffered.released == buffered.bytes.len())
-    }
-
-    /// Whether the session may not continue after the bytes that wait here.
-    pub(super) fn ends_session(&self) -> bool {
-        let end = self.buffered.as_ref().and_then(|buffered| buffered.end);
-        end.is_some_and(|end| !matches!(end, SessionEnd::Reconnect(_)))
-    }
-
-    /// Whether data was forwarded since the last call.
-    pub(super) fn take_progressed(&mut self) -> bool {
-        std::mem::take(&mut self.progressed)
-    }
-
-    fn poll_step(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
-        let Some(buffered) = &mut self.buffered else { return self.poll_receive(cx, io) };
-        if buffered.sent < buffered.released || buffered.pipe.is_some() {
-            return self.poll_write(cx, io);
-        }
-        if let Some(end) = buffered.end {
-            self.buffered = None;
-            return Poll::Ready(Err(end));
-        }
-        if self.eof {
-            // The rest of an incomplete request or reply, which will never be complete.
-            buffered.released = buffered.bytes.len();
-            self.compact();
-            return Poll::Ready(Ok(0));
-        }
-        if buffered.needs_inspection || (buffered.held && io.filter.is_hold_over()) {
-            let marker_wait = buffered.marker_wait.take();
-            let bytes = self.take_buffered();
-            return self.forward(Cow::Owned(bytes), marker_wait, io);
-        }
-        self.poll_receive(cx, io)
-    }
-
-    fn poll_receive(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
-        ready!(io.filter.poll_may_read(io.state));
-        if !self.force_read {
-            ready!(io.from.poll_read_ready(cx))
-                .map_err(|_| io.filter.direction.end_on_read_error())?;
-        }
-        if !self.force_read
-            && self.body_remaining >= MIN_SPLICE_BYTES
-            && io.filter.worker.shared().settings.splice
-        {
-            let pipe = io.filter.worker.pipes.borrow_mut().acquire();
-            if let Some(pipe) = pipe {
-                return self.splice(pipe, io);
-            }
-        }
-        self.read_and_forward(io)
-    }
-
-    /// Receives once, into the shared buffer. A few kept bytes are copied in front of the new ones.
-    fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
-        let mut buffer = io.filter.worker.buffer.borrow_mut();
-        let buffered = self.buffered.as_ref().map_or(&[][..], |buffered| &buffered.bytes);
-        let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
-        let (prefix, free) = buffer.split_at_mut(prefix_len);
-        prefix.copy_from_slice(&buffered[..prefix_len]);
-        // The rest of a value is no further request.
-        let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
-        let free = &mut free[..max_len];
-        let received = socket::recv_or_force(io.from, free, &mut self.force_read);
-        match received {
-            Ok(0) => self.eof = true,
-            Ok(received) if prefix_len < buffered.len() => {
-                let mut bytes = self.take_buffered();
-                bytes.extend_from_slice(&free[..received]);
-                return self.forward(Cow::Owned(bytes), None, io);
-            }
-            Ok(received) => {
-                return self.forward(Cow::Borrowed(&buffer[..prefix_len + received]), None, io);
-            }
-            Err(error) if socket::is_retryable(&error) => {}
-            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
-        }
-        Poll::Ready(Ok(0))
-    }
-
-    /// Writes what may be sent of this input, which starts with all kept bytes.
-    fn forward(
-        &mut self,
-        input: Cow<'_, [u8]>,
-        mut marker_wait: Option<MarkerWait>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
-        let permit = match io.filter.poll_permit(io.state, false) {
-            Poll::Ready(Ok(permit)) => permit,
-            other => {
-                let bytes = input.into_owned();
-                self.set_buffered(FlowBuffer {
-                    bytes,
-                    needs_inspection: true,
-                    marker_wait,
-                    ..FlowBuffer::default()
-                });
-                return other.map_ok(|_| 0);
-            }
-        };
-        // The rest of a value was there when its beginning went out.
-        if permit.sync_replicas && input.len() as u64 > self.body_remaining {
-            match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
-                Poll::Ready(true) => {}
-                Poll::Ready(false) => return self.fail_unconfirmed(&input, &permit, io),
-                Poll::Pending => {
-                    self.put_back(input.into_owned(), 0, marker_wait);
-                    return Poll::Pending;
-                }
-            }
-        }
-        let ForwardDecision { mut released, body_remaining, end, block_timed_out: timed_out, edit } =
-            io.filter.inspect_and_measure(io.state, &input, &permit);
-        self.body_remaining = body_remaining;
-        if io.filter.direction == Direction::Requests {
-            pooled::record_dedicated_send(io.filter.slot, &input[..released]);
-        }
-        let input = match edit {
-            Some(edit) => {
-                let mut bytes = input.into_owned();
-                let rest = bytes.split_off(released.min(bytes.len()));
-                bytes.extend_from_slice(edit.insert);
-                released = bytes.len();
-                bytes.extend_from_slice(rest.get(edit.remove..).unwrap_or_default());
-                Cow::Owned(bytes)
-            }
-            None => input,
-        };
-        let sent = if released == 0 { Ok(0) } else { socket::send(io.to, &input[..released]) };
-        let sent = sent.map_err(|_| io.filter.direction.end_on_write_error())?;
-        if released > 0 && !timed_out {
-            *io.last_released_at = permit.now;
-        }
-        self.record_sent(sent, io);
-        if sent == input.len() && end.is_none() {
-            self.buffered = None;
-            return Poll::Ready(Ok(sent));
-        }
-        let mut bytes = if sent == 0 { input.into_owned() } else { input[sent..].to_vec() };
-        let released = released - sent;
-        if end.is_some() {
-            // Data after a stop is discarded.
-            bytes.truncate(released);
-        } else if bytes.len() - released > MAX_BUFFERED_BYTES {
-            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::HalfRequest)));
-        }
-        // Data that a hold, an earlier request or an edit has stopped must be inspected again, even if nothing more
-        // arrives.
-        let needs_inspection = edit.is_some()
-            || (permit.held && io.filter.is_blocked_by_hold(io.state, false))
-            || io.filter.is_blocked_by_replies(io.state);
-        self.set_buffered(FlowBuffer {
-            bytes,
-            released,
-            end,
-            needs_inspection,
-            held: permit.held,
-            ..FlowBuffer::default()
-        });
-        Poll::Ready(Ok(sent))
-    }
-
-    /// Replies have waited for too long: the client gets errors instead of those to writes.
-    fn fail_unconfirmed(
-        &mut self,
-        input: &[u8],
-        permit: &ForwardPermit,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
-        let has_messages = io.filter.may_leak_messages(io.state);
-        let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
-        let rest = input.get(consumed..).unwrap_or_default();
-        // Of what cannot be followed no reply can be told from another one.
-        if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
-            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
-        }
-        let released = bytes.len();
-        bytes.extend_from_slice(rest);
-        self.set_buffered(FlowBuffer {
-            bytes,
-            released,
-            needs_inspection: true,
-            ..FlowBuffer::default()
-        });
-        Poll::Ready(Ok(0))
-    }
-
-    /// Takes replies that wait for copies, if all that is outstanding is here.
-    pub(super) fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
-        let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
-        let (head, rest) = buffered.bytes.split_at(buffered.released);
-        let (errors, consumed) = state.replace_unconfirmed(rest, false);
-        let is_complete = consumed == rest.len() && state.is_answered();
-        let out = is_complete.then(|| [head, &errors].concat());
-        self.buffered = None;
-        out
-    }
-
-    fn splice(
-        &mut self,
-        mut pipe: SplicePipe,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
-        match pipe.fill(io.from, self.body_remaining) {
-            Ok(0) => self.eof = true,
-            Ok(moved) => {
-                self.body_remaining = self.body_remaining.saturating_sub(moved as u64);
-                io.filter.record_spliced(io.state, moved);
-                self.set_buffered(FlowBuffer { pipe: Some(pipe), ..FlowBuffer::default() });
-                return self.write_pipe(io);
-            }
-            Err(error) if socket::is_retryable(&error) => {}
-            Err(error) if splice::is_splice_unavailable(&error) => {
-                io.filter.worker.pipes.borrow_mut().disable(&error);
-            }
-            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
-        }
-        io.filter.worker.pipes.borrow_mut().release(pipe);
-        Poll::Ready(Ok(0))
-    }
-
-    fn poll_write(
-        &mut self,
-        cx: &mut Context<'_>,
-        io: &mut DirectionIo<'_>,
-    ) -> Poll<Result<usize, SessionEnd>> {
-        ready!(io.to.poll_write_ready(cx)).map_err(|_| io.filter.direction.end_on_write_error())?;
-        if self.buffered.as_ref().is_some_and(|buffered| buffered.pipe.is_some()) {
-            return self.write_pipe(io);
-        }
-        ready!(io.filter.poll_permit(io.state, true))?;
-        let Some(buffered) = &mut self.buffered else { return Poll::Ready(Ok(0)) };
-        let rest = buffered.bytes.get(buffered.sent..buffered.released).unwrap_or_default();
-        let sent =
-            socket::send(io.to, rest).map_err(|_| io.filter.direction.end_on_write_error())?;
-        buffered.sent += sent;
-        self.record_sent(sent, io);
-        self.compact();
-        Poll::Ready(Ok(sent))
-    }
-
-    fn write_pipe(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
-        ready!(io.filter.poll_permit(io.state, true))?;
-        let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
-        let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
-        let sent = pipe.drain(io.to).map_err(|_| io.filter.direction.end_on_write_error())?;
-        // Nothing else is kept beside a pipe.
-        if pipe.buffered() == 0
-            && let Some(pipe) = self.buffered.take().and_then(|buffered| buffered.pipe)
-        {
-            io.filter.worker.pipes.borrow_mut().release(pipe);
-        }
-        io.filter.worker.counters().bytes_spliced.add(sent as u64);
-        self.record_sent(sent, io);
-        Poll::Ready(Ok(sent))
-    }
-
-    fn record_sent(&mut self, sent: usize, io: &DirectionIo<'_>) {
-        if sent > 0 {
-            self.progressed = true;
-            io.filter.record_sent(sent);
-        }
-    }
-
-    fn take_buffered(&mut self) -> Vec<u8> {
-        self.buffered.take().map(|buffered| buffered.bytes).unwrap_or_default()
-    }
-
-    fn set_buffered(&mut self, buffered: FlowBuffer) {
-        self.buffered = Some(Box::new(buffered));
-    }
-
-    /// Drops the written bytes.
-    fn compact(&mut self) {
-        let Some(buffered) = &mut self.buffered else { return };
-        if buffered.sent < buffered.released {
-            return;
-        }
-        buffered.bytes.drain(..buffered.released.min(buffered.bytes.len()));
-        (buffered.sent, buffered.released) = (0, 0);
-        if buffered.bytes.is_empty() && buffered.end.is_none() {
-            self.buffered = None;
-        } else {
-            buffered.bytes.shrink_to_fit();
-        }
-    }
-}
-
-impl AttachedSession for RelayState {
+impl AttachedSession for DedicatedSession {
     fn session(&mut self) -> &mut Session {
         &mut self.session
     }
@@ -962,6 +533,437 @@ impl AttachedSession for RelayState {
     }
 }
 
+/// Lets a master finish the requests of a client that has left. Closing with unread replies would
+/// cause a reset, which may arrive before the requests are read.
+fn drain_upstream(upstream: TcpStream, slot: Box<ClientSlot>) {
+    spawn_local(async move {
+        socket::shutdown_write(&upstream);
+        let _ = tokio::time::timeout(
+            UPSTREAM_DRAIN_TIMEOUT,
+            discard_until_eof(&upstream, slot.worker()),
+        )
+        .await;
+    });
+}
+
+/// One direction.
+#[derive(Default)]
+struct Flow {
+    /// Data that was read and not yet written. Boxed, because an idle session has none.
+    buffered: Option<Box<FlowBuffer>>,
+    /// Number of following bytes to forward without parsing.
+    body_remaining: u64,
+    /// Read without waiting for readiness, until nothing is left.
+    force_read: bool,
+    eof: bool,
+    progressed: bool,
+    /// The end was forwarded, or the other side is closed.
+    done: bool,
+}
+
+/// At most one buffer, or one pipe.
+#[derive(Default)]
+struct FlowBuffer {
+    bytes: Vec<u8>,
+    /// Number of bytes already written.
+    sent: usize,
+    /// Number of bytes that the session state has released.
+    released: usize,
+    /// After these bytes comes data that the session state has not inspected.
+    needs_inspection: bool,
+    /// The rest waits for the end of a hold, and not for more data.
+    held: bool,
+    /// Data that follows the released bytes.
+    pipe: Option<SplicePipe>,
+    /// What happens after that.
+    end: Option<SessionEnd>,
+    /// They are replies that wait for copies.
+    marker_wait: Option<MarkerWait>,
+}
+
+/// Both sockets of a direction, and everything that decides about its data.
+struct DirectionIo<'a> {
+    from: &'a TcpStream,
+    to: &'a TcpStream,
+    filter: ForwardFilter<'a>,
+    state: &'a mut SessionState,
+    /// When data was last released.
+    last_released_at: &'a mut Time,
+    /// Bytes that may be moved before other sessions get their turn.
+    budget: usize,
+}
+
+impl Flow {
+    /// Creates a direction that starts with these bytes, of which `clear` are already released.
+    /// `unread`: the socket may have data for which the runtime will not report readiness again.
+    fn new(bytes: Vec<u8>, released: usize, force_read: bool) -> Flow {
+        let mut flow = Flow { force_read, ..Flow::default() };
+        flow.put_back(bytes, released, None);
+        flow
+    }
+
+    /// Moves available data. Ready at the end of file, when everything before it is written, or when
+    /// the direction cannot continue.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<(), SessionEnd>> {
+        let mut budget = io.budget;
+        while budget > 0 {
+            if self.eof && self.buffered.is_none() {
+                return Poll::Ready(Ok(()));
+            }
+            let moved = ready!(self.poll_step(cx, io))?;
+            budget = budget.saturating_sub(moved.max(MIN_STEP_COST_BYTES));
+        }
+        // Wakes this task after the sockets of all other sessions were polled.
+        let _ = pin!(tokio::task::yield_now()).poll(cx);
+        Poll::Pending
+    }
+
+    fn poll_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let Some(buffered) = &mut self.buffered else { return self.poll_receive(cx, io) };
+        if buffered.sent < buffered.released || buffered.pipe.is_some() {
+            return self.poll_write(cx, io);
+        }
+        if let Some(end) = buffered.end {
+            self.buffered = None;
+            return Poll::Ready(Err(end));
+        }
+        if self.eof {
+            // The rest of an incomplete request or reply, which will never be complete.
+            buffered.released = buffered.bytes.len();
+            self.compact();
+            return Poll::Ready(Ok(0));
+        }
+        if buffered.needs_inspection || (buffered.held && io.filter.is_hold_over()) {
+            let marker_wait = buffered.marker_wait.take();
+            let bytes = self.take_buffered();
+            return self.forward(Cow::Owned(bytes), marker_wait, io);
+        }
+        self.poll_receive(cx, io)
+    }
+
+    fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.filter.poll_may_read(io.state));
+        if !self.force_read {
+            ready!(io.from.poll_read_ready(cx))
+                .map_err(|_| io.filter.direction.end_on_read_error())?;
+        }
+        if !self.force_read
+            && self.body_remaining >= MIN_SPLICE_BYTES
+            && io.filter.worker.shared.settings.splice
+        {
+            let pipe = io.filter.worker.pipes.borrow_mut().acquire();
+            if let Some(pipe) = pipe {
+                return self.splice(pipe, io);
+            }
+        }
+        self.read_and_forward(io)
+    }
+
+    /// Receives once, into the shared buffer. A few kept bytes are copied in front of the new ones.
+    fn read_and_forward(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+        let mut buffer = io.filter.worker.buffer.borrow_mut();
+        let buffered = self.buffered.as_ref().map_or(&[][..], |buffered| &buffered.bytes);
+        let prefix_len = if buffered.len() <= buffer.len() / 2 { buffered.len() } else { 0 };
+        let (prefix, free) = buffer.split_at_mut(prefix_len);
+        prefix.copy_from_slice(&buffered[..prefix_len]);
+        // The rest of a value is no further request.
+        let max_len = free.len().min(io.budget.max(self.body_remaining as usize));
+        let free = &mut free[..max_len];
+        let received = socket::recv_or_force(io.from, free, &mut self.force_read);
+        match received {
+            Ok(0) => self.eof = true,
+            Ok(received) if prefix_len < buffered.len() => {
+                let mut bytes = self.take_buffered();
+                bytes.extend_from_slice(&free[..received]);
+                return self.forward(Cow::Owned(bytes), None, io);
+            }
+            Ok(received) => {
+                return self.forward(Cow::Borrowed(&buffer[..prefix_len + received]), None, io);
+            }
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
+        }
+        Poll::Ready(Ok(0))
+    }
+
+    /// Writes what may be sent of this input, which starts with all kept bytes.
+    fn forward(
+        &mut self,
+        input: Cow<'_, [u8]>,
+        mut marker_wait: Option<MarkerWait>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let permit = match io.filter.poll_permit(io.state, false) {
+            Poll::Ready(Ok(permit)) => permit,
+            other => {
+                let bytes = input.into_owned();
+                self.set_buffered(FlowBuffer {
+                    bytes,
+                    needs_inspection: true,
+                    marker_wait,
+                    ..FlowBuffer::default()
+                });
+                return other.map_ok(|_| 0);
+            }
+        };
+        // The rest of a value was there when its beginning went out.
+        if permit.sync_replicas && input.len() as u64 > self.body_remaining {
+            match io.filter.poll_confirmed(io.state, &mut marker_wait, input.len(), permit.now) {
+                Poll::Ready(true) => {}
+                Poll::Ready(false) => return self.fail_unconfirmed(&input, &permit, io),
+                Poll::Pending => {
+                    self.put_back(input.into_owned(), 0, marker_wait);
+                    return Poll::Pending;
+                }
+            }
+        }
+        let ForwardDecision { mut released, body_remaining, end, block_timed_out, rewrite } =
+            io.filter.inspect_and_measure(io.state, &input, &permit);
+        self.body_remaining = body_remaining;
+        if io.filter.direction == Direction::Requests {
+            record_dedicated_send(io.filter.slot, &input[..released]);
+        }
+        let input = match rewrite {
+            Some(rewrite) => {
+                let mut bytes = input.into_owned();
+                let rest = bytes.split_off(released.min(bytes.len()));
+                bytes.extend_from_slice(rewrite.insert);
+                released = bytes.len();
+                bytes.extend_from_slice(rest.get(rewrite.remove..).unwrap_or_default());
+                Cow::Owned(bytes)
+            }
+            None => input,
+        };
+        let sent = if released == 0 { Ok(0) } else { socket::send(io.to, &input[..released]) };
+        let sent = sent.map_err(|_| io.filter.direction.end_on_write_error())?;
+        if released > 0 && !block_timed_out {
+            *io.last_released_at = permit.now;
+        }
+        self.record_sent(sent, io);
+        if sent == input.len() && end.is_none() {
+            self.buffered = None;
+            return Poll::Ready(Ok(sent));
+        }
+        let mut bytes = if sent == 0 { input.into_owned() } else { input[sent..].to_vec() };
+        let released = released - sent;
+        if end.is_some() {
+            // Data after a stop is discarded.
+            bytes.truncate(released);
+        } else if bytes.len() - released > MAX_BUFFERED_BYTES {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::HalfRequest)));
+        }
+        // Data that a hold, an earlier request or an rewrite has stopped must be inspected again, even if nothing more
+        // arrives.
+        let needs_inspection = rewrite.is_some()
+            || (permit.held && io.filter.is_blocked_by_hold(io.state, false))
+            || io.filter.is_blocked_by_replies(io.state);
+        self.set_buffered(FlowBuffer {
+            bytes,
+            released,
+            end,
+            needs_inspection,
+            held: permit.held,
+            ..FlowBuffer::default()
+        });
+        Poll::Ready(Ok(sent))
+    }
+
+    /// Replies have waited for too long: the client gets errors instead of those to writes.
+    fn fail_unconfirmed(
+        &mut self,
+        input: &[u8],
+        permit: &ForwardPermit,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        let has_messages = io.filter.may_leak_messages(io.state);
+        let (mut bytes, consumed) = io.state.replace_unconfirmed(input, permit.held);
+        let rest = input.get(consumed..).unwrap_or_default();
+        // Of what cannot be followed no reply can be told from another one.
+        if io.state.is_tunnel() || rest.len() > MAX_BUFFERED_BYTES || has_messages {
+            return Poll::Ready(Err(SessionEnd::Cut(CloseReason::Outstanding)));
+        }
+        let released = bytes.len();
+        bytes.extend_from_slice(rest);
+        self.set_buffered(FlowBuffer {
+            bytes,
+            released,
+            needs_inspection: true,
+            ..FlowBuffer::default()
+        });
+        Poll::Ready(Ok(0))
+    }
+
+    fn splice(
+        &mut self,
+        mut pipe: SplicePipe,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        match pipe.fill(io.from, self.body_remaining) {
+            Ok(0) => self.eof = true,
+            Ok(moved) => {
+                self.body_remaining = self.body_remaining.saturating_sub(moved as u64);
+                io.filter.record_spliced(io.state, moved);
+                self.set_buffered(FlowBuffer { pipe: Some(pipe), ..FlowBuffer::default() });
+                return self.write_pipe(io);
+            }
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(error) if splice::is_splice_unavailable(&error) => {
+                io.filter.worker.pipes.borrow_mut().disable(&error);
+            }
+            Err(_) => return Poll::Ready(Err(io.filter.direction.end_on_read_error())),
+        }
+        io.filter.worker.pipes.borrow_mut().release(pipe);
+        Poll::Ready(Ok(0))
+    }
+
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut DirectionIo<'_>,
+    ) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.to.poll_write_ready(cx)).map_err(|_| io.filter.direction.end_on_write_error())?;
+        if self.buffered.as_ref().is_some_and(|buffered| buffered.pipe.is_some()) {
+            return self.write_pipe(io);
+        }
+        ready!(io.filter.poll_permit(io.state, true))?;
+        let Some(buffered) = &mut self.buffered else { return Poll::Ready(Ok(0)) };
+        let rest = buffered.bytes.get(buffered.sent..buffered.released).unwrap_or_default();
+        let sent =
+            socket::send(io.to, rest).map_err(|_| io.filter.direction.end_on_write_error())?;
+        buffered.sent += sent;
+        self.record_sent(sent, io);
+        self.compact();
+        Poll::Ready(Ok(sent))
+    }
+
+    fn write_pipe(&mut self, io: &mut DirectionIo<'_>) -> Poll<Result<usize, SessionEnd>> {
+        ready!(io.filter.poll_permit(io.state, true))?;
+        let pipe = self.buffered.as_mut().and_then(|buffered| buffered.pipe.as_mut());
+        let Some(pipe) = pipe else { return Poll::Ready(Ok(0)) };
+        let sent = pipe.drain(io.to).map_err(|_| io.filter.direction.end_on_write_error())?;
+        // Nothing else is kept beside a pipe.
+        if pipe.buffered() == 0
+            && let Some(pipe) = self.buffered.take().and_then(|buffered| buffered.pipe)
+        {
+            io.filter.worker.pipes.borrow_mut().release(pipe);
+        }
+        io.filter.worker.counters().bytes_spliced.add(sent as u64);
+        self.record_sent(sent, io);
+        Poll::Ready(Ok(sent))
+    }
+
+    fn record_sent(&mut self, sent: usize, io: &DirectionIo<'_>) {
+        if sent > 0 {
+            self.progressed = true;
+            io.filter.record_sent(sent);
+        }
+    }
+
+    /// Keeps these bytes, of which `clear` are released. The others may wait for copies.
+    fn put_back(&mut self, bytes: Vec<u8>, released: usize, marker_wait: Option<MarkerWait>) {
+        if !bytes.is_empty() {
+            self.set_buffered(FlowBuffer {
+                bytes,
+                released,
+                marker_wait,
+                needs_inspection: true,
+                ..FlowBuffer::default()
+            });
+        }
+    }
+
+    /// Takes all bytes that wait here, and the number of released ones among them, which come first.
+    fn take(&mut self) -> (Vec<u8>, usize) {
+        let Some(mut buffered) = self.buffered.take() else { return Default::default() };
+        if let Some(pipe) = buffered.pipe {
+            let bytes = pipe.into_bytes();
+            let released = bytes.len();
+            return (bytes, released);
+        }
+        buffered.bytes.drain(..buffered.sent);
+        (buffered.bytes, buffered.released - buffered.sent)
+    }
+
+    /// Takes replies that wait for copies, if all that is outstanding is here.
+    fn take_unconfirmed(&mut self, state: &mut SessionState) -> Option<Vec<u8>> {
+        let buffered = self.buffered.as_ref().filter(|buffered| buffered.marker_wait.is_some())?;
+        let (head, rest) = buffered.bytes.split_at(buffered.released);
+        let (errors, consumed) = state.replace_unconfirmed(rest, false);
+        let is_complete = consumed == rest.len() && state.is_answered();
+        let out = is_complete.then(|| [head, &errors].concat());
+        self.buffered = None;
+        out
+    }
+
+    /// Whether the end of file was read, or released bytes wait here.
+    fn is_committed(&self) -> bool {
+        self.eof || self.has_released()
+    }
+
+    /// Whether released bytes wait here.
+    fn has_released(&self) -> bool {
+        self.buffered
+            .as_ref()
+            .is_some_and(|buffered| buffered.released > 0 || buffered.pipe.is_some())
+    }
+
+    /// Whether no bytes wait here.
+    fn is_empty(&self) -> bool {
+        self.buffered.is_none()
+    }
+
+    /// Whether all bytes that wait here are released.
+    fn is_all_released(&self) -> bool {
+        self.buffered.as_ref().is_none_or(|buffered| buffered.released == buffered.bytes.len())
+    }
+
+    /// Whether the session may not continue after the bytes that wait here.
+    fn ends_session(&self) -> bool {
+        let end = self.buffered.as_ref().and_then(|buffered| buffered.end);
+        end.is_some_and(|end| !matches!(end, SessionEnd::Reconnect(_)))
+    }
+
+    /// Whether data was forwarded since the last call.
+    fn take_progressed(&mut self) -> bool {
+        std::mem::take(&mut self.progressed)
+    }
+
+    fn take_buffered(&mut self) -> Vec<u8> {
+        self.buffered.take().map(|buffered| buffered.bytes).unwrap_or_default()
+    }
+
+    fn set_buffered(&mut self, buffered: FlowBuffer) {
+        self.buffered = Some(Box::new(buffered));
+    }
+
+    /// Drops the written bytes.
+    fn compact(&mut self) {
+        let Some(buffered) = &mut self.buffered else { return };
+        if buffered.sent < buffered.released {
+            return;
+        }
+        buffered.bytes.drain(..buffered.released.min(buffered.bytes.len()));
+        (buffered.sent, buffered.released) = (0, 0);
+        if buffered.bytes.is_empty() && buffered.end.is_none() {
+            self.buffered = None;
+        } else {
+            buffered.bytes.shrink_to_fit();
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -969,6 +971,6 @@ mod tests {
     /// A worker keeps one of these for every client: growth is paid ten thousand times.
     #[test]
     fn an_idle_session_is_small() {
-        assert!(size_of::<Relay>() <= 288, "{} bytes", size_of::<Relay>());
+        assert!(size_of::<DedicatedTask>() <= 288, "{} bytes", size_of::<DedicatedTask>());
     }
 }

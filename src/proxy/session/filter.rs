@@ -10,18 +10,6 @@ use crate::protocol::{ReplyDecision, Rewrite, SessionState};
 use crate::sync::MarkerWait;
 use crate::worker::{BlockedOn, Worker};
 
-/// The checks of one direction.
-#[derive(Clone, Copy)]
-pub(super) struct ForwardFilter<'a> {
-    pub(super) worker: &'a Worker,
-    /// The client's place, where it is measured.
-    pub(super) slot: &'a ClientSlot,
-    /// The generation of this session: it may forward bytes only while this is the current one.
-    pub(super) generation: u64,
-    pub(super) task_id: u32,
-    pub(super) direction: Direction,
-}
-
 /// The direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
@@ -29,6 +17,26 @@ pub enum Direction {
     Requests,
     /// From the master to the client.
     Replies,
+}
+
+impl Direction {
+    /// What it means that reading fails in this direction.
+    pub(super) fn end_on_read_error(self) -> SessionEnd {
+        if self == Direction::Requests {
+            SessionEnd::ClientGone
+        } else {
+            SessionEnd::UpstreamClosed
+        }
+    }
+
+    /// What it means that writing fails.
+    pub(super) fn end_on_write_error(self) -> SessionEnd {
+        if self == Direction::Requests {
+            SessionEnd::UpstreamClosed
+        } else {
+            SessionEnd::ClientGone
+        }
+    }
 }
 
 /// Permission to forward bytes now.
@@ -53,112 +61,36 @@ pub(super) struct ForwardDecision {
     /// These replies carry no data, so they may be sent although the lease has ended.
     pub(super) block_timed_out: bool,
     /// A change of the data behind the bytes that may be sent. The rest has to be inspected again.
-    pub(super) edit: Option<Rewrite>,
+    pub(super) rewrite: Option<Rewrite>,
 }
 
-impl Direction {
-    /// What it means that reading fails in this direction.
-    pub(super) fn end_on_read_error(self) -> SessionEnd {
-        if self == Direction::Requests {
-            SessionEnd::ClientGone
-        } else {
-            SessionEnd::UpstreamClosed
-        }
-    }
-
-    /// What it means that writing fails.
-    pub(super) fn end_on_write_error(self) -> SessionEnd {
-        if self == Direction::Requests {
-            SessionEnd::UpstreamClosed
-        } else {
-            SessionEnd::ClientGone
-        }
-    }
+/// The checks of one direction.
+#[derive(Clone, Copy)]
+pub(super) struct ForwardFilter<'a> {
+    pub(super) worker: &'a Worker,
+    /// The client's place, where it is measured.
+    pub(super) slot: &'a ClientSlot,
+    /// The generation of this session: it may forward bytes only while this is the current one.
+    generation: u64,
+    task_id: u32,
+    pub(super) direction: Direction,
 }
 
 impl<'a> ForwardFilter<'a> {
     /// The checks of one direction of this session.
-    pub(super) fn new(
-        slot: &'a ClientSlot,
-        generation: u64,
-        direction: Direction,
-    ) -> ForwardFilter<'a> {
+    pub(super) fn new(slot: &'a ClientSlot, generation: u64, direction: Direction) -> ForwardFilter<'a> {
         ForwardFilter {
             worker: slot.worker(),
             slot,
             generation,
-            task_id: slot.task_id(),
+            task_id: slot.task_id.get(),
             direction,
         }
     }
 
-    /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
-    /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has
-    /// already released these bytes.
-    pub(super) fn poll_permit(
-        &self,
-        state: &SessionState,
-        already_released: bool,
-    ) -> Poll<Result<ForwardPermit, SessionEnd>> {
-        let shared = self.worker.shared();
-        let stamp = shared.routes.stamp();
-        if stamp.generation() != self.generation {
-            return Poll::Ready(Err(SessionEnd::Reconnect(ReconnectReason::MasterChanged)));
-        }
-        let held = stamp.is_held();
-        if held && self.is_blocked_by_hold(state, already_released) {
-            return Poll::Pending;
-        }
-        if !already_released && self.is_blocked_by_replies(state) {
-            return Poll::Pending;
-        }
-        match shared.gate.now_if_open().or_else(|| self.worker.block_on_gate(self.task_id)) {
-            Some(now) => {
-                Poll::Ready(Ok(ForwardPermit { now, held, sync_replicas: stamp.syncs_replicas() }))
-            }
-            None => Poll::Pending,
-        }
-    }
-
-    /// Whether replies that have just come, or wait already, may go out: the copies that `--sync-replicas`
-    /// asks for have the data that they report. If not, the relay is woken when they have, and now and then before.
-    /// `false`: they have waited for too long. `now`: the time, after they came.
-    pub(super) fn poll_confirmed(
-        &self,
-        state: &SessionState,
-        marker_wait: &mut Option<MarkerWait>,
-        bytes: usize,
-        now: Time,
-    ) -> Poll<bool> {
-        let shared = self.worker.shared();
-        let must_wait =
-            self.direction == Direction::Replies && shared.routes.stamp().syncs_replicas();
-        if !must_wait || !state.needs_confirmation(shared.settings.sync_reads) {
-            return Poll::Ready(true);
-        }
-        let marker_wait =
-            marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, bytes));
-        if self.worker.check_marker(self.task_id, marker_wait.marker) {
-            // Otherwise those of a later master may have confirmed it.
-            if shared.routes.stamp().generation() == self.generation {
-                return Poll::Ready(true);
-            }
-            self.worker.schedule_recheck(self.task_id);
-        } else if now.since(marker_wait.since) >= shared.settings.hold_timeout {
-            return Poll::Ready(false);
-        }
-        Poll::Pending
-    }
-
-    /// Whether there may be messages among unconfirmed data. With `--sync-reads` the client must not get them, and no
-    /// error can take their place.
-    pub(super) fn may_leak_messages(&self, state: &SessionState) -> bool {
-        self.worker.shared().settings.sync_reads && state.receives_messages()
-    }
-
     /// Ready unless clients are held, or another relay already waits for the gate.
     pub(super) fn poll_may_read(&self, state: &SessionState) -> Poll<()> {
-        let stamp = self.worker.shared().routes.stamp();
+        let stamp = self.worker.shared.routes.stamp();
         if stamp.is_held() && self.is_blocked_by_hold(state, false) {
             return Poll::Pending;
         }
@@ -185,6 +117,34 @@ impl<'a> ForwardFilter<'a> {
         Poll::Ready(())
     }
 
+    /// Ready if bytes may be forwarded now. Otherwise pending until the hold ends, the gate
+    /// opens, or earlier replies have come. Fails if the route has changed. `let_go`: the session state has
+    /// already released these bytes.
+    pub(super) fn poll_permit(
+        &self,
+        state: &SessionState,
+        already_released: bool,
+    ) -> Poll<Result<ForwardPermit, SessionEnd>> {
+        let shared = &*self.worker.shared;
+        let stamp = shared.routes.stamp();
+        if stamp.generation() != self.generation {
+            return Poll::Ready(Err(SessionEnd::Reconnect(ReconnectReason::MasterChanged)));
+        }
+        let held = stamp.is_held();
+        if held && self.is_blocked_by_hold(state, already_released) {
+            return Poll::Pending;
+        }
+        if !already_released && self.is_blocked_by_replies(state) {
+            return Poll::Pending;
+        }
+        match shared.gate.now_if_open().or_else(|| self.worker.block_on_gate(self.task_id)) {
+            Some(now) => {
+                Poll::Ready(Ok(ForwardPermit { now, held, sync_replicas: stamp.syncs_replicas() }))
+            }
+            None => Poll::Pending,
+        }
+    }
+
     /// A hold stops new requests, but not the rest of a request that was partly forwarded, which
     /// would leave half a request at the master. In a session that cannot be parsed there are no
     /// known boundaries, so it stops at any byte.
@@ -203,8 +163,89 @@ impl<'a> ForwardFilter<'a> {
         self.direction == Direction::Requests && state.is_request_deferred()
     }
 
+    /// Whether replies that were held back may be sent, because the hold is over. Otherwise the
+    /// task is woken when it is.
+    pub(super) fn is_hold_over(&self) -> bool {
+        if self.direction == Direction::Requests {
+            return false;
+        }
+        let held = self.worker.shared.routes.stamp().is_held();
+        if held {
+            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
+        }
+        !held
+    }
+
+    /// Whether replies that have just come, or wait already, may go out: the copies that `--sync-replicas`
+    /// asks for have the data that they report. If not, the relay is woken when they have, and now and then before.
+    /// `false`: they have waited for too long. `now`: the time, after they came.
+    pub(super) fn poll_confirmed(
+        &self,
+        state: &SessionState,
+        marker_wait: &mut Option<MarkerWait>,
+        bytes: usize,
+        now: Time,
+    ) -> Poll<bool> {
+        let shared = &*self.worker.shared;
+        let must_wait =
+            self.direction == Direction::Replies && shared.routes.stamp().syncs_replicas();
+        if !must_wait || !state.needs_confirmation(shared.settings.sync_reads) {
+            return Poll::Ready(true);
+        }
+        let marker_wait =
+            marker_wait.get_or_insert_with(|| self.worker.new_marker_wait(now, bytes));
+        if self.worker.check_marker(self.task_id, marker_wait.marker) {
+            // Otherwise those of a later master may have confirmed it.
+            if shared.routes.stamp().generation() == self.generation {
+                return Poll::Ready(true);
+            }
+            self.worker.schedule_recheck(self.task_id);
+        } else if now.since(marker_wait.since) >= shared.settings.hold_timeout {
+            return Poll::Ready(false);
+        }
+        Poll::Pending
+    }
+
+    /// Whether there may be messages among unconfirmed data. With `--sync-reads` the client must not get them, and no
+    /// error can take their place.
+    pub(super) fn may_leak_messages(&self, state: &SessionState) -> bool {
+        self.worker.shared.settings.sync_reads && state.receives_messages()
+    }
+
+    /// Lets the session state inspect bytes that may be forwarded, and measures the session.
+    pub(super) fn inspect_and_measure(
+        &self,
+        state: &mut SessionState,
+        input: &[u8],
+        permit: &ForwardPermit,
+    ) -> ForwardDecision {
+        let (stats, requests) = (&self.slot.stats, &self.worker.counters().requests);
+        stats.record_activity(permit.now);
+        let is_reply = self.direction == Direction::Replies;
+        let (outstanding, answered) = (state.outstanding(), state.answered());
+        let is_sampled =
+            !is_reply && self.worker.latency_sampler.should_sample() && outstanding == 0;
+        if is_reply && let Some(latency) = stats.request_timer.take_elapsed(permit.now) {
+            requests.record_latency(latency);
+        }
+        let decision = self.inspect(state, input, permit);
+        if is_reply {
+            requests.answered.add(state.answered().saturating_sub(answered));
+        } else if is_sampled && state.has_only_plain_outstanding() {
+            stats.request_timer.start(permit.now);
+        }
+        if self.worker.shared.users.is_enabled() && !self.check_user_limit(state) {
+            let outstanding = if is_reply { outstanding } else { state.outstanding() };
+            return ForwardDecision {
+                end: Some(SessionEnd::OverUserLimit(outstanding)),
+                ..ForwardDecision::default()
+            };
+        }
+        decision
+    }
+
     /// Lets the session state inspect bytes that may be forwarded.
-    pub(super) fn inspect(
+    fn inspect(
         &self,
         state: &mut SessionState,
         input: &[u8],
@@ -225,7 +266,7 @@ impl<'a> ForwardFilter<'a> {
                     sent_before.filter(|_| decision.released > 0)
                 {
                     let sent = input.get(..decision.released).unwrap_or_default();
-                    let sync_reads = self.worker.shared().settings.sync_reads;
+                    let sync_reads = self.worker.shared.settings.sync_reads;
                     state.record_sync_requests(sent_before, mid_request, sent, sync_reads);
                 }
                 if let Some(from) = decision.first_script_at {
@@ -235,25 +276,24 @@ impl<'a> ForwardFilter<'a> {
                     );
                 }
                 if decision.released > 0 || decision.rewrite.is_some() {
-                    let may_move = self.worker.shared().settings.move_sessions;
+                    let may_move = self.worker.shared.settings.move_sessions;
                     let sent =
                         input.get(..decision.released).filter(|_| decision.retryable && may_move);
                     state.set_retry_span(
                         sent.and_then(|sent| self.worker.retry_buffer.borrow_mut().push(sent)),
                     );
                 }
-                let has_legacy_node =
-                    || self.worker.shared().has_legacy_node.load(Ordering::Relaxed);
-                let edit = match decision.rewrite {
-                    Some(edit) if has_legacy_node() => Some(state.refuse_notifications(edit)),
-                    edit => edit,
+                let has_legacy_node = || self.worker.shared.has_legacy_node.load(Ordering::Relaxed);
+                let rewrite = match decision.rewrite {
+                    Some(rewrite) if has_legacy_node() => Some(state.refuse_notifications(rewrite)),
+                    rewrite => rewrite,
                 };
                 ForwardDecision {
                     released: decision.released,
                     body_remaining: decision.body_remaining,
                     end: decision.cut.map(SessionEnd::Cut),
                     block_timed_out: false,
-                    edit,
+                    rewrite,
                 }
             }
             Direction::Replies => {
@@ -266,43 +306,41 @@ impl<'a> ForwardFilter<'a> {
                     body_remaining: decision.body_remaining,
                     end,
                     block_timed_out: decision.block_timed_out,
-                    edit: decision.rewrite,
+                    rewrite: decision.rewrite,
                 }
             }
         }
     }
 
-    /// Whether replies that were held back may be sent, because the hold is over. Otherwise the
-    /// task is woken when it is.
-    pub(super) fn is_hold_over(&self) -> bool {
-        if self.direction == Direction::Requests {
-            return false;
-        }
-        let held = self.worker.shared().routes.stamp().is_held();
-        if held {
-            self.worker.tasks.borrow_mut().block_on(self.task_id, BlockedOn::Hold);
-        }
-        !held
+    /// Whether the user of this session may have this client. The user is known after a login, or when a request
+    /// is sent without one.
+    fn check_user_limit(&self, state: &SessionState) -> bool {
+        let Some(user) = state.user_for_limit() else { return true };
+        let user_permit = &self.slot.user_permit;
+        let current = user_permit.take().filter(|user_permit| user_permit.is_for_user(user));
+        let next = current.or_else(|| self.worker.shared.users.try_acquire(user));
+        let is_allowed = next.is_some();
+        user_permit.set(next);
+        is_allowed
     }
 
     /// Informs the session state about forwarded bytes that were not parsed.
     pub(super) fn record_spliced(&self, state: &mut SessionState, bytes: usize) {
-        self.slot.stats().record_activity(self.worker.now());
+        self.slot.stats.record_activity(self.worker.now());
         match self.direction {
             Direction::Requests => state.skip_request_body(bytes as u64),
             Direction::Replies => state.skip_reply_body(bytes as u64),
         }
     }
 
-    /// Counts forwarded bytes.
     pub(super) fn record_sent(&self, bytes: usize) {
-        self.slot.stats().record_bytes(self.direction, bytes as u64);
-        let counters = self.worker.counters();
-        let counter = match self.direction {
-            Direction::Requests => &counters.bytes_up,
-            Direction::Replies => &counters.bytes_down,
+        let (stats, counters) = (&self.slot.stats, self.worker.counters());
+        let (of_client, of_worker) = match self.direction {
+            Direction::Requests => (&stats.bytes_up, &counters.bytes_up),
+            Direction::Replies => (&stats.bytes_down, &counters.bytes_down),
         };
-        counter.add(bytes as u64);
+        of_client.add(bytes as u64);
+        of_worker.add(bytes as u64);
     }
 }
 
@@ -328,50 +366,4 @@ pub(super) fn inspect_master_replies(
     }
     let rest = state.inspect_replies(input.get(decision.released..).unwrap_or_default(), held);
     ReplyDecision { released: decision.released + rest.released, ..rest }
-}
-
-impl ForwardFilter<'_> {
-    /// Lets the session state inspect bytes that may be forwarded, and measures the session.
-    pub(crate) fn inspect_and_measure(
-        &self,
-        state: &mut SessionState,
-        input: &[u8],
-        permit: &ForwardPermit,
-    ) -> ForwardDecision {
-        let (stats, requests) = (self.slot.stats(), &self.worker.counters().requests);
-        stats.record_activity(permit.now);
-        let is_reply = self.direction == Direction::Replies;
-        let (outstanding, answered) = (state.outstanding(), state.answered());
-        let is_sampled =
-            !is_reply && self.worker.latency_sampler.should_sample() && outstanding == 0;
-        if is_reply && let Some(latency) = stats.request_timer.take_elapsed(permit.now) {
-            requests.record_latency(latency);
-        }
-        let decision = self.inspect(state, input, permit);
-        if is_reply {
-            requests.answered.add(state.answered().saturating_sub(answered));
-        } else if is_sampled && state.has_only_plain_outstanding() {
-            stats.request_timer.start(permit.now);
-        }
-        if self.worker.shared().users.is_enabled() && !self.check_user_limit(state) {
-            let outstanding = if is_reply { outstanding } else { state.outstanding() };
-            return ForwardDecision {
-                end: Some(SessionEnd::OverUserLimit(outstanding)),
-                ..ForwardDecision::default()
-            };
-        }
-        decision
-    }
-
-    /// Whether the user of this session may have this client. The user is known after a login, or when a request
-    /// is sent without one.
-    fn check_user_limit(&self, state: &SessionState) -> bool {
-        let Some(user) = state.user_for_limit() else { return true };
-        let user_permit = &self.slot.stats().user_permit;
-        let current = user_permit.take().filter(|user_permit| user_permit.is_for_user(user));
-        let next = current.or_else(|| self.worker.shared().users.try_acquire(user));
-        let is_allowed = next.is_some();
-        user_permit.set(next);
-        is_allowed
-    }
 }

@@ -22,18 +22,19 @@ use std::time::Duration;
 use hive_election::{Route, Time};
 use tokio::io::ReadBuf;
 use tokio::sync::watch;
+use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::filter::{Direction, ForwardFilter, ForwardPermit, inspect_master_replies};
 use super::{
     CLIENT_GONE, ClientHold, ClientSlot, ConnectFailure, NoMasterReason, ReconnectReason, Session,
-    SessionEnd, WaitingSession, connect_or_hold, notify_hold_ended,
+    SessionEnd, WaitingSession, connect_or_hold, list_while_waiting, notify_hold_ended,
 };
 use crate::protocol::{CloseReason, MasterChangeKind, RetryAction};
 use crate::socket;
 use crate::sync::MarkerWait;
-use crate::upstream::{Upstream, UpstreamError, UpstreamMaster};
-use crate::worker::{RouteSnapshot, Worker, list_while_waiting};
+use crate::upstream::{Upstream, UpstreamError};
+use crate::worker::{RouteSnapshot, Worker};
 
 /// How long the route may take to change after a master closed an idle connection and still
 /// answers. Then it has not crashed (CLIENT KILL, `timeout`, too many clients), and the client is
@@ -98,10 +99,7 @@ pub(super) fn poll_master_change(
 }
 
 /// Lets the session continue on another connection, unless data is in transit on this one.
-pub(super) fn reconnect_or_cut(
-    attached: &impl AttachedSession,
-    reason: ReconnectReason,
-) -> SessionEnd {
+pub(super) fn reconnect_or_cut(attached: &impl AttachedSession, reason: ReconnectReason) -> SessionEnd {
     attached.move_blocker().map_or(SessionEnd::Reconnect(reason), SessionEnd::Cut)
 }
 
@@ -115,7 +113,7 @@ fn poll_deliver_last_replies(
     ready!(attached.poll_stop_forwarding())?;
     ready!(poll_unconfirmed_replies(attached))?;
     let worker = attached.session().worker().clone();
-    let routes = &worker.shared().routes;
+    let routes = &worker.shared.routes;
     if !routes.is_lossless_since(attached.generation()) {
         return Poll::Ready(Ok(()));
     }
@@ -152,7 +150,7 @@ fn poll_unconfirmed_replies(attached: &mut impl AttachedSession) -> Poll<Result<
     }
     // The next master may lack the unconfirmed writes, so the rules of a failover apply.
     let session = attached.session();
-    let shared = session.worker().shared();
+    let shared = &*session.worker().shared;
     let may_move = shared.settings.move_sessions
         && shared.routes.check_move(generation, session.last_reply_at).is_ok()
         && session.state.check_move(MasterChangeKind::Failover).is_ok();
@@ -174,9 +172,9 @@ fn poll_confirmed_by_successor(
     since: Time,
 ) -> Poll<bool> {
     let worker = slot.worker();
-    let shared = worker.shared();
+    let shared = &*worker.shared;
     let confirmed =
-        !shared.routes.stamp().syncs_replicas() || worker.check_marker(slot.task_id(), marker);
+        !shared.routes.stamp().syncs_replicas() || worker.check_marker(slot.task_id.get(), marker);
     // The route is read after the marker. Otherwise a still later master, which lacks the data,
     // could have confirmed the marker in between.
     let has_data = shared.routes.has_data_before(generation, since);
@@ -184,7 +182,7 @@ fn poll_confirmed_by_successor(
     match has_data {
         Some(true) if confirmed => Poll::Ready(true),
         Some(true) | None if !timed_out => {
-            worker.schedule_recheck(slot.task_id());
+            worker.schedule_recheck(slot.task_id.get());
             Poll::Pending
         }
         _ => Poll::Ready(false),
@@ -225,12 +223,12 @@ fn leave_master(attached: &mut impl AttachedSession) -> SessionEnd {
 /// the old master is already closed.
 pub(super) fn move_session(waiting: WaitingSession) {
     let mut moving = MovingSession::new(waiting);
-    if moving.closed_by.is_some() && !moving.may_move() {
+    if moving.closed_by.is_some() && !moving.worker().shared.settings.move_sessions {
         return;
     }
     match moving.check_move() {
         Ok(()) => {
-            tokio::task::spawn_local(Box::new(moving).run());
+            spawn_local(Box::new(moving).run());
         }
         Err(reason) => moving.waiting.session.close(SessionEnd::Cut(reason)),
     }
@@ -275,18 +273,14 @@ impl MovingSession {
         self.waiting.session.worker()
     }
 
-    fn may_move(&self) -> bool {
-        self.worker().shared().settings.move_sessions
-    }
-
     /// Follows the route to its newest generation, if every change allows this session to continue.
     fn check_move(&mut self) -> Result<(), CloseReason> {
-        let routes = &self.waiting.session.worker().shared().routes;
+        let routes = &self.waiting.session.worker().shared.routes;
         self.moved |= routes.stamp().generation() != self.waiting.generation;
         if !self.moved {
             return Ok(());
         }
-        if !self.may_move() {
+        if !self.worker().shared.settings.move_sessions {
             return Err(CloseReason::Off);
         }
         let decision =
@@ -299,7 +293,7 @@ impl MovingSession {
         // If a script is unknown here, either the next master has it or no node does. Check at
         // once, so that the session is closed now and not when it needs the script.
         self.needs_upstream |=
-            !self.worker().shared().scripts.contains_all(self.waiting.session.state.scripts());
+            !self.worker().shared.scripts.contains_all(self.waiting.session.state.scripts());
         Ok(())
     }
 
@@ -377,11 +371,12 @@ impl MovingSession {
             return self.wait_for_change(route_rx).await;
         }
         let Some(since) = self.alive_since else {
-            let (worker, generation) = (self.worker().clone(), self.waiting.generation);
+            let (upstream, generation) =
+                (self.waiting.session.slot.intake.upstream.clone(), self.waiting.generation);
             let alive = tokio::select! {
                 biased;
                 failure = self.wait_for_change(route_rx) => return failure,
-                alive = UpstreamMaster::new(&worker, generation).is_alive(master) => alive,
+                alive = upstream.master(generation).is_alive(master) => alive,
             };
             self.alive_since = alive.then(Instant::now);
             return ConnectFailure::Retry;
@@ -412,7 +407,7 @@ impl MovingSession {
         // for it.
         let mut first_peek = Some(socket::peek_now(&self.waiting.session.client));
         let has_data = poll_fn(|cx| match first_peek.take() {
-            Some(Ok(has_data)) => Poll::Ready(has_data > 0),
+            Some(Ok(peeked)) => Poll::Ready(peeked > 0),
             Some(Err(error)) if !socket::is_retryable(&error) => Poll::Ready(false),
             _ => {
                 let peeked = self.waiting.session.client.poll_peek(cx, &mut ReadBuf::new(&mut [0]));
@@ -442,8 +437,8 @@ impl MovingSession {
             return Err(ConnectFailure::Retry);
         }
         let (worker, session) = (self.worker().clone(), &self.waiting.session);
-        let timeout = self.hold.prepare_timeout(worker.shared().settings.hold_timeout);
-        let master = UpstreamMaster::new(&worker, generation);
+        let timeout = self.hold.prepare_timeout(worker.shared.settings.hold_timeout);
+        let master = session.slot.intake.upstream.master(generation);
         let prepare = master.prepare(upstream, &session.state, self.moved, timeout);
         let prepared = self.hold.unless_disconnected(session, pin!(prepare)).await?;
         let upstream = match prepared {
@@ -464,7 +459,7 @@ impl MovingSession {
         }
         let Upstream::Dedicated(stream) = &upstream else { return Ok((upstream, Vec::new())) };
         // There must be no await between the check of the master and this point.
-        let retry = match self.waiting.session.state.take_retry(worker.now_millis()) {
+        let retry = match self.waiting.session.state.take_retry(worker.now().0 / 1_000) {
             // A hold does not stop what is sent at once.
             Some(RetryAction::Resend(mut request)) => {
                 let sent = socket::send(stream, &request)

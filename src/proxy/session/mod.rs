@@ -8,103 +8,317 @@ mod dedicated;
 mod filter;
 mod master_change;
 mod pooled;
+
 use std::cell::Cell;
+use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use dedicated::Relay;
-pub(crate) use filter::Direction;
+use dedicated::DedicatedTask;
 use hive_election::{RedisAddr, Route, Time};
-pub(crate) use pooled::PooledClient;
-use pooled::PooledTask;
+use pooled::{PooledSessionCell, PooledTask};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
+use crate::clients::{ClientInfo, ClientState, DedicatedReason, truncate_lossy};
+use crate::limits::UserPermit;
 use crate::metrics::ClientStats;
 use crate::protocol::{CloseReason, SessionState};
-use crate::upstream::{DedicatedReason, Upstream, UpstreamMaster, report_scripts};
-use crate::worker::{RouteSnapshot, TaskFlag, Worker, list_while_waiting};
-use crate::{server, socket};
+use crate::socket;
+use crate::upstream::{ConnectionPool, PoolHandle, Upstream, UpstreamState};
+use crate::worker::{RouteSnapshot, TaskFlag, Worker};
+
+/// The slot of a session that has no master.
+const NO_TASK_ID: u32 = u32::MAX;
+/// Minimum time for a master to prepare the connection of a client that has already waited.
+const MIN_PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client that received an error may take to close. Until then its data is read and
+/// discarded: closing a socket with unread data causes a reset, which may arrive before the error.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum length of the reason in an error to a client, in characters.
+const MAX_REASON_CHARS: usize = 200;
+/// Maximum number of errors for one client.
+const MAX_ERROR_REPLIES: u64 = 32;
+/// The error for a client whose user has too many clients.
+const USER_LIMIT_ERROR: &str =
+    "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)\r\n";
+/// The reason for [`SessionEnd::MasterBusy`].
+const MASTER_BUSY_REASON: &str =
+    "the master takes no new connection: too many clients, or a long script (redis-hive)";
+/// The number of the notification and the list of shards, which libraries only write to their logs.
+const NOTIFICATION_ID: u64 = 1;
+const NOTIFICATION_SHARDS: &str = "$5\r\n[\"0\"]\r\n";
+
+/// What the sessions of a worker need to run. A worker has two intakes: one for clients that
+/// connected to this proxy, and one for redirected readers.
+pub(crate) struct ClientIntake {
+    pub(crate) worker: Rc<Worker>,
+    pub(crate) upstream: Rc<UpstreamState>,
+    pub(crate) pool: Rc<ConnectionPool<PooledSessionCell>>,
+    /// The clients came through the read endpoint, which had no local copy for them.
+    pub(crate) redirected: bool,
+}
+
+impl ClientIntake {
+    /// Serves a client for which a slot was reserved (`ProxyShared::try_reserve_slot`).
+    pub(crate) fn start_session(self: &Rc<ClientIntake>, client: io::Result<TcpStream>) {
+        // The slot is created even for a broken socket, because its drop undoes the reservation.
+        let slot = Box::new(ClientSlot {
+            intake: self.clone(),
+            stats: ClientStats::new(self.worker.now()),
+            task_id: Cell::new(NO_TASK_ID),
+            busy: Cell::new(false),
+            hold_notified: Cell::new(false),
+            user_permit: Cell::new(None),
+            dedicated: Cell::new(None),
+            poolable_sends: Cell::new(0),
+        });
+        if let Ok(client) = client {
+            let state = SessionState::default();
+            spawn_local(serve_client(Session { client, slot, state, last_reply_at: Time(0) }));
+        }
+    }
+}
+
+/// Serves a new client: until it has a connection to the master, or is closed.
+async fn serve_client(session: Session) {
+    let mut route_rx = session.worker().watch_route();
+    let mut hold = ClientHold::default();
+    loop {
+        match connect_or_hold(&session, &mut route_rx, &mut hold).await {
+            Ok((upstream, generation)) => {
+                let waiting = WaitingSession {
+                    session,
+                    generation,
+                    unsent_requests: Vec::new(),
+                    unsent_replies: Box::default(),
+                    reason: ReconnectReason::New,
+                };
+                return waiting.start(upstream, Vec::new(), hold.was_held());
+            }
+            Err(ConnectFailure::Retry) => {}
+            Err(ConnectFailure::Redirect) => {
+                return session.slot.redirect_to_fallback(session.client);
+            }
+            Err(ConnectFailure::Refused(reason)) => return session.refuse(&reason),
+            Err(ConnectFailure::Ended(end)) => return session.close(end),
+        }
+    }
+}
+
+/// Reads the route once. Returns a connection to the master and its generation, or waits for a change.
+async fn connect_or_hold(
+    session: &Session,
+    route_rx: &mut watch::Receiver<RouteSnapshot>,
+    hold: &mut ClientHold,
+) -> Result<(Upstream, u64), ConnectFailure> {
+    let worker = session.worker();
+    let snapshot = route_rx.borrow_and_update().clone();
+    let current = &*snapshot.active;
+    let no_master = match &current.route {
+        Route::Refuse { reason } if worker.shared.fallback.is_none() => {
+            return Err(ConnectFailure::Refused(reason.clone()));
+        }
+        Route::Forward { .. } if !worker.check_gate() => NoMasterReason::GateClosed,
+        Route::Forward { master: addr, .. } if snapshot.probe_id == 0 => {
+            let connected = pin!(async {
+                if session.slot.uses_pool() {
+                    return Some(Upstream::Shared(PoolHandle::new(None)));
+                }
+                let master = session.slot.intake.upstream.master(current.generation);
+                master.connect(*addr).await.map(Upstream::Dedicated)
+            });
+            let upstream =
+                hold.unless_disconnected(session, connected).await?.ok_or(ConnectFailure::Retry)?;
+            return Ok((upstream, current.generation));
+        }
+        Route::Forward { master, .. } => NoMasterReason::Unreachable(*master),
+        Route::Held { master, .. } => NoMasterReason::Switchover(*master, current.since),
+        Route::Hold | Route::Refuse { .. } => NoMasterReason::Unknown(current.since),
+    };
+    if worker.shared.fallback.is_some() {
+        return Err(ConnectFailure::Redirect);
+    }
+    if worker.is_draining() && !hold.expects_reply {
+        return Err(ConnectFailure::Ended(SessionEnd::Drained));
+    }
+    Err(hold.wait_for_change(session, route_rx, no_master).await)
+}
+
+/// Why a client without a master did not get one.
+enum ConnectFailure {
+    /// The route or the state of the master has changed: check again.
+    Retry,
+    /// This proxy has no route, but another proxy accepts the client.
+    Redirect,
+    /// The client gets an error with this reason.
+    Refused(String),
+    /// The session ends.
+    Ended(SessionEnd),
+}
+
+/// The client has closed or reset the connection.
+const CLIENT_GONE: ConnectFailure = ConnectFailure::Ended(SessionEnd::ClientGone);
 
 /// The session of a client, with or without a master.
-pub(crate) struct Session {
+struct Session {
     /// The connection of the client.
-    pub(crate) client: TcpStream,
+    client: TcpStream,
     /// The client's place at the worker.
-    pub(crate) slot: ClientSlot,
+    slot: Box<ClientSlot>,
     /// The session state.
-    pub(crate) state: SessionState,
+    state: SessionState,
     /// When the last reply was released, since [`crate::ProxySettings::origin`]; 0 if there was
     /// none.
-    pub(crate) last_reply_at: Time,
+    last_reply_at: Time,
 }
 
 impl Session {
-    /// The session of a client that has sent nothing yet.
-    pub(crate) fn new(client: TcpStream, slot: ClientSlot) -> Session {
-        Session { client, slot, state: SessionState::default(), last_reply_at: Time(0) }
-    }
-
-    pub(crate) fn worker(&self) -> &Rc<Worker> {
+    fn worker(&self) -> &Rc<Worker> {
         self.slot.worker()
     }
 
     /// Reports to the worker after a turn with a master: whether replies are outstanding, which scripts are used, and what a
     /// list of clients shows. `upstream`: its own connection.
-    pub(crate) fn report_to_worker(&mut self, upstream: Option<&TcpStream>) {
+    fn report_to_worker(&mut self, upstream: Option<&TcpStream>) {
         self.slot.set_busy(!self.state.is_idle());
-        let (worker, task_id) = (self.slot.worker(), self.slot.task_id());
-        if worker.is_listing() {
-            worker.list_session(self, upstream);
+
+        if self.worker().listing.is_collecting() {
+            self.add_to_listing(upstream);
         }
         let has_new = self.state.take_has_new_scripts();
         if has_new || !self.state.scripts().is_empty() {
-            report_scripts(worker, task_id, &self.state, has_new);
+            self.slot.intake.upstream.report_scripts(self.slot.task_id.get(), &self.state, has_new);
         }
     }
+
+    /// Closes the client.
+    fn close(self, end: SessionEnd) {
+        match end {
+            SessionEnd::Complete
+            | SessionEnd::ClientGone
+            | SessionEnd::UpstreamClosed
+            | SessionEnd::Reconnect(_) => {}
+            SessionEnd::Drained => self.close_with_errors(String::new()),
+            SessionEnd::MasterBusy => self.refuse(MASTER_BUSY_REASON),
+            // One error for each reply: some libraries send several requests at once, and report only the end of the
+            // connection if a reply is missing.
+            SessionEnd::OverUserLimit(outstanding) => {
+                self.worker().counters().over_user_limit.add(1);
+                self.close_with_errors(
+                    USER_LIMIT_ERROR.repeat(outstanding.clamp(1, MAX_ERROR_REPLIES) as usize),
+                );
+            }
+            SessionEnd::Cut(reason) => {
+                tracing::debug!(why = ?reason, "a session is cut");
+                self.worker().counters().cut[reason as usize].add(1);
+                socket::reset_on_close(&self.client);
+            }
+        }
+    }
+
+    /// Refuses the client, because there is no master for it.
+    fn refuse(self, reason: &str) {
+        self.worker().counters().refused.add(1);
+        // An error to a client must be one line.
+        let sanitize = |c: char| if c.is_control() { ' ' } else { c };
+        let reason: String = reason.chars().take(MAX_REASON_CHARS).map(sanitize).collect();
+        self.close_with_errors(format!("-MASTERDOWN {reason}\r\n"));
+    }
+
+    fn close_with_errors(self, errors: String) {
+        let Session { client, slot, .. } = self;
+        spawn_local(async move { send_errors_and_close(&client, slot.worker(), &errors).await });
+    }
+
+    /// Adds the client to the list that is being collected. `upstream` is its dedicated connection.
+    #[cold]
+    fn add_to_listing(&self, upstream: Option<&TcpStream>) {
+        let (worker, task_id) = (self.worker(), self.slot.task_id.get());
+        let is_held = worker.tasks.borrow().is_held(task_id);
+        worker.listing.add(task_id, || {
+            let state = if is_held { ClientState::Held } else { self.state.client_state() };
+            self.client_info(state, upstream.and_then(|upstream| upstream.local_addr().ok()))
+        });
+    }
+
+    /// Describes the client for a list. `None` if the client has disconnected.
+    fn client_info(&self, state: ClientState, upstream: Option<SocketAddr>) -> Option<ClientInfo> {
+        let addr = self.client.peer_addr().ok()?;
+        let (identity, stats) = (self.state.identity(), &self.slot.stats);
+        let [age, idle] = stats.age_and_idle(self.worker().now());
+        Some(ClientInfo {
+            addr: SocketAddr::new(addr.ip().to_canonical(), addr.port()),
+            via_read_port: self.slot.intake.redirected || self.worker().shared.fallback.is_some(),
+            user: truncate_lossy(identity.user),
+            name: truncate_lossy(identity.name),
+            library: truncate_lossy(identity.library),
+            version: truncate_lossy(identity.version),
+            db: identity.db,
+            state,
+            age,
+            idle,
+            bytes_up: stats.bytes_up.get(),
+            bytes_down: stats.bytes_down.get(),
+            dedicated: self.slot.dedicated.get(),
+            upstream,
+        })
+    }
+}
+
+/// How a session ends, or leaves its connection to the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SessionEnd {
+    /// The master closed and all data is delivered, or the client closed and has all its replies.
+    Complete,
+    /// The client is gone, or a half-closed session made no progress.
+    ClientGone,
+    /// The connection of the master broke, or the master disconnected this client.
+    UpstreamClosed,
+    /// This node stops, or a redirected reader is disconnected, and the client has all its replies.
+    Drained,
+    /// The master has served no new connection for `--hold-timeout`.
+    MasterBusy,
+    /// The user of the client has too many clients. The client waits for this many replies.
+    OverUserLimit(u64),
+    /// The session may not continue.
+    Cut(CloseReason),
+    /// The session may continue with another master, or on another connection.
+    Reconnect(ReconnectReason),
 }
 
 /// A session without a master: what remains when a relay loses its master.
 ///
 /// No data is in transit: released requests were sent, and all replies of the master are here or at the client.
-pub(crate) struct WaitingSession {
-    pub(crate) session: Session,
+struct WaitingSession {
+    session: Session,
     /// The generation of its last master.
-    pub(crate) generation: u64,
+    generation: u64,
     /// Data from the client that the session state has not released.
-    pub(crate) unsent_requests: Vec<u8>,
+    unsent_requests: Vec<u8>,
     /// Replies that the session state has released and the client has not taken.
-    pub(crate) unsent_replies: Box<[u8]>,
+    unsent_replies: Box<[u8]>,
     /// Why it has no master.
-    pub(crate) reason: ReconnectReason,
+    reason: ReconnectReason,
 }
 
 impl WaitingSession {
-    /// A new client, before it uses the master of this generation.
-    pub(crate) fn new(session: Session, generation: u64) -> WaitingSession {
-        let (unsent_requests, unsent_replies) = Default::default();
-        WaitingSession {
-            session,
-            generation,
-            unsent_requests,
-            unsent_replies,
-            reason: ReconnectReason::New,
-        }
-    }
-
     /// Runs the session on this connection, in a new task. `again`: requests that the session state already includes,
     /// which are sent first. `unread`: the client may have sent data for which the runtime will not report readiness again.
-    pub(crate) fn start(self, upstream: Upstream, retry: Vec<u8>, force_read: bool) {
+    fn start(self, upstream: Upstream, retry: Vec<u8>, force_read: bool) {
         match upstream {
             Upstream::Dedicated(stream) => {
-                drop(spawn_local(Relay::new(self, stream, retry, force_read)))
+                drop(spawn_local(DedicatedTask::new(self, stream, retry, force_read)))
             }
             Upstream::Shared(pool_handle) => {
                 drop(spawn_local(PooledTask::new(self, pool_handle, force_read)))
@@ -115,7 +329,7 @@ impl WaitingSession {
 
 /// Why a session has no master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReconnectReason {
+enum ReconnectReason {
     /// It has not had one yet.
     New,
     /// The route has changed.
@@ -134,100 +348,57 @@ pub(crate) enum ReconnectReason {
 
 impl ReconnectReason {
     /// Whether the master is not the reason.
-    pub(crate) fn is_same_master(self) -> bool {
+    fn is_same_master(self) -> bool {
         matches!(self, ReconnectReason::SwitchUpstream(_) | ReconnectReason::ReplyTooLarge)
     }
 
     /// Whether the client waits for a reply, or will as soon as its data is sent.
-    pub(crate) fn expects_reply(self) -> bool {
+    fn expects_reply(self) -> bool {
         self == ReconnectReason::NotExecuted || self.is_same_master()
     }
 }
 
-/// The slot of a session that has no master.
-const NO_TASK_ID: u32 = u32::MAX;
-
-/// Where clients arrive: at the write port or the read port.
-pub(crate) struct ClientIntake {
-    pub(crate) worker: Rc<Worker>,
-    pub(crate) redirected: bool,
-}
-
-impl ClientIntake {
-    /// Assigns a client that was accepted on this thread to a worker.
-    pub(crate) fn handle_accepted(self: &Rc<ClientIntake>, client: TcpStream) {
-        let (shared, handle) = (&*self.worker.shared, self.worker.handle());
-        shared.counters.accepted.fetch_add(1, Ordering::Relaxed);
-        let is_least_loaded =
-            server::least_loaded_worker(shared).is_some_and(|least| std::ptr::eq(least, handle));
-        if is_least_loaded && server::try_reserve_slot(shared, handle, false) {
-            return self.start_session(Ok(client));
-        }
-        // This only fails while the runtime shuts down, which closes the socket.
-        match client.into_std() {
-            Ok(client) if is_least_loaded => server::reject_client(client, shared, handle),
-            Ok(client) => server::assign_client(client, shared, false),
-            Err(_) => {}
-        }
-    }
-
-    /// Serves a client that is already included in the counters.
-    pub(crate) fn start_session(self: &Rc<ClientIntake>, client: io::Result<TcpStream>) {
-        let stats = ClientStats::new(self.worker.now());
-        let (task_id, busy) = (Cell::new(NO_TASK_ID), Cell::new(false));
-        let slot =
-            ClientSlot(Box::new(ClientSlotInner { intake: self.clone(), stats, task_id, busy }));
-        if let Ok(client) = client {
-            tokio::task::spawn_local(serve_client(Session::new(client, slot)));
-        }
-    }
-}
-
-/// The place of one client at a worker. The client is counted while this value exists. It is one
-/// pointer in size, because the memory of a task grows in steps of 128 bytes.
-pub(crate) struct ClientSlot(Box<ClientSlotInner>);
-
-struct ClientSlotInner {
+/// What a worker knows about one client. The client counts towards `--max-clients` until this value
+/// is dropped.
+struct ClientSlot {
     intake: Rc<ClientIntake>,
     stats: ClientStats,
+    /// The session's entry in the worker's table of tasks, or [`NO_TASK_ID`].
     task_id: Cell<u32>,
     /// The worker counts this session among those with outstanding replies.
     busy: Cell<bool>,
+    /// The client has received `FAILING_OVER`, and not yet `FAILED_OVER`.
+    hold_notified: Cell<bool>,
+    /// Counts the client towards `--max-clients-per-user`.
+    user_permit: Cell<Option<UserPermit>>,
+    /// Why the client has a dedicated connection; `None` while it needs none.
+    dedicated: Cell<Option<DedicatedReason>>,
+    /// How many of the last sends on the dedicated connection could have used the pool.
+    poolable_sends: Cell<u8>,
 }
 
 impl ClientSlot {
-    pub(crate) fn worker(&self) -> &Rc<Worker> {
-        &self.0.intake.worker
-    }
-
-    /// What is measured of this client.
-    pub(crate) fn stats(&self) -> &ClientStats {
-        &self.0.stats
-    }
-
-    /// The number by which the worker wakes the session, while it has a master.
-    pub(crate) fn task_id(&self) -> u32 {
-        self.0.task_id.get()
+    fn worker(&self) -> &Rc<Worker> {
+        &self.intake.worker
     }
 
     /// The session has a master: its task is woken when the route changes. Further calls do nothing.
     #[inline]
-    pub(crate) fn register_task(&self, waker: &Waker) {
-        if self.task_id() == NO_TASK_ID {
+    fn register_task(&self, waker: &Waker) {
+        if self.task_id.get() == NO_TASK_ID {
             let worker = self.worker();
-            self.0
-                .task_id
-                .set(worker.tasks.borrow_mut().register(waker.clone(), self.is_redirected()));
+            self.task_id
+                .set(worker.tasks.borrow_mut().register(waker.clone(), self.intake.redirected));
             worker.counters().attached.add(1);
             worker.counters().dedicated_attached.add(self.has_dedicated().into());
         }
     }
 
     /// Undoes [`ClientSlot::register_task`].
-    pub(crate) fn unregister_task(&self) {
+    fn unregister_task(&self) {
         self.set_busy(false);
         let worker = self.worker();
-        if worker.tasks.borrow_mut().unregister(self.0.task_id.replace(NO_TASK_ID)) {
+        if worker.tasks.borrow_mut().unregister(self.task_id.replace(NO_TASK_ID)) {
             worker.counters().attached.decrement();
             if self.has_dedicated() {
                 worker.counters().dedicated_attached.decrement();
@@ -236,49 +407,49 @@ impl ClientSlot {
     }
 
     /// Sets or clears a flag of the session, while it has a master. Returns whether the flag has changed.
-    pub(crate) fn set_flag(&self, flag: TaskFlag, value: bool) -> bool {
-        self.worker().tasks.borrow_mut().set_flag(self.task_id(), flag, value)
+    fn set_flag(&self, flag: TaskFlag, value: bool) -> bool {
+        self.worker().tasks.borrow_mut().set_flag(self.task_id.get(), flag, value)
     }
 
     /// Whether the session is to end as soon as it has no open requests.
-    pub(crate) fn should_drain(&self) -> bool {
+    fn should_drain(&self) -> bool {
         let is_evicted =
-            || self.worker().tasks.borrow().has_flag(self.task_id(), TaskFlag::Evicted);
-        self.worker().is_draining() || (self.is_redirected() && is_evicted())
+            || self.worker().tasks.borrow().has_flag(self.task_id.get(), TaskFlag::Evicted);
+        self.worker().is_draining() || (self.intake.redirected && is_evicted())
     }
 
     /// Whether replies are outstanding. A hold waits for them.
     #[inline]
-    pub(crate) fn set_busy(&self, busy: bool) {
-        if self.0.busy.replace(busy) != busy {
+    fn set_busy(&self, busy: bool) {
+        if self.busy.replace(busy) != busy {
             self.worker().update_busy_sessions(busy);
         }
     }
 
     /// Hands the client to the other proxy of this node if there is no route here, or closes it if
     /// there is no other proxy.
-    pub(crate) fn redirect_to_fallback(self, client: TcpStream) {
+    fn redirect_to_fallback(self: Box<Self>, client: TcpStream) {
         let worker = self.worker().clone();
         // Otherwise the client would be counted twice.
         drop(self);
         // `into_std` only fails while the runtime shuts down, which closes the socket.
         if let (Some(fallback), Ok(client)) = (&worker.shared.fallback, client.into_std()) {
-            server::assign_client(client, fallback, true);
+            fallback.assign_client(client, true);
         }
     }
 
     /// Whether the client needs no connection of its own.
-    pub(crate) fn uses_pool(&self) -> bool {
+    fn uses_pool(&self) -> bool {
         let shared = &self.worker().shared;
         shared.settings.shared_pool
             && shared.fallback.is_none()
-            && !self.is_redirected()
+            && !self.intake.redirected
             && !self.has_dedicated()
     }
 
     /// The client gets its own connection, and keeps it. The first final reason stays.
-    pub(crate) fn set_dedicated(&self, reason: DedicatedReason) {
-        let dedicated = &self.stats().dedicated;
+    fn set_dedicated(&self, reason: DedicatedReason) {
+        let dedicated = &self.dedicated;
         if dedicated
             .replace(dedicated.get().filter(|it| it.is_permanent()).or(Some(reason)))
             .is_none()
@@ -288,13 +459,8 @@ impl ClientSlot {
     }
 
     /// Whether it has one, or gets one when it needs a master.
-    pub(crate) fn has_dedicated(&self) -> bool {
-        self.stats().dedicated.get().is_some()
-    }
-
-    /// Whether the client came through the read endpoint.
-    pub(crate) fn is_redirected(&self) -> bool {
-        self.0.intake.redirected
+    fn has_dedicated(&self) -> bool {
+        self.dedicated.get().is_some()
     }
 }
 
@@ -306,87 +472,17 @@ impl Drop for ClientSlot {
         if self.has_dedicated() {
             worker.counters().dedicated.decrement();
         }
-        counters.redirected_readers.fetch_sub(usize::from(self.is_redirected()), Ordering::Relaxed);
+        counters
+            .redirected_readers
+            .fetch_sub(usize::from(self.intake.redirected), Ordering::Relaxed);
         counters.clients.fetch_sub(1, Ordering::Relaxed);
         worker.shared.total_clients.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Minimum time for a master to prepare the connection of a client that has already waited.
-const MIN_PREPARE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Serves a new client: until it has a connection to the master, or is closed.
-pub(crate) async fn serve_client(session: Session) {
-    let mut route_rx = session.worker().watch_route();
-    let mut hold = ClientHold::default();
-    loop {
-        match connect_or_hold(&session, &mut route_rx, &mut hold).await {
-            Ok((upstream, generation)) => {
-                let waiting = WaitingSession::new(session, generation);
-                return waiting.start(upstream, Vec::new(), hold.was_held());
-            }
-            Err(ConnectFailure::Retry) => {}
-            Err(ConnectFailure::Redirect) => {
-                return session.slot.redirect_to_fallback(session.client);
-            }
-            Err(ConnectFailure::Refused(reason)) => return session.refuse(&reason),
-            Err(ConnectFailure::Ended(end)) => return session.close(end),
-        }
-    }
-}
-
-/// Why a client without a master did not get one.
-pub(crate) enum ConnectFailure {
-    /// The route or the state of the master has changed: check again.
-    Retry,
-    /// This proxy has no route, but another proxy accepts the client.
-    Redirect,
-    /// The client gets an error with this reason.
-    Refused(String),
-    /// The session ends.
-    Ended(SessionEnd),
-}
-
-/// The client has closed or reset the connection.
-pub(crate) const CLIENT_GONE: ConnectFailure = ConnectFailure::Ended(SessionEnd::ClientGone);
-
-/// Reads the route once. Returns a connection to the master and its generation, or waits for a change.
-pub(crate) async fn connect_or_hold(
-    session: &Session,
-    route_rx: &mut watch::Receiver<RouteSnapshot>,
-    hold: &mut ClientHold,
-) -> Result<(Upstream, u64), ConnectFailure> {
-    let worker = session.worker();
-    let snapshot = route_rx.borrow_and_update().clone();
-    let current = &*snapshot.active;
-    let no_master = match &current.route {
-        Route::Refuse { reason } if worker.shared().fallback.is_none() => {
-            return Err(ConnectFailure::Refused(reason.clone()));
-        }
-        Route::Forward { .. } if !worker.check_gate() => NoMasterReason::GateClosed,
-        Route::Forward { master: addr, .. } if snapshot.probe_id == 0 => {
-            let master = UpstreamMaster::new(worker, current.generation);
-            let connected = pin!(master.connect(*addr, session.slot.uses_pool()));
-            let upstream =
-                hold.unless_disconnected(session, connected).await?.ok_or(ConnectFailure::Retry)?;
-            return Ok((upstream, current.generation));
-        }
-        Route::Forward { master, .. } => NoMasterReason::Unreachable(*master),
-        Route::Held { master, .. } => NoMasterReason::Switchover(*master, current.since),
-        Route::Hold | Route::Refuse { .. } => NoMasterReason::Unknown(current.since),
-    };
-    if worker.shared().fallback.is_some() {
-        return Err(ConnectFailure::Redirect);
-    }
-    if worker.is_draining() && !hold.expects_reply {
-        return Err(ConnectFailure::Ended(SessionEnd::Drained));
-    }
-    Err(hold.wait_for_change(session, route_rx, no_master).await)
-}
-
 /// When the client was first held, if it was.
 #[derive(Default)]
-pub(crate) struct ClientHold {
+struct ClientHold {
     since: Option<Instant>,
     /// It has sent a request without an answer, so it must not be closed without an error.
     expects_reply: bool,
@@ -396,19 +492,19 @@ pub(crate) struct ClientHold {
 
 impl ClientHold {
     /// A client that was not held yet.
-    pub(crate) fn new(expects_reply: bool, wants_notifications: bool) -> ClientHold {
+    fn new(expects_reply: bool, wants_notifications: bool) -> ClientHold {
         ClientHold { since: None, expects_reply, wants_notifications }
     }
 
     /// Whether it was held. Its readiness was consumed then, and an end of file means that it gave
     /// up.
-    pub(crate) fn was_held(&self) -> bool {
+    fn was_held(&self) -> bool {
         self.since.is_some()
     }
 
     /// How long a master may take to prepare a connection for this client. It pauses when it forks to copy its data to a
     /// replica.
-    pub(crate) fn prepare_timeout(&self, hold_timeout: Duration) -> Duration {
+    fn prepare_timeout(&self, hold_timeout: Duration) -> Duration {
         let elapsed = self.since.map_or(Duration::ZERO, |since| since.elapsed());
         hold_timeout.saturating_sub(elapsed).max(MIN_PREPARE_TIMEOUT)
     }
@@ -417,7 +513,7 @@ impl ClientHold {
     ///
     /// A client that was never held may have closed its sending side and still wait for replies. A
     /// client that was held and has closed does not wait any longer.
-    pub(crate) async fn unless_disconnected<T>(
+    async fn unless_disconnected<T>(
         &self,
         session: &Session,
         future: Pin<&mut impl Future<Output = T>>,
@@ -431,7 +527,7 @@ impl ClientHold {
     }
 
     /// Holds the client until something changes. After `--hold-timeout` the client gets this error.
-    pub(crate) async fn wait_for_change(
+    async fn wait_for_change(
         &mut self,
         session: &Session,
         route_rx: &mut watch::Receiver<RouteSnapshot>,
@@ -444,7 +540,7 @@ impl ClientHold {
         }
         let _guard = HeldClientGuard::new(worker);
         let changed = pin!(async {
-            let deadline = since + worker.shared().settings.hold_timeout;
+            let deadline = since + worker.shared.settings.hold_timeout;
             match tokio::time::timeout_at(deadline, route_rx.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return CLIENT_GONE,
@@ -490,7 +586,7 @@ impl Drop for HeldClientGuard<'_> {
 }
 
 /// Why there is no master for a client.
-pub(crate) enum NoMasterReason {
+enum NoMasterReason {
     Unknown(std::time::Instant),
     Switchover(RedisAddr, std::time::Instant),
     Unreachable(RedisAddr),
@@ -529,97 +625,42 @@ impl NoMasterReason {
     }
 }
 
-/// How long a client that received an error may take to close. Until then its data is read and
-/// discarded: closing a socket with unread data causes a reset, which may arrive before the error.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a master may take to finish the requests of a client that left without its replies.
-const UPSTREAM_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum length of the reason in an error to a client, in characters.
-const MAX_REASON_CHARS: usize = 200;
-/// Maximum number of errors for one client.
-const MAX_ERROR_REPLIES: u64 = 32;
-/// The error for a client whose user has too many clients.
-const USER_LIMIT_ERROR: &str =
-    "-ERR max number of clients reached for this user (redis-hive --max-clients-per-user)\r\n";
-/// The reason for [`SessionEnd::MasterBusy`].
-const MASTER_BUSY_REASON: &str =
-    "the master takes no new connection: too many clients, or a long script (redis-hive)";
-
-/// How a session ends, or leaves its connection to the master.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SessionEnd {
-    /// The master closed and all data is delivered, or the client closed and has all its replies.
-    Complete,
-    /// The client is gone, or a half-closed session made no progress.
-    ClientGone,
-    /// The connection of the master broke, or the master disconnected this client.
-    UpstreamClosed,
-    /// This node stops, or a redirected reader is disconnected, and the client has all its replies.
-    Drained,
-    /// The master has served no new connection for `--hold-timeout`.
-    MasterBusy,
-    /// The user of the client has too many clients. The client waits for this many replies.
-    OverUserLimit(u64),
-    /// The session may not continue.
-    Cut(CloseReason),
-    /// The session may continue with another master, or on another connection.
-    Reconnect(ReconnectReason),
-}
-
-impl Session {
-    /// Closes the client.
-    pub(crate) fn close(self, end: SessionEnd) {
-        match end {
-            SessionEnd::Complete
-            | SessionEnd::ClientGone
-            | SessionEnd::UpstreamClosed
-            | SessionEnd::Reconnect(_) => {}
-            SessionEnd::Drained => self.close_with_errors(String::new()),
-            SessionEnd::MasterBusy => self.refuse(MASTER_BUSY_REASON),
-            // One error for each reply: some libraries send several requests at once, and report only the end of the
-            // connection if a reply is missing.
-            SessionEnd::OverUserLimit(outstanding) => {
-                self.worker().counters().over_user_limit.add(1);
-                self.close_with_errors(
-                    USER_LIMIT_ERROR.repeat(outstanding.clamp(1, MAX_ERROR_REPLIES) as usize),
-                );
-            }
-            SessionEnd::Cut(reason) => {
-                tracing::debug!(why = ?reason, "a session is cut");
-                self.worker().counters().cut[reason as usize].add(1);
-                socket::reset_on_close(&self.client);
-            }
-        }
-    }
-
-    /// Refuses the client, because there is no master for it.
-    pub(crate) fn refuse(self, reason: &str) {
-        self.worker().counters().refused.add(1);
-        // An error to a client must be one line.
-        let sanitize = |c: char| if c.is_control() { ' ' } else { c };
-        let reason: String = reason.chars().take(MAX_REASON_CHARS).map(sanitize).collect();
-        self.close_with_errors(format!("-MASTERDOWN {reason}\r\n"));
-    }
-
-    fn close_with_errors(self, errors: String) {
-        let Session { client, slot, .. } = self;
-        tokio::task::spawn_local(async move {
-            send_errors_and_close(&client, slot.worker(), &errors).await
+/// Adds a client without an upstream connection to every list that is requested. Never completes.
+/// `needs_upstream` is whether the client has something to send.
+fn list_while_waiting(session: &Session, needs_upstream: bool) -> impl Future<Output = Infallible> {
+    let mut registration = None;
+    poll_fn(move |cx| {
+        let worker = session.worker();
+        let register = || {
+            let task_id = worker.tasks.borrow_mut().register(cx.waker().clone(), false);
+            TaskRegistration { worker, task_id }
+        };
+        let task_id = registration.get_or_insert_with(register).task_id;
+        worker.listing.add(task_id, || {
+            let snapshot = worker.route_tx.borrow();
+            let state = match snapshot.active.route {
+                _ if !needs_upstream => ClientState::Waiting,
+                Route::Forward { .. } if snapshot.probe_id == 0 && worker.shared.gate.is_open() => {
+                    ClientState::Connecting
+                }
+                _ => ClientState::Held,
+            };
+            session.client_info(state, None)
         });
-    }
+        Poll::Pending
+    })
 }
 
-/// Lets a master finish the requests of a client that has left. Closing with unread replies would
-/// cause a reset, which may arrive before the requests are read.
-pub(crate) fn drain_upstream(upstream: TcpStream, slot: ClientSlot) {
-    tokio::task::spawn_local(async move {
-        socket::shutdown_write(&upstream);
-        let _ = tokio::time::timeout(
-            UPSTREAM_DRAIN_TIMEOUT,
-            discard_until_eof(&upstream, slot.worker()),
-        )
-        .await;
-    });
+/// The slot of a client without a relay.
+struct TaskRegistration<'a> {
+    worker: &'a Worker,
+    task_id: u32,
+}
+
+impl Drop for TaskRegistration<'_> {
+    fn drop(&mut self) {
+        self.worker.tasks.borrow_mut().unregister(self.task_id);
+    }
 }
 
 /// Sends these errors to a client, and waits until it has closed its side.
@@ -650,26 +691,19 @@ async fn discard_until_eof(stream: &TcpStream, worker: &Worker) -> io::Result<()
     }
 }
 
-/// The number of the notification and the list of shards, which libraries only write to their logs.
-const NOTIFICATION_ID: u64 = 1;
-const NOTIFICATION_SHARDS: &str = "$5\r\n[\"0\"]\r\n";
-
 /// The client, which asked for notifications, has to wait. Returns `false` if it has to be disconnected.
-pub(crate) fn notify_hold_started(session: &Session) -> bool {
+fn notify_hold_started(session: &Session) -> bool {
     send_hold_notification(session, true)
 }
 
 /// A master executes the request of a client that may have been told to wait. Returns as [`notify_hold_started`].
-pub(crate) fn notify_hold_ended(session: &Session) -> bool {
+fn notify_hold_ended(session: &Session) -> bool {
     send_hold_notification(session, false)
 }
 
 /// Both for a session that has a master: its requests wait while a switchover is prepared. Has to be called before replies are
 /// forwarded. `waits`: there is a request that was not sent, and no reply is outstanding. Returns as [`notify_hold_started`].
-pub(crate) fn update_hold_notification(
-    session: &Session,
-    is_waiting: impl FnOnce() -> bool,
-) -> bool {
+fn update_hold_notification(session: &Session, is_waiting: impl FnOnce() -> bool) -> bool {
     let is_long_hold = session.worker().is_long_hold();
     send_hold_notification(
         session,
@@ -681,12 +715,12 @@ pub(crate) fn update_hold_notification(
 /// its replies. If nothing of it fits, it is left out. If a part fits, the client has to be disconnected: it would read the next
 /// reply as the rest.
 fn send_hold_notification(session: &Session, is_waiting: bool) -> bool {
-    let notified = &session.slot.stats().hold_notified;
+    let notified = &session.slot.hold_notified;
     if notified.get() == is_waiting {
         return true;
     }
     let message = match is_waiting {
-        true => failing_over_message(session.worker().shared().settings.hold_timeout),
+        true => failing_over_message(session.worker().shared.settings.hold_timeout),
         false => failed_over_message(),
     };
     let sent = socket::send(&session.client, message.as_bytes()).unwrap_or(0);

@@ -19,70 +19,43 @@ use super::{
     ClientSlot, ReconnectReason, Session, SessionEnd, WaitingSession, master_change,
     update_hold_notification,
 };
+use crate::clients::DedicatedReason;
 use crate::commands::PoolableKind;
 use crate::protocol::{CloseReason, SetupRequests, split_requests};
 use crate::sync::MarkerWait;
-use crate::upstream::{DedicatedReason, PoolHandle, Upstream, UpstreamError, UpstreamMaster};
+use crate::upstream::{PoolHandle, PooledClient, Upstream, UpstreamError};
 use crate::{commands, socket};
 
+/// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
+const MAX_CHUNK_BYTES: usize = 1024;
 /// A client that sends more than this at once, in bytes, gets its own connection: several pieces, each after the replies
 /// to the one before, would slow it down.
 const MAX_POOLED_INPUT_BYTES: usize = MAX_CHUNK_BYTES;
 /// Capacity of buffers that an idle session keeps.
 const IDLE_BUFFER_CAPACITY: usize = 256;
+/// Replies to one piece, in bytes. Larger ones would delay the replies of others, so the client asks again on its
+/// own connection.
+const MAX_POOLED_REPLY_BYTES: usize = 16 * 1024;
+/// Where the reply to HELLO has the id of the connection.
+const HELLO_ID_FIELD: &[u8] = b"$2\r\nid\r\n:";
+/// Lowest id of clients that Redis does not know. Its own ids count from 1, and every client library can hold twice
+/// this number.
+const MIN_SYNTHETIC_CLIENT_ID: u64 = 1 << 52;
+/// Redis closes a connection that needs a login, and has none, if a request has more words.
+const MAX_UNAUTHENTICATED_ARGS: usize = 10;
+/// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
+const POOLABLE_SENDS_TO_RETURN: u8 = 16;
+/// More requests than this at once, if they do not fit into one piece, are a long pipeline. Its client stays on its own
+/// connection, where requests are not classified.
+const LONG_PIPELINE_REQUESTS: usize = 16;
 
 /// The task of a session. It ends with the client, or when the session continues elsewhere.
-pub(crate) struct PooledTask(Rc<PooledClient>);
-
-pub struct PooledSession {
-    session: Session,
-    generation: u64,
-    waker: Option<Waker>,
-    /// Received data. It starts with the current piece.
-    input: Vec<u8>,
-    /// Length of the piece that is being sent or answered.
-    chunk_len: usize,
-    kind: PoolableKind,
-    /// Complete replies to the piece.
-    replies: Vec<u8>,
-    /// They wait for copies (`--sync-replicas`).
-    marker_wait: Option<MarkerWait>,
-    chunk_state: ChunkState,
-    /// Redis serves this client without a login.
-    admitted: bool,
-    pool_handle: PoolHandle,
-    /// Read without waiting for readiness, until nothing is left.
-    force_read: bool,
-    eof: bool,
-    /// The client does not accept replies any longer. Its requests are still executed.
-    discards_replies: bool,
-}
-
-/// What happens with the current piece.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ChunkState {
-    /// There is none.
-    Idle,
-    /// It waits to be sent.
-    Queued,
-    /// It was sent.
-    Sent,
-    /// All replies are here.
-    Answered,
-    /// The rest of the replies is too large, and was dropped.
-    TooLarge,
-    /// The session ends.
-    Ended(SessionEnd),
-}
+pub(super) struct PooledTask(Rc<PooledSessionCell>);
 
 impl PooledTask {
     /// Continues a session on shared connections. See [`WaitingSession::start`].
-    pub(super) fn new(
-        waiting: WaitingSession,
-        pool_handle: PoolHandle,
-        force_read: bool,
-    ) -> PooledTask {
-        PooledTask(Rc::new(PooledClient(RefCell::new(Some(PooledSession {
+    pub(super) fn new(waiting: WaitingSession, pool_handle: PoolHandle, force_read: bool) -> PooledTask {
+        PooledTask(Rc::new(PooledSessionCell(RefCell::new(Some(PooledSession {
             // Redis has served it. Whether it accepts what this client has set is to be seen before the next request.
             admitted: waiting.session.state.pool_setup().1 > 0,
             session: waiting.session,
@@ -131,16 +104,57 @@ impl Drop for PooledTask {
     }
 }
 
+pub struct PooledSession {
+    session: Session,
+    generation: u64,
+    waker: Option<Waker>,
+    /// Received data. It starts with the current piece.
+    input: Vec<u8>,
+    /// Length of the piece that is being sent or answered.
+    chunk_len: usize,
+    kind: PoolableKind,
+    /// Complete replies to the piece.
+    replies: Vec<u8>,
+    /// They wait for copies (`--sync-replicas`).
+    marker_wait: Option<MarkerWait>,
+    chunk_state: ChunkState,
+    /// Redis serves this client without a login.
+    admitted: bool,
+    pool_handle: PoolHandle,
+    /// Read without waiting for readiness, until nothing is left.
+    force_read: bool,
+    eof: bool,
+    /// The client does not accept replies any longer. Its requests are still executed.
+    discards_replies: bool,
+}
+
+/// What happens with the current piece.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChunkState {
+    /// There is none.
+    Idle,
+    /// It waits to be sent.
+    Queued,
+    /// It was sent.
+    Sent,
+    /// All replies are here.
+    Answered,
+    /// The rest of the replies is too large, and was dropped.
+    TooLarge,
+    /// The session ends.
+    Ended(SessionEnd),
+}
+
 impl PooledSession {
     fn poll_session(
         &mut self,
         cx: &mut Context<'_>,
-        client: &Rc<PooledClient>,
+        client: &Rc<PooledSessionCell>,
     ) -> Poll<SessionEnd> {
         self.session.slot.register_task(cx.waker());
         self.waker.get_or_insert_with(|| cx.waker().clone());
         loop {
-            if self.session.worker().shared().routes.stamp().generation() != self.generation {
+            if self.session.worker().shared.routes.stamp().generation() != self.generation {
                 return poll_master_change(self, cx);
             }
             if !update_hold_notification(&self.session, || self.has_only_unsent_requests()) {
@@ -169,10 +183,31 @@ impl PooledSession {
         }
     }
 
+    /// Receives once. Pending if there is nothing, or enough.
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.eof || self.input.len() > MAX_POOLED_INPUT_BYTES {
+            return Poll::Pending;
+        }
+        if !self.force_read && ready!(self.session.client.poll_read_ready(cx)).is_err() {
+            (self.eof, self.discards_replies) = (true, true);
+            return Poll::Ready(());
+        }
+        let mut buffer = self.session.worker().buffer.borrow_mut();
+        match socket::recv_or_force(&self.session.client, &mut buffer, &mut self.force_read) {
+            Ok(0) => self.eof = true,
+            Ok(received) => {
+                self.input.extend_from_slice(buffer.get(..received).unwrap_or_default());
+            }
+            Err(error) if socket::is_retryable(&error) => {}
+            Err(_) => (self.eof, self.discards_replies) = (true, true),
+        }
+        Poll::Ready(())
+    }
+
     /// Starts to send the next piece, if there is one. Returns the end of the session, if it may not continue here.
-    fn send_next_chunk(&mut self, client: &Rc<PooledClient>) -> Option<SessionEnd> {
+    fn send_next_chunk(&mut self, client: &Rc<PooledSessionCell>) -> Option<SessionEnd> {
         let worker = self.session.worker();
-        let master = UpstreamMaster::new(worker, self.generation);
+        let (pool, generation) = (&self.session.slot.intake.pool, self.generation);
         let use_dedicated =
             |reason| Some(SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(reason))));
         if !self.session.state.is_poolable() {
@@ -180,7 +215,7 @@ impl PooledSession {
         }
         let has_dedicated = self.session.slot.has_dedicated();
         if !has_dedicated {
-            self.pool_handle.release_connection(master, client, &self.session.state);
+            self.pool_handle.release_connection(pool, generation, client, &self.session.state);
         }
         if self.pool_handle.is_login_refused() {
             return if has_dedicated {
@@ -191,7 +226,7 @@ impl PooledSession {
         }
         match next_chunk(&self.input) {
             NextChunk::NeedsDedicated if !has_dedicated => {
-                self.pool_handle.reclaim_connection(master, client);
+                self.pool_handle.reclaim_connection(pool, generation, client);
                 use_dedicated(DedicatedReason::Command)
             }
             NextChunk::NeedsDedicated => use_dedicated(DedicatedReason::Command),
@@ -202,7 +237,7 @@ impl PooledSession {
                 (self.kind, self.chunk_len, self.chunk_state) = (kind, length, ChunkState::Queued);
                 let (state, awaits_admission) = (&self.session.state, self.awaits_admission());
                 self.pool_handle
-                    .send(master, client, kind, state, awaits_admission)
+                    .send(pool, generation, client, kind, state, awaits_admission)
                     .err()
                     .and_then(use_dedicated)
             }
@@ -236,25 +271,105 @@ impl PooledSession {
         !self.admitted && !self.session.state.has_login()
     }
 
-    /// Receives once. Pending if there is nothing, or enough.
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.eof || self.input.len() > MAX_POOLED_INPUT_BYTES {
-            return Poll::Pending;
-        }
-        if !self.force_read && ready!(self.session.client.poll_read_ready(cx)).is_err() {
-            (self.eof, self.discards_replies) = (true, true);
-            return Poll::Ready(());
-        }
-        let mut buffer = self.session.worker().buffer.borrow_mut();
-        match socket::recv_or_force(&self.session.client, &mut buffer, &mut self.force_read) {
-            Ok(0) => self.eof = true,
-            Ok(received) => {
-                self.input.extend_from_slice(buffer.get(..received).unwrap_or_default());
+    fn append_to_batch(&mut self, batch: &mut Vec<u8>) -> Option<u64> {
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
+        let permit = match filter.poll_permit(&self.session.state, false) {
+            Poll::Ready(Ok(permit)) => permit,
+            // The worker wakes this session when requests may be sent again.
+            Poll::Pending => {
+                self.chunk_state = ChunkState::Idle;
+                return None;
             }
-            Err(error) if socket::is_retryable(&error) => {}
-            Err(_) => (self.eof, self.discards_replies) = (true, true),
+            Poll::Ready(Err(_)) => {
+                self.set_state_and_wake(ChunkState::Idle);
+                return None;
+            }
+        };
+        let chunk = self.input.get(..self.chunk_len).unwrap_or_default();
+        let sent_before = self.session.state.sent();
+        let decision = filter.inspect_and_measure(&mut self.session.state, chunk, &permit);
+        let replies = self.session.state.sent() - sent_before;
+        if let Some(end @ SessionEnd::OverUserLimit(_)) = decision.end {
+            self.set_state_and_wake(ChunkState::Ended(end));
+            return None;
         }
-        Poll::Ready(())
+        let sent = match decision.rewrite {
+            // Another request replaces it.
+            Some(rewrite) if rewrite.remove == chunk.len() => rewrite.insert,
+            None if decision.released == chunk.len() => chunk,
+            _ => &[],
+        };
+        if sent.is_empty() || replies == 0 {
+            // The session state and the table of ordinary requests disagree.
+            self.set_state_and_wake(ChunkState::Ended(SessionEnd::Cut(CloseReason::Tunnel)));
+            return None;
+        }
+        batch.extend_from_slice(sent);
+        filter.record_sent(chunk.len());
+        if self.kind == PoolableKind::Write {
+            self.session.state.record_shared_write();
+        }
+        self.chunk_state = ChunkState::Sent;
+        self.session.report_to_worker(None);
+        Some(replies)
+    }
+
+    /// Whether more replies may wait here. Only requests that change nothing can be asked again elsewhere.
+    fn accept_reply_bytes(&mut self, bytes: usize) -> bool {
+        let fits =
+            self.kind != PoolableKind::Read || self.replies.len() + bytes <= MAX_POOLED_REPLY_BYTES;
+        if !fits {
+            self.set_state_and_wake(ChunkState::TooLarge);
+        }
+        fits
+    }
+
+    /// The id in a reply to HELLO would be that of a connection that others use next.
+    fn replace_hello_id(&mut self, from: usize) {
+        let reply = self.replies.get(from..).unwrap_or_default();
+        let is_hello = matches!(reply.first(), Some(b'%' | b'*'));
+        let position = reply
+            .windows(HELLO_ID_FIELD.len())
+            .position(|bytes| bytes == HELLO_ID_FIELD)
+            .filter(|_| is_hello);
+        let (Some(at), Ok(addr)) = (position, self.session.client.peer_addr()) else { return };
+        let start = from + at + HELLO_ID_FIELD.len();
+        let digits = self.replies.iter().skip(start).take_while(|byte| byte.is_ascii_digit());
+        let end = start + digits.count();
+        self.replies.splice(start..end, synthetic_client_id(addr).to_string().into_bytes());
+    }
+
+    /// Redis serves a client without a login if it served the first request. From then on the client shares with others,
+    /// also if a password is set later.
+    fn record_admission(&mut self) {
+        if !self.admitted && !self.replies.starts_with(b"-") {
+            self.admitted = true;
+            let pool = &self.session.slot.intake.pool;
+            self.pool_handle.admit(pool, self.generation, &self.session.state);
+        }
+    }
+
+    /// Sends the replies to the client. Returns whether its task has nothing to do until the next request.
+    fn deliver_inline(&mut self) -> bool {
+        // The task decides about a connection that was set up, and tells a client first that the wait is over.
+        let hold_notified = self.session.slot.hold_notified.get();
+        if self.kind == PoolableKind::Setup || hold_notified || self.session.worker().is_draining()
+        {
+            return false;
+        }
+        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
+        let Poll::Ready(Ok(permit)) = filter.poll_permit(&self.session.state, false) else {
+            return false;
+        };
+        let delivery = self.deliver_when_confirmed(&permit);
+        self.session.report_to_worker(None);
+        match delivery {
+            Poll::Ready(Some(end)) => self.chunk_state = ChunkState::Ended(end),
+            Poll::Ready(None) => {}
+            // The worker wakes the task.
+            Poll::Pending => return true,
+        }
+        self.chunk_state == ChunkState::Idle && self.input.is_empty() && !self.eof
     }
 
     /// Sends the replies to the client.
@@ -321,6 +436,20 @@ impl PooledSession {
         Poll::Ready((unsent > 0).then_some(slow))
     }
 
+    /// The client gets errors instead of the replies to writes. Returns the end of the session, if it may not continue.
+    fn send_unconfirmed_errors(&mut self, held: bool) -> Option<SessionEnd> {
+        let (errors, consumed) = self.session.state.replace_unconfirmed(&self.replies, held);
+        let is_complete =
+            consumed == self.replies.len() && self.chunk_state == ChunkState::Answered;
+        let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
+        if !is_complete || sent < errors.len() {
+            return Some(SessionEnd::Cut(CloseReason::Outstanding));
+        }
+        self.replies.clear();
+        self.finish_chunk();
+        None
+    }
+
     /// The client has the replies to its piece, or will get the rest on another connection.
     fn finish_chunk(&mut self) {
         self.input.drain(..self.chunk_len);
@@ -328,95 +457,22 @@ impl PooledSession {
         self.input.shrink_to(IDLE_BUFFER_CAPACITY);
         self.replies.shrink_to(IDLE_BUFFER_CAPACITY);
     }
-}
 
-/// Replies to one piece, in bytes. Larger ones would delay the replies of others, so the client asks again on its
-/// own connection.
-const MAX_POOLED_REPLY_BYTES: usize = 16 * 1024;
-/// Where the reply to HELLO has the id of the connection.
-const HELLO_ID_FIELD: &[u8] = b"$2\r\nid\r\n:";
-/// Lowest id of clients that Redis does not know. Its own ids count from 1, and every client library can hold twice
-/// this number.
-const MIN_SYNTHETIC_CLIENT_ID: u64 = 1 << 52;
-
-/// What a session and the connections that it uses share. `None` after its end.
-pub struct PooledClient(pub(super) RefCell<Option<PooledSession>>);
-
-impl PooledClient {
-    /// Adds the client's piece to a batch that is sent now. Returns the number of its replies; `None` if it is not
-    /// sent.
-    pub(crate) fn append_to_batch(&self, batch: &mut Vec<u8>) -> Option<u64> {
-        self.with_session(|pooled| pooled.append_to_batch(batch))
+    /// The rest of the piece goes to the session's own connection.
+    fn retry_on_dedicated(&mut self) -> SessionEnd {
+        let chunk = self.input.get(..self.chunk_len).unwrap_or_default();
+        if !self.session.state.prepare_retry(Some(chunk)) {
+            return SessionEnd::Cut(CloseReason::Outstanding);
+        }
+        SessionEnd::Reconnect(ReconnectReason::ReplyTooLarge)
     }
 
-    /// A complete reply came, in two parts. Returns `false` if this and the remaining ones are to be dropped.
-    pub(crate) fn handle_reply(&self, head: &[u8], rest: &[u8]) -> bool {
-        self.with_session(|pooled| {
-            if !pooled.accept_reply_bytes(head.len() + rest.len()) {
-                return false;
-            }
-            let from = pooled.replies.len();
-            pooled.replies.extend_from_slice(head);
-            pooled.replies.extend_from_slice(rest);
-            if pooled.kind == PoolableKind::Setup {
-                pooled.replace_hello_id(from);
-            }
-            true
-        })
+    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
+    fn has_only_unsent_requests(&self) -> bool {
+        let nothing_sent = matches!(self.chunk_state, ChunkState::Idle | ChunkState::Queued);
+        nothing_sent && !self.input.is_empty() && self.replies.is_empty()
     }
 
-    /// The beginning of a reply came, of this size. Returns as [`PooledClient::handle_reply`].
-    pub(crate) fn accept_reply_bytes(&self, bytes: usize) -> bool {
-        self.with_session(|pooled| pooled.accept_reply_bytes(bytes))
-    }
-
-    /// All replies to its piece have come. `at_once`: they go to the client now, and its task need not run.
-    pub(crate) fn handle_replies_complete(&self, inline: bool) {
-        self.with_session(|pooled| {
-            pooled.chunk_state = ChunkState::Answered;
-            pooled.record_admission();
-            if !inline || !pooled.deliver_inline() {
-                pooled.set_state_and_wake(pooled.chunk_state);
-            }
-        });
-    }
-
-    /// The requests that repeat the settings of its session.
-    pub(crate) fn setup_requests(&self) -> SetupRequests {
-        self.with_session(|pooled| pooled.session.state.setup_requests())
-    }
-
-    /// Its piece was executed on this connection, which has only the settings of this session.
-    pub(crate) fn handle_setup_done(&self, stream: TcpStream) {
-        self.with_session(|pooled| pooled.pool_handle.store_connection(stream));
-    }
-
-    /// The connection broke. If the client's piece was sent, it may have been executed.
-    pub(crate) fn handle_connection_lost(&self, was_sent: bool) {
-        let chunk_state =
-            if was_sent { ChunkState::Ended(SessionEnd::UpstreamClosed) } else { ChunkState::Idle };
-        self.with_session(|pooled| pooled.set_state_and_wake(chunk_state));
-    }
-
-    /// There is no shared connection for it now.
-    pub(crate) fn handle_connect_error(&self, error: UpstreamError) {
-        let end = match error {
-            UpstreamError::Outdated => SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(None)),
-            UpstreamError::Closed | UpstreamError::Busy => SessionEnd::MasterBusy,
-            UpstreamError::Denied | UpstreamError::Cut(_) => {
-                SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(DedicatedReason::Login)))
-            }
-        };
-        self.with_session(|pooled| pooled.set_state_and_wake(ChunkState::Ended(end)));
-    }
-
-    /// Does nothing if the session has ended.
-    fn with_session<T: Default>(&self, action: impl FnOnce(&mut PooledSession) -> T) -> T {
-        self.0.borrow_mut().as_mut().map(action).unwrap_or_default()
-    }
-}
-
-impl PooledSession {
     fn set_state_and_wake(&mut self, chunk_state: ChunkState) {
         self.chunk_state = chunk_state;
         if let Some(waker) = &self.waker {
@@ -424,133 +480,15 @@ impl PooledSession {
         }
     }
 
-    /// Redis serves a client without a login if it served the first request. From then on the client shares with others,
-    /// also if a password is set later.
-    fn record_admission(&mut self) {
-        if !self.admitted && !self.replies.starts_with(b"-") {
-            self.admitted = true;
-            let master = UpstreamMaster::new(self.session.worker(), self.generation);
-            self.pool_handle.admit(master, &self.session.state);
-        }
-    }
-
-    /// Sends the replies to the client. Returns whether its task has nothing to do until the next request.
-    fn deliver_inline(&mut self) -> bool {
-        // The task decides about a connection that was set up, and tells a client first that the wait is over.
-        let hold_notified = self.session.slot.stats().hold_notified.get();
-        if self.kind == PoolableKind::Setup || hold_notified || self.session.worker().is_draining()
-        {
-            return false;
-        }
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Replies);
-        let Poll::Ready(Ok(permit)) = filter.poll_permit(&self.session.state, false) else {
-            return false;
-        };
-        let delivery = self.deliver_when_confirmed(&permit);
-        self.session.report_to_worker(None);
-        match delivery {
-            Poll::Ready(Some(end)) => self.chunk_state = ChunkState::Ended(end),
-            Poll::Ready(None) => {}
-            // The worker wakes the task.
-            Poll::Pending => return true,
-        }
-        self.chunk_state == ChunkState::Idle && self.input.is_empty() && !self.eof
-    }
-
-    fn append_to_batch(&mut self, batch: &mut Vec<u8>) -> Option<u64> {
-        let filter = ForwardFilter::new(&self.session.slot, self.generation, Direction::Requests);
-        let permit = match filter.poll_permit(&self.session.state, false) {
-            Poll::Ready(Ok(permit)) => permit,
-            // The worker wakes this session when requests may be sent again.
-            Poll::Pending => {
-                self.chunk_state = ChunkState::Idle;
-                return None;
-            }
-            Poll::Ready(Err(_)) => {
-                self.set_state_and_wake(ChunkState::Idle);
-                return None;
-            }
-        };
-        let chunk = self.input.get(..self.chunk_len).unwrap_or_default();
-        let sent_before = self.session.state.sent();
-        let decision = filter.inspect_and_measure(&mut self.session.state, chunk, &permit);
-        let replies = self.session.state.sent() - sent_before;
-        if let Some(end @ SessionEnd::OverUserLimit(_)) = decision.end {
-            self.set_state_and_wake(ChunkState::Ended(end));
-            return None;
-        }
-        let sent = match decision.edit {
-            // Another request replaces it.
-            Some(edit) if edit.remove == chunk.len() => edit.insert,
-            None if decision.released == chunk.len() => chunk,
-            _ => &[],
-        };
-        if sent.is_empty() || replies == 0 {
-            // The session state and the table of ordinary requests disagree.
-            self.set_state_and_wake(ChunkState::Ended(SessionEnd::Cut(CloseReason::Tunnel)));
-            return None;
-        }
-        batch.extend_from_slice(sent);
-        filter.record_sent(chunk.len());
-        if self.kind == PoolableKind::Write {
-            self.session.state.record_shared_write();
-        }
-        self.chunk_state = ChunkState::Sent;
-        self.session.report_to_worker(None);
-        Some(replies)
-    }
-
-    /// The id in a reply to HELLO would be that of a connection that others use next.
-    fn replace_hello_id(&mut self, from: usize) {
-        let reply = self.replies.get(from..).unwrap_or_default();
-        let is_hello = matches!(reply.first(), Some(b'%' | b'*'));
-        let position = reply
-            .windows(HELLO_ID_FIELD.len())
-            .position(|bytes| bytes == HELLO_ID_FIELD)
-            .filter(|_| is_hello);
-        let (Some(at), Ok(addr)) = (position, self.session.client.peer_addr()) else { return };
-        let start = from + at + HELLO_ID_FIELD.len();
-        let digits = self.replies.iter().skip(start).take_while(|byte| byte.is_ascii_digit());
-        let end = start + digits.count();
-        self.replies.splice(start..end, synthetic_client_id(addr).to_string().into_bytes());
-    }
-
-    /// Whether more replies may wait here. Only requests that change nothing can be asked again elsewhere.
-    fn accept_reply_bytes(&mut self, bytes: usize) -> bool {
-        let fits =
-            self.kind != PoolableKind::Read || self.replies.len() + bytes <= MAX_POOLED_REPLY_BYTES;
-        if !fits {
-            self.set_state_and_wake(ChunkState::TooLarge);
-        }
-        fits
-    }
-}
-
-/// An id for the client with this address.
-fn synthetic_client_id(addr: SocketAddr) -> u64 {
-    let [.., a, b, c, d] = match addr.ip().to_canonical() {
-        IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
-        IpAddr::V6(ip) => ip.octets(),
-    };
-    MIN_SYNTHETIC_CLIENT_ID
-        + (u64::from(u32::from_be_bytes([a, b, c, d])) << 16)
-        + u64::from(addr.port())
-}
-
-impl PooledSession {
-    /// The rest of the piece goes to the session's own connection.
-    pub(super) fn retry_on_dedicated(&mut self) -> SessionEnd {
-        let chunk_len = self.input.get(..self.chunk_len).unwrap_or_default();
-        if !self.session.state.prepare_retry(Some(chunk_len)) {
-            return SessionEnd::Cut(CloseReason::Outstanding);
-        }
-        SessionEnd::Reconnect(ReconnectReason::ReplyTooLarge)
-    }
-
-    pub(super) fn finish(mut self, end: SessionEnd) {
+    fn finish(mut self, end: SessionEnd) {
         self.session.slot.unregister_task();
         let has_dedicated = self.session.slot.has_dedicated();
-        let needs_dedicated = matches!(end, SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(dedicated_reason)) if has_dedicated || dedicated_reason.is_some());
+        let needs_dedicated = match end {
+            SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(reason)) => {
+                has_dedicated || reason.is_some()
+            }
+            _ => false,
+        };
         let dedicated = self.pool_handle.leave(needs_dedicated);
         match end {
             SessionEnd::Reconnect(reason) => self.reconnect(reason, dedicated),
@@ -604,178 +542,6 @@ impl PooledSession {
             None => master_change::move_session(waiting),
         }
     }
-}
-
-impl PooledSession {
-    /// Whether there is a request of the client that was not sent, and no reply is outstanding.
-    pub(super) fn has_only_unsent_requests(&self) -> bool {
-        let nothing_sent = matches!(self.chunk_state, ChunkState::Idle | ChunkState::Queued);
-        nothing_sent && !self.input.is_empty() && self.replies.is_empty()
-    }
-
-    /// The client gets errors instead of the replies to writes. Returns the end of the session, if it may not continue.
-    pub(super) fn send_unconfirmed_errors(&mut self, held: bool) -> Option<SessionEnd> {
-        let (errors, consumed) = self.session.state.replace_unconfirmed(&self.replies, held);
-        let is_complete =
-            consumed == self.replies.len() && self.chunk_state == ChunkState::Answered;
-        let sent = socket::send(&self.session.client, &errors).unwrap_or(0);
-        if !is_complete || sent < errors.len() {
-            return Some(SessionEnd::Cut(CloseReason::Outstanding));
-        }
-        self.replies.clear();
-        self.finish_chunk();
-        None
-    }
-}
-
-/// Maximum size of the requests of one client in a batch, in bytes: others need not wait for more.
-pub(super) const MAX_CHUNK_BYTES: usize = 1024;
-
-/// Redis closes a connection that needs a login, and has none, if a request has more words.
-const MAX_UNAUTHENTICATED_ARGS: usize = 10;
-
-/// What a client has sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NextChunk {
-    /// The first bytes are complete requests of one kind.
-    Poolable(PoolableKind, usize),
-    /// Nothing, or the beginning of a request.
-    Incomplete,
-    /// A request that needs the session's own connection.
-    NeedsDedicated,
-}
-
-/// The requests that may be sent next, at most [`MAX_CHUNK_BYTES`] bytes.
-pub(super) fn next_chunk(input: &[u8]) -> NextChunk {
-    let (mut scanner, mut chunk_kind, mut at) = (Requests::default(), None, 0);
-    while let Some(rest @ [first, ..]) = input.get(at..) {
-        let scanned = match scanner.next(rest) {
-            Request::Complete { end } if at + end <= MAX_CHUNK_BYTES => {
-                rest.get(..end).and_then(classify_request).map(|kind| (kind, at + end))
-            }
-            Request::Partial { body_remaining }
-                if *first == b'*'
-                    && rest.len() as u64 + body_remaining <= MAX_CHUNK_BYTES as u64 =>
-            {
-                break;
-            }
-            _ => None,
-        };
-        match (scanned, chunk_kind) {
-            // Alone: other connections would not have its effect. (Redis 8 also leaves a refused login without an
-            // answer if it has other replies to send.)
-            (Some((PoolableKind::Setup, end)), None) => {
-                return NextChunk::Poolable(PoolableKind::Setup, end);
-            }
-            (Some((kind, end)), None) => (chunk_kind, at) = (Some(kind), end),
-            (Some((kind, end)), Some(first)) if kind == first => at = end,
-            (None, None) => return NextChunk::NeedsDedicated,
-            _ => break,
-        }
-    }
-    chunk_kind.map_or(NextChunk::Incomplete, |kind| NextChunk::Poolable(kind, at))
-}
-
-/// The complete requests.
-pub(super) fn complete_requests(input: &[u8]) -> impl Iterator<Item = &[u8]> {
-    split_requests(input)
-        .filter_map(|(scanned, it)| matches!(scanned, Request::Complete { .. }).then_some(it))
-}
-
-/// Whether Redis may close the connection because of a request in a piece of this length.
-pub(super) fn exceeds_unauthenticated_limit(input: &[u8], length: usize) -> bool {
-    let mut requests = complete_requests(input.get(..length).unwrap_or_default());
-    requests.any(|request| args(request).count() > MAX_UNAUTHENTICATED_ARGS)
-}
-
-/// Whether the first request, of this length, may change the user.
-pub(super) fn chunk_has_auth(input: &[u8], length: usize) -> bool {
-    let mut argv = args(input.get(..length).unwrap_or_default());
-    argv.any(|arg| arg.eq_ignore_ascii_case(b"AUTH"))
-}
-
-/// The kind of a complete request. `None`: it needs the session's own connection.
-pub fn classify_request(request: &[u8]) -> Option<PoolableKind> {
-    let mut argv = args(request);
-    let name = argv.next().filter(|_| request.starts_with(b"*"))?;
-    let kind = commands::poolable_kind(&name, || args(request).nth(1))?;
-    // SET with the option GET returns a value, which may be large. (This also finds a key or value of that name.)
-    let is_set = name.eq_ignore_ascii_case(b"SET");
-    // A request with a dollar sign alone is not repeated on another connection (ledger).
-    let needs_dedicated = |arg: &[u8]| arg == b"$" || (is_set && arg.eq_ignore_ascii_case(b"GET"));
-    (kind == PoolableKind::Setup || !argv.any(|arg| needs_dedicated(&arg))).then_some(kind)
-}
-
-/// Number of ordinary sends in a row after which a session shares again. A change costs about as much as one request.
-const POOLABLE_SENDS_TO_RETURN: u8 = 16;
-/// More requests than this at once, if they do not fit into one piece, are a long pipeline. Its client stays on its own
-/// connection, where requests are not classified.
-const LONG_PIPELINE_REQUESTS: usize = 16;
-
-/// Records what a session has sent on its own connection.
-#[inline]
-pub(crate) fn record_dedicated_send(slot: &ClientSlot, sent: &[u8]) {
-    let stats = slot.stats();
-    if sent.is_empty() || stats.dedicated.get().is_none_or(DedicatedReason::is_permanent) {
-        return;
-    }
-    match is_poolable_send(sent) {
-        Ok(true) => stats.poolable_sends.set(stats.poolable_sends.get().saturating_add(1)),
-        Ok(false) => stats.poolable_sends.set(0),
-        Err(reason) => {
-            stats.poolable_sends.set(0);
-            slot.set_dedicated(reason);
-        }
-    }
-}
-
-/// Whether the session has sent only ordinary requests for long enough.
-#[inline]
-pub(crate) fn has_enough_poolable_sends(slot: &ClientSlot) -> bool {
-    slot.stats().poolable_sends.get() >= POOLABLE_SENDS_TO_RETURN
-}
-
-/// Whether these requests could have been shared.
-///
-/// # Errors
-///
-/// Why the session has to stay on its own connection.
-fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
-    let is_small = sent.len() <= MAX_CHUNK_BYTES;
-    let mut poolable = is_small;
-    let (count, end) = if is_small { (0, 0) } else { skip_repeated_command(sent) };
-    if count > LONG_PIPELINE_REQUESTS {
-        return Err(DedicatedReason::Large);
-    }
-    for (index, (scanned, request)) in
-        (count..).zip(split_requests(sent.get(end..).unwrap_or_default()))
-    {
-        match scanned {
-            Request::Complete { .. } if is_small || index < LONG_PIPELINE_REQUESTS => {}
-            // Only large requests are sent in parts.
-            Request::Complete { .. } | Request::Partial { .. } => {
-                return Err(DedicatedReason::Large);
-            }
-            Request::Invalid => return Err(DedicatedReason::Bound),
-        }
-        let mut argv = args(request);
-        if argv.next().is_some_and(|name| commands::pins_connection(&name, || argv.next())) {
-            return Err(DedicatedReason::Bound);
-        }
-        poolable = poolable
-            && matches!(classify_request(request), Some(PoolableKind::Read | PoolableKind::Write));
-    }
-    Ok(poolable)
-}
-
-/// The number and the length of the first requests, if they repeat one command that does not bind the session. Many
-/// pipelines do, and that command is checked only once.
-fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
-    let is_unpinned =
-        |name: &[u8]| commands::is_plain_command(name) && !commands::pins_connection(name, || None);
-    let Some(first) = args(sent).next().filter(|name| is_unpinned(name)) else { return (0, 0) };
-    let (count, end) = Requests::default().skip_plain(sent, |name| name == &*first);
-    (count as usize, end)
 }
 
 impl AttachedSession for PooledSession {
@@ -846,6 +612,224 @@ impl AttachedSession for PooledSession {
         // The pool sends and receives only complete requests and replies.
         None
     }
+}
+
+/// What a session and the connections that it uses share. `None` after its end.
+pub struct PooledSessionCell(pub(super) RefCell<Option<PooledSession>>);
+
+impl PooledSessionCell {
+    /// Does nothing if the session has ended.
+    fn with_session<T: Default>(&self, action: impl FnOnce(&mut PooledSession) -> T) -> T {
+        self.0.borrow_mut().as_mut().map(action).unwrap_or_default()
+    }
+}
+
+impl PooledClient for PooledSessionCell {
+    fn append_to_batch(&self, batch: &mut Vec<u8>) -> Option<u64> {
+        self.with_session(|pooled| pooled.append_to_batch(batch))
+    }
+
+    fn handle_reply(&self, head: &[u8], rest: &[u8]) -> bool {
+        self.with_session(|pooled| {
+            if !pooled.accept_reply_bytes(head.len() + rest.len()) {
+                return false;
+            }
+            let from = pooled.replies.len();
+            pooled.replies.extend_from_slice(head);
+            pooled.replies.extend_from_slice(rest);
+            if pooled.kind == PoolableKind::Setup {
+                pooled.replace_hello_id(from);
+            }
+            true
+        })
+    }
+
+    fn accept_reply_bytes(&self, bytes: usize) -> bool {
+        self.with_session(|pooled| pooled.accept_reply_bytes(bytes))
+    }
+
+    fn handle_replies_complete(&self, inline: bool) {
+        self.with_session(|pooled| {
+            pooled.chunk_state = ChunkState::Answered;
+            pooled.record_admission();
+            if !inline || !pooled.deliver_inline() {
+                pooled.set_state_and_wake(pooled.chunk_state);
+            }
+        });
+    }
+
+    fn setup_requests(&self) -> SetupRequests {
+        self.with_session(|pooled| pooled.session.state.setup_requests())
+    }
+
+    fn handle_setup_done(&self, stream: TcpStream) {
+        self.with_session(|pooled| pooled.pool_handle.store_connection(stream));
+    }
+
+    fn handle_connection_lost(&self, was_sent: bool) {
+        let chunk_state =
+            if was_sent { ChunkState::Ended(SessionEnd::UpstreamClosed) } else { ChunkState::Idle };
+        self.with_session(|pooled| pooled.set_state_and_wake(chunk_state));
+    }
+
+    fn handle_connect_error(&self, error: UpstreamError) {
+        let end = match error {
+            UpstreamError::Outdated => SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(None)),
+            UpstreamError::Closed | UpstreamError::Busy => SessionEnd::MasterBusy,
+            UpstreamError::Denied | UpstreamError::Cut(_) => {
+                SessionEnd::Reconnect(ReconnectReason::SwitchUpstream(Some(DedicatedReason::Login)))
+            }
+        };
+        self.with_session(|pooled| pooled.set_state_and_wake(ChunkState::Ended(end)));
+    }
+}
+
+/// An id for the client with this address.
+fn synthetic_client_id(addr: SocketAddr) -> u64 {
+    let [.., a, b, c, d] = match addr.ip().to_canonical() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
+        IpAddr::V6(ip) => ip.octets(),
+    };
+    MIN_SYNTHETIC_CLIENT_ID
+        + (u64::from(u32::from_be_bytes([a, b, c, d])) << 16)
+        + u64::from(addr.port())
+}
+
+/// What a client has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NextChunk {
+    /// The first bytes are complete requests of one kind.
+    Poolable(PoolableKind, usize),
+    /// Nothing, or the beginning of a request.
+    Incomplete,
+    /// A request that needs the session's own connection.
+    NeedsDedicated,
+}
+
+/// The requests that may be sent next, at most [`MAX_CHUNK_BYTES`] bytes.
+fn next_chunk(input: &[u8]) -> NextChunk {
+    let (mut scanner, mut chunk_kind, mut at) = (Requests::default(), None, 0);
+    while let Some(rest @ [first, ..]) = input.get(at..) {
+        let scanned = match scanner.next(rest) {
+            Request::Complete { end } if at + end <= MAX_CHUNK_BYTES => {
+                rest.get(..end).and_then(classify_request).map(|kind| (kind, at + end))
+            }
+            Request::Partial { body_remaining }
+                if *first == b'*'
+                    && rest.len() as u64 + body_remaining <= MAX_CHUNK_BYTES as u64 =>
+            {
+                break;
+            }
+            _ => None,
+        };
+        match (scanned, chunk_kind) {
+            // Alone: other connections would not have its effect. (Redis 8 also leaves a refused login without an
+            // answer if it has other replies to send.)
+            (Some((PoolableKind::Setup, end)), None) => {
+                return NextChunk::Poolable(PoolableKind::Setup, end);
+            }
+            (Some((kind, end)), None) => (chunk_kind, at) = (Some(kind), end),
+            (Some((kind, end)), Some(first_kind)) if kind == first_kind => at = end,
+            (None, None) => return NextChunk::NeedsDedicated,
+            _ => break,
+        }
+    }
+    chunk_kind.map_or(NextChunk::Incomplete, |kind| NextChunk::Poolable(kind, at))
+}
+
+/// The kind of a complete request. `None`: it needs the session's own connection.
+fn classify_request(request: &[u8]) -> Option<PoolableKind> {
+    let mut argv = args(request);
+    let name = argv.next().filter(|_| request.starts_with(b"*"))?;
+    let kind = commands::poolable_kind(&name, || args(request).nth(1))?;
+    // SET with the option GET returns a value, which may be large. (This also finds a key or value of that name.)
+    let is_set = name.eq_ignore_ascii_case(b"SET");
+    // A request with a dollar sign alone is not repeated on another connection (ledger).
+    let needs_dedicated = |arg: &[u8]| arg == b"$" || (is_set && arg.eq_ignore_ascii_case(b"GET"));
+    (kind == PoolableKind::Setup || !argv.any(|arg| needs_dedicated(&arg))).then_some(kind)
+}
+
+/// The complete requests.
+fn complete_requests(input: &[u8]) -> impl Iterator<Item = &[u8]> {
+    split_requests(input)
+        .filter_map(|(scanned, it)| matches!(scanned, Request::Complete { .. }).then_some(it))
+}
+
+/// Whether Redis may close the connection because of a request in a piece of this length.
+fn exceeds_unauthenticated_limit(input: &[u8], length: usize) -> bool {
+    let mut requests = complete_requests(input.get(..length).unwrap_or_default());
+    requests.any(|request| args(request).count() > MAX_UNAUTHENTICATED_ARGS)
+}
+
+/// Whether the first request, of this length, may change the user.
+fn chunk_has_auth(input: &[u8], length: usize) -> bool {
+    let mut argv = args(input.get(..length).unwrap_or_default());
+    argv.any(|arg| arg.eq_ignore_ascii_case(b"AUTH"))
+}
+
+/// Records what a session has sent on its own connection.
+#[inline]
+pub(super) fn record_dedicated_send(slot: &ClientSlot, sent: &[u8]) {
+    if sent.is_empty() || slot.dedicated.get().is_none_or(DedicatedReason::is_permanent) {
+        return;
+    }
+    match is_poolable_send(sent) {
+        Ok(true) => slot.poolable_sends.set(slot.poolable_sends.get().saturating_add(1)),
+        Ok(false) => slot.poolable_sends.set(0),
+        Err(reason) => {
+            slot.poolable_sends.set(0);
+            slot.set_dedicated(reason);
+        }
+    }
+}
+
+/// Whether the session has sent only ordinary requests for long enough.
+#[inline]
+pub(super) fn has_enough_poolable_sends(slot: &ClientSlot) -> bool {
+    slot.poolable_sends.get() >= POOLABLE_SENDS_TO_RETURN
+}
+
+/// Whether these requests could have been shared.
+///
+/// # Errors
+///
+/// Why the session has to stay on its own connection.
+fn is_poolable_send(sent: &[u8]) -> Result<bool, DedicatedReason> {
+    let is_small = sent.len() <= MAX_CHUNK_BYTES;
+    let mut poolable = is_small;
+    let (count, end) = if is_small { (0, 0) } else { skip_repeated_command(sent) };
+    if count > LONG_PIPELINE_REQUESTS {
+        return Err(DedicatedReason::Large);
+    }
+    for (index, (scanned, request)) in
+        (count..).zip(split_requests(sent.get(end..).unwrap_or_default()))
+    {
+        match scanned {
+            Request::Complete { .. } if is_small || index < LONG_PIPELINE_REQUESTS => {}
+            // Only large requests are sent in parts.
+            Request::Complete { .. } | Request::Partial { .. } => {
+                return Err(DedicatedReason::Large);
+            }
+            Request::Invalid => return Err(DedicatedReason::Bound),
+        }
+        let mut argv = args(request);
+        if argv.next().is_some_and(|name| commands::pins_connection(&name, || argv.next())) {
+            return Err(DedicatedReason::Bound);
+        }
+        poolable = poolable
+            && matches!(classify_request(request), Some(PoolableKind::Read | PoolableKind::Write));
+    }
+    Ok(poolable)
+}
+
+/// The number and the length of the first requests, if they repeat one command that does not bind the session. Many
+/// pipelines do, and that command is checked only once.
+fn skip_repeated_command(sent: &[u8]) -> (usize, usize) {
+    let is_unpinned =
+        |name: &[u8]| commands::is_plain_command(name) && !commands::pins_connection(name, || None);
+    let Some(first) = args(sent).next().filter(|name| is_unpinned(name)) else { return (0, 0) };
+    let (count, end) = Requests::default().skip_plain(sent, |name| name == &*first);
+    (count as usize, end)
 }
 
 #[cfg(test)]

@@ -14,19 +14,33 @@ mod preload;
 mod probe;
 mod setup;
 
+use std::cell::Cell;
+use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use hive_election::{RedisAddr, Route, Time, string_enum};
-pub(crate) use pool::PoolHandle;
-pub(crate) use preload::{refresh_successors, report_scripts};
-use setup::take_logged_in_connection;
-use tokio::net::TcpStream;
+use hive_election::{RedisAddr, Route, Time};
+pub(crate) use pool::{ConnectionPool, PoolHandle};
+use preload::ScriptPreloader;
+use probe::MasterProbes;
+use setup::SetupPool;
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 
-use crate::protocol::{CloseReason, SessionState};
+use crate::protocol::{CloseReason, SessionState, SetupRequests};
 use crate::socket;
 use crate::worker::{RouteSnapshot, Worker};
+
+/// Maximum number of connections that a worker opens to a master at the same time. If all waiting
+/// clients were connected at once, the accept queue of the master would overflow.
+const MAX_CONCURRENT_CONNECTS: usize = 32;
+/// Connect timeout for a master.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the shared connections count as busy after a batch. Clients that send one request after the other need
+/// less, also if the master is in another data centre.
+const POOL_BUSY_WINDOW: Duration = Duration::from_millis(5);
 
 /// How the requests of a session reach the master.
 pub(crate) enum Upstream {
@@ -34,41 +48,6 @@ pub(crate) enum Upstream {
     Dedicated(TcpStream),
     /// On the shared connections.
     Shared(PoolHandle),
-}
-
-impl Upstream {
-    /// A place on the shared connections. The session keeps its own connection, if it has one.
-    pub(crate) fn shared(dedicated: Option<TcpStream>) -> Upstream {
-        Upstream::Shared(PoolHandle::new(dedicated))
-    }
-}
-
-string_enum! {
-    /// Why a session has its own connection.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum DedicatedReason {
-        /// `--pool-mode session`, or the read endpoint.
-        Mode = "own",
-        /// A request that cannot share a connection.
-        Command = "command",
-        /// A request whose effect or reply belongs to this connection.
-        Bound = "bound",
-        /// Large values or long pipelines.
-        Large = "large",
-        /// The client reads its replies slowly.
-        Slow = "slow",
-        /// Redis does not serve its user on a shared connection, or there are too many users and databases.
-        Login = "login",
-        /// A switchover interrupted a request.
-        Moved = "moved",
-    }
-}
-
-impl DedicatedReason {
-    /// Whether the session uses only its own connection from now on. Otherwise its ordinary requests can share again.
-    pub(crate) fn is_permanent(self) -> bool {
-        !matches!(self, DedicatedReason::Command | DedicatedReason::Moved)
-    }
 }
 
 /// Why a connection could not be prepared.
@@ -86,45 +65,107 @@ pub(crate) enum UpstreamError {
     Cut(CloseReason),
 }
 
-/// The state of this half in one worker.
-#[derive(Default)]
+/// All that the pool knows about a session. A session gives the pool one chunk at a time: a few
+/// complete requests of one kind.
+pub(crate) trait PooledClient: 'static {
+    /// Appends the client's chunk to a batch that is sent now. Returns the number of replies to
+    /// expect, or `None` if the chunk may not be sent.
+    fn append_to_batch(&self, batch: &mut Vec<u8>) -> Option<u64>;
+
+    /// Takes a complete reply, which consists of `head` and `rest`. Returns `false` if the replies
+    /// are too large, so that the pool drops this one and the remaining ones of the chunk.
+    fn handle_reply(&self, head: &[u8], rest: &[u8]) -> bool;
+
+    /// Announces an incomplete reply of at least this size. Returns `false` if it is too large.
+    fn accept_reply_bytes(&self, bytes: usize) -> bool;
+
+    /// All replies to the chunk have arrived. With `inline` they are sent to the client in this
+    /// call, which saves waking the session's task.
+    fn handle_replies_complete(&self, inline: bool);
+
+    /// The requests that give a new connection the settings of this session.
+    fn setup_requests(&self) -> SetupRequests;
+
+    /// Takes the connection that has executed the client's setup request, such as `AUTH`. That
+    /// connection has exactly the settings of this session.
+    fn handle_setup_done(&self, stream: TcpStream);
+
+    /// The connection broke. If the chunk `was_sent`, the master may have executed it.
+    fn handle_connection_lost(&self, was_sent: bool);
+
+    /// No connection could be opened for the chunk.
+    fn handle_connect_error(&self, error: UpstreamError);
+}
+
+/// What one worker needs to open and prepare connections to the master.
 pub(crate) struct UpstreamState {
-    connect_limit: ConnectLimit,
-    probes: probe::MasterProbes,
-    preloader: preload::ScriptPreloader,
-    pool: pool::ConnectionPool,
+    worker: Rc<Worker>,
+    connect_permits: Semaphore,
+    probes: MasterProbes,
+    preloader: ScriptPreloader,
+    setup_pool: SetupPool,
+    /// When a pooled connection last sent a batch.
+    last_batch_at: Cell<Time>,
 }
 
 impl UpstreamState {
-    /// Whether clients are using the shared connections.
-    pub(crate) fn is_pool_busy(&self, now: Time) -> bool {
-        self.pool.is_busy(now)
+    pub(crate) fn new(worker: Rc<Worker>) -> UpstreamState {
+        UpstreamState {
+            worker,
+            connect_permits: Semaphore::new(MAX_CONCURRENT_CONNECTS),
+            probes: MasterProbes::default(),
+            preloader: ScriptPreloader::default(),
+            setup_pool: SetupPool::default(),
+            last_batch_at: Cell::default(),
+        }
     }
 
-    /// The master has changed: closes the shared connections to the old one.
-    pub(crate) fn handle_master_change(&self) {
-        self.pool.handle_master_change();
+    pub(crate) fn master(self: &Rc<Self>, generation: u64) -> UpstreamMaster<'_> {
+        UpstreamMaster { upstream: self, generation }
+    }
+
+    /// Whether clients are using the pooled connections.
+    pub(crate) fn is_pool_busy(&self) -> bool {
+        self.worker.now().since(self.last_batch_at.get()) < POOL_BUSY_WINDOW
     }
 }
 
 /// The master of one generation, as one worker reaches it.
 #[derive(Clone, Copy)]
 pub(crate) struct UpstreamMaster<'a> {
-    worker: &'a Rc<Worker>,
+    upstream: &'a Rc<UpstreamState>,
     generation: u64,
 }
 
 impl UpstreamMaster<'_> {
-    pub(crate) fn new(worker: &Rc<Worker>, generation: u64) -> UpstreamMaster<'_> {
-        UpstreamMaster { worker, generation }
-    }
-
-    /// A connection for a session, shared if the session `shares`. `None`: the route or the state of the master has changed.
-    pub(crate) async fn connect(self, addr: RedisAddr, use_pool: bool) -> Option<Upstream> {
-        if use_pool {
-            return Some(Upstream::shared(None));
+    /// Opens a connection. `None`: the route has changed, or the master accepts no connections.
+    pub(crate) async fn connect(self, addr: RedisAddr) -> Option<TcpStream> {
+        let mut route_rx = self.upstream.worker.watch_route();
+        let connected = async {
+            // The semaphore is never closed, so this cannot fail.
+            let _permit = self.upstream.connect_permits.acquire().await;
+            open_connection(addr).await
+        };
+        let has_changed = |snapshot: &RouteSnapshot| {
+            let current = &*snapshot.active;
+            current.generation != self.generation || !matches!(current.route, Route::Forward { .. })
+        };
+        let connected = tokio::select! {
+            biased;
+            _ = route_rx.wait_for(|snapshot| has_changed(snapshot) || snapshot.probe_id != 0) => return None,
+            connected = connected => connected,
+        };
+        if !self.is_routed() {
+            // The control plane has a newer route than this worker, or has already restored the old
+            // one.
+            let _ = route_rx.wait_for(|snapshot| has_changed(snapshot) || self.is_routed()).await;
+            return None;
         }
-        connect_dedicated(self, addr).await.map(Upstream::Dedicated)
+        if let Err(error) = &connected {
+            tracing::debug!(master = %addr, %error, "the master does not take a connection");
+            self.mark_unreachable();
+        }
+        connected.ok()
     }
 
     /// Prepares a new connection for a session that has used another one, within this time. Afterwards requests may be
@@ -143,8 +184,8 @@ impl UpstreamMaster<'_> {
         // Shared connections are prepared when they are opened.
         let Upstream::Dedicated(stream) = upstream else { return Ok(upstream) };
         let prepare = async {
-            match prepare_dedicated(self, stream, state, moved).await {
-                Err(error) if !moved => take_logged_in_connection(self, state, error).await,
+            match self.restore_session(stream, state, moved).await {
+                Err(error) if !moved => self.take_logged_in_connection(state, error).await,
                 prepared => prepared,
             }
         };
@@ -158,26 +199,49 @@ impl UpstreamMaster<'_> {
         prepared.unwrap_or(Err(UpstreamError::Cut(CloseReason::Refused))).map(Upstream::Dedicated)
     }
 
+    /// Repeats the settings of this session on a new connection, and loads missing scripts.
+    async fn restore_session(
+        self,
+        stream: TcpStream,
+        state: &SessionState,
+        moved: bool,
+    ) -> Result<TcpStream, UpstreamError> {
+        let (client, (settings, replies)) = (self.setup_client(&stream), state.setup_requests());
+        // A new client may speak TLS.
+        if replies == 0 && !moved && state.has_received_reply() {
+            self.check_accepted(&stream).await?;
+        } else {
+            client.query((&settings, replies)).await?;
+            client.load_scripts(state.scripts()).await?;
+            client.ignoring_errors().load_scripts(state.eval_scripts()).await?;
+        }
+        Ok(stream)
+    }
+
     /// Whether new requests may go to this master now. The rest of a started request may always follow.
     fn may_send(self) -> bool {
-        self.is_routed() && self.worker.shared().gate.is_open()
+        self.is_routed() && self.upstream.worker.shared.gate.is_open()
     }
 
     /// Whether the newest route forwards clients to this master. This worker may not have read that route yet.
     fn is_routed(self) -> bool {
-        let stamp = self.worker.shared().routes.stamp();
+        let stamp = self.upstream.worker.shared.routes.stamp();
         stamp.generation() == self.generation && !stamp.is_held()
     }
 
     /// Whether the newest route has another master.
     fn is_outdated(self) -> bool {
-        self.worker.shared().routes.stamp().generation() != self.generation
+        self.upstream.worker.shared.routes.stamp().generation() != self.generation
     }
 
     /// Returns when this worker has read a route with another master, or shuts down.
     async fn wait_until_replaced(self) {
-        let _ =
-            self.worker.watch_route().wait_for(|it| it.active.generation != self.generation).await;
+        let _ = self
+            .upstream
+            .worker
+            .watch_route()
+            .wait_for(|it| it.active.generation != self.generation)
+            .await;
     }
 
     /// Stops waiting when the master changes: it may never answer.
@@ -190,67 +254,40 @@ impl UpstreamMaster<'_> {
     }
 }
 
-/// Maximum number of connections that a worker opens to a master at the same time. If all waiting
-/// clients were connected at once, the accept queue of the master would overflow.
-const MAX_CONCURRENT_CONNECTS: usize = 32;
-
-/// The turns to open a connection.
-pub(crate) struct ConnectLimit(Semaphore);
-
-impl Default for ConnectLimit {
-    fn default() -> ConnectLimit {
-        ConnectLimit(Semaphore::new(MAX_CONCURRENT_CONNECTS))
-    }
-}
-
-/// Opens a connection. `None`: the route has changed, or the master accepts no connections.
-pub(crate) async fn connect_dedicated(
-    master: UpstreamMaster<'_>,
-    addr: RedisAddr,
-) -> Option<TcpStream> {
-    let mut route_rx = master.worker.watch_route();
-    let connected = async {
-        // The semaphore is never closed, so this cannot fail.
-        let _permit = master.worker.upstream.connect_limit.0.acquire().await;
-        socket::connect(addr).await
-    };
-    let has_changed = |route_rx: &RouteSnapshot| {
-        let current = &*route_rx.active;
-        current.generation != master.generation || !matches!(current.route, Route::Forward { .. })
-    };
-    let connected = tokio::select! {
+/// Connects to a master.
+///
+/// # Errors
+///
+/// `TimedOut` after a second, otherwise an error of the system.
+async fn open_connection(addr: RedisAddr) -> io::Result<TcpStream> {
+    let addr = SocketAddr::new(addr.ip, addr.port);
+    let kind = Type::STREAM.nonblocking();
+    let socket = Socket::new(Domain::for_address(addr), kind, Some(Protocol::TCP))?;
+    socket::set_options(&socket)?;
+    let connecting = TcpSocket::from_std_stream(socket.into()).connect(addr);
+    tokio::select! {
         biased;
-        _ = route_rx.wait_for(|route_rx| has_changed(route_rx) || route_rx.probe_id != 0) => return None,
-        connected = connected => connected,
-    };
-    if !master.is_routed() {
-        // The control plane has a newer route than this worker, or has already restored the old
-        // one.
-        let _ = route_rx.wait_for(|route_rx| has_changed(route_rx) || master.is_routed()).await;
-        return None;
+        connected = connecting => connected,
+        () = connect_timeout() => Err(io::ErrorKind::TimedOut.into()),
     }
-    if let Err(error) = &connected {
-        tracing::debug!(master = %addr, %error, "the master does not take a connection");
-        master.mark_unreachable();
-    }
-    connected.ok()
 }
 
-/// Repeats the settings of this session on a new connection, and loads missing scripts.
-pub(crate) async fn prepare_dedicated(
-    master: UpstreamMaster<'_>,
-    stream: TcpStream,
-    state: &SessionState,
-    moved: bool,
-) -> Result<TcpStream, UpstreamError> {
-    let (client, (settings, replies)) = (master.setup_client(&stream), state.setup_requests());
-    // A new client may speak TLS.
-    if replies == 0 && !moved && state.has_received_reply() {
-        master.check_accepted(&stream).await?;
-    } else {
-        client.query((&settings, replies)).await?;
-        client.load_scripts(state.scripts()).await?;
-        client.ignoring_errors().load_scripts(state.eval_scripts()).await?;
+/// If a new timer is the next one to fire, it costs a system call. A nearby master accepts the
+/// connection before the timer is created.
+async fn connect_timeout() {
+    tokio::task::yield_now().await;
+    tokio::time::sleep(CONNECT_TIMEOUT).await;
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_to_a_master_have_the_socket_options() {
+        let master = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = master.local_addr().unwrap();
+        let stream = open_connection(RedisAddr::new(addr.ip(), addr.port())).await.unwrap();
+        socket::tests::assert_options_set(socket2::SockRef::from(&stream));
     }
-    Ok(stream)
 }

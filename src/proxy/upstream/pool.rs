@@ -15,30 +15,44 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use hive_election::{Route, Time};
 use hive_resp::{Replies, Reply};
 use tokio::net::TcpStream;
-use tokio::time::Instant;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout};
 
-use super::setup::{Pipeline, RESET_REQUEST, SetupPool};
-use super::{DedicatedReason, Upstream, UpstreamError, UpstreamMaster, setup};
+use super::setup::{Pipeline, RESET_REQUEST};
+use super::{PooledClient, Upstream, UpstreamError, UpstreamMaster, UpstreamState};
+use crate::clients::DedicatedReason;
 use crate::commands::PoolableKind;
 use crate::protocol::{SessionState, SetupRequests, WAIT_BARRIER_REQUEST};
-use crate::session::PooledClient;
 use crate::socket;
-use crate::worker::{LATE_REPLY_TIMEOUT, Worker};
+use crate::worker::LATE_REPLY_TIMEOUT;
 
 /// Maximum number of shared connections of a worker: two for each login, database and protocol version.
 const MAX_POOLED_CONNECTIONS: usize = 128;
-/// How long the shared connections count as busy after a batch. Clients that send one request after the other need
-/// less, also if the master is in another data centre.
-const POOL_BUSY_WINDOW: Duration = Duration::from_millis(5);
 /// Pause before the next try, if the master serves no new connection.
 const POOL_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Finds out whether a new connection may be used without a login. (Redis refuses PING while it cannot save its data.)
+const ECHO_REQUEST: Pipeline<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
+/// Shows people whose connection it is. Some users may not do that.
+const SETNAME_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nredis-hive\r\n";
+/// How long the route may take to change after a master closed a connection.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// Size from which a batch is sent, in bytes; the sockets have room for more.
+const MAX_BATCH_BYTES: usize = 64 * 1024;
+/// Rest of a value, in bytes, for which other clients do not wait.
+const LARGE_VALUE_BYTES: u64 = 1024 * 1024;
+/// Receives before other tasks get their turn.
+const MAX_READS_PER_POLL: usize = 16;
+/// Clients that get their replies before other tasks get their turn. It takes less than a millisecond.
+const MAX_INLINE_DELIVERIES: usize = 64;
+/// After this time without a reply, a connection no longer counts for that limit. A module can take seconds to check a login.
+const SLOW_SETUP_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// A session's place on the shared connections.
 pub(crate) struct PoolHandle {
@@ -50,7 +64,7 @@ pub(crate) struct PoolHandle {
 }
 
 impl PoolHandle {
-    pub(super) fn new(dedicated: Option<TcpStream>) -> PoolHandle {
+    pub(crate) fn new(dedicated: Option<TcpStream>) -> PoolHandle {
         PoolHandle { group: None, dedicated: dedicated.map(Box::new) }
     }
 
@@ -60,36 +74,40 @@ impl PoolHandle {
     /// # Errors
     ///
     /// The session has to get its own connection.
-    pub(crate) fn send(
+    pub(crate) fn send<C: PooledClient>(
         &mut self,
-        master: UpstreamMaster<'_>,
-        client: &Rc<PooledClient>,
+        pool: &Rc<ConnectionPool<C>>,
+        generation: u64,
+        client: &Rc<C>,
         kind: PoolableKind,
         state: &SessionState,
         awaits_admission: bool,
     ) -> Result<(), DedicatedReason> {
         if kind == PoolableKind::Setup {
             self.group = None;
-            setup::send_setup_request(master, client.clone());
+            send_setup_request(pool.upstream.clone(), generation, client.clone());
             return Ok(());
         }
         if self.group.is_none() {
-            self.group = master.pool().join_group(master, state, awaits_admission);
+            self.group = pool.join_group(generation, state, awaits_admission);
         }
         let for_reads = kind == PoolableKind::Read;
         let group = self.group.as_ref().filter(|it| for_reads || !it.read_only.get());
-        master
-            .pool()
-            .find_or_open(master, group.ok_or(DedicatedReason::Login)?, for_reads)
+        pool.find_or_open(group.ok_or(DedicatedReason::Login)?, for_reads)
             .queue
             .push(client.clone());
         Ok(())
     }
 
     /// Redis has served the client without a login: it no longer shares with new clients.
-    pub(crate) fn admit(&mut self, master: UpstreamMaster<'_>, state: &SessionState) {
+    pub(crate) fn admit<C: PooledClient>(
+        &mut self,
+        pool: &Rc<ConnectionPool<C>>,
+        generation: u64,
+        state: &SessionState,
+    ) {
         if self.group.take_if(|group| group.awaits_admission).is_some() {
-            self.group = master.pool().join_group(master, state, false);
+            self.group = pool.join_group(generation, state, false);
         }
     }
 
@@ -103,27 +121,6 @@ impl PoolHandle {
         self.dedicated = Some(Box::new(stream));
     }
 
-    /// Lets other clients set up their sessions on that connection.
-    pub(crate) fn release_connection(
-        &mut self,
-        master: UpstreamMaster<'_>,
-        client: &Rc<PooledClient>,
-        state: &SessionState,
-    ) {
-        if let Some(stream) = self.dedicated.take() {
-            master.pool().setup_pool.release(*stream, master.generation, client, state);
-        }
-    }
-
-    /// Undoes [`PoolHandle::release_connection`], if no other client has used the connection since.
-    pub(crate) fn reclaim_connection(
-        &mut self,
-        master: UpstreamMaster<'_>,
-        client: &Rc<PooledClient>,
-    ) {
-        self.dedicated = master.pool().setup_pool.reclaim(master.generation, client).map(Box::new);
-    }
-
     /// The session leaves. If it `goes_alone`, returns the connection that only this client has used.
     pub(crate) fn leave(&mut self, needs_dedicated: bool) -> Option<Upstream> {
         // Redis may have closed it (`timeout`).
@@ -133,28 +130,57 @@ impl PoolHandle {
         self.dedicated.iter().for_each(|unused| socket::reset_on_close(unused));
         dedicated.map(|dedicated| Upstream::Dedicated(*dedicated))
     }
+
+    /// Lets other clients set up their sessions on that connection.
+    pub(crate) fn release_connection<C: PooledClient>(
+        &mut self,
+        pool: &Rc<ConnectionPool<C>>,
+        generation: u64,
+        client: &Rc<C>,
+        state: &SessionState,
+    ) {
+        if let Some(stream) = self.dedicated.take() {
+            pool.upstream.setup_pool.release(*stream, generation, client, state);
+        }
+    }
+
+    /// Undoes [`PoolHandle::release_connection`], if no other client has used the connection since.
+    pub(crate) fn reclaim_connection<C: PooledClient>(
+        &mut self,
+        pool: &Rc<ConnectionPool<C>>,
+        generation: u64,
+        client: &Rc<C>,
+    ) {
+        self.dedicated = pool.upstream.setup_pool.reclaim(generation, client).map(Box::new);
+    }
 }
 
-/// The shared connections of a worker.
-#[derive(Default)]
-pub(crate) struct ConnectionPool {
-    connections: RefCell<Vec<Rc<PooledConnection>>>,
-    /// Sessions keep their group while Redis has closed its connections.
+/// The pooled connections of a worker.
+pub(crate) struct ConnectionPool<C> {
+    upstream: Rc<UpstreamState>,
+    connections: RefCell<Vec<Rc<PooledConnection<C>>>>,
+    /// Kept apart from the connections, because sessions stay in their group when Redis closes its
+    /// connections.
     groups: RefCell<Vec<Weak<PoolGroup>>>,
-    pub(crate) setup_pool: SetupPool,
-    /// When a batch was last sent.
-    last_batch_at: Cell<Time>,
 }
 
-impl ConnectionPool {
+impl<C: PooledClient> ConnectionPool<C> {
+    pub(crate) fn new(upstream: Rc<UpstreamState>) -> Self {
+        ConnectionPool { upstream, connections: RefCell::default(), groups: RefCell::default() }
+    }
+
+    pub(crate) fn handle_master_change(&self) {
+        self.connections.borrow().iter().for_each(|connection| connection.queue.wake());
+    }
+
     /// Finds the sessions with which this one may share connections. `None`: there are too many users and databases.
     fn join_group(
-        &self,
-        master: UpstreamMaster<'_>,
+        self: &Rc<Self>,
+        generation: u64,
         state: &SessionState,
         awaits_admission: bool,
     ) -> Option<GroupMembership> {
-        let candidate = PoolGroup::new(master.generation, state, awaits_admission);
+        let candidate = PoolGroup::new(generation, state, awaits_admission);
         let mut groups = self.groups.borrow_mut();
         groups.retain(|group| group.strong_count() > 0);
         if let Some(group) =
@@ -164,7 +190,7 @@ impl ConnectionPool {
         }
         let mut connections = self.connections.borrow_mut();
         connections.retain(|connection| {
-            connection.queue.is_open() && connection.group.generation == master.generation
+            connection.queue.is_open() && connection.group.generation == generation
         });
         if connections.len() + 2 > MAX_POOLED_CONNECTIONS {
             let unused = connections.extract_if(.., |connection| !connection.group.has_sessions());
@@ -178,7 +204,7 @@ impl ConnectionPool {
         if !awaits_admission {
             // Both at once: Redis may refuse the login later.
             connections.extend(
-                [true, false].map(|for_reads| PooledConnection::open(master, &group, for_reads)),
+                [true, false].map(|for_reads| PooledConnection::open(self, &group, for_reads)),
             );
         }
         Some(GroupMembership::new(group))
@@ -189,8 +215,8 @@ impl ConnectionPool {
         &self,
         group: &Rc<PoolGroup>,
         for_reads: bool,
-    ) -> Option<Rc<PooledConnection>> {
-        let predicate = |connection: &&Rc<PooledConnection>| {
+    ) -> Option<Rc<PooledConnection<C>>> {
+        let predicate = |connection: &&Rc<PooledConnection<C>>| {
             Rc::ptr_eq(&connection.group, group)
                 && connection.for_reads == for_reads
                 && connection.queue.is_open()
@@ -200,110 +226,39 @@ impl ConnectionPool {
 
     /// The same, opened if there is none.
     fn find_or_open(
-        &self,
-        master: UpstreamMaster<'_>,
+        self: &Rc<Self>,
         group: &Rc<PoolGroup>,
         for_reads: bool,
-    ) -> Rc<PooledConnection> {
+    ) -> Rc<PooledConnection<C>> {
         self.find_connection(group, for_reads).unwrap_or_else(|| {
             let (connection, mut connections) =
-                (PooledConnection::open(master, group, for_reads), self.connections.borrow_mut());
+                (PooledConnection::open(self, group, for_reads), self.connections.borrow_mut());
             connections.retain(|connection| connection.queue.is_open());
             connections.push(connection.clone());
             connection
         })
     }
-
-    pub(super) fn is_busy(&self, now: Time) -> bool {
-        now.since(self.last_batch_at.get()) < POOL_BUSY_WINDOW
-    }
-
-    pub(super) fn handle_master_change(&self) {
-        self.connections.borrow().iter().for_each(|connection| connection.queue.wake());
-    }
 }
-
-impl<'a> UpstreamMaster<'a> {
-    pub(crate) fn pool(self) -> &'a ConnectionPool {
-        &self.worker.upstream.pool
-    }
-
-    /// Opens a connection that belongs to no client, and sends these requests. None may fail.
-    ///
-    /// # Errors
-    ///
-    /// [`UpstreamError::Outdated`] also while there is no master.
-    pub(crate) async fn open_with_setup(
-        self,
-        requests: Pipeline<'_>,
-    ) -> Result<TcpStream, UpstreamError> {
-        let Route::Forward { master: addr, .. } = self.worker.route_tx.borrow().active.route else {
-            return Err(UpstreamError::Outdated);
-        };
-        let Ok(stream) = self.unless_replaced(socket::connect(addr)).await? else {
-            self.mark_unreachable();
-            return Err(UpstreamError::Outdated);
-        };
-        match requests {
-            (_, 0) => self.check_accepted(&stream).await?,
-            _ => self.query(&stream, requests).await?,
-        }
-        Ok(stream)
-    }
-
-    /// Tries this again while the master closes new connections or is too busy for them, until `--hold-timeout` has passed
-    /// since then. Clients that wait for the same connection need no other one.
-    pub(crate) async fn retry_while_busy<T>(
-        self,
-        started_at: Instant,
-        attempt: impl AsyncFn() -> Result<T, UpstreamError>,
-    ) -> Result<T, UpstreamError> {
-        let deadline = started_at + self.worker.shared().settings.hold_timeout;
-        loop {
-            match attempt().await {
-                Err(UpstreamError::Closed | UpstreamError::Busy) if Instant::now() < deadline => {
-                    tokio::time::sleep(POOL_RETRY_INTERVAL).await;
-                }
-                result => return result,
-            }
-        }
-    }
-}
-
-/// Finds out whether a new connection may be used without a login. (Redis refuses PING while it cannot save its data.)
-const ECHO_REQUEST: Pipeline<'_> = (b"*2\r\n$4\r\nECHO\r\n$0\r\n\r\n", 1);
-/// Shows people whose connection it is. Some users may not do that.
-const SETNAME_REQUEST: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nSETNAME\r\n$10\r\nredis-hive\r\n";
-/// How long the route may take to change after a master closed a connection.
-const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// What sessions have in common that share connections. Its login is that of the first one; the others sent the same,
 /// and Redis accepted it.
-pub(super) struct PoolGroup {
-    pub(super) generation: u64,
+struct PoolGroup {
+    generation: u64,
     setup: SetupRequests,
     has_login: bool,
     /// Its sessions have not logged in, and Redis has not yet served them. A connection that was opened before a password
     /// was set stays usable without one, so these connections are made like new ones before each batch.
-    pub(super) awaits_admission: bool,
+    awaits_admission: bool,
     /// The user may not execute what `WAIT` needs after writes on these connections.
-    pub(super) read_only: Cell<bool>,
+    read_only: Cell<bool>,
     /// The login is no longer valid.
-    pub(super) login_refused: Cell<bool>,
+    login_refused: Cell<bool>,
     /// Number of sessions.
     session_count: Cell<usize>,
 }
 
-/// A shared connection.
-pub(super) struct PooledConnection {
-    pub(super) group: Rc<PoolGroup>,
-    /// It carries requests that change nothing.
-    pub(super) for_reads: bool,
-    pub(super) queue: SendQueue,
-}
-
 impl PoolGroup {
-    pub(super) fn new(generation: u64, state: &SessionState, awaits_admission: bool) -> PoolGroup {
+    fn new(generation: u64, state: &SessionState, awaits_admission: bool) -> PoolGroup {
         PoolGroup {
             generation,
             setup: state.pool_setup(),
@@ -316,7 +271,7 @@ impl PoolGroup {
     }
 
     /// Whether sessions of `other` may use its connections.
-    pub(super) fn is_compatible(&self, other: &PoolGroup) -> bool {
+    fn is_compatible(&self, other: &PoolGroup) -> bool {
         self.generation == other.generation
             && self.setup == other.setup
             && self.awaits_admission == other.awaits_admission
@@ -324,16 +279,16 @@ impl PoolGroup {
     }
 
     /// Whether it has sessions.
-    pub(super) fn has_sessions(&self) -> bool {
+    fn has_sessions(&self) -> bool {
         self.session_count.get() > 0
     }
 }
 
 /// A session's place in a group.
-pub(super) struct GroupMembership(Rc<PoolGroup>);
+struct GroupMembership(Rc<PoolGroup>);
 
 impl GroupMembership {
-    pub(super) fn new(group: Rc<PoolGroup>) -> GroupMembership {
+    fn new(group: Rc<PoolGroup>) -> GroupMembership {
         group.session_count.set(group.session_count.get() + 1);
         GroupMembership(group)
     }
@@ -353,19 +308,24 @@ impl Drop for GroupMembership {
     }
 }
 
-impl PooledConnection {
+/// A shared connection.
+struct PooledConnection<C> {
+    group: Rc<PoolGroup>,
+    /// It carries requests that change nothing.
+    for_reads: bool,
+    queue: SendQueue<C>,
+}
+
+impl<C: PooledClient> PooledConnection<C> {
     /// Opens a connection. Clients may use it at once.
-    pub(super) fn open(
-        master: UpstreamMaster<'_>,
+    fn open(
+        pool: &Rc<ConnectionPool<C>>,
         group: &Rc<PoolGroup>,
         for_reads: bool,
-    ) -> Rc<PooledConnection> {
-        let connection = Rc::new(PooledConnection {
-            group: group.clone(),
-            for_reads,
-            queue: SendQueue::default(),
-        });
-        tokio::task::spawn_local(run_pooled_connection(connection.clone(), master.worker.clone()));
+    ) -> Rc<PooledConnection<C>> {
+        let connection =
+            Rc::new(PooledConnection { group: group.clone(), for_reads, queue: SendQueue::new() });
+        spawn_local(run_pooled_connection(connection.clone(), pool.clone()));
         connection
     }
 
@@ -391,15 +351,15 @@ impl PooledConnection {
     /// # Errors
     ///
     /// The clients cannot use it.
-    async fn serve(&self, master: UpstreamMaster<'_>) -> Result<(), UpstreamError> {
-        let group = &self.group;
+    async fn serve(&self, pool: &ConnectionPool<C>) -> Result<(), UpstreamError> {
+        let (group, master) = (&self.group, pool.upstream.master(self.group.generation));
         let connected =
             master.retry_while_busy(Instant::now(), async || self.connect(master).await).await;
         // Clients that logged in before a password was changed keep what is open.
         let is_denied = group.has_login && matches!(connected, Err(UpstreamError::Denied));
-        if is_denied && master.pool().find_connection(group, !self.for_reads).is_none() {
+        if is_denied && pool.find_connection(group, !self.for_reads).is_none() {
             group.login_refused.set(true);
-            master.worker.wake_all();
+            pool.upstream.worker.wake_all();
         }
         let (stream, may_write) = connected?;
         if !may_write {
@@ -421,10 +381,12 @@ impl PooledConnection {
     }
 }
 
-async fn run_pooled_connection(connection: Rc<PooledConnection>, worker: Rc<Worker>) {
-    let (group, master) =
-        (&connection.group, UpstreamMaster::new(&worker, connection.group.generation));
-    if let Err(error) = connection.serve(master).await {
+async fn run_pooled_connection<C: PooledClient>(
+    connection: Rc<PooledConnection<C>>,
+    pool: Rc<ConnectionPool<C>>,
+) {
+    let (group, master) = (&connection.group, pool.upstream.master(connection.group.generation));
+    if let Err(error) = connection.serve(&pool).await {
         return connection.queue.fail_all(error);
     }
     // Redis closes the connections of a deleted user. The sessions of that user must end even if they send nothing, so
@@ -432,7 +394,7 @@ async fn run_pooled_connection(connection: Rc<PooledConnection>, worker: Rc<Work
     if group.has_login {
         tokio::time::sleep(RECONNECT_DELAY).await;
         if !master.is_outdated() && !group.login_refused.get() && group.has_sessions() {
-            master.pool().find_or_open(master, group, connection.for_reads);
+            pool.find_or_open(group, connection.for_reads);
         }
     }
 }
@@ -453,42 +415,85 @@ async fn may_run_wait_barrier(
     }
 }
 
-/// Size from which a batch is sent, in bytes; the sockets have room for more.
-const MAX_BATCH_BYTES: usize = 64 * 1024;
-/// Rest of a value, in bytes, for which other clients do not wait.
-const LARGE_VALUE_BYTES: u64 = 1024 * 1024;
-/// Receives before other tasks get their turn.
-const MAX_READS_PER_POLL: usize = 16;
-/// Clients that get their replies before other tasks get their turn. It takes less than a millisecond.
-const MAX_INLINE_DELIVERIES: usize = 64;
+/// Sends the client's piece, which sets up its session, on a connection that no other client uses meanwhile.
+fn send_setup_request(upstream: Rc<UpstreamState>, generation: u64, client: Rc<impl PooledClient>) {
+    spawn_local(async move {
+        let master = upstream.master(generation);
+        let (setup_pool, started_at) = (&upstream.setup_pool, Instant::now());
+        // The semaphore is never closed, so this cannot fail.
+        let permit = setup_pool.permits.acquire().await;
+        let connect = async || setup_pool.acquire(master, &client).await;
+        let stream = match master.retry_while_busy(started_at, connect).await {
+            Ok(stream) => stream,
+            Err(error) => return client.handle_connect_error(error),
+        };
+        let queue = SendQueue::new();
+        queue.push(client.clone());
+        let mut serving = pin!(Multiplexer::new(&queue, master, stream).run_once());
+        let result = timeout(SLOW_SETUP_THRESHOLD, &mut serving).await;
+        drop(permit);
+        // There must be no await between the last reply and the end: the session decides about the connection when it
+        // has read the replies.
+        let stream = match result {
+            Ok(stream) => stream,
+            Err(_) => serving.await,
+        };
+        if let Some(stream) = stream {
+            client.handle_setup_done(stream);
+        }
+    });
+}
+
+impl<'a> UpstreamMaster<'a> {
+    /// Tries this again while the master closes new connections or is too busy for them, until `--hold-timeout` has passed
+    /// since then. Clients that wait for the same connection need no other one.
+    async fn retry_while_busy<T>(
+        self,
+        started_at: Instant,
+        attempt: impl AsyncFn() -> Result<T, UpstreamError>,
+    ) -> Result<T, UpstreamError> {
+        let deadline = started_at + self.upstream.worker.shared.settings.hold_timeout;
+        loop {
+            match attempt().await {
+                Err(UpstreamError::Closed | UpstreamError::Busy) if Instant::now() < deadline => {
+                    tokio::time::sleep(POOL_RETRY_INTERVAL).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
 
 /// Clients with a piece to send, and the task that sends.
-#[derive(Default)]
-pub(super) struct SendQueue {
-    ready: RefCell<VecDeque<Rc<PooledClient>>>,
+struct SendQueue<C> {
+    ready: RefCell<VecDeque<Rc<C>>>,
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
 }
 
-impl SendQueue {
+impl<C: PooledClient> SendQueue<C> {
+    fn new() -> Self {
+        SendQueue { ready: RefCell::default(), waker: RefCell::default(), closed: Cell::new(false) }
+    }
+
     /// Sends the client's piece with the next batch, after the other sessions had their turn.
-    pub(super) fn push(&self, client: Rc<PooledClient>) {
+    fn push(&self, client: Rc<C>) {
         self.ready.borrow_mut().push_back(client);
         self.wake();
     }
 
-    pub(super) fn wake(&self) {
+    fn wake(&self) {
         if let Some(waker) = &*self.waker.borrow() {
             waker.wake_by_ref();
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    fn is_open(&self) -> bool {
         !self.closed.get()
     }
 
     /// Ends the connection, which no session uses.
-    pub(super) fn close(&self) {
+    fn close(&self) {
         self.closed.set(true);
         self.wake();
     }
@@ -500,19 +505,19 @@ impl SendQueue {
     }
 
     /// There is no connection for the waiting clients.
-    pub(super) fn fail_all(&self, error: UpstreamError) {
+    fn fail_all(&self, error: UpstreamError) {
         self.closed.set(true);
         self.ready.take().iter().for_each(|client| client.handle_connect_error(error));
     }
 }
 
 /// The side of the master.
-pub(super) struct Multiplexer<'a> {
-    queue: &'a SendQueue,
+struct Multiplexer<'a, C> {
+    queue: &'a SendQueue<C>,
     master: UpstreamMaster<'a>,
     stream: TcpStream,
     /// The clients that get the next replies, in order.
-    pending: VecDeque<PendingReplies>,
+    pending: VecDeque<PendingReplies<C>>,
     scanner: Replies,
     /// The beginning of an incomplete reply.
     partial_reply: Vec<u8>,
@@ -522,14 +527,14 @@ pub(super) struct Multiplexer<'a> {
     /// Number of bytes of the batch that were sent.
     sent_bytes: usize,
     /// Clients whose replies are complete.
-    answered: Vec<Rc<PooledClient>>,
+    answered: Vec<Rc<C>>,
     /// Others need not wait behind a large value: Redis accepts another connection like this one.
-    pub(super) may_retire: bool,
+    may_retire: bool,
 }
 
-struct PendingReplies {
+struct PendingReplies<C> {
     /// `None`: the replies are dropped.
-    client: Option<Rc<PooledClient>>,
+    client: Option<Rc<C>>,
     /// Number of replies to come.
     remaining: u64,
 }
@@ -537,13 +542,9 @@ struct PendingReplies {
 /// The connection is closed, broken, or belongs to an old master.
 struct ConnectionLost;
 
-impl<'a> Multiplexer<'a> {
+impl<'a, C: PooledClient> Multiplexer<'a, C> {
     /// Uses this connection to the master for the clients in the queue.
-    pub(super) fn new(
-        queue: &'a SendQueue,
-        master: UpstreamMaster<'a>,
-        stream: TcpStream,
-    ) -> Multiplexer<'a> {
+    fn new(queue: &'a SendQueue<C>, master: UpstreamMaster<'a>, stream: TcpStream) -> Self {
         Multiplexer {
             queue,
             master,
@@ -560,18 +561,18 @@ impl<'a> Multiplexer<'a> {
     }
 
     /// Sends this before all other requests. Nobody gets the reply.
-    pub(super) fn send_first(&mut self, request: &[u8]) {
+    fn send_first(&mut self, request: &[u8]) {
         self.batch.extend_from_slice(request);
         self.pending.push_back(PendingReplies { client: None, remaining: 1 });
     }
 
     /// Sends these requests before each batch. Nobody gets their replies.
-    pub(super) fn set_batch_prefix(&mut self, requests: Vec<u8>, replies: u32) {
+    fn set_batch_prefix(&mut self, requests: Vec<u8>, replies: u32) {
         self.batch_prefix = (requests, replies);
     }
 
     /// Serves clients until the connection is lost.
-    pub(super) async fn run(mut self) {
+    async fn run(mut self) {
         let master = self.master;
         let late_reply_timeout = async {
             master.wait_until_replaced().await;
@@ -590,7 +591,7 @@ impl<'a> Multiplexer<'a> {
     }
 
     /// Serves the clients that are in the queue. Returns the connection, unless it is lost.
-    pub(super) async fn run_once(mut self) -> Option<TcpStream> {
+    async fn run_once(mut self) -> Option<TcpStream> {
         let replaced = self.master.wait_until_replaced();
         let serving = poll_fn(|cx| match self.poll_io(cx) {
             Err(ConnectionLost) => Poll::Ready(false),
@@ -620,27 +621,64 @@ impl<'a> Multiplexer<'a> {
         result
     }
 
-    fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.batch.is_empty() && self.queue.ready.borrow().is_empty()
+    /// Sends what clients have given since the last turn.
+    fn send(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
+        if (!self.queue.is_open() || self.master.is_outdated()) && self.pending.is_empty() {
+            return Err(ConnectionLost);
+        }
+        if self.master.is_outdated() {
+            // It only waits for the last replies.
+            return Ok(());
+        }
+        loop {
+            if self.batch.is_empty() {
+                if self.queue.is_open() {
+                    self.fill_batch();
+                }
+            } else if self.master.is_outdated()
+                || !self.master.upstream.worker.shared.gate.is_open()
+            {
+                // The rest of a batch cannot wait for the gate.
+                return Err(ConnectionLost);
+            }
+            if self.batch.is_empty() {
+                return Ok(());
+            }
+            match self.stream.poll_write_ready(cx) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(_)) => return Err(ConnectionLost),
+                Poll::Pending => return Ok(()),
+            }
+            let rest = self.batch.get(self.sent_bytes..).unwrap_or_default();
+            self.sent_bytes += socket::send(&self.stream, rest).map_err(|_| ConnectionLost)?;
+            if self.sent_bytes == self.batch.len() {
+                self.batch.clear();
+                self.sent_bytes = 0;
+                self.master.upstream.last_batch_at.set(self.master.upstream.worker.now());
+            }
+        }
     }
 
-    fn fail_clients(self) {
-        let pending = self.pending.iter().filter_map(|pending| pending.client.as_ref());
-        pending.for_each(|client| client.handle_connection_lost(true));
-        self.queue.retire();
-    }
-
-    /// Whether replies of an old master may still go out, because the next one has all that it had.
-    fn may_deliver_late_replies(&self) -> bool {
-        self.batch.is_empty()
-            && self.master.worker.shared().routes.is_lossless_since(self.master.generation)
+    /// Collects pieces for a batch. Each client may add one.
+    fn fill_batch(&mut self) {
+        if self.batch_prefix.1 > 0 && !self.queue.ready.borrow().is_empty() {
+            self.batch.extend_from_slice(&self.batch_prefix.0);
+            self.pending
+                .push_back(PendingReplies { client: None, remaining: self.batch_prefix.1.into() });
+        }
+        while self.batch.len() < MAX_BATCH_BYTES {
+            let Some(client) = self.queue.ready.borrow_mut().pop_front() else { return };
+            if let Some(remaining) = client.append_to_batch(&mut self.batch) {
+                self.pending.push_back(PendingReplies { client: Some(client), remaining });
+            }
+        }
     }
 
     /// Receives replies. From an old master these are the last ones.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
+        let upstream = self.master.upstream;
         if self.master.is_outdated() && !self.may_deliver_late_replies() {
-            let worker = self.master.worker;
-            let mut buffer = worker.buffer.borrow_mut();
+            let mut buffer = upstream.worker.buffer.borrow_mut();
             let received = socket::recv_now(&self.stream, &mut buffer).unwrap_or(0);
             self.dispatch_replies(buffer.get(..received).unwrap_or_default())?;
             return Err(ConnectionLost);
@@ -651,8 +689,7 @@ impl<'a> Multiplexer<'a> {
                 Poll::Ready(Err(_)) => return Err(ConnectionLost),
                 Poll::Pending => return Ok(()),
             }
-            let worker = self.master.worker;
-            let mut buffer = worker.buffer.borrow_mut();
+            let mut buffer = upstream.worker.buffer.borrow_mut();
             match socket::recv(&self.stream, &mut buffer) {
                 Ok(0) => return Err(ConnectionLost),
                 Ok(received) => {
@@ -714,54 +751,19 @@ impl<'a> Multiplexer<'a> {
         Ok(())
     }
 
-    /// Sends what clients have given since the last turn.
-    fn send(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionLost> {
-        if (!self.queue.is_open() || self.master.is_outdated()) && self.pending.is_empty() {
-            return Err(ConnectionLost);
-        }
-        if self.master.is_outdated() {
-            // It only waits for the last replies.
-            return Ok(());
-        }
-        loop {
-            if self.batch.is_empty() {
-                if self.queue.is_open() {
-                    self.fill_batch();
-                }
-            } else if self.master.is_outdated() || !self.master.worker.shared().gate.is_open() {
-                // The rest of a batch cannot wait for the gate.
-                return Err(ConnectionLost);
-            }
-            if self.batch.is_empty() {
-                return Ok(());
-            }
-            match self.stream.poll_write_ready(cx) {
-                Poll::Ready(Ok(())) => {}
-                Poll::Ready(Err(_)) => return Err(ConnectionLost),
-                Poll::Pending => return Ok(()),
-            }
-            let rest = self.batch.get(self.sent_bytes..).unwrap_or_default();
-            self.sent_bytes += socket::send(&self.stream, rest).map_err(|_| ConnectionLost)?;
-            if self.sent_bytes == self.batch.len() {
-                self.batch.clear();
-                self.sent_bytes = 0;
-                self.master.pool().last_batch_at.set(self.master.worker.now());
-            }
-        }
+    fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.batch.is_empty() && self.queue.ready.borrow().is_empty()
     }
 
-    /// Collects pieces for a batch. Each client may add one.
-    fn fill_batch(&mut self) {
-        if self.batch_prefix.1 > 0 && !self.queue.ready.borrow().is_empty() {
-            self.batch.extend_from_slice(&self.batch_prefix.0);
-            self.pending
-                .push_back(PendingReplies { client: None, remaining: self.batch_prefix.1.into() });
-        }
-        while self.batch.len() < MAX_BATCH_BYTES {
-            let Some(client) = self.queue.ready.borrow_mut().pop_front() else { return };
-            if let Some(remaining) = client.append_to_batch(&mut self.batch) {
-                self.pending.push_back(PendingReplies { client: Some(client), remaining });
-            }
-        }
+    fn fail_clients(self) {
+        let pending = self.pending.iter().filter_map(|pending| pending.client.as_ref());
+        pending.for_each(|client| client.handle_connection_lost(true));
+        self.queue.retire();
+    }
+
+    /// Whether replies of an old master may still go out, because the next one has all that it had.
+    fn may_deliver_late_replies(&self) -> bool {
+        self.batch.is_empty()
+            && self.master.upstream.worker.shared.routes.is_lossless_since(self.master.generation)
     }
 }

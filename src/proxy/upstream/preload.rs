@@ -13,11 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::RedisAddr;
+use tokio::task::spawn_local;
 
 use super::setup::SetupClient;
+use super::{UpstreamState, open_connection};
 use crate::protocol::{SessionState, SetupRequests};
 use crate::scripts::{ScriptCache, ScriptSha};
-use crate::socket;
 use crate::worker::{SuccessorRedis, Worker};
 
 /// Scripts that sessions report within this time are loaded together.
@@ -32,6 +33,42 @@ const MAX_PRELOAD_USERS: usize = 8;
 const MAX_PRELOAD_SCRIPTS: usize = 1024;
 /// Maximum number of remembered scripts: loaded ones, and ones that a user could not load.
 const MAX_PRELOAD_RESULTS: usize = 4096;
+
+impl UpstreamState {
+    /// Queues the scripts of a session for loading. Called after each poll of a session that runs
+    /// scripts by their SHA-1. `has_new` is whether the session has more scripts than last time.
+    pub(crate) fn report_scripts(self: &Rc<Self>, task_id: u32, state: &SessionState, has_new: bool) {
+        let (preloader, cache) = (&self.preloader, &self.worker.shared.scripts);
+        // A new round begins when the successors change, or when a missing text has arrived. Each
+        // session reports all of its scripts once in each round.
+        let round = preloader.report_round.get().wrapping_add(cache.resolved_misses());
+        let is_new_round = self.worker.tasks.borrow_mut().record_script_round(task_id, round);
+        if (has_new || is_new_round)
+            && preloader.record_scripts(state, cache)
+            && !preloader.running.replace(true)
+        {
+            spawn_local(run_preloader(self.clone()));
+        }
+    }
+
+    /// Reads the list of successors. If it has changed, forgets which scripts were loaded, and lets
+    /// the sessions report their scripts again.
+    pub(crate) fn refresh_successors(&self) {
+        let (preloader, successors) = (&self.preloader, self.worker.shared.successors());
+        if !Arc::ptr_eq(&successors, &preloader.successors.borrow()) {
+            preloader.loaded.borrow_mut().clear();
+            preloader.failed.borrow_mut().clear();
+            preloader.jobs.borrow_mut().clear();
+            preloader.successors.replace(successors);
+            self.request_script_reports();
+        }
+    }
+
+    fn request_script_reports(&self) {
+        self.preloader.report_round.update(|round| round.wrapping_add(1));
+        self.worker.tasks.borrow_mut().start_waking_script_users();
+    }
+}
 
 /// The state of this worker.
 #[derive(Default)]
@@ -126,45 +163,8 @@ fn extend_bounded<T: Ord>(set: &RefCell<BTreeSet<T>>, entries: impl ExactSizeIte
     set.extend(entries);
 }
 
-/// Called after each turn of the session in `slot`, if it runs scripts by their SHA-1. `is_news`: it has new ones.
-pub(crate) fn report_scripts(
-    worker: &Rc<Worker>,
-    task_id: u32,
-    state: &SessionState,
-    has_new: bool,
-) {
-    let (preloader, cache) = (&worker.upstream.preloader, &worker.shared().scripts);
-    // Sessions report again in each round: for other servers, or because this worker has learned the text of a script.
-    let round = preloader.report_round.get().wrapping_add(cache.resolved_misses());
-    let is_new_round = worker.tasks.borrow_mut().record_script_round(task_id, round);
-    if (has_new || is_new_round)
-        && preloader.record_scripts(state, cache)
-        && !preloader.running.replace(true)
-    {
-        tokio::task::spawn_local(run_preloader(worker.clone()));
-    }
-}
-
-/// Reads the possible next masters. If there are new ones, forgets which scripts the previous ones had, and sessions
-/// have to report their scripts again.
-pub(crate) fn refresh_successors(worker: &Worker) {
-    let (preloader, successors) = (&worker.upstream.preloader, worker.shared().successors());
-    if !Arc::ptr_eq(&successors, &preloader.successors.borrow()) {
-        preloader.loaded.borrow_mut().clear();
-        preloader.failed.borrow_mut().clear();
-        preloader.jobs.borrow_mut().clear();
-        preloader.successors.replace(successors);
-        request_script_reports(worker);
-    }
-}
-
-fn request_script_reports(worker: &Worker) {
-    worker.upstream.preloader.report_round.update(|round| round.wrapping_add(1));
-    worker.tasks.borrow_mut().start_waking_script_users();
-}
-
-async fn run_preloader(worker: Rc<Worker>) {
-    let preloader = &worker.upstream.preloader;
+async fn run_preloader(upstream: Rc<UpstreamState>) {
+    let preloader = &upstream.preloader;
     let mut delay = PRELOAD_BATCH_DELAY;
     loop {
         tokio::time::sleep(delay).await;
@@ -174,22 +174,22 @@ async fn run_preloader(worker: Rc<Worker>) {
             break;
         }
         for job in jobs {
-            if run_preload_job(&worker, job).await {
+            if run_preload_job(&upstream, job).await {
                 delay = PRELOAD_RETRY_INTERVAL;
             }
         }
     }
     preloader.running.set(false);
     if preloader.overflowed.take() {
-        request_script_reports(&worker);
-        worker.handle().wake.notify_one();
+        upstream.request_script_reports();
+        upstream.worker.handle().wake.notify_one();
     }
 }
 
 /// Loads the scripts of one user. Returns whether to retry.
-async fn run_preload_job(worker: &Worker, mut job: PreloadJob) -> bool {
-    let preloader = &worker.upstream.preloader;
-    let cached = worker.shared().scripts.filter_cached(&job.shas);
+async fn run_preload_job(upstream: &UpstreamState, mut job: PreloadJob) -> bool {
+    let (worker, preloader) = (&upstream.worker, &upstream.preloader);
+    let cached = worker.shared.scripts.filter_cached(&job.shas);
     job.shas.retain(|sha| cached.contains(sha));
     let successors = preloader.successors.borrow().clone();
     let mut succeeded = true;
@@ -213,7 +213,7 @@ async fn preload_into(
     login: &SetupRequests,
     shas: &[ScriptSha],
 ) -> Option<()> {
-    let stream = socket::connect(addr).await.ok()?;
+    let stream = open_connection(addr).await.ok()?;
     let client = SetupClient::new(&stream, worker);
     client.query((&login.0, login.1)).await.ok()?;
     client.load_scripts(shas).await.ok()

@@ -7,17 +7,51 @@ use std::time::Duration;
 
 use hive_election::{RedisAddr, Route};
 use tokio::sync::OnceCell;
+use tokio::task::spawn_local;
 
-use super::UpstreamMaster;
+use super::{UpstreamMaster, open_connection};
 use crate::socket;
 use crate::worker::Worker;
 
 /// First and longest pause between two probes.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
 /// How long a master that closed a connection may take to answer.
 const ALIVE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Every Redis without TLS answers this.
+const PING: &[u8] = b"PING\r\n";
+/// An empty TLS handshake, which a server with TLS answers with an alert.
+const TLS_HANDSHAKE: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
+
+impl UpstreamMaster<'_> {
+    /// This master did not accept a connection: all clients wait for one probe instead of each trying alone.
+    pub(super) fn mark_unreachable(self) {
+        let snapshot = self.upstream.worker.route_tx.borrow().clone();
+        if let Route::Forward { master, .. } | Route::Held { master, .. } = snapshot.active.route
+            && snapshot.active.generation == self.generation
+            && snapshot.probe_id == 0
+        {
+            let count = &self.upstream.probes.count;
+            count.set(count.get().checked_add(1).unwrap_or(1));
+            self.upstream.worker.route_tx.send_modify(|snapshot| snapshot.probe_id = count.get());
+            spawn_local(probe_until_reachable(self.upstream.worker.clone(), count.get(), master));
+        }
+    }
+
+    /// Whether this master, which closed a connection, is alive. If not, all clients wait until it accepts connections.
+    pub(crate) async fn is_alive(self, addr: RedisAddr) -> bool {
+        let check = self.upstream.probes.alive_check(self.generation);
+        let run_check = || async {
+            let result = tokio::time::timeout(ALIVE_CHECK_TIMEOUT, check_alive(addr)).await;
+            matches!(result, Ok(Ok(())))
+        };
+        let alive = *check.get_or_init(run_check).await;
+        if !alive {
+            self.mark_unreachable();
+        }
+        alive
+    }
+}
 
 /// The probes of a worker.
 #[derive(Default)]
@@ -45,40 +79,6 @@ impl MasterProbes {
     }
 }
 
-impl UpstreamMaster<'_> {
-    /// This master did not accept a connection: all clients wait for one probe instead of each trying alone.
-    pub(super) fn mark_unreachable(self) {
-        let view = self.worker.route_tx.borrow().clone();
-        if let Route::Forward { master, .. } | Route::Held { master, .. } = view.active.route
-            && view.active.generation == self.generation
-            && view.probe_id == 0
-        {
-            let count = &self.worker.upstream.probes.count;
-            count.set(count.get().checked_add(1).unwrap_or(1));
-            self.worker.route_tx.send_modify(|view| view.probe_id = count.get());
-            tokio::task::spawn_local(probe_until_reachable(
-                self.worker.clone(),
-                count.get(),
-                master,
-            ));
-        }
-    }
-
-    /// Whether this master, which closed a connection, is alive. If not, all clients wait until it accepts connections.
-    pub(crate) async fn is_alive(self, addr: RedisAddr) -> bool {
-        let check = self.worker.upstream.probes.alive_check(self.generation);
-        let run_check = || async {
-            let result = tokio::time::timeout(ALIVE_CHECK_TIMEOUT, check_alive(addr)).await;
-            matches!(result, Ok(Ok(())))
-        };
-        let alive = *check.get_or_init(run_check).await;
-        if !alive {
-            self.mark_unreachable();
-        }
-        alive
-    }
-}
-
 /// Runs the probe with this number until the master accepts a connection, or the route changes.
 async fn probe_until_reachable(worker: Rc<Worker>, probe_id: u32, master: RedisAddr) {
     let is_current = || worker.route_tx.borrow().probe_id == probe_id;
@@ -89,16 +89,11 @@ async fn probe_until_reachable(worker: Rc<Worker>, probe_id: u32, master: RedisA
         if !is_current() {
             return;
         }
-        if socket::connect(master).await.is_ok() && is_current() {
-            return worker.route_tx.send_modify(|view| view.probe_id = 0);
+        if open_connection(master).await.is_ok() && is_current() {
+            return worker.route_tx.send_modify(|snapshot| snapshot.probe_id = 0);
         }
     }
 }
-
-/// Every Redis without TLS answers this.
-const PING: &[u8] = b"PING\r\n";
-/// An empty TLS handshake, which a server with TLS answers with an alert.
-const TLS_HANDSHAKE: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
 
 /// Returns when the master has answered anything, even an error. An accepted connection is not
 /// enough: when a process is killed, the kernel closes its connections before its listener.
@@ -113,7 +108,7 @@ async fn check_alive(master: RedisAddr) -> io::Result<()> {
 }
 
 async fn send_probe(master: RedisAddr, request: &[u8]) -> io::Result<()> {
-    let stream = socket::connect(master).await?;
+    let stream = open_connection(master).await?;
     socket::send(&stream, request)?;
     match stream.peek(&mut [0]).await? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),

@@ -1,26 +1,20 @@
 //! Requests of the proxy itself, which prepare a connection: settings, and the scripts of a session.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
+use hive_election::Route;
 use hive_resp::{Replies, Reply, encode_request};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
 
-use super::pool::{Multiplexer, SendQueue};
-use super::{UpstreamError, UpstreamMaster};
+use super::{PooledClient, UpstreamError, UpstreamMaster, open_connection};
 use crate::protocol::{CloseReason, SessionState, SetupRequests};
 use crate::scripts::ScriptSha;
-use crate::session::PooledClient;
 use crate::socket;
 use crate::worker::Worker;
-
-/// Requests, and the number of their replies.
-pub(super) type Pipeline<'a> = (&'a [u8], u32);
 
 /// Makes an open connection like a new one.
 pub(super) const RESET_REQUEST: Pipeline<'_> = (b"*1\r\n$5\r\nRESET\r\n", 1);
@@ -30,21 +24,44 @@ const BUSY_ERRORS: [&[u8]; 3] = [b"-ERR max number of clients", b"-BUSY", b"-LOA
 const DENIED_ERRORS: [&[u8]; 4] = [b"-WRONGPASS", b"-NOAUTH", b"-NOPERM", b"-ERR unknown command"];
 /// Maximum size of its answers. (HELLO answers with a few hundred bytes.)
 const MAX_SETUP_REPLY_BYTES: usize = 64 * 1024;
+/// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
+const MAX_SETUP_CONNECTIONS: usize = 16;
+
+/// Requests, and the number of their replies.
+pub(super) type Pipeline<'a> = (&'a [u8], u32);
 
 impl<'a> UpstreamMaster<'a> {
     /// Talks to this master while it may be asked.
     pub(super) fn setup_client(self, stream: &'a TcpStream) -> SetupClient<'a> {
-        SetupClient { master: Some(self), ..SetupClient::new(stream, self.worker) }
+        SetupClient { master: Some(self), ..SetupClient::new(stream, &self.upstream.worker) }
+    }
+
+    /// Opens a connection that belongs to no client, and sends these requests. None may fail.
+    ///
+    /// # Errors
+    ///
+    /// [`UpstreamError::Outdated`] also while there is no master.
+    pub(super) async fn open_with_setup(self, requests: Pipeline<'_>) -> Result<TcpStream, UpstreamError> {
+        let Route::Forward { master: addr, .. } =
+            self.upstream.worker.route_tx.borrow().active.route
+        else {
+            return Err(UpstreamError::Outdated);
+        };
+        let Ok(stream) = self.unless_replaced(open_connection(addr)).await? else {
+            self.mark_unreachable();
+            return Err(UpstreamError::Outdated);
+        };
+        match requests {
+            (_, 0) => self.check_accepted(&stream).await?,
+            _ => self.query(&stream, requests).await?,
+        }
+        Ok(stream)
     }
 
     /// Sends requests, none of which may fail, and waits for at most `--hold-timeout`.
-    pub(super) async fn query(
-        self,
-        stream: &TcpStream,
-        requests: Pipeline<'_>,
-    ) -> Result<(), UpstreamError> {
+    async fn query(self, stream: &TcpStream, requests: Pipeline<'_>) -> Result<(), UpstreamError> {
         let (client, timeout) =
-            (self.setup_client(stream), self.worker.shared().settings.hold_timeout);
+            (self.setup_client(stream), self.upstream.worker.shared.settings.hold_timeout);
         let result =
             self.unless_replaced(tokio::time::timeout(timeout, client.query(requests))).await?;
         result.unwrap_or(Err(UpstreamError::Busy)).map(drop)
@@ -58,6 +75,36 @@ impl<'a> UpstreamMaster<'a> {
             Err(UpstreamError::Denied | UpstreamError::Cut(_)) => Ok(()),
             result => result,
         }
+    }
+
+    /// A new connection for this session has failed. If Redis refuses a login that it has accepted before, the password has
+    /// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
+    /// are refused there, and it continues without them.
+    pub(super) async fn take_logged_in_connection(
+        self,
+        state: &SessionState,
+        error: UpstreamError,
+    ) -> Result<TcpStream, UpstreamError> {
+        let is_refused = matches!(
+            error,
+            UpstreamError::Denied | UpstreamError::Busy | UpstreamError::Cut(CloseReason::Refused)
+        );
+        // Without a login there may be a password by now, which the client does not know.
+        if !is_refused || !state.has_login() {
+            return Err(error);
+        }
+        let (pool_setup, names) = (state.pool_setup(), state.set_name_requests());
+        let find_same_setup = |connections: &VecDeque<IdleConnection>| {
+            connections.iter().position(|idle| idle.pool_setup == pool_setup)
+        };
+        let IdleConnection { stream, clear_names, .. } =
+            self.upstream.setup_pool.take_idle(self.generation, find_same_setup).ok_or(error)?;
+        let rename = [&clear_names.0[..], &names.0].concat();
+        self.setup_client(&stream)
+            .ignoring_errors()
+            .query((&rename, clear_names.1 + names.1))
+            .await?;
+        Ok(stream)
     }
 }
 
@@ -101,7 +148,7 @@ impl<'a> SetupClient<'a> {
         let missing = shas.iter().zip(exists).filter_map(|(sha, exists)| (!exists).then_some(sha));
         let (mut load_requests, mut count) = (Vec::new(), 0);
         for sha in missing {
-            match self.worker.shared().scripts.get(sha) {
+            match self.worker.shared.scripts.get(sha) {
                 Some(text) => {
                     load_requests.extend_from_slice(&encode_request(&[
                         &b"SCRIPT"[..],
@@ -118,10 +165,7 @@ impl<'a> SetupClient<'a> {
     }
 
     /// Sends requests and returns their replies, of which there are this many.
-    pub(super) async fn query(
-        &self,
-        (requests, replies): Pipeline<'_>,
-    ) -> Result<Vec<u8>, UpstreamError> {
+    pub(super) async fn query(&self, (requests, replies): Pipeline<'_>) -> Result<Vec<u8>, UpstreamError> {
         let mut rest = requests;
         while !rest.is_empty() {
             if self.master.is_some_and(|master| !master.may_send()) {
@@ -202,14 +246,9 @@ fn parse_integers(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
         .filter_map(|line| line.strip_prefix(b":")?.strip_suffix(b"\r"))
 }
 
-/// Maximum number of such connections of a worker. Most clients need one for less than a millisecond.
-const MAX_SETUP_CONNECTIONS: usize = 16;
-/// After this time without a reply, a connection no longer counts for that limit. A module can take seconds to check a login.
-const SLOW_SETUP_THRESHOLD: Duration = Duration::from_millis(250);
-
 /// The connections for this.
-pub(crate) struct SetupPool {
-    permits: Semaphore,
+pub(super) struct SetupPool {
+    pub(super) permits: Semaphore,
     idle: RefCell<VecDeque<IdleConnection>>,
 }
 
@@ -217,7 +256,7 @@ struct IdleConnection {
     stream: TcpStream,
     generation: u64,
     /// The client that used it last.
-    last_client: Weak<PooledClient>,
+    last_client: Weak<dyn Any>,
     /// The requests that set up its login, database and protocol version.
     pool_setup: SetupRequests,
     /// The requests that remove the names that this client gave it.
@@ -237,11 +276,11 @@ impl SetupPool {
         &self,
         stream: TcpStream,
         generation: u64,
-        client: &Rc<PooledClient>,
+        client: &Rc<impl PooledClient>,
         state: &SessionState,
     ) {
-        let (last_client, pool_setup, clear_names) =
-            (Rc::downgrade(client), state.pool_setup(), state.clear_name_requests());
+        let last_client = Rc::downgrade(client);
+        let (pool_setup, clear_names) = (state.pool_setup(), state.clear_name_requests());
         let mut idle = self.idle.borrow_mut();
         idle.push_back(IdleConnection { stream, generation, last_client, pool_setup, clear_names });
         if idle.len() > MAX_SETUP_CONNECTIONS {
@@ -251,9 +290,10 @@ impl SetupPool {
     }
 
     /// The connection that this client used last, if no other one has used it since.
-    pub(super) fn reclaim(&self, generation: u64, client: &Rc<PooledClient>) -> Option<TcpStream> {
-        let is_last_client =
-            |idle: &IdleConnection| std::ptr::eq(idle.last_client.as_ptr(), Rc::as_ptr(client));
+    pub(super) fn reclaim(&self, generation: u64, client: &Rc<impl PooledClient>) -> Option<TcpStream> {
+        let is_last_client = |idle: &IdleConnection| {
+            std::ptr::addr_eq(idle.last_client.as_ptr(), Rc::as_ptr(client))
+        };
         self.take_idle(generation, |connections| connections.iter().position(is_last_client))
             .map(|idle| idle.stream)
     }
@@ -270,10 +310,10 @@ impl SetupPool {
     }
 
     /// A connection that is as if this client alone had used it.
-    async fn acquire(
+    pub(super) async fn acquire(
         &self,
         master: UpstreamMaster<'_>,
-        client: &Rc<PooledClient>,
+        client: &Rc<impl PooledClient>,
     ) -> Result<TcpStream, UpstreamError> {
         if let Some(stream) = self.reclaim(master.generation, client) {
             return Ok(stream);
@@ -291,67 +331,6 @@ impl SetupPool {
         }
         master.open_with_setup((&settings, replies)).await
     }
-}
-
-/// A new connection for this session has failed. If Redis refuses a login that it has accepted before, the password has
-/// changed, and the session takes over a connection that is logged in. While a script blocks Redis, the names of the session
-/// are refused there, and it continues without them.
-pub(crate) async fn take_logged_in_connection(
-    master: UpstreamMaster<'_>,
-    state: &SessionState,
-    error: UpstreamError,
-) -> Result<TcpStream, UpstreamError> {
-    let is_refused = matches!(
-        error,
-        UpstreamError::Denied | UpstreamError::Busy | UpstreamError::Cut(CloseReason::Refused)
-    );
-    // Without a login there may be a password by now, which the client does not know.
-    if !is_refused || !state.has_login() {
-        return Err(error);
-    }
-    let (pool_setup, names) = (state.pool_setup(), state.set_name_requests());
-    let find_same_setup = |connections: &VecDeque<IdleConnection>| {
-        connections.iter().position(|idle| idle.pool_setup == pool_setup)
-    };
-    let IdleConnection { stream, clear_names, .. } =
-        master.pool().setup_pool.take_idle(master.generation, find_same_setup).ok_or(error)?;
-    let rename = [&clear_names.0[..], &names.0].concat();
-    master
-        .setup_client(&stream)
-        .ignoring_errors()
-        .query((&rename, clear_names.1 + names.1))
-        .await?;
-    Ok(stream)
-}
-
-/// Sends the client's piece, which sets up its session, on a connection that no other client uses meanwhile.
-pub(super) fn send_setup_request(master: UpstreamMaster<'_>, client: Rc<PooledClient>) {
-    let (worker, generation) = (master.worker.clone(), master.generation);
-    tokio::task::spawn_local(async move {
-        let master = UpstreamMaster::new(&worker, generation);
-        let (setup_pool, started_at) = (&master.pool().setup_pool, Instant::now());
-        // The semaphore is never closed, so this cannot fail.
-        let permit = setup_pool.permits.acquire().await;
-        let connect = async || setup_pool.acquire(master, &client).await;
-        let stream = match master.retry_while_busy(started_at, connect).await {
-            Ok(stream) => stream,
-            Err(error) => return client.handle_connect_error(error),
-        };
-        let queue = SendQueue::default();
-        queue.push(client.clone());
-        let mut serving = pin!(Multiplexer::new(&queue, master, stream).run_once());
-        let result = timeout(SLOW_SETUP_THRESHOLD, &mut serving).await;
-        drop(permit);
-        // There must be no await between the last reply and the end: the session decides about the connection when it
-        // has read the replies.
-        let stream = match result {
-            Ok(stream) => stream,
-            Err(_) => serving.await,
-        };
-        if let Some(stream) = stream {
-            client.handle_setup_done(stream);
-        }
-    });
 }
 
 /// The oldest connection that is not the only one with its login.
