@@ -1,5 +1,5 @@
-//! Loads a file into the local Redis. The sidecar answers as the master from which Redis copies, because Redis takes
-//! a whole data set only from its own disk or from a master.
+//! A port on which the sidecar poses as the master of the local Redis. A running Redis accepts a
+//! whole data set only from a master, so restores and imports send their data this way.
 
 use std::io;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Pause after a connection could not be accepted, for example because no file descriptor is free.
+/// The pause after `accept` failed, for example because no file descriptor is free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long Redis may take to connect to the sidecar that sends a file. It tries once a second.
+/// How long the local Redis may take to connect and send `PSYNC`. It tries once a second.
 const REPLICA_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Loading a file is cancelled if Redis neither sends nor reads for this long.
+/// Sending a file is cancelled if Redis reads nothing for this long.
 const REPLICA_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where the local Redis gets a file.
+/// The listener from which the local Redis replicates during a restore or an import.
 pub struct FakeMaster {
     listener: TcpListener,
     access: RedisAccess,
 }
 
-/// The local Redis, which waits for the answer to its request for a copy.
+/// A connection of the local Redis, which has sent `PSYNC` and waits for the answer.
 pub struct PsyncRequest {
     pub stream: TcpStream,
-    /// The request: `PSYNC`, a replication id and an offset.
+    /// The words of the request: `PSYNC`, a replication id and an offset.
     pub psync: Vec<String>,
 }
 
@@ -42,22 +42,19 @@ impl FakeMaster {
         Ok(FakeMaster { listener, access: access.clone() })
     }
 
-    /// Its address.
-    ///
-    /// # Errors
-    ///
-    /// An error of the system.
+    /// The address for the `REPLICAOF` command to the local Redis.
     pub fn addr(&self) -> Result<RedisAddr, String> {
         let addr = self.listener.local_addr().map_err(|error| error.to_string())?;
         Ok(RedisAddr::new(addr.ip(), addr.port()))
     }
 
-    /// Sends a file to the Redis that connects, and waits until Redis disconnects. The data gets this replication id.
-    /// `mark` ends the file: random, so that its data does not contain it.
+    /// Sends an RDB file as a full sync to the Redis that connects, and waits until Redis
+    /// disconnects. The loaded data gets the replication id `replid`. `eof_mark` ends the transfer,
+    /// and must be random so that the file does not contain it.
     ///
     /// # Errors
     ///
-    /// Why Redis does not have all of it, as the end of a sentence.
+    /// Why Redis did not get the whole file, as the end of a sentence.
     pub async fn send_rdb(
         self,
         replid: HexId,
@@ -78,17 +75,18 @@ impl FakeMaster {
                     redis.write_all(eof_mark.to_string().as_bytes()).await.map_err(closed_error)?;
                     break;
                 }
-                // Without the mark Redis discards it.
+                // Without the EOF mark, Redis discards the incomplete file.
                 None => return Err("the file did not arrive completely".to_owned()),
             }
         }
         let mut discard = [0; 1024];
-        // Redis acknowledges every second once it has loaded the file. An error is an end too.
+        // Redis sends an acknowledgement every second once it has loaded the file. A read error
+        // counts as a disconnect.
         while redis.read(&mut discard).await.is_ok_and(|count| count > 0) {}
         Ok(())
     }
 
-    /// Waits for the Redis, up to its request for a copy.
+    /// Waits until the local Redis has connected, logged in and sent `PSYNC`.
     pub async fn accept_replica(&self) -> Result<PsyncRequest, String> {
         let deadline = Instant::now() + REPLICA_CONNECT_TIMEOUT;
         loop {
@@ -111,7 +109,8 @@ impl FakeMaster {
         }
     }
 
-    /// Answers the commands before `PSYNC`. With a password, only a Redis that knows it gets the data.
+    /// Answers the commands before `PSYNC`. If the hive has a Redis password, a client must know it
+    /// to get the data.
     async fn handshake(&self, mut stream: TcpStream) -> io::Result<PsyncRequest> {
         let mut requests = RequestParser::default();
         let mut authenticated = !self.access.has_password();

@@ -1,5 +1,5 @@
-//! What restoring a file and importing from another server have in common: a replica that receives the new data, a copy
-//! of the present data, and the election that makes the new data those of the hive.
+//! The steps that a restore and an import share: find a replica to receive the new data, save the
+//! present data, let the election load the new data, and wait until that replica is the master.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,21 +14,22 @@ use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long it may take until the Redis with the new data is the master. An election takes a second at most.
+/// How long the Redis with the new data may take to become the master. An election normally takes
+/// less than a second.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a copy may take to be in sync: after a failover it needs a moment.
+/// How long a request waits for a replica to be in sync, which takes a moment after a failover.
 pub const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
-/// The election refuses new data at once, or not at all.
+/// How long to wait for a refusal of the election. It refuses to load data at once, so silence
+/// means that loading has begun.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
-/// How often the state is checked.
+/// How often the published status is read while waiting for a change.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// After this time the status shows what clients have just written into an empty hive.
+/// After this time the published status includes keys that clients have just written.
 const STATUS_UPDATE_DELAY: Duration = Duration::from_secs(1);
-/// Why data is not replaced without a copy.
 const DATA_LOSS_MESSAGE: &str = "the present data would be lost: set --backup-dir or --rescue-dir \
                                  on all nodes, or give --discard";
 
-/// What is needed to replace the data of the hive.
+/// A task's access to the local Redis, the status, the election and the journal.
 #[derive(Clone)]
 pub struct DataReplacer {
     pub redis: RedisSettings,
@@ -40,18 +41,19 @@ pub struct DataReplacer {
     pub journal: Journal,
 }
 
-/// A change of the data, for the journal.
+/// A finished restore or import, as the journal records it.
 pub struct DataChange {
-    /// `restored` or `imported`.
+    /// The kind of the journal entry: `restored` or `imported`.
     pub kind: &'static str,
-    /// Who did what, as the beginning of a sentence.
+    /// The start of the entry's sentence, such as "alice restored dump.rdb".
     pub description: String,
-    /// Nobody, if the hive does it by itself.
+    /// The default value if the hive made the change by itself (`--restore-from`).
     pub requester: Requester,
 }
 
 impl DataReplacer {
-    /// Finds the node whose Redis can receive the data; `None`: this one.
+    /// Finds a node whose Redis is a replica in sync, and so can receive the new data. Returns
+    /// `None` for this node, which is preferred.
     pub async fn wait_for_replica(&self) -> Result<Option<IpAddr>, AdminError> {
         let started_at = Instant::now();
         loop {
@@ -82,7 +84,8 @@ impl DataReplacer {
         }
     }
 
-    /// Whether the present data may be replaced: it is saved first, there is none, or it may be discarded.
+    /// Refuses to replace keys that would be lost: without a rescue directory and without
+    /// `discard`.
     pub fn check_may_replace(&self, discard: bool) -> Result<(), AdminError> {
         let would_lose_data =
             self.status.borrow().redis.keys > 0 && !discard && self.rescuer.is_none();
@@ -93,7 +96,8 @@ impl DataReplacer {
         }
     }
 
-    /// Saves the present data, and returns the path of the file. Without a directory there must be none.
+    /// Saves the present data and returns the path of the file. Without a rescue directory it
+    /// checks instead that the hive has no keys. With `discard` it does nothing.
     pub async fn save_existing_data(&self, discard: bool) -> Result<Option<String>, AdminError> {
         if discard {
             return Ok(None);
@@ -113,7 +117,8 @@ impl DataReplacer {
         self.check_may_replace(discard).map(|()| None)
     }
 
-    /// Whether the election accepts this trial. A copy that is out of sync gets some time.
+    /// Sends a request that only checks, and repeats it for up to `max_wait` while the election
+    /// refuses it because the local copy is not in sync.
     pub async fn dry_run(
         &self,
         request: AdminRequest,
@@ -129,7 +134,8 @@ impl DataReplacer {
         }
     }
 
-    /// Lets the local Redis receive new data. The result comes through the returned channel.
+    /// Sends a request that makes the local Redis load new data. Returns as soon as the election
+    /// has accepted it; the returned channel gets the result when the load ends.
     pub async fn start_loading(
         &self,
         request: AdminRequest,
@@ -148,7 +154,6 @@ impl DataReplacer {
         }
     }
 
-    /// Asks the election.
     pub async fn submit(
         &self,
         request: AdminRequest,
@@ -162,10 +167,11 @@ impl DataReplacer {
         Ok(response)
     }
 
-    /// Writes a request that changes no data yet into the journal. `request`: what was requested, in one word.
+    /// Records a request that changes no data, such as the start of an import, in the journal.
+    /// `request` is its name there.
     pub fn record_request(&self, request: &str, reason: String, requester: Requester) {
         let status = self.status.borrow().clone();
-        // A standby site imports by itself, again and again.
+        // A standby site retries its import by itself, which would flood the journal.
         if status.standby.is_some() {
             return;
         }
@@ -182,7 +188,8 @@ impl DataReplacer {
         });
     }
 
-    /// Waits until the Redis with the new data is the master, and writes the change into the journal.
+    /// Waits until the local Redis, which has the new data, is the master. Records the change in
+    /// the journal and returns the sentence of that entry.
     pub async fn wait_for_takeover(
         &self,
         status_before: &Status,
@@ -232,12 +239,12 @@ fn is_out_of_sync<T>(result: &Result<T, AdminError>) -> bool {
     matches!(result, Err((AdminResult::Ineligible, _)))
 }
 
-/// What the election replied. It replies nothing if it has ended.
+/// Turns a closed reply channel into an error: the event loop drops it only when the node stops.
 pub fn flatten_reply(reply: Result<AdminReply, RecvError>) -> AdminReply {
     reply.unwrap_or_else(|_| Err((AdminResult::Failed, "this node is stopping".to_owned())))
 }
 
-/// The number of keys that the hive has.
+/// The number of keys at the master; 0 if there is no master.
 pub fn master_keys(status: &Status) -> u64 {
     status.master_server().map_or(0, |master| master.keys)
 }

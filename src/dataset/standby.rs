@@ -1,5 +1,8 @@
-//! Which clients this hive serves: none while it is a standby site (`--standby-of`), and none after another hive has taken over
-//! its data.
+//! A standby site (`--standby-of`) is a hive that keeps a copy of another hive, the first site, and
+//! serves no clients until it is promoted.
+//!
+//! [`StandbyGate`] refuses the clients, also those of a hive whose data another hive has taken
+//! over. `StandbyImporter` keeps an import from the first site running on one node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,50 +19,50 @@ use tokio::time::{Instant, sleep};
 
 use crate::import::{ImportCommand, ImportPhase, ImportRequest, ImportStatus, StartImport};
 
-/// How often a node checks whether it has to begin or to end the import. It also keeps attempts apart.
+/// How often a node checks whether it has to start or abort the import. This is also the shortest
+/// time between two attempts.
 const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The longest pause after imports that copied nothing. Each of them may cost the master of the first site a fork and a whole
-/// transfer; when the reason is gone, the copy should still begin soon.
+/// The longest pause after imports that copied nothing. Each attempt may cost the master of the
+/// first site a fork and a full sync, but the copy should still start soon after a repair.
 const MAX_IMPORT_BACKOFF: Duration = Duration::from_secs(300);
-/// The largest file with certificates.
+/// The size limit of `--standby-ca-file`.
 const MAX_CA_FILE_BYTES: usize = 48 << 10;
-/// What is missing if no node can import.
 const NO_REPLICA_MESSAGE: &str =
     "nothing is imported until a replica is in sync, so this hive needs at least two nodes";
 
-/// A route of the election, with its number.
+/// The number of a route, the route, and what happens to open sessions.
 type RouteUpdate = (u64, Route, MovePolicy);
 
 /// Replaces the routes of the election while clients must not be served.
 #[derive(Default)]
 pub struct StandbyGate {
-    /// The first site, for people; `None`: `--standby-of` is not set.
+    /// The address in `--standby-of`; `None` if the flag is not set.
     primary_site: Option<String>,
-    /// The hive has no data of its own, as far as it is known.
+    /// Whether the master has no data of its own yet; `None` until a master has been seen.
     is_copying: Option<bool>,
-    /// The newest route.
+    /// The election's newest route.
     last_update: Option<RouteUpdate>,
-    /// The route that the endpoints have instead.
+    /// The route that the endpoints use instead of the election's route.
     override_route: Option<Route>,
 }
 
 impl StandbyGate {
-    /// `of`: the address of the first site.
     pub fn new(primary_site: Option<String>) -> StandbyGate {
         StandbyGate { primary_site, ..StandbyGate::default() }
     }
 
-    /// The address of the first site while this one copies it; `None`: this hive has data of its own, or is no standby site.
+    /// The address of the first site while this hive is its standby site. `None` once this hive has
+    /// data of its own, and without `--standby-of`.
     pub fn primary_site(&self) -> Option<&str> {
         self.primary_site.as_deref().filter(|_| self.is_copying == Some(true))
     }
 
-    /// The route of the endpoints if this is the route of the election.
+    /// The route that clients get while the election's route is `route`.
     pub fn effective_route(&self, route: Route) -> Route {
         self.override_route.clone().unwrap_or(route)
     }
 
-    /// The election has a new route. Returns the one that the endpoints get.
+    /// Takes a new route of the election, and returns the route for the endpoints.
     pub fn handle_route(&mut self, update: RouteUpdate, view: &ElectionStatus) -> RouteUpdate {
         self.observe_master(view);
         self.override_route = self.compute_override(&update.1, view);
@@ -67,7 +70,8 @@ impl StandbyGate {
         self.apply_override(update)
     }
 
-    /// Judges the newest route again. Returns what the endpoints get if that has changed.
+    /// Checks the election's newest route against a new state of the hive. Returns a route for the
+    /// endpoints if they need a different one.
     pub fn reevaluate(&mut self, view: &ElectionStatus) -> Option<RouteUpdate> {
         self.observe_master(view);
         let update = self.last_update.clone()?;
@@ -87,8 +91,9 @@ impl StandbyGate {
         )
     }
 
-    /// Data that was imported or written here once makes this hive serve its clients, whatever `--standby-of` says. So the
-    /// setting does no harm when it stays after the promotion. Without a master, what was known last still counts.
+    /// A hive that has keys, or whose data was ever imported or restored, serves its clients in
+    /// spite of `--standby-of`. So the flag does no harm if it stays after the promotion. While
+    /// there is no master, the last observation stays valid.
     fn observe_master(&mut self, view: &ElectionStatus) {
         if let Some(master) = master_copy(view) {
             let imported = master.term.is_some_and(|term| term.restores > 0);
@@ -96,7 +101,7 @@ impl StandbyGate {
         }
     }
 
-    /// What the endpoints get instead of this route.
+    /// The route that replaces `route`; `None` if clients may be served.
     fn compute_override(&self, route: &Route, view: &ElectionStatus) -> Option<Route> {
         let refuse = |reason: String| Some(Route::Refuse { reason });
         if view.handed_over {
@@ -115,7 +120,7 @@ impl StandbyGate {
     }
 }
 
-/// The copy of the master, if that is the local Redis or a node that is heard.
+/// The state of the master's copy, if the master is the local Redis or belongs to a reachable node.
 fn master_copy(view: &ElectionStatus) -> Option<&DataCopy> {
     let run_id = view.leadership?.master.run_id;
     let reachable = view.peers.iter().filter(|peer| peer.reachable);
@@ -123,10 +128,11 @@ fn master_copy(view: &ElectionStatus) -> Option<&DataCopy> {
     copies.find(|copy| copy.info.run_id == run_id)
 }
 
+/// The task that starts an import from the first site whenever no node of the hive runs one.
 pub(crate) struct StandbyImporter {
     pub config: hive_config::Standby,
     pub status: watch::Receiver<Arc<Status>>,
-    /// While no import runs, this task writes there what it waits for.
+    /// The status of the import task. While no import runs, the reason is written there.
     pub import_status: watch::Sender<ImportStatus>,
     pub import_requests: mpsc::Sender<ImportRequest>,
 }
@@ -134,7 +140,7 @@ pub(crate) struct StandbyImporter {
 impl StandbyImporter {
     pub async fn run(self) {
         let mut started = false;
-        // How many imports in a row have copied nothing, and when the next one may begin.
+        // The number of imports in a row that copied nothing, and the earliest next attempt.
         let (mut failures, mut retry_at) = (0, Instant::now());
         loop {
             sleep(STANDBY_CHECK_INTERVAL).await;
@@ -161,13 +167,14 @@ impl StandbyImporter {
                 };
             self.report_blocker(blocker.unwrap_or_default());
             if status.standby.is_none() && status.master.is_some() && started {
-                // Another node was promoted, or a network partition has ended.
+                // The hive has data of its own, because another node was promoted or a network
+                // partition has ended. The import is obsolete.
                 let _ = self.send_command(ImportCommand::Abort).await;
             }
         }
     }
 
-    /// Shows what is missing for an import; empty: nothing at this node.
+    /// Shows in the import status why no import can start. An empty `blocker` clears the reason.
     fn report_blocker(&self, blocker: String) {
         let new_status = match &*blocker {
             "" => ImportStatus::default(),
@@ -179,7 +186,7 @@ impl StandbyImporter {
         let changed = self.import_status.send_if_modified(|import| {
             let unchanged = match import.state {
                 ImportPhase::None => *import == new_status,
-                // The result of an earlier import.
+                // The result of an earlier import stays until there is a blocker to show.
                 state => state.is_running() || blocker.is_empty(),
             };
             if !unchanged {
@@ -196,11 +203,11 @@ impl StandbyImporter {
         }
     }
 
-    /// Returns whether this node imports now.
+    /// Asks the import task to copy the first site. Returns whether this node imports.
     ///
     /// # Errors
     ///
-    /// Why it does not, as a sentence.
+    /// Why the import cannot start, as a sentence.
     async fn start_import(&self) -> Result<bool, String> {
         let ca = self
             .config
@@ -218,7 +225,7 @@ impl StandbyImporter {
         };
         match self.send_command(ImportCommand::Start(Box::new(options))).await {
             Some(RoutedReply::Local(reply)) => reply.map(|_| true).map_err(|(_, reason)| reason),
-            // That node does it.
+            // The node that the redirect names starts its own import.
             Some(RoutedReply::Redirect(_)) | None => Ok(false),
         }
     }
@@ -231,16 +238,16 @@ impl StandbyImporter {
     }
 }
 
-/// The node that has to import.
+/// Which node has to run the import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ImportingNode {
     Local,
     Other,
-    /// There is no replica in sync.
     NoReplica,
 }
 
-/// Of the replicas in sync, the one with the lowest address has to import, unless a node imports already.
+/// Chooses the replica in sync with the lowest address. While another replica's copy is empty, that
+/// replica may be importing already, so no second import starts.
 fn choose_importer(status: &Status) -> ImportingNode {
     let is_replica_in = |redis: &RedisStatus, state| {
         redis.up && redis.role == Some(ReportedRedisRole::Replica) && redis.state == Some(state)
@@ -258,7 +265,7 @@ fn choose_importer(status: &Status) -> ImportingNode {
     }
 }
 
-/// How long to wait after this number of imports in a row that copied nothing.
+/// The pause after `failures` imports in a row that copied nothing. It doubles with each failure.
 fn import_backoff(failures: u32) -> Duration {
     STANDBY_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_IMPORT_BACKOFF)
 }
@@ -305,7 +312,7 @@ mod tests {
         StandbyGate::new(Some("redis://first:6379".to_owned()))
     }
 
-    /// The master is 10.0.0.2, with so many keys and restores.
+    /// The status of a hive whose master 10.0.0.2 has this many keys and restores.
     fn status_with(keys: u64, restores: u16) -> ElectionStatus {
         let mut view = election_status(2, 2);
         let mut master = copy(2, None);
@@ -326,15 +333,15 @@ mod tests {
         assert!(refuses(&mut gate, &status_with(0, 0)) && gate.primary_site().is_some());
         assert!(
             matches!(gate.effective_route(Route::Hold), Route::Refuse { .. }),
-            "status shows it"
+            "the status shows the refusal"
         );
         assert_eq!(gate.reevaluate(&status_with(0, 0)), None);
-        let (id, route, _) = gate.reevaluate(&status_with(0, 1)).expect("it is promoted");
+        let (id, route, _) = gate.reevaluate(&status_with(0, 1)).expect("the site is promoted");
         assert_eq!((id, route), (1, status_with(0, 1).route), "also without keys");
         assert_eq!(gate.effective_route(Route::Hold), Route::Hold);
         assert!(
             !refuses(&mut standby_gate(), &status_with(7, 0)),
-            "it never replaces data of its own"
+            "a hive with its own data serves clients"
         );
         assert!(!refuses(&mut StandbyGate::default(), &status_with(0, 0)));
     }

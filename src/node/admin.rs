@@ -1,4 +1,4 @@
-//! Requests over HTTP that are not answered yet.
+//! Admin requests (switchover, pause, restore, ...) that wait for the election's answer.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +6,27 @@ use hive_election::{AdminRequest, AdminResult, Epoch, Input};
 use hive_status::admin::{AdminCall, AdminReply, Requester};
 use tokio::sync::oneshot;
 
-/// Maximum number of waiting requests.
+/// Further requests are refused while this many wait, so that clients cannot fill the memory.
 const MAX_PENDING_REQUESTS: usize = 64;
 
-/// The running requests, by the token that the election answers with.
+/// The waiting requests, by the token that the election repeats in its answer.
 #[derive(Default)]
 pub(super) struct PendingRequests {
     by_token: BTreeMap<u64, (PendingRequest, oneshot::Sender<AdminReply>)>,
     last_token: u64,
 }
 
-/// A request of a person.
+/// What the journal needs to know about a request once it is answered.
 pub(super) struct PendingRequest {
     pub request: AdminRequest,
     pub requester: Requester,
-    /// The epoch in which it came.
+    /// The epoch in which the request arrived.
     pub epoch: Epoch,
 }
 
 impl PendingRequests {
-    /// Accepts a request in this epoch; `None`: it was refused and answered.
+    /// Remembers a request and returns the input for the election. If too many requests wait,
+    /// refuses it and returns `None`.
     pub fn register(&mut self, call: AdminCall, epoch: Epoch) -> Option<Input> {
         if self.by_token.len() >= MAX_PENDING_REQUESTS {
             self.by_token.retain(|_, (_, reply)| !reply.is_closed());
@@ -44,7 +45,7 @@ impl PendingRequests {
         Some(Input::AdminRequest { token: self.last_token, request })
     }
 
-    /// Forwards the answer, if the client still waits. Returns the request.
+    /// Passes the election's answer to the client, if it still waits. Returns the request.
     pub fn complete(
         &mut self,
         token: u64,
@@ -83,11 +84,11 @@ mod tests {
         let mut pending = PendingRequests::default();
         let (first, mut first_response) = submit(&mut pending);
         let (second, mut second_response) = submit(&mut pending);
-        pending.complete(second.expect("taken"), AdminResult::Done, "two".to_owned());
+        pending.complete(second.expect("accepted"), AdminResult::Done, "two".to_owned());
         pending.complete(99, AdminResult::Done, "nobody asked".to_owned());
         assert!(first_response.try_recv().is_err(), "not answered yet");
         assert_eq!(second_response.try_recv().expect("answered"), Ok("two".to_owned()));
-        pending.complete(first.expect("taken"), AdminResult::Failed, "one".to_owned());
+        pending.complete(first.expect("accepted"), AdminResult::Failed, "one".to_owned());
         let refused = Err((AdminResult::Failed, "one".to_owned()));
         assert_eq!(first_response.try_recv().expect("answered"), refused);
     }

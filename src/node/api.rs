@@ -1,4 +1,4 @@
-//! The answer to each path and method, and the secret that it needs.
+//! The HTTP routes of a node: which handler serves each path, and which secret the path needs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,54 +32,48 @@ use hyper::{Method, Request, StatusCode};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
-/// Maximum size of an answer of `/transitions`, except for the end of its last entry. The journal
-/// of a large hive has megabytes, and encoding all of it would block the event loop.
+/// An answer of `/transitions` takes no further entry once it has this size. The journal of a large
+/// hive has megabytes, and encoding all of it would block the event loop.
 const MAX_TRANSITIONS_BYTES: usize = 64 * 1024;
-/// The methods of pages.
+/// The methods of the paths that only read.
 const READ_METHODS: &str = "GET, HEAD";
 
-/// The listener cannot be opened.
+/// The HTTP port cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("--http-port {port}: cannot listen: {source}")]
 pub struct HttpError {
-    /// The requested port.
     pub port: u16,
-    /// The error of the system.
     #[source]
     pub source: std::io::Error,
 }
 
-/// The data for all answers.
+/// The handles through which the HTTP server reads the node's state and reaches its tasks.
 #[derive(Clone, Debug)]
 pub struct HttpSources {
-    /// For `/status`.
     pub status: watch::Receiver<Arc<Status>>,
-    /// For `/metrics`, in addition to the status.
+    /// The measurements that `/metrics` shows in addition to the status.
     pub metrics: watch::Receiver<Arc<dyn MetricsSource>>,
     /// For `/transitions` and `/events`.
     pub journal: Journal,
     /// For the charts of the web page.
     pub history: ChartHistory,
-    /// Updated by the control loop.
+    /// The event loop's sign of life, for `/livez` and `/readyz`.
     pub liveness: Arc<Liveness>,
-    /// Where proxies beside applications get their routes.
+    /// Serves routes to application proxies (`redis-hive proxy`).
     pub routes: RouteEndpoint,
-    /// Where backups come from.
     pub backups: BackupEndpoint,
-    /// Where files are restored.
     pub restores: RestoreEndpoint,
-    /// Where the data of other servers is imported.
     pub imports: ImportEndpoint,
-    /// For `/clients`.
     pub clients: admin::ClientsEndpoint,
     /// The view secrets, which allow reading but no changes.
     pub view_keyring: Keyring,
 }
 
-/// Starts the server. Requires a tokio runtime.
+/// Starts the HTTP server on the current tokio runtime.
 ///
-/// `bind` `::` also accepts IPv4, and becomes IPv4 only on a machine without IPv6. `asks` receives
-/// requests that change something. They need a secret of `keyring`, if there is one.
+/// If `bind` is `::`, the server also accepts IPv4, and only IPv4 on a machine without IPv6.
+/// `admin_calls` receives switchover, pause and resume requests. Requests that change something
+/// need a secret of `keyring`, if it has one.
 ///
 /// # Errors
 ///
@@ -98,16 +92,16 @@ pub fn start(
     hive_http::server::listen(bind, port, router).map_err(|source| HttpError { port, source })
 }
 
-/// What a request must have.
+/// The secret that a request must present.
 enum RequiredSecret {
     None,
     /// The secret of the hive, or a view secret.
     View,
-    /// The secret of the hive.
     Hive,
 }
 
-/// The methods of a path, and what this request needs; `None`: there is no such path.
+/// The allowed methods of a path, and the secret that this request needs; `None` for an unknown
+/// path.
 fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSecret)> {
     Some(match path {
         "/livez" | "/readyz" | "/readyz/read" | "/status" | "/metrics" | "/transitions" => {
@@ -127,7 +121,6 @@ fn access_rule(method: &Method, path: &str) -> Option<(&'static str, RequiredSec
     })
 }
 
-/// Everything that answers depend on.
 #[derive(Clone)]
 struct NodeRouter {
     sources: HttpSources,
@@ -215,7 +208,7 @@ impl HttpHandler for NodeRouter {
 }
 
 impl NodeRouter {
-    /// The oldest entries with a number above `since`, as many as fit into one answer.
+    /// The oldest journal entries with a number above `since`, as many as fit into one answer.
     fn transitions_response(&self, query: Option<&str>) -> HttpResponse {
         let Ok(since) = query_parameter(query, "since").map_or(Ok(0), |since| since.parse()) else {
             return text_response(

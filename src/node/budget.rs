@@ -1,5 +1,8 @@
-//! Limits the clients of a proxy, so that a Redis keeps free connections for sidecars, replicas and
-//! people.
+//! Limits the clients of a proxy, so that a Redis keeps some of its `maxclients` connections free
+//! for sidecars, replicas and operators.
+//!
+//! Several proxies share one Redis without talking to each other. Each works from "readings": the
+//! client counts in that Redis's `INFO`.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -7,45 +10,42 @@ use std::time::Instant;
 use hive_proxy::{Proxy, ProxyCounters};
 use hive_redis::RedisClientCounts;
 
-/// Number of connections of a Redis that proxies leave free; half of all if `maxclients` is less
-/// than twice this number.
+/// How many connections of a Redis the proxies leave free, but at most half of `maxclients`.
 const RESERVED_CONNECTIONS: u64 = 64;
-/// Number of remembered counts. At several a second they reach back further than the longest time
-/// for an answer.
+/// How many past client counts of the proxy are kept. At several counts a second, they reach back
+/// further than the slowest `INFO` takes.
 const MAX_SAMPLES: usize = 32;
 
-/// The state behind the limit of one proxy.
+/// Computes the client limit of one proxy.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionBudget {
-    /// The numbers that were last used.
+    /// The newest reading.
     last_counts: Option<RedisClientCounts>,
-    /// The limit that follows from them.
+    /// The limit that follows from the newest reading.
     limit: Option<usize>,
-    /// Earlier client counts of this proxy with their times, oldest first. The first one is older
-    /// than the numbers that were last used.
+    /// Past client counts of this proxy with their times, oldest first. The first sample is older
+    /// than the newest reading.
     samples: VecDeque<(Instant, ProxyClients)>,
 }
 
-/// The known client numbers of a Redis, and how many proxies share it.
+/// The connections of a Redis, and how many proxies share them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SharedConnections {
-    /// Its newest numbers.
+    /// The newest reading; `None` if this Redis has not been read yet.
     pub client_counts: Option<RedisClientCounts>,
-    /// Number of proxies that share the free connections.
     pub proxy_count: u64,
 }
 
-/// The clients of one proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ProxyClients {
-    /// All clients, to which the limit applies.
+    /// All clients of the proxy. The limit applies to this number.
     clients: u64,
-    /// Clients that need no other connection than the present ones, which Redis counts too. Some may share them.
+    /// Clients that need no new connection to Redis, because they have or share one that Redis
+    /// already counts.
     attached: u64,
 }
 
 impl ProxyClients {
-    /// The current clients of this proxy.
     fn from_counters(counters: &ProxyCounters) -> ProxyClients {
         ProxyClients {
             clients: counters.clients,
@@ -53,7 +53,7 @@ impl ProxyClients {
         }
     }
 
-    /// Clients that need a connection as soon as they send a request, or as there is a master.
+    /// Clients that will need a new connection once they send a request, or once there is a master.
     fn unattached(self) -> u64 {
         self.clients.saturating_sub(self.attached)
     }
@@ -66,16 +66,15 @@ impl ConnectionBudget {
         proxy.set_client_limit(self.update_limit(Instant::now(), clients, shared));
     }
 
-    /// The current limit; `None`: nothing is known.
+    /// Returns the current limit; `None` if there is no reading.
     ///
     /// At each reading the free connections are divided among the proxies, and each adds its share
     /// to the number of clients that it had when the reading was requested. After a few readings
-    /// all free connections are in use, wherever the clients are. Only clients that connect to
-    /// several nodes at once between two readings can briefly use reserved connections. Call this
-    /// several times a second.
+    /// all free connections can be used, wherever the clients are. Only clients that connect to
+    /// several nodes at once between two readings can briefly use reserved connections.
     ///
-    /// A client without a connection to the Redis keeps its place: it has been idle since the
-    /// master changed, or it is held, and Redis does not count it yet.
+    /// A connection stays reserved for each client that has none yet, because it is held or has
+    /// been idle since the master changed. Redis does not count these clients.
     fn update_limit(
         &mut self,
         now: Instant,
@@ -95,22 +94,22 @@ impl ConnectionBudget {
         self.limit
     }
 
-    /// The limit by a new reading.
+    /// The limit that follows from a new reading.
     fn compute_limit(
         &mut self,
         client_counts: &RedisClientCounts,
         current: ProxyClients,
         proxy_count: u64,
     ) -> usize {
-        // Connections that were opened after Redis counted must not be added. The time of the count
-        // is unknown, but it is after the request.
+        // Clients that connected after Redis counted must not raise the limit. Redis counted at
+        // some time after the request, so use the last sample before the request.
         while self.samples.get(1).is_some_and(|(at, _)| *at <= client_counts.queried_at) {
             self.samples.pop_front();
         }
         let before = self.samples.front().filter(|(at, _)| *at <= client_counts.queried_at);
         let before = before.map_or_else(ProxyClients::default, |(_, sample)| *sample);
-        // Clients that got a connection in the meantime may already be included, and must not count
-        // twice.
+        // A client that got its connection since that sample may be in Redis's count already, and
+        // must not count twice.
         let taken = client_counts.clients.connected + before.unattached().min(current.unattached());
         let allowance =
             usable_connections(client_counts).saturating_sub(taken) / proxy_count.max(1);
@@ -140,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// A reading asked for this many milliseconds after the start.
+    /// A reading that was requested `queried_at_ms` after `start`.
     fn reading(
         start: Instant,
         queried_at_ms: u64,
@@ -177,7 +176,7 @@ mod tests {
         assert_eq!(
             budget.update_limit(at(100), attached_clients(300), latest),
             Some(2_234),
-            "0 were here before"
+            "the proxy had no clients at the request"
         );
         let latest = reading_at(150, 1_000, 10_000, 4);
         assert_eq!(budget.update_limit(at(200), attached_clients(300), latest), Some(300 + 2_234));
@@ -185,7 +184,7 @@ mod tests {
         assert_eq!(
             budget.update_limit(at(300), attached_clients(200), latest),
             Some(200),
-            "100 have gone"
+            "100 clients have left"
         );
         let latest = reading_at(350, 9_999, 10_000, 4);
         assert_eq!(budget.update_limit(at(400), attached_clients(200), latest), Some(200));
@@ -193,7 +192,7 @@ mod tests {
         assert_eq!(
             budget.update_limit(at(500), attached_clients(0), latest),
             Some(10),
-            "few are halved"
+            "half of a small maxclients is reserved"
         );
     }
 
@@ -205,7 +204,7 @@ mod tests {
         let mut budget = ConnectionBudget::default();
         assert_eq!(budget.update_limit(at(0), attached_clients(0), first), Some(936));
         assert_eq!(budget.update_limit(at(100), attached_clients(100), first), Some(936));
-        // Asked now, it finds 150; more come before it is heard of.
+        // A reading is requested here and counts 150 clients. More connect before it arrives.
         assert_eq!(budget.update_limit(at(300), attached_clients(400), first), Some(936));
         assert_eq!(budget.update_limit(at(400), attached_clients(500), first), Some(936));
         let late = reading(start, 200, 150, 1_000, 1);
@@ -221,7 +220,7 @@ mod tests {
         assert_eq!(
             budget.update_limit(at(800), attached_clients(600), latest),
             Some(336),
-            "asked too long ago"
+            "the reading is older than all samples"
         );
     }
 
@@ -236,10 +235,11 @@ mod tests {
         assert!(limit.is_some());
         assert_eq!(budget.update_limit(now, attached_clients(400), known), limit);
         let other = budget.update_limit(now, attached_clients(400), unknown);
-        assert_eq!(other, None, "another master: nothing is known of it");
+        assert_eq!(other, None, "the new master has not been read");
     }
 
-    /// Readings in turn, while clients storm the hives that `stormed` says.
+    /// Lets the proxies take readings in turn, while clients fill each proxy for which `is_flooded`
+    /// is true up to its limit. Returns the final number of clients.
     fn simulate_fill(proxy_count: usize, is_flooded: impl Fn(usize) -> bool) -> u64 {
         const MAX_CLIENTS: u64 = 1_000;
         let start = Instant::now();
@@ -251,7 +251,7 @@ mod tests {
             let index = round % proxy_count;
             let millis = round as u64 * 100;
             let now = start + Duration::from_millis(millis);
-            // Asked once more before the next reading, as it is several times a second.
+            // Like the event loop, update each limit between two readings too.
             for (budget, current) in budgets.iter_mut().zip(&clients) {
                 let _ = budget.update_limit(now, attached_clients(*current), last);
             }
@@ -276,7 +276,7 @@ mod tests {
         }
     }
 
-    /// Redis counts none of them, and this proxy all.
+    /// The proxy counts 200 idle clients, of which Redis knows nothing.
     #[test]
     fn clients_without_a_connection_keep_their_places_and_refuse_nobody() {
         let start = Instant::now();
@@ -284,12 +284,12 @@ mod tests {
         let mut budget = ConnectionBudget::default();
         assert_eq!(budget.update_limit(start, idle, reading(start, 0, 6, 400, 3)), Some(200 + 43));
         let now = start + Duration::from_millis(200);
-        // All have spoken since: whether Redis has counted them or not, they are counted once.
+        // All clients have got a connection since. Each counts once, whether or not Redis saw it.
         let late = reading(start, 100, 206, 400, 3);
         assert_eq!(budget.update_limit(now, attached_clients(200), late), Some(200 + 43));
     }
 
-    /// More than `maxclients`, on a few shared connections, which the new master has not seen yet.
+    /// The proxy has more clients than `maxclients`, on a few shared connections.
     #[test]
     fn idle_clients_that_share_connections_keep_nobody_out() {
         let start = Instant::now();
@@ -300,19 +300,19 @@ mod tests {
             ConnectionBudget::default().update_limit(start, current, reading(start, 0, 36, 400, 3))
         };
         assert_eq!(limit(0), Some(900 + 100));
-        assert_eq!(limit(30), Some(900 + 90), "30 will need their own");
+        assert_eq!(limit(30), Some(900 + 90), "30 clients will need their own connection");
     }
 
     /// What happens at one of the proxies.
     #[derive(Clone, Copy, Debug)]
     enum ClientEvent {
-        /// New clients come, and are held until there is a master.
+        /// New clients connect, and are held until there is a master.
         Connect(u8),
-        /// Idle or held ones get a connection.
+        /// Idle or held clients get a connection to Redis.
         Attach(u8),
-        /// Clients leave: first those with a connection.
+        /// Clients disconnect, beginning with those that have a connection to Redis.
         Disconnect(u8),
-        /// The master changes: nobody has a connection, at any proxy.
+        /// The master changes, so the clients of all proxies lose their connections to Redis.
         MasterChange,
     }
 
@@ -326,7 +326,7 @@ mod tests {
         (0..4_usize, event)
     }
 
-    /// Proxies at one master, each asked at every reading.
+    /// Several proxies of one master, which all get every reading.
     struct ProxyFleet {
         start: Instant,
         round: u64,
@@ -393,8 +393,8 @@ mod tests {
     }
 
     proptest! {
-        /// However many of them are idle, moved or held: who has a place keeps it, and a new client
-        /// is refused only where there is no room for all.
+        /// However many clients are idle, moved or held, the limit never falls below the present
+        /// clients, and a new client is refused only if Redis has no room for all of them.
         #[test]
         fn a_new_client_is_accepted_while_connections_are_free(
             proxy_count in 1..=4_usize,
@@ -404,7 +404,7 @@ mod tests {
             fleet.take_reading();
             for (at, event) in events {
                 fleet.apply(at, event);
-                // The second reading was asked for after all that has happened.
+                // Only the second reading is certain to be requested after the event.
                 fleet.take_reading();
                 fleet.take_reading();
                 let has_room = ProxyFleet::USABLE.saturating_sub(fleet.clients()) >= proxy_count as u64;
@@ -412,7 +412,7 @@ mod tests {
                     prop_assert!(*limit >= current.clients + u64::from(has_room), "{current:?} {limit}");
                 }
                 if proxy_count == 1 {
-                    prop_assert!(fleet.clients() <= ProxyFleet::USABLE, "all can speak at once");
+                    prop_assert!(fleet.clients() <= ProxyFleet::USABLE, "every client can get a connection");
                 }
             }
         }

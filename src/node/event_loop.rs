@@ -1,5 +1,9 @@
-//! The main loop of a node: takes one input at a time, passes it to the election core, and executes
-//! the resulting actions in order.
+//! The event loop of a node: passes one input at a time to the election, and executes the resulting
+//! actions in order.
+//!
+//! A failover passes through here as follows. The peer links and the Redis connections send inputs.
+//! The election answers with orders to a Redis and with a new route (`Node::execute`). The route
+//! goes to all endpoints, and once all of them use it, the election gets the confirmation.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -35,13 +39,12 @@ use super::shutdown::{DRAIN_POLL_INTERVAL, Shutdown, ShutdownPhase};
 use super::snapshot::NodeSnapshot;
 use super::status::StatusBuilder;
 
-/// Length of the input queue. While it is full, links and connections are not read.
+/// The length of the input queue. While it is full, peer links and Redis connections are not read.
 pub(super) const INPUT_QUEUE_SIZE: usize = 1024;
-// advance.
 
-/// Maximum number of servers. If there are more, the ones with the lowest addresses are used.
+/// How many replicas are prepared as the next master. The lowest addresses are chosen.
 const MAX_SUCCESSORS: usize = 8;
-/// Minimum time between updates of `/status`.
+/// The minimum time between two published statuses, unless the election reports an event.
 const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// All parts of a node. The fields are visible only so that `start.rs` can fill them.
@@ -110,7 +113,8 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Runs until the node may end. After each input, all others that wait are handled, and then the timers.
+    /// Runs until the node may exit. After each input, all other waiting inputs are handled before
+    /// the election's timers, so that a waiting heartbeat is never mistaken for silence.
     pub async fn run_until_stopped(&mut self) {
         while !self.poll_shutdown() {
             let deadline = self.deadline();
@@ -135,9 +139,10 @@ impl Node {
         }
     }
 
-    /// Handles all waiting inputs, and calls the core for its timers if they are due.
+    /// Handles all waiting inputs, and then the election's timers if they are due.
     async fn process_pending(&mut self) {
-        // This process may be suspended anywhere below: it then knows what it knew at this time.
+        // Read the clock first. If this process is suspended below, its knowledge is no newer than
+        // this.
         let read_at = Time(boot_time_us());
         yield_to_readers().await;
         while let Ok((endpoint, id)) = self.applied_routes.try_recv() {
@@ -153,7 +158,6 @@ impl Node {
         }
     }
 
-    /// When the election wants its next turn.
     fn deadline(&self) -> Instant {
         self.clock_origin + Duration::from_micros(self.election.deadline().0)
     }
@@ -162,12 +166,13 @@ impl Node {
         self.deadline() <= Instant::now()
     }
 
-    /// Calls the core for its timers. Messages were last received at the time `read`, or later.
+    /// Lets the election handle its timers, and does the periodic work. All inputs that arrived
+    /// before `read_at` have been handled.
     fn tick(&mut self, read_at: Time) {
         self.handle_input(Input::Tick);
         self.liveness.record_turn();
-        // Set after the actions, so that a loop that was suspended replaces its route before the
-        // proxies continue.
+        // This comes after the election's actions, so that after a suspension the proxies get the
+        // new route before they continue.
         let fresh_until = read_at + self.freshness_timeout;
         self.proxy.refresh_gate(fresh_until);
         let local = self.local_copy();
@@ -269,14 +274,13 @@ impl Node {
         }
     }
 
-    /// Sends a new route to all endpoints, or what they get instead.
+    /// Sends a new route of the election to all endpoints, unless the standby gate replaces it.
     fn handle_route(&mut self, id: u64, route: Route, move_policy: MovePolicy) {
         self.status_builder.record_route(&route);
         let update = self.standby.handle_route((id, route, move_policy), &self.election.status());
         self.send_route(update);
     }
 
-    /// Sends a route to all endpoints.
     fn send_route(&mut self, (id, route, move_policy): (u64, Route, MovePolicy)) {
         tracing::debug!(id, ?route, keep = ?move_policy, "route");
         self.route_changed = true;
@@ -298,8 +302,8 @@ impl Node {
         self.proxy.set_route(id, route, move_policy);
     }
 
-    /// With `--sync-replicas`, proxies beside applications connect to the write port of the leader, because only nodes
-    /// know when a write is confirmed.
+    /// With `--sync-replicas`, application proxies must connect to the leader's write port instead
+    /// of the master, because only a node knows when a write is confirmed.
     fn route_via_leader(&self, mut route: Route) -> Route {
         let (_, _, leadership) = self.election.role_summary();
         let leader = leadership.map_or(self.local_redis.ip, |leadership| leadership.leader.ip);
@@ -311,14 +315,13 @@ impl Node {
         route
     }
 
-    /// An endpoint has started to use this route.
     fn handle_route_applied(&mut self, endpoint: ClientEndpoint, id: u64) {
         if let Some(id) = self.route_acks.record(endpoint, id) {
             self.handle_input(Input::RouteConfirmed { id });
         }
     }
 
-    /// The copy that the read endpoint serves.
+    /// The state of the local Redis, for the read endpoint.
     fn local_copy(&self) -> Option<LocalCopyState> {
         let answered_at = self
             .election
@@ -327,7 +330,8 @@ impl Node {
         LocalCopyState::new(self.election.local_copy(), answered_at)
     }
 
-    /// Lets the local Redis serve data without a master once its copy was in sync.
+    /// Lets the local Redis answer reads without a link to its master, once its copy has been in
+    /// sync.
     fn allow_stale_reads_once_synced(&mut self) {
         let (copy, _) = self.election.local_copy();
         let synced_run_id = copy.filter(|copy| copy.in_sync).map(|copy| copy.info.run_id);
@@ -385,8 +389,8 @@ impl Node {
         }
     }
 
-    /// Limits the clients so that 64 connections of the master and of the local Redis stay free for other programs
-    /// (docs/endpoints.md, limits).
+    /// Limits the clients so that the master and the local Redis keep connections free for other
+    /// programs (see `budget`).
     fn update_client_limits(&mut self, view: &ElectionStatus, redis_status: &LocalRedisStatus) {
         let run_id = view.route.run_id();
         let mut known_counts =
@@ -395,7 +399,7 @@ impl Node {
         self.route_publisher.set_free_connections(client_counts.as_ref().map(free_connections));
         let node_count = 1 + view.peers.iter().filter(|peer| peer.reachable).count() as u64;
         let reads_use_master = self.read_endpoint.as_ref().is_some_and(ReadEndpoint::is_at_master);
-        // Then both endpoints of this node lead to the same Redis.
+        // If the master is local, the read endpoint uses it too, and so shares its connections.
         let shared = SharedConnections {
             client_counts,
             proxy_count: if reads_use_master { 2 * node_count } else { node_count },
@@ -417,7 +421,7 @@ impl Node {
         self.handle_input(Input::Stop);
     }
 
-    /// Whether the process may end. Disconnects the clients when it is time.
+    /// Returns whether the process may exit. Starts to drain the clients when that phase begins.
     fn poll_shutdown(&mut self) -> bool {
         let clients = self.proxies().map(|proxy| proxy.counters().clients).sum();
         let phase = self.shutdown.phase(Instant::now(), clients);
@@ -427,12 +431,12 @@ impl Node {
                 proxy.drain();
             }
         }
-        // If this process was suspended, the election takes its turn first.
+        // A due tick comes first: after a suspension, other nodes may need this node again.
         phase == ShutdownPhase::Exit
             && (self.shutdown.is_forced() || (!self.is_tick_due() && self.election.confirm_exit()))
     }
 
-    /// Other nodes need this one again: it serves clients as before.
+    /// Accepts clients again, because other nodes need this node after all.
     fn cancel_shutdown(&mut self) {
         self.shutdown.cancel_release();
         let reads_reopened =
@@ -466,18 +470,18 @@ pub(super) fn read_clocks(origin: Instant) -> Clocks {
     }
 }
 
-/// An endpoint for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientEndpoint {
     /// `--proxy-port`
     Write,
     /// `--read-port`
     Read,
-    /// Proxies beside applications.
+    /// All application proxies (`redis-hive proxy`) that get their routes from this node.
     AppProxies,
 }
 
-/// The latest route that each endpoint has confirmed. Numbers only grow.
+/// Tracks the newest route that each endpoint uses. The election gets a confirmation only when all
+/// endpoints use a route, because only then no client can reach the old master any more.
 #[derive(Debug)]
 pub(super) struct RouteAcks {
     write: u64,
@@ -487,7 +491,6 @@ pub(super) struct RouteAcks {
 }
 
 impl RouteAcks {
-    /// `reads`: whether there is a read endpoint.
     pub fn new(has_read_endpoint: bool) -> RouteAcks {
         RouteAcks {
             write: 0,
@@ -497,8 +500,8 @@ impl RouteAcks {
         }
     }
 
-    /// Records that an endpoint uses this route. Returns the latest route that all endpoints use,
-    /// if it has changed.
+    /// Records that `endpoint` uses the route `id`. Returns the newest route that all endpoints
+    /// use, if that has advanced.
     pub fn record(&mut self, endpoint: ClientEndpoint, id: u64) -> Option<u64> {
         let latest = match endpoint {
             ClientEndpoint::Write => &mut self.write,
@@ -513,8 +516,9 @@ impl RouteAcks {
     }
 }
 
-/// All servers with a copy in sync, in a stable order; `local` is the one of this node. Passwords
-/// of clients are sent to them, so another node can only name its own IP address.
+/// The replicas in sync, which may become the next master, sorted by address. They get the master's
+/// scripts and settings in advance. The passwords of clients are sent to them, so another node may
+/// only name a Redis at its own IP address.
 fn find_successors(view: &ElectionStatus, local_redis: RedisAddr) -> Vec<(RedisAddr, RunId)> {
     let as_successor = |copy: Option<DataCopy>, addr: Option<RedisAddr>| {
         let info = copy.filter(|copy| copy.in_sync)?.info;
@@ -549,7 +553,7 @@ mod tests {
             (Write, 1, None),
             (Read, 1, None),
             (AppProxies, 1, Some(1)),
-            // What the read endpoint changes by itself has no number.
+            // The read endpoint reports 0 for a route that it has changed by itself.
             (Read, 0, None),
             (Read, 3, None),
             (AppProxies, 3, None),

@@ -1,5 +1,5 @@
-//! Makes the journal (`/status`, `/transitions`, `/events`) and its counters (`/metrics`) from the events of the
-//! election. `lines` logs them.
+//! Turns the election's events into three things: entries of the journal (`/status`,
+//! `/transitions`, `/events`), log lines, and counters for `/metrics`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -16,36 +16,36 @@ use hive_status::names::{NodeDirectory, NodeNames};
 use super::admin::PendingRequest;
 use super::status::{peer_names, redis_socket_addr};
 
-/// The kinds of changes of the leader.
+/// The kinds of journal entries about a new leader. They are also the values of a metric label.
 const CHANGE_KINDS: [&str; 4] = ["leads", "follows", "failover", "switchover"];
-/// Maximum number of candidates and votes that are recorded: a real hive has a few dozen nodes at most.
+/// How many copies and how many votes an entry lists at most. A real hive has a few dozen nodes at
+/// most.
 const MAX_RECORDED: usize = 64;
-/// The phases of a change, in order: `prepare` to `handover` belong to a switchover, `ask` to
-/// `promote` to an election, `open` to both.
+/// The released names of the phases, in the order of [`Phase`]. `prepare` to `handover` belong to a
+/// switchover, `ask` to `promote` to an election, and `open` to both.
 const PHASE_NAMES: [&str; 8] =
     ["prepare", "hold", "handover", "ask", "consent", "freeze", "promote", "open"];
 /// Upper bounds of the buckets of every histogram, in seconds.
 const DURATION_BUCKETS: [f64; 14] =
     [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
-/// Number of transitions in a status, which should stay small.
+/// How many journal entries `/status` includes. The status should stay small.
 const MAX_STATUS_TRANSITIONS: usize = 32;
 
-/// The recorder.
+/// Collects the events of a change of the leader into one journal entry.
 pub(super) struct JournalRecorder {
     entries: Journal,
     me: IpAddr,
     names: NodeNames,
     counters: ElectionCounters,
     logger: EventLogger,
-    /// The change under way.
+    /// The change of the leader that is in progress.
     pending: PendingChange,
-    /// The number of the newest entry about a leader.
+    /// The number of the newest entry about a new leader, which later events amend.
     last_leader_entry: Option<u64>,
     master: Option<SocketAddr>,
 }
 
 impl JournalRecorder {
-    /// For the node with this address.
     pub fn new(entries: Journal, me: IpAddr, names: NodeNames) -> JournalRecorder {
         JournalRecorder {
             entries,
@@ -59,7 +59,6 @@ impl JournalRecorder {
         }
     }
 
-    /// The counters.
     pub fn counters(&self) -> &ElectionCounters {
         &self.counters
     }
@@ -69,7 +68,8 @@ impl JournalRecorder {
         self.entries.last_entries(MAX_STATUS_TRANSITIONS)
     }
 
-    /// Logs and records these events. Their sentences get the names of nodes, which `view` has.
+    /// Logs and records events. The names of the nodes in `view` are added to the addresses in the
+    /// events' sentences.
     pub fn record_events(&mut self, events: Vec<Event>, view: &ElectionStatus, now: Time) {
         let others: Vec<_> =
             view.peers.iter().map(|peer| (peer.node.ip, peer_names(peer))).collect();
@@ -128,7 +128,7 @@ impl JournalRecorder {
         }
     }
 
-    /// There is a leader again, or another one: the entry is complete but for the last phase and the lost bytes.
+    /// Writes the entry about a new leader. The last phase and the lost bytes are added later.
     fn record_new_leader(&mut self, event: &Event, new_leader: &NewLeader, now: Time) {
         let change = std::mem::take(&mut self.pending).finish(now);
         let kind = change_kind(event, new_leader);
@@ -154,7 +154,8 @@ impl JournalRecorder {
         self.pending.enter_phase(Phase::Open, now);
     }
 
-    /// A later figure replaces an earlier one.
+    /// Adds the lost bytes to the newest change of the leader. A later figure replaces an earlier
+    /// estimate.
     fn record_lost_bytes(&mut self, bytes: u64) {
         let mut previous_bytes = 0;
         if let Some(newest) = self.last_leader_entry {
@@ -164,7 +165,8 @@ impl JournalRecorder {
         self.counters.lost_bytes += bytes.saturating_sub(previous_bytes);
     }
 
-    /// Clients are served, after they were held for this many microseconds.
+    /// Completes the newest change of the leader with its last phase, and with how many
+    /// microseconds clients were held.
     fn record_clients_served(&mut self, held_us: Option<u64>, now: Time) {
         let Some(newest) = self.last_leader_entry.filter(|_| self.pending.is_opening()) else {
             return;
@@ -177,7 +179,7 @@ impl JournalRecorder {
         });
     }
 
-    /// Records a request that has its result in this epoch.
+    /// Records an admin request and its answer. `epoch` is the epoch at the time of the answer.
     pub fn record_request(&mut self, pending: PendingRequest, result: &str, epoch: Epoch) {
         let PendingRequest { request, requester, epoch: request_epoch } = pending;
         let has_moved = matches!(request, AdminRequest::Switchover { .. }) && epoch > request_epoch;
@@ -194,7 +196,7 @@ impl JournalRecorder {
             AdminRequest::ForceResume => {
                 ("resume", "to take the data back from the other hive".to_owned())
             }
-            // A restore has an entry of its own.
+            // Restores and imports write their own entries.
             AdminRequest::Restore { .. }
             | AdminRequest::Bootstrap(_)
             | AdminRequest::EndRestore
@@ -246,7 +248,7 @@ fn change_kind(event: &Event, new_leader: &NewLeader) -> &'static str {
     }
 }
 
-/// A change that has not ended.
+/// The phases, copies and votes of a change of the leader that is still in progress.
 #[derive(Default)]
 struct PendingChange {
     /// Why the last leadership ended, as a sentence.
@@ -259,25 +261,24 @@ struct PendingChange {
 }
 
 impl PendingChange {
-    /// Begins a phase, and ends the one before it.
+    /// Begins a phase, and ends the previous phase.
     fn enter_phase(&mut self, phase: Phase, now: Time) {
         self.reset_if_opening();
         self.end_phase(now);
         self.current_phase = Some((phase, now));
     }
 
-    /// The leader is lost.
     fn record_leader_lost(&mut self, reason: String) {
         self.reset_if_opening();
         self.reason = reason;
     }
 
-    /// Whether only clients are waited for.
+    /// Whether the new leader is known, and only the reopening for clients remains.
     fn is_opening(&self) -> bool {
         matches!(self.current_phase, Some((Phase::Open, _)))
     }
 
-    /// The next change begins before clients are served after the last one.
+    /// Starts afresh if another change begins before clients were served after the previous one.
     fn reset_if_opening(&mut self) {
         if self.is_opening() {
             *self = PendingChange::default();
@@ -296,13 +297,13 @@ impl PendingChange {
         }
     }
 
-    /// This node compares these copies. The last comparison counts.
+    /// Replaces the recorded copies by those that this node has just compared.
     fn set_copies(&mut self, copies: &[CopySummary]) {
         self.copies.clear();
         copies.iter().for_each(|copy| self.record_copy(copy));
     }
 
-    /// A copy as a node offers it now.
+    /// Records the newest known state of one node's copy.
     fn record_copy(&mut self, copy: &CopySummary) {
         let CopySummary { node, state, offset, keys, priority } = *copy;
         let state = state.map(|state| state.as_str().to_owned());
@@ -310,7 +311,7 @@ impl PendingChange {
         upsert(&mut self.copies, copy, |existing| existing.node == node.ip);
     }
 
-    /// The answer to a vote request.
+    /// Records the answer to a vote request; `refusal` is `None` for a granted vote.
     fn record_vote(
         &mut self,
         voter: IpAddr,
@@ -340,12 +341,10 @@ impl PendingChange {
         self.phase_durations().map(phase).collect()
     }
 
-    /// The duration of all phases.
     fn total_duration(&self) -> Duration {
         self.durations.iter().sum()
     }
 
-    /// Adds each phase to its histogram.
     fn observe_phases(&self, histograms: &mut [DurationHistogram; PHASE_NAMES.len()]) {
         self.phase_durations().for_each(|(index, duration)| histograms[index].observe(duration));
     }
@@ -355,7 +354,8 @@ impl PendingChange {
     }
 }
 
-/// Replaces an equal element, or adds the new one if there is room.
+/// Replaces the first item that `is_same` accepts. Otherwise appends `item`, up to [`MAX_RECORDED`]
+/// items.
 fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
     match items.iter().position(is_same) {
         Some(index) => items[index] = item,
@@ -364,19 +364,19 @@ fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
     }
 }
 
-// fields (docs/logs.md).
 
-/// Writes the lines.
+/// Writes the log lines about changes of the leader: a few lines for each change, with stable
+/// events and fields (docs/logs.md).
 #[derive(Default)]
 struct EventLogger {
-    /// There was a leader since this node started.
+    /// The hive has had a leader since this node started.
     had_leader: bool,
-    /// Clients were served since then.
+    /// This node has served clients since it started.
     has_served: bool,
 }
 
 impl EventLogger {
-    /// Logs an event, if people should hear of it.
+    /// Logs an event, unless it is only a detail for the journal.
     fn log(&mut self, event: &Event, names: &NodeDirectory<'_>) {
         let (epoch, reason) = (event.epoch.0, event.reason.as_str());
         match &event.kind {
@@ -485,7 +485,7 @@ impl EventLogger {
             EventKind::Paused { on: paused } => {
                 tracing::info!(event = "pause_changed", epoch, paused = *paused, "pause changed");
             }
-            // At the start every node has a reason to wait.
+            // Every node waits at its start, which is not worth a line.
             EventKind::Waiting if !self.had_leader => tracing::debug!(epoch, reason, "waiting"),
             EventKind::Waiting => tracing::info!(event = "waiting", epoch, reason, "waiting"),
             EventKind::Leaderless { duration } => tracing::warn!(
@@ -510,15 +510,15 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The counters since the start of the sidecar.
+/// The election's metrics since the start of this node.
 #[derive(Clone, Debug)]
 pub(super) struct ElectionCounters {
-    /// Changes of the leader, by kind ([`CHANGE_KINDS`]) and cause, including combinations that never
-    /// occurred.
+    /// Changes of the leader, by kind ([`CHANGE_KINDS`]) and cause, including combinations that
+    /// never occurred.
     changes: Vec<(&'static str, Cause, u64)>,
-    /// Unplanned changes of the master: time from the loss of the leader to the next one.
+    /// For each failover, the time from the loss of the leader to the new leader.
     pub failovers: DurationHistogram,
-    /// The same for switchovers.
+    /// For each switchover, the duration of all its phases.
     switchovers: DurationHistogram,
     /// How long clients of this node were held or refused during a change.
     holds: DurationHistogram,
@@ -544,7 +544,6 @@ impl Default for ElectionCounters {
 }
 
 impl ElectionCounters {
-    /// Counts a change of the leader.
     pub fn count_change(&mut self, kind: &str, cause: Cause) {
         let mut changes = self.changes.iter_mut();
         if let Some((.., count)) = changes.find(|it| it.0 == kind && it.1 == cause) {
@@ -552,7 +551,6 @@ impl ElectionCounters {
         }
     }
 
-    /// Writes the metrics.
     pub fn write_metrics(&self, page: &mut MetricsPage) {
         let changes = self.changes.iter().map(|(kind, cause, count)| {
             (to_labels([("kind", *kind), ("reason", cause.as_str())]), *count)
@@ -588,17 +586,16 @@ impl ElectionCounters {
     }
 }
 
-/// The number of durations in each of [`DURATION_BUCKETS`].
+/// A histogram with the buckets [`DURATION_BUCKETS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct DurationHistogram {
-    /// Not cumulative. The last number counts longer durations.
+    /// The count of each bucket, not cumulative. The last element counts all longer durations.
     counts: [u64; DURATION_BUCKETS.len() + 1],
     /// Sum of all durations, in seconds.
     sum: f64,
 }
 
 impl DurationHistogram {
-    /// Adds a duration.
     pub fn observe(&mut self, duration: Duration) {
         let seconds = duration.as_secs_f64();
         let bucket = DURATION_BUCKETS
@@ -609,7 +606,6 @@ impl DurationHistogram {
         self.sum += seconds;
     }
 
-    /// The number of durations.
     #[cfg(test)]
     fn count(&self) -> u64 {
         self.counts.iter().sum()
@@ -642,7 +638,7 @@ mod tests {
         }
     }
 
-    /// Another leader, after this master.
+    /// The node `host` becomes the leader, and its Redis replaces the Redis of `old_master`.
     fn new_leader(host: u8, old_master: Option<u8>) -> NewLeader {
         let (leader, incarnation) = (node_id(host), Incarnation(1));
         NewLeader {
@@ -703,7 +699,7 @@ mod tests {
         assert_eq!(kinds, expected);
     }
 
-    /// An election as the new leader sees it.
+    /// The events are those of an election as the new leader sees it.
     #[test]
     fn a_failover_is_recorded_with_its_phases_votes_and_cost() {
         let copy = |host, offset| CopySummary {
@@ -771,7 +767,7 @@ mod tests {
         );
     }
 
-    /// The estimate at the time of the election did not include writes that no node had heard of.
+    /// The estimate at the time of the election lacks the writes that no node knew of.
     #[test]
     fn lost_bytes_of_a_split_brain_replace_the_estimate() {
         let journal = journal_with([
@@ -785,8 +781,8 @@ mod tests {
         assert_eq!(journal.counters().lost_bytes, 2_707, "nothing counts twice");
     }
 
-    /// Nothing of a switchover that was undone is left for the next change, and nothing of a leader that was lost before
-    /// clients were served.
+    /// Neither a rolled-back switchover nor a leader that was lost before clients were served
+    /// leaves phases in the next entry.
     #[test]
     fn an_entry_has_the_phases_of_its_own_change() {
         let journal = journal_with([
@@ -813,7 +809,7 @@ mod tests {
         assert_eq!(journal.entries.last_entries(1)[0].phases[0].us, 2_000);
     }
 
-    /// Keeps lines at `info` and above: the level and the message.
+    /// Collects the level and the message of each line at `info` and above.
     #[derive(Clone, Default)]
     struct CapturedLogs(Arc<Mutex<Vec<String>>>);
 
@@ -838,7 +834,7 @@ mod tests {
         }
     }
 
-    /// The lines about these events.
+    /// The log lines that these events cause.
     fn logged(events: impl IntoIterator<Item = EventKind>) -> Vec<String> {
         let captured = CapturedLogs::default();
         let subscriber = tracing_subscriber::registry().with(captured.clone());

@@ -1,5 +1,11 @@
-//! Sends markers for the replies that wait in the proxy (ELECTION 8.3): one after the other, each for all replies
-//! that came since the one before.
+//! With `--sync-replicas`, the proxy holds the reply to a write until enough replicas have that
+//! write. This task finds out when: it publishes a numbered marker on the master, which replicates
+//! it behind all earlier writes. One marker is in flight at a time, and covers all replies that
+//! arrived since the previous marker (ELECTION 8.3).
+//!
+//! The confirmation does not return here directly. Each node reads the marker from its own Redis,
+//! the election counts these copies, and the event loop passes `Action::MarkerConfirmed` to the
+//! proxy's [`MarkerTracker`], which this task shares.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,24 +17,25 @@ use hive_redis::{MarkerConnection, MarkerPublisher};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// If a marker is not confirmed within this time, another one is sent: a copy may have missed it, or may only now
-/// take part in the epoch.
+/// If a marker is not confirmed within this time, another marker is sent. A replica may have missed
+/// the first one, or may have joined the epoch only after it.
 const MARKER_TIMEOUT: Duration = Duration::from_millis(10);
-/// This time doubles up to here while markers are not confirmed: more of them would only slow down a busy machine.
+/// While markers stay unconfirmed, the timeout doubles up to this limit, because more markers would
+/// only slow down a busy machine.
 const MAX_MARKER_TIMEOUT: Duration = Duration::from_millis(80);
 /// Pause between two attempts to connect to the master.
 const MASTER_REDIAL_DELAY: Duration = Duration::from_millis(50);
 
 type MarkerTarget = Option<(Epoch, Master)>;
 
-/// The task that sends markers, and what it measures.
+/// The event loop's handle to the task that publishes markers.
 pub(super) struct MarkerService {
     target: watch::Sender<MarkerTarget>,
     latency_micros: Arc<AtomicU64>,
 }
 
 impl MarkerService {
-    /// Sends nothing until it knows a master.
+    /// Starts the task. It publishes nothing until [`MarkerService::set_target`] names a master.
     pub fn start(
         me: NodeId,
         incarnation: Incarnation,
@@ -49,12 +56,12 @@ impl MarkerService {
         MarkerService { target, latency_micros }
     }
 
-    /// Markers go to this master from now on, and name this epoch.
+    /// Sets the master on which markers are published, and the epoch that they carry.
     pub fn set_target(&self, target: MarkerTarget) {
         self.target.send_replace(target);
     }
 
-    /// How long the newest marker took to be confirmed; `None` before the first.
+    /// How long the newest marker took to be confirmed; `None` before the first confirmation.
     pub fn confirm_latency(&self) -> Option<Duration> {
         let micros = self.latency_micros.load(Ordering::Relaxed);
         (micros > 0).then(|| Duration::from_micros(micros))
@@ -71,7 +78,7 @@ struct MarkerTask {
 }
 
 impl MarkerTask {
-    /// Runs until the node ends.
+    /// Connects to each new master, until the [`MarkerService`] is dropped.
     async fn run(mut self) {
         loop {
             let master = self.target.borrow_and_update().map(|(_, master)| master);
@@ -100,9 +107,11 @@ impl MarkerTask {
         }
     }
 
-    /// Sends markers to one run of a master, as long as it takes them; `true`: another one is the master now.
+    /// Publishes markers on the master with this run id. Returns `true` when that Redis is no
+    /// longer the target, and `false` if the connection has failed.
     async fn send_markers(&mut self, connection: &MarkerConnection, run_id: RunId) -> bool {
-        // The first marker of an epoch lets the copies take part in it, also without any writes.
+        // Publish a marker at once, even without writes: replicas join an epoch through its first
+        // marker.
         let (mut due, mut timeout) = (true, MARKER_TIMEOUT);
         loop {
             let target = *self.target.borrow_and_update();
@@ -132,7 +141,7 @@ impl MarkerTask {
         }
     }
 
-    /// Waits until a marker is confirmed; `false`: it took longer than `patience`.
+    /// Waits until a marker is confirmed, and records the latency. Returns `false` after `timeout`.
     async fn wait_for_confirmation(
         &self,
         number: u64,

@@ -1,4 +1,5 @@
-//! The metrics that are not in the status.
+//! The metrics of a node that cannot be derived from its status: peer links, Redis, DNS, secrets,
+//! backups and proxies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use super::journal::ElectionCounters;
 use super::snapshot::NodeSnapshot;
 
-/// Takes all measurements at once, for later requests.
+/// Copies the measurements with each status, so that `/metrics` never has to ask the event loop.
 pub(super) struct MetricsCollector {
     started_at: f64,
     keyring: Keyring,
@@ -30,7 +31,7 @@ pub(super) struct MetricsCollector {
 }
 
 impl MetricsCollector {
-    /// Creates a meter, and the channel with its measurements.
+    /// Also returns the channel from which the HTTP server reads the measurements.
     pub fn new(keyring: Keyring) -> (MetricsCollector, watch::Receiver<Arc<dyn MetricsSource>>) {
         let (sender, receiver) = watch::channel(Arc::new(()) as Arc<dyn MetricsSource>);
         let secrets = (keyring.secrets(), Instant::now());
@@ -39,7 +40,6 @@ impl MetricsCollector {
         (MetricsCollector { started_at, keyring, secrets, sender }, receiver)
     }
 
-    /// Publishes the current measurements.
     pub fn publish(
         &mut self,
         snapshot: &NodeSnapshot,
@@ -84,7 +84,7 @@ fn sum_dns_lookups(services: &[ServiceState]) -> LookupCounts {
     })
 }
 
-/// What was measured at one moment.
+/// The values of the metrics at one moment.
 #[derive(Debug)]
 struct Measurements {
     /// When the sidecar started, in seconds since the Unix epoch.
@@ -96,11 +96,12 @@ struct Measurements {
     dns: LookupCounts,
     write: ProxyCounters,
     read: Option<ProxyCounters>,
-    /// Time since the secrets of the hive were loaded, and since their file was last read successfully.
+    /// Time since the secrets of the hive were loaded, and since their file was last read
+    /// successfully.
     secret_ages: [Option<Duration>; 2],
     credentials: CredentialMetrics,
     backup: Option<BackupMetrics>,
-    /// Copies that this node has requested from a Redis for backups.
+    /// The number of full syncs that this node has requested for backups.
     backup_copies: u64,
 }
 
@@ -170,7 +171,7 @@ impl Measurements {
         let ages = ages.map(|(replica, age)| (replica, age.as_secs_f64()));
         let help = "On a master: time since a replica's acknowledgement";
         page.gauge(MetricFamily::seconds("replica_ack_age", help), by_label("replica", ages));
-        // A 0 before the first answer would look like a restart of Redis.
+        // No sample before Redis's first answer: Prometheus would take a 0 for a counter reset.
         let kinds = self.redis.syncs.map(|syncs| {
             [
                 ("full", syncs.full),
@@ -228,7 +229,8 @@ impl Measurements {
     }
 }
 
-/// The age of each replica's last acknowledgement. A master may list a replica twice, because old connections end late.
+/// The age of each replica's last acknowledgement. A master may list a replica twice until the
+/// replica's old connection times out.
 fn newest_ack_ages(ages: &[(String, Duration)]) -> impl Iterator<Item = (&str, Duration)> {
     let mut newest = BTreeMap::new();
     for (name, age) in ages {
@@ -252,7 +254,7 @@ mod tests {
         Some(Duration::from_secs(count))
     }
 
-    /// Something in every family, so that every label shows.
+    /// Measurements with a value in every metric family, so that every label appears.
     fn measurements() -> Measurements {
         let mut elections = ElectionCounters::default();
         elections.count_change("failover", hive_election::Cause::RedisLost);
@@ -357,7 +359,7 @@ mod tests {
         }
     }
 
-    /// Prometheus would count all syncs of a Redis again after each start of its sidecar.
+    /// After a 0, Prometheus would count all syncs of a Redis again at each start of its sidecar.
     #[test]
     fn syncs_that_are_not_known_yet_are_not_0() {
         let page =
@@ -365,7 +367,7 @@ mod tests {
         assert!(!page.contains("redis_hive_resyncs_total{"), "{page}");
     }
 
-    /// A replica names itself, and a master may list it twice.
+    /// A replica chooses the address under which it is listed, and a master may list it twice.
     #[test]
     fn replicas_have_one_series_each_and_at_most_64() {
         let page = |acknowledged| {

@@ -35,12 +35,12 @@ use event_loop::Node;
 use hive_config::Config;
 pub(crate) use start::{discovery_settings, redis_access};
 
-/// Runs the sidecar until SIGTERM or SIGINT. A second signal ends it at once.
+/// Runs a node until SIGTERM or SIGINT. A second signal ends it at once.
 ///
 /// # Errors
 ///
-/// A port in use, an unknown own address, a missing name server: the error names the flag. All
-/// tasks have ended when this returns an error.
+/// The node cannot start, for example because a port is in use, its own address is unknown, or
+/// there is no name server. The error names the flag. All tasks have ended by then.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let Some(mut node) = Node::start(config).await? else { return Ok(()) };
     node.run_until_stopped().await;

@@ -1,5 +1,9 @@
-//! Finds the problems of the hive, as far as this node knows them. Nodes that hear all others find
-//! the same problems of the whole hive.
+//! Finds the problems that `/status` lists. Nodes that reach all other nodes find the same problems
+//! of the hive.
+//!
+//! A problem that only one node can see, such as a setting of its Redis, travels as a flag in that
+//! node's heartbeats ([`NodeProblems`]), so that every node can name the affected nodes. The texts
+//! and causes of the problems are in `hive_status::problem`.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -18,24 +22,23 @@ use hive_status::{StandbyStatus, format_timestamp};
 
 use super::snapshot::NodeSnapshot;
 
-/// With a larger difference between the clocks, the logs of two nodes are hard to compare. Messages
-/// take far less time.
+/// Clocks that differ by this much are reported, because the logs of the nodes become hard to
+/// compare. The delay of a heartbeat is far smaller, and cannot cause a false report.
 const MAX_CLOCK_SKEW_MS: i64 = 1_000;
-/// A copy that is further behind its master would lose much in a failover. This much is written in
-/// some seconds of heavy load.
+/// A replica that lags by more than this is reported, because a failover to it would lose many
+/// writes. Heavy load writes this much in a few seconds.
 const MAX_LAG_MIB: u64 = 64;
 const MIB: u64 = 1 << 20;
-// machine, which can take days.
 
-/// With fewer copies in sync a silent node is always reported.
+/// With fewer copies in sync than this, a silent node is reported even if it was replaced.
 const MIN_COPIES_IN_SYNC: usize = 3;
-// sentences that are the same on every node.
 
-/// Maximum number of nodes that a sentence names.
+/// How many nodes a problem's sentence names before it says "and N more".
 const MAX_NAMED_NODES: usize = 3;
-/// How long a listed address may be silent before that is a problem.
+/// How long a listed address may stay without a first heartbeat before that is reported.
 const UNHEARD_NODE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node that has announced its end, and is still listed after this time, is missed: the restart of a machine takes minutes.
+/// A node that has announced its shutdown is reported as missing if it is still listed after this
+/// time. The restart of a machine takes minutes.
 const NODE_RETURN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The settings of a node that decide what counts as a problem.
@@ -48,11 +51,11 @@ pub(super) struct ProblemDetector {
     memory_limit: u64,
 }
 
-/// The settings that say which nodes a hive needs.
+/// The settings that determine how many nodes a hive needs.
 #[derive(Clone, Copy)]
 struct HiveRequirements {
     quorum: u32,
-    /// The number of `--members`.
+    /// The number of names in `--members`.
     members: usize,
 }
 
@@ -66,8 +69,7 @@ impl ProblemDetector {
         }
     }
 
-    /// The problems that this node reports to the others. `open`: other machines reach its peer port
-    /// and need no secret. `limit`: the memory limit of the local Redis in bytes; 0: unknown.
+    /// The flags that this node sends to the other nodes in its heartbeats.
     pub fn own_problems(&self, snapshot: &NodeSnapshot) -> NodeProblems {
         let (has_redis, redis_status) = (!snapshot.view.witness, &snapshot.redis);
         let (bad_settings, unusable) = classify_redis_problems(redis_status);
@@ -102,7 +104,8 @@ impl ProblemDetector {
             .with_all_replaced(has_seen_all_replaced(&snapshot.view, self.requirements))
     }
 
-    /// All problems, in no particular order. `own` are the problems of this node.
+    /// All problems, in no particular order. `own_problems` comes from
+    /// [`ProblemDetector::own_problems`].
     pub fn all_problems(
         &self,
         snapshot: &NodeSnapshot,
@@ -146,7 +149,8 @@ impl ProblemDetector {
     }
 }
 
-/// Problems that clients notice, and states that an operator has ordered. `standby`: a standby site refuses its clients.
+/// Problems that clients notice, and states that an operator has requested. A standby site refuses
+/// clients on purpose, so that is not reported there.
 fn service_problems(
     view: &ElectionStatus,
     me: IpAddr,
@@ -171,11 +175,11 @@ fn service_problems(
         problems.push(Problem::new(Code::Stopping, &[&view.activity]));
     }
     if view.handed_over {
-        // The pause belongs to it, and must not be ended by mistake.
+        // A handover includes a pause. That pause is not reported, or an operator might end it by
+        // mistake.
         problems.push(Problem::new(Code::HandedOver, &[]));
     } else if view.paused {
         let until = match view.pause_ends_at {
-            // To the second.
             Some(ends_at) => {
                 format_timestamp(ends_at.0).split('.').next().unwrap_or_default().to_owned() + "Z"
             }
@@ -186,12 +190,12 @@ fn service_problems(
     problems
 }
 
-/// Why this node neither leads nor has a leader.
+/// What this node waits for while it has no leader.
 fn waiting_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let reason = &view.wait_reason.text;
     let code = match view.wait_reason.kind {
         _ if reason.is_empty() => return None,
-        // Pause mode has a problem of its own.
+        // A pause is reported by `service_problems`.
         WaitKind::Nothing | WaitKind::Resume => return None,
         WaitKind::Epoch => return Some(Problem::new(Code::NoEpoch, &[&me])),
         WaitKind::Dns => Code::WaitsForDns,
@@ -234,7 +238,8 @@ fn local_redis_problems(redis_status: &LocalRedisStatus) -> impl Iterator<Item =
     redis_status.problems.iter().chain(&redis_status.warnings).cloned().chain(flags)
 }
 
-/// Why this node is not ready, and becomes master only if no other can.
+/// Reports that other nodes cannot reach the local Redis or replicate from it. This node is then
+/// not ready, and its Redis becomes master only if no other can.
 fn isolation_problem(
     view: &ElectionStatus,
     redis_status: &LocalRedisStatus,
@@ -249,7 +254,8 @@ fn isolation_problem(
     (view.redis_unreachable || redis_status.refuses_replicas()).then(|| isolated().with_nodes([me]))
 }
 
-/// Whether the local Redis has settings that need care, and whether the node cannot use it should.
+/// Returns whether the local Redis has settings that need attention, and whether it has a fault
+/// that keeps this node from using it.
 fn classify_redis_problems(redis_status: &LocalRedisStatus) -> (bool, bool) {
     let needs_attention = |it: &Problem| it.code.entry().severity == Severity::Notice;
     let has_warning = redis_status.problems.iter().any(needs_attention);
@@ -257,9 +263,9 @@ fn classify_redis_problems(redis_status: &LocalRedisStatus) -> (bool, bool) {
     (has_warning || bad_settings, !redis_status.problems.iter().all(needs_attention))
 }
 
-/// Whether a full copy may need more memory than there is: Redis forks for it, and holds every page
-/// twice that is written during the copy. With `maxmemory` at half of the limit, a full Redis uses
-/// slightly more than half.
+/// Whether a full sync could run out of memory. Redis forks for it, and then holds two copies of
+/// each page that is written meanwhile. The threshold is 60 %, because with `maxmemory` at half of
+/// the limit a full Redis uses slightly more than half.
 fn is_memory_short(memory: &MemoryInfo, memory_limit: u64) -> bool {
     let available =
         [memory_limit, memory.total_system].into_iter().filter(|available| *available > 0).min();
@@ -270,14 +276,14 @@ fn is_dns_failing(service: &ServiceState) -> bool {
     matches!(service.outcome, Some(LookupOutcome::Failed(_) | LookupOutcome::Partial(_)))
 }
 
-/// There are more addresses than nodes connect to.
+/// Reports that DNS lists more addresses than a node connects to.
 fn address_limit_problem<'a>(listed: impl Iterator<Item = &'a IpAddr>) -> Option<Problem> {
     let listed: BTreeSet<_> = listed.collect();
     let parts: [&dyn Display; 2] = [&listed.len(), &MAX_ADDRESSES];
     (listed.len() > MAX_ADDRESSES).then(|| Problem::new(Code::TooManyAddresses, &parts))
 }
 
-/// A Redis of the hive: the local one, or the one of a peer that is heard.
+/// The local Redis, or the Redis of a reachable node.
 struct RedisInstance {
     ip: IpAddr,
     up: bool,
@@ -289,18 +295,18 @@ impl RedisInstance {
         self.up && self.copy.is_some_and(|copy| copy.in_sync)
     }
 
-    /// Whether it receives data from outside of the hive.
+    /// Whether this Redis receives data from its sidecar, in an import or a restore.
     fn is_importing(&self) -> bool {
         self.up && self.copy.is_some_and(|copy| copy.info.is_loading_from_sidecar())
     }
 
-    /// Whether it has loaded everything that it copies, and receives every write.
+    /// Whether this Redis has finished its full sync, and receives every write.
     fn is_linked(&self) -> bool {
         self.up && self.copy.is_some_and(|copy| copy.info.link_up)
     }
 }
 
-/// The Redis servers, sorted by address.
+/// The local Redis, and those of the reachable nodes that are not stopping, sorted by address.
 fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
     let peers = view.peers.iter().filter(|peer| peer.reachable && !peer.witness && !peer.stopping);
     let peers =
@@ -311,8 +317,9 @@ fn redis_instances(view: &ElectionStatus, me: IpAddr) -> Vec<RedisInstance> {
     instances
 }
 
-/// The number of copies in sync and of possible ones, and the problem of each of the others.
-/// Without a leader, none is in sync. `standby`: the hive has no data that could be lost, and one node imports.
+/// Reports each Redis that is silent, out of sync or lagging, and too few copies in sync. Without a
+/// leader no copy can be in sync, so only silence is reported. A standby site has no data of its
+/// own to lose, and its importing replica is out of sync on purpose.
 fn copy_problems(
     instances: &[RedisInstance],
     view: &ElectionStatus,
@@ -350,7 +357,6 @@ fn copy_problems(
     problems
 }
 
-/// Why a copy is not in sync.
 fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
     match copy.state {
         CopyState::Empty if copy.info.is_loading_from_sidecar() => {
@@ -363,14 +369,15 @@ fn out_of_sync_reason(copy: &DataCopy) -> &'static str {
     }
 }
 
-/// Why it does not. `reason`: what only this node knows about it.
+/// Why a standby site lacks data of the first site. `reason` is the explanation of this node's own
+/// import task.
 fn standby_problem(
     standby: &StandbyStatus,
     reason: Option<&str>,
     instances: &[RedisInstance],
 ) -> Option<Problem> {
     let importing = instances.iter().find(|instance| instance.is_importing());
-    // While another node copies it, the end of an earlier import here is no problem.
+    // While another node imports, the failure of an earlier import on this node is no problem.
     let reason = reason.filter(|_| standby.copies || importing.is_none());
     let lag = standby.lag_bytes.unwrap_or_default();
     let nodes: Vec<IpAddr> = importing.map(|instance| instance.ip).into_iter().collect();
@@ -392,7 +399,7 @@ fn silent_node_problems(
     view: &ElectionStatus,
     replaced: &[NodeId],
 ) -> impl Iterator<Item = Problem> {
-    // A new pod is listed before its sidecar runs.
+    // DNS lists a new pod before its sidecar runs, so a new address gets some time.
     let unheard = view
         .unheard_addresses
         .iter()
@@ -420,32 +427,35 @@ fn silent_peers(view: &ElectionStatus) -> impl Iterator<Item = &PeerState> {
     missing_peers(view).filter(|peer| !peer.heard)
 }
 
-/// Whether a node has announced its end, and need not be back yet. `--peer` lists a node for ever.
+/// Whether a node has announced its shutdown and is not expected back yet. The time limit is needed
+/// because `--peer` lists a node forever.
 pub(crate) fn is_stopping(peer: &PeerState) -> bool {
     peer.stopping && (!peer.listed || peer.silent_for < NODE_RETURN_TIMEOUT)
 }
 
-/// The listed addresses that are silent, and that the hive does not need any more.
+/// The silent addresses whose node another node has replaced, so that they need not be reported.
+/// DNS lists the pod of a dead machine until that machine is removed, which can take days.
 fn replaced_nodes(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
     let unheard = view.unheard_addresses.iter().map(|(node, _)| *node);
     if view.members.as_ref().is_some_and(|it| it.in_force && it.counted == requirements.members) {
         return silent_peers(view).map(|peer| peer.node).chain(unheard).collect();
     }
     let mut replaced = locally_seen_replaced(view, requirements);
-    // The replacement itself has never heard the dead node.
+    // The new node has never heard the dead node, so it relies on a peer that has seen both.
     let confirmed = view.peers.iter().any(|peer| peer.reachable && peer.problems.all_replaced());
     replaced.extend(unheard.filter(|_| confirmed));
     replaced
 }
 
-/// Whether there are silent addresses, and this node has seen the replacement of each.
+/// Whether there are silent addresses, and this node has itself seen a replacement for each.
 fn has_seen_all_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> bool {
     let replaced_count = locally_seen_replaced(view, requirements).len();
     replaced_count > 0
         && replaced_count == missing_peers(view).count() + view.unheard_addresses.len()
 }
 
-/// Without members, a replacement is a node with a copy in sync that DNS began to list after the other one fell silent.
+/// The dead nodes that this node has seen replaced, without the help of `--members`. A replacement
+/// is a node with a copy in sync that DNS began to list after the dead node fell silent.
 fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) -> Vec<NodeId> {
     let is_in_sync = |peer: &&PeerState| {
         let is_running = peer.reachable && peer.redis_responsive && !peer.stopping;
@@ -453,7 +463,7 @@ fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) 
     };
     let in_sync = || view.peers.iter().filter(is_in_sync);
     let local_in_sync = view.redis_responsive && view.copy.is_some_and(|copy| copy.in_sync);
-    // A quorum counts the silent address, or misses the member.
+    // With a quorum, a silent address still counts or is a missing member, so it stays reported.
     if requirements.quorum > 1
         || in_sync().count() + usize::from(local_in_sync) < MIN_COPIES_IN_SYNC
     {
@@ -470,15 +480,14 @@ fn locally_seen_replaced(view: &ElectionStatus, requirements: HiveRequirements) 
     dead.into_iter().map(|peer| peer.node).collect()
 }
 
-/// The problems of all reachable nodes, by address.
+/// The problem flags of this node and of all reachable nodes.
 struct ReportedProblems {
     me: IpAddr,
-    /// With the problems of each node, and whether its Redis answers.
+    /// Each node's address, its flags, and whether its Redis answers; sorted by address.
     nodes: Vec<(IpAddr, NodeProblems, bool)>,
 }
 
 impl ReportedProblems {
-    /// The problems of this node, at `me`, and of all reachable nodes.
     fn new(view: &ElectionStatus, me: IpAddr, own_problems: NodeProblems) -> ReportedProblems {
         let peers = view.peers.iter().filter(|peer| peer.reachable);
         let peers = peers.map(|peer| (peer.node.ip, peer.problems, peer.redis_responsive));
@@ -487,8 +496,9 @@ impl ReportedProblems {
         ReportedProblems { me, nodes }
     }
 
-    /// Each problem with the nodes that have it. Two kinds are left out, because other problems
-    /// describe them better: problems of this node itself, and of a Redis that does not answer.
+    /// One problem for each flag, naming the nodes that have set it. Two cases are left out,
+    /// because other problems describe them better: flags of this node for which it has details,
+    /// and the Redis flag of a node whose Redis does not answer.
     fn problems(&self) -> impl Iterator<Item = Problem> {
         NodeProblem::ALL.into_iter().filter_map(|problem| {
             let is_affected = |(ip, problems, redis_answers): &(IpAddr, NodeProblems, bool)| {
@@ -506,7 +516,7 @@ impl ReportedProblems {
     }
 }
 
-/// Whether this node has a more detailed problem about the same thing.
+/// Whether a node that sets this flag also reports a more detailed problem in its own status.
 fn has_local_detail(problem: NodeProblem) -> bool {
     match problem {
         NodeProblem::BootFence | NodeProblem::Memory | NodeProblem::Dns | NodeProblem::NoSecret => {
@@ -540,7 +550,7 @@ fn problem_code(problem: NodeProblem) -> Code {
     }
 }
 
-/// The two clocks with the largest difference.
+/// Names the two nodes whose clocks differ most, if the difference is large.
 fn clock_skew_problem(view: &ElectionStatus, me: IpAddr) -> Option<Problem> {
     let reachable = view.peers.iter().filter(|peer| peer.reachable);
     let ahead = reachable.filter_map(|peer| Some((peer.clock_ahead_ms?, peer.node.ip)));
@@ -577,7 +587,7 @@ fn version_problems(view: &ElectionStatus, instances: &[RedisInstance]) -> Vec<P
     problems
 }
 
-/// The version of this program, without a suffix after a dash.
+/// The version of this program, without a pre-release suffix.
 pub(super) fn own_version() -> Version {
     let number = |text: &str| text.parse().unwrap_or_default();
     Version {
@@ -597,7 +607,7 @@ mod tests {
 
     const ME: u8 = 1;
 
-    /// 10.0.0.1 follows 10.0.0.2, as 10.0.0.3 does.
+    /// The status of 10.0.0.1. It and 10.0.0.3 follow the leader 10.0.0.2.
     fn healthy() -> ElectionStatus {
         let known = [peer(2, None), peer(3, Some(2))];
         let peers = known.map(|it| PeerState { version: Some(own_version()), ..it });
@@ -633,13 +643,13 @@ mod tests {
         );
     }
 
-    /// A machine that does not come back from a restart.
+    /// The machine of a node in `--peer` does not come back from a restart.
     #[test]
     fn a_fixed_node_that_does_not_return_is_named() {
         let mut view = healthy();
         let third = &mut view.peers[1];
         (third.reachable, third.heard, third.stopping) = (false, false, true);
-        assert_eq!(silent_node_problems(&view, &[]).count(), 0, "it may return");
+        assert_eq!(silent_node_problems(&view, &[]).count(), 0, "the node may still return");
         view.peers[1].silent_for = NODE_RETURN_TIMEOUT;
         let texts: Vec<String> =
             silent_node_problems(&view, &[]).map(|it| it.to_string()).collect();
@@ -693,15 +703,15 @@ mod tests {
         let late = |it: &mut PeerState| {
             (it.reachable, it.stopping, it.silent_for) = (false, true, NODE_RETURN_TIMEOUT);
         };
-        assert_eq!(third(late), [ONE_COPY], "--peer still lists it");
+        assert_eq!(third(late), [ONE_COPY], "--peer still lists the node");
         assert_eq!(third(|it| (it.witness, it.copy) = (true, None)), [""; 0]);
         let mut two = healthy();
         two.peers.pop();
-        assert_eq!(problem_texts(&two), [""; 0], "set up as two");
+        assert_eq!(problem_texts(&two), [""; 0], "a hive of two");
         two.peers.clear();
         assert_eq!(problem_texts(&two), ["no replica is in sync: the data is in one place"]);
         two.leadership = None;
-        assert_eq!(problem_texts(&two), [""; 0], "an election says enough");
+        assert_eq!(problem_texts(&two), [""; 0], "the missing leader is reported instead");
     }
 
     #[test]
@@ -725,11 +735,11 @@ mod tests {
         view.peers[1].reachable = false;
         assert!(
             !problem_texts(&view).concat().contains("10.0.0.3"),
-            "it is silent, and that is told"
+            "a silent node is reported as silent only"
         );
     }
 
-    /// Whoever is asked, the same two are named.
+    /// Every node names the same two nodes, whichever node is asked.
     #[test]
     fn clocks_are_compared_with_each_other() {
         let mut view = healthy();
@@ -764,7 +774,7 @@ mod tests {
         );
     }
 
-    /// 10.0.0.1 leads and follows nothing; 10.0.0.2 copies the first site.
+    /// 10.0.0.1 is the leader and has the master; 10.0.0.2 imports from the first site.
     fn standby_site(linked: bool) -> ElectionStatus {
         let mut view = ElectionStatus {
             copy: Some(copy(1, None)),
@@ -826,7 +836,7 @@ mod tests {
     const NO_QUORUM: HiveRequirements = HiveRequirements { quorum: 1, members: 0 };
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// 10.0.0.3 has been silent for ten minutes, and 10.0.0.4 came five minutes ago.
+    /// 10.0.0.3 has been silent for ten minutes, and DNS has listed 10.0.0.4 for five minutes.
     fn after_a_death() -> ElectionStatus {
         let listed = |peer, minutes| PeerState { in_dns_for: Some(MINUTE * minutes), ..peer };
         let dead = PeerState { reachable: false, heard: false, ..peer(3, Some(2)) };
@@ -856,8 +866,8 @@ mod tests {
         );
         assert_eq!(replaced(|it| it.peers[2].copy = None), none);
         assert_eq!(replaced(|it| it.redis_responsive = false), none, "two copies");
-        assert_eq!(replaced(|it| it.peers[1].in_dns_for = None), none, "--peer names it");
-        assert_eq!(replaced(|it| it.peers[1].heard = true), none, "it runs");
+        assert_eq!(replaced(|it| it.peers[1].in_dns_for = None), none, "--peer lists the node");
+        assert_eq!(replaced(|it| it.peers[1].heard = true), none, "the node is alive");
         let second = |it: &mut ElectionStatus| {
             it.peers.push(PeerState { node: node_id(5), ..it.peers[1].clone() })
         };
@@ -881,7 +891,7 @@ mod tests {
         view.members = None;
         view.peers[0].problems = NodeProblems::default().with_all_replaced(true);
         assert_eq!(replaced_nodes(&view, NO_QUORUM), [node_id(3)]);
-        assert!(!has_seen_all_replaced(&view, NO_QUORUM), "the word of a peer is not passed on");
+        assert!(!has_seen_all_replaced(&view, NO_QUORUM), "a peer's report is not passed on");
     }
 
     fn reported(own_problems: &[NodeProblem], second: NodeProblems) -> ReportedProblems {
@@ -903,9 +913,9 @@ mod tests {
     #[test]
     fn every_node_with_a_problem_is_named() {
         let fence = NodeProblem::BootFence;
-        let sentence = reported(&[], only(fence)).sentence(fence).expect("told");
+        let sentence = reported(&[], only(fence)).sentence(fence).expect("reported");
         assert!(sentence.starts_with("the Redis of 10.0.0.2 has no boot fence"), "{sentence}");
-        let sentence = reported(&[fence], only(fence)).sentence(fence).expect("told");
+        let sentence = reported(&[fence], only(fence)).sentence(fence).expect("reported");
         assert!(sentence.starts_with("the Redis of 10.0.0.1, 10.0.0.2 has no"), "{sentence}");
         let healthy = reported(&[], NodeProblems::default());
         assert!(NodeProblem::ALL.into_iter().all(|problem| healthy.sentence(problem).is_none()));
@@ -917,7 +927,7 @@ mod tests {
     fn problems_with_local_detail_are_summarized_for_peers_only() {
         let settings = NodeProblem::Settings;
         assert_eq!(reported(&[settings], NodeProblems::default()).sentence(settings), None);
-        let both = reported(&[settings], only(settings)).sentence(settings).expect("told");
+        let both = reported(&[settings], only(settings)).sentence(settings).expect("reported");
         assert!(both.contains("of 10.0.0.2 need attention"), "{both}");
     }
 
@@ -929,7 +939,8 @@ mod tests {
         assert_eq!(all.sentence(NodeProblem::Redis), None);
     }
 
-    /// Users that only the master has are no reason to look for a broken Redis.
+    /// ACL users that differ between servers need attention, but do not mean that a Redis is
+    /// broken.
     #[test]
     fn the_level_of_a_problem_decides_what_the_others_hear() {
         let with = |code, parts: &[&dyn std::fmt::Display]| {
@@ -967,10 +978,10 @@ mod tests {
         };
         assert!(!is_memory_short(&memory(600, 1000), 0));
         assert!(is_memory_short(&memory(601, 1000), 0));
-        assert!(!is_memory_short(&memory(601, 0), 0), "not stated");
+        assert!(!is_memory_short(&memory(601, 0), 0), "no limit is known");
     }
 
-    /// Its container is smaller than the machine, as a rule; where it is not, the machine counts.
+    /// A container's limit is usually below the machine's memory. If it is not, the machine counts.
     #[test]
     fn the_smaller_of_container_and_machine_memory_is_the_limit() {
         let memory = MemoryInfo { rss: 601, total_system: 8000, ..MemoryInfo::default() };

@@ -1,9 +1,10 @@
-//! The read endpoint: when it uses the local Redis, and how clients return to it.
+//! The read endpoint (`--read-port`): decides whether its clients read from the local Redis or from
+//! the master, and moves them back when the local copy has recovered.
 //!
 //! Reads from a replica need no lease, because they may be stale anyway. When the local Redis is a
 //! master, or may become one, the route and the lease of the write endpoint apply here too, and no
 //! connection is closed. A master on another node is reached through the proxy of the write
-//! endpoint.
+//! endpoint; clients that read this way are "redirected readers".
 
 use std::time::{Duration, Instant};
 
@@ -14,14 +15,15 @@ use hive_proxy::Proxy;
 
 use super::budget::{ConnectionBudget, SharedConnections};
 
-/// Added to `--peer-timeout`: how long a copy is still read after it was last in sync. A failover
-/// is shorter, and the copy will continue from the next master.
+/// A copy is still read for `--peer-timeout` plus this time after it was last in sync. A failover
+/// takes less, so readers can stay while the replica switches to the new master.
 const READ_GRACE: Duration = Duration::from_secs(1);
-/// A copy must be in sync without interruption for this long before clients return to it.
+/// A copy must be in sync for this long without interruption before readers return to it.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
-/// Then the readers at the master return: they are disconnected within this time.
+/// Redirected readers are disconnected gradually over this time, so that they do not all reconnect
+/// to the local Redis at once.
 const READER_RETURN_WINDOW: Duration = Duration::from_secs(10);
-/// Interval at which some of these readers are disconnected.
+/// How often a batch of redirected readers is disconnected.
 const READER_RETURN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The proxy of the read endpoint, and its current target.
@@ -32,8 +34,8 @@ pub(super) struct ReadEndpoint {
     /// The route and the lease of the write endpoint.
     write_route: Route,
     lease: Option<Time>,
-    /// The current target.
     target: ReadTarget,
+    /// The route that the proxy of the read endpoint has.
     route: Route,
     epoch: Epoch,
     next_batch_at: Instant,
@@ -41,7 +43,7 @@ pub(super) struct ReadEndpoint {
 }
 
 impl ReadEndpoint {
-    /// `local` is the address of the local Redis in the routes of the hive.
+    /// `local_redis` is the address of the local Redis as routes name it.
     pub fn new(proxy: Proxy, local_redis: RedisAddr, peer_timeout: Duration) -> ReadEndpoint {
         ReadEndpoint {
             proxy,
@@ -57,7 +59,8 @@ impl ReadEndpoint {
         }
     }
 
-    /// The write endpoint has a new route. It is confirmed with `id`.
+    /// Takes a new route of the write endpoint. The proxy confirms `id` once it has applied the
+    /// resulting route.
     pub fn handle_route(&mut self, id: u64, route: &Route, local_copy: Option<LocalCopyState>) {
         self.write_route = route.clone();
         if let Route::Forward { epoch, .. } | Route::Held { epoch, .. } = route {
@@ -66,7 +69,6 @@ impl ReadEndpoint {
         self.update_target(Some(id), local_copy);
     }
 
-    /// The write endpoint has a new lease.
     pub fn handle_lease(&mut self, until: Option<Time>) {
         self.lease = until;
         if self.target != ReadTarget::LocalReplica {
@@ -74,7 +76,8 @@ impl ReadEndpoint {
         }
     }
 
-    /// The local Redis is about to receive this order.
+    /// Takes note of an order that the local Redis is about to get, so that reads are held before a
+    /// promotion.
     pub fn handle_order(&mut self, order: &RedisOrder, local_copy: Option<LocalCopyState>) {
         match order {
             RedisOrder::Promote { .. } => self.selector.promoting = true,
@@ -84,7 +87,8 @@ impl ReadEndpoint {
         self.update_target(None, local_copy);
     }
 
-    /// Updates the target. Data is forwarded until `fresh` ([`Proxy::refresh_gate`]). `write` has the redirected readers.
+    /// Updates the target, lets the proxy forward until `fresh_until` ([`Proxy::refresh_gate`]),
+    /// and disconnects a batch of the redirected readers from `write_proxy` if they should return.
     pub fn tick(
         &mut self,
         fresh_until: Time,
@@ -120,14 +124,16 @@ impl ReadEndpoint {
         self.target == ReadTarget::LocalMaster
     }
 
-    /// Updates the target. `id`: the route of the write endpoint that this confirms, if there is a new one.
+    /// Chooses the target, and gives the proxy its route and lease. `id` is the number of a new
+    /// route of the write endpoint, which the proxy has to confirm.
     fn update_target(&mut self, id: Option<u64>, local_copy: Option<LocalCopyState>) {
         let target = self.selector.select(Instant::now(), local_copy, &self.write_route);
         let local_target =
             local_copy.map(|local_copy| (self.epoch, self.local_redis, local_copy.run_id));
         let route = match (target, local_target) {
             (ReadTarget::LocalMaster, _) => self.write_route.clone(),
-            // The write endpoint refuses them with the reason.
+            // Without a route, new clients go to the write endpoint, which refuses them with the
+            // reason.
             _ if matches!(self.write_route, Route::Refuse { .. }) => Route::Hold,
             (ReadTarget::LocalReplica, Some((epoch, master, run_id))) => {
                 Route::Forward { epoch, master, run_id }
@@ -152,7 +158,7 @@ impl ReadEndpoint {
         }
         if route != self.route || id.is_some() {
             self.route = route.clone();
-            // The numbers of routes begin with 1, so 0 confirms none.
+            // Route numbers begin with 1, so 0 confirms no route.
             self.proxy.set_route(id.unwrap_or(0), route, MovePolicy::None);
         }
         if target == ReadTarget::LocalReplica {
@@ -161,24 +167,23 @@ impl ReadEndpoint {
     }
 }
 
-/// The state of the local Redis, as far as it matters here.
+/// What the choice of the target needs to know about the local Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LocalCopyState {
-    /// Its run id.
     run_id: RunId,
     is_replica: bool,
     is_complete: bool,
-    /// It is in sync, and answers.
+    /// The copy is in sync, and Redis answers.
     is_usable: bool,
-    /// It has not answered since this process was last suspended for long.
+    /// Redis has not answered since this process was last suspended for a long time.
     was_suspended: bool,
-    /// When it last answered, if it no longer does.
+    /// When Redis last answered, if it no longer does.
     silent_since: Option<Instant>,
 }
 
 impl LocalCopyState {
-    /// From the view of the election. `answered`: when it last answered; `None`: not since this process was last suspended
-    /// for long.
+    /// Takes the election's view of the local copy. `answered_at` is when Redis last answered;
+    /// `None` if it has not since this process was last suspended for a long time.
     pub fn new(
         (copy, redis_answers): (Option<DataCopy>, bool),
         answered_at: Option<Instant>,
@@ -200,17 +205,15 @@ impl LocalCopyState {
 enum ReadTarget {
     /// The local Redis is the master: the route and the lease of the write endpoint apply.
     LocalMaster,
-    /// The local Redis, which is a replica.
     LocalReplica,
-    /// The local Redis is or may be a master without a route, or may have been suspended: clients stay connected, and
-    /// no request is forwarded.
+    /// The local Redis may be a master without a route, or its copy may be stale after a
+    /// suspension. Clients stay connected, and no request is forwarded.
     Held,
-    /// The write endpoint.
+    /// The master, through the proxy of the write endpoint.
     WriteEndpoint,
 }
 
 impl ReadTarget {
-    /// A text for the log.
     fn description(self) -> &'static str {
         match self {
             ReadTarget::LocalMaster => "the local Redis, which is the master",
@@ -221,18 +224,18 @@ impl ReadTarget {
     }
 }
 
-/// Decides where reads go. They leave a lost copy at once, and a copy that is not in sync after a
-/// while. They return only to a copy that has been in sync for a while.
+/// Chooses the target, without I/O or a clock. Reads leave a lost copy at once, and a copy that is
+/// out of sync after a grace period. They return only to a copy that has been in sync for a while.
 struct ReadTargetSelector {
     grace: Duration,
     run_id: Option<RunId>,
     uses_local: bool,
-    /// Clients had to leave the local Redis once. From then on a copy has to be stable before they
-    /// return.
+    /// Readers have had to leave the local Redis before. From then on a copy has to be stable
+    /// before they return; the first copy is read at once.
     has_left_local: bool,
     /// The local Redis was ordered to become master.
     promoting: bool,
-    /// The copy may be as old as a suspension of this process, until it is in sync again.
+    /// This process was suspended, so the copy may be very old until it is seen in sync again.
     maybe_stale: bool,
     usable_since: Option<Instant>,
     unusable_since: Option<Instant>,
@@ -253,8 +256,7 @@ impl ReadTargetSelector {
         }
     }
 
-    /// Where reads go now. `write` is the route of the write endpoint. `local` is `None` if nothing
-    /// is known about a local Redis.
+    /// The target at the time `now`. `local` is `None` if nothing is known about a local Redis.
     fn select(
         &mut self,
         now: Instant,
@@ -297,7 +299,8 @@ impl ReadTargetSelector {
         }
     }
 
-    /// The chance, 1 in N, with which each redirected reader is to be disconnected now.
+    /// Returns N if each redirected reader should be disconnected now with a chance of 1 in N. N is
+    /// the number of remaining batches, which spreads the readers evenly.
     fn reader_return_odds(&self, now: Instant) -> Option<u32> {
         let starts_at = self.usable_since.filter(|_| self.uses_local)? + MIN_STABLE_TIME;
         let remaining = (starts_at + READER_RETURN_WINDOW).saturating_duration_since(now);
@@ -336,7 +339,7 @@ mod tests {
         Route::Forward { epoch: Epoch(1), master, run_id: HexId([run; 20]) }
     }
 
-    /// A judge with a grace of two seconds, and a clock that is told.
+    /// A selector with a grace period of two seconds. Times are tenths of a second since its start.
     struct TestSelector(ReadTargetSelector, Instant);
 
     impl TestSelector {
@@ -391,7 +394,7 @@ mod tests {
         assert_eq!(
             selector.select_at(110, Some(STALE), forward_to(3)),
             ReadTarget::WriteEndpoint,
-            "it flaps"
+            "the copy flaps"
         );
         assert_eq!(
             selector.select_at(111, Some(REPLICA), forward_to(3)),
@@ -414,7 +417,7 @@ mod tests {
         assert_eq!(selector.select_at(30, Some(silent), forward_to(2)), ReadTarget::WriteEndpoint);
     }
 
-    /// It would answer with data from before that.
+    /// Otherwise Redis would answer with data from before the suspension.
     #[test]
     fn after_a_suspension_readers_wait_until_the_copy_is_in_sync_again() {
         for in_time in [true, false] {
@@ -456,12 +459,12 @@ mod tests {
             assert_eq!(
                 selector.select_at(2, Some(REPLICA), forward_to(2)),
                 ReadTarget::WriteEndpoint,
-                "not steady yet"
+                "the copy is not stable yet"
             );
         }
     }
 
-    /// From a replica to the master and back, without a client that is cut.
+    /// The local Redis changes from replica to master and back, and no client is disconnected.
     #[test]
     fn a_change_of_role_holds_requests_until_the_write_route_is_known() {
         let mut selector = TestSelector::new();
@@ -471,22 +474,22 @@ mod tests {
         assert_eq!(selector.select_at(2, Some(MASTER), Route::Hold), ReadTarget::Held);
         assert_eq!(selector.select_at(3, Some(MASTER), forward_to(1)), ReadTarget::LocalMaster);
         assert_eq!(selector.select_at(99, Some(MASTER), forward_to(1)), ReadTarget::LocalMaster);
-        // Another one leads, and nobody knows yet whether this Redis was demoted.
+        // Another Redis is the master, and the local Redis has not reported its demotion yet.
         assert_eq!(selector.select_at(100, Some(MASTER), forward_to(2)), ReadTarget::Held);
         assert_eq!(selector.select_at(101, Some(STALE), forward_to(2)), ReadTarget::LocalReplica);
         assert_eq!(selector.select_at(119, Some(REPLICA), forward_to(2)), ReadTarget::LocalReplica);
-        // It stays a master that nobody wants.
+        // The local Redis stays a master, although no route leads to it.
         selector.select_at(200, Some(MASTER), forward_to(1));
         assert_eq!(selector.select_at(201, Some(MASTER), Route::Hold), ReadTarget::Held);
         assert_eq!(selector.select_at(221, Some(MASTER), Route::Hold), ReadTarget::WriteEndpoint);
         assert_eq!(
             selector.select_at(222, Some(MASTER), forward_to(1)),
             ReadTarget::LocalMaster,
-            "the only one there is"
+            "the master is read at once"
         );
     }
 
-    /// A promotion that comes to nothing.
+    /// The local Redis is ordered to become master, but the route never leads to it.
     #[test]
     fn a_promotion_without_a_route_ends() {
         let mut selector = TestSelector::new();
@@ -503,7 +506,7 @@ mod tests {
         assert_eq!(selector.select_at(150, Some(REPLICA), forward_to(2)), ReadTarget::LocalReplica);
     }
 
-    /// Ten seconds from the moment at which the copy has been steady: a fiftieth, and all at last.
+    /// The odds start at 1 in 50 once the copy is stable, and reach 1 in 1 ten seconds later.
     #[test]
     fn redirected_readers_return_gradually() {
         let mut selector = TestSelector::new();
@@ -515,7 +518,7 @@ mod tests {
         assert_eq!(selector.return_odds_at(148), Some(1));
         assert_eq!(selector.return_odds_at(999), Some(1));
         selector.select_at(1000, Some(STALE), forward_to(2));
-        assert_eq!(selector.return_odds_at(1000), None, "not while it is not current");
+        assert_eq!(selector.return_odds_at(1000), None, "the copy is out of sync");
         selector.select_at(1001, Some(MASTER), forward_to(1));
         assert_eq!(selector.return_odds_at(1100), None, "the master is here");
     }

@@ -1,4 +1,6 @@
-//! Turns the view of the election into the topology for clients of Redis Sentinel.
+//! The node's side of the Sentinel port (`--sentinel-port`): publishes the election's view as a
+//! Sentinel topology, and disconnects the clients that Sentinel has sent directly to a Redis that
+//! is no longer the master.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -21,22 +23,22 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::status::redis_socket_addr;
 
-/// Length of the accept queue.
+/// The length of the Sentinel port's accept queue.
 const SENTINEL_BACKLOG: i32 = 1024;
-/// After a change of the master, proxies may wait half a second for late replies of the old one. Its other clients are
-/// disconnected after this time.
+/// How long after a change of the master its direct clients are disconnected. Proxies may wait half
+/// a second for late replies of the old master, and must not be cut off.
 const DIRECT_CLOSE_DELAY: Duration = Duration::from_millis(700);
 /// Pause before a Redis that does not answer is asked for its clients again.
 const DIRECT_CLOSE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The running port, and the rules for addresses.
+/// Keeps the topology of the Sentinel port up to date.
 pub(super) struct SentinelAnnouncer {
     sentinel: SentinelServer,
     builder: TopologyBuilder,
 }
 
 impl SentinelAnnouncer {
-    /// Opens the port, if it is configured.
+    /// Opens the Sentinel port; `None` without `--sentinel-port`.
     pub fn start(
         config: &Config,
         me: NodeId,
@@ -75,13 +77,13 @@ impl SentinelAnnouncer {
         Ok(Some(SentinelAnnouncer { sentinel: hive_sentinel::start(listener, settings)?, builder }))
     }
 
-    /// Publishes the current state.
     pub fn publish(&mut self, view: &ElectionStatus) {
         self.sentinel.publish(self.builder.build(view));
     }
 }
 
-/// The ports, which are the same on all nodes.
+/// Builds the topology. It takes the ports of the other nodes from this node's flags, because all
+/// nodes use the same ports.
 struct TopologyBuilder {
     me: NodeId,
     /// The local Redis; `None` for a witness.
@@ -92,7 +94,7 @@ struct TopologyBuilder {
     sentinel_port: u16,
     proxy_port: u16,
     read_port: Option<u16>,
-    /// The Sentinel ids of the other nodes.
+    /// The Sentinel ids of the other nodes, cached because each one is a hash.
     sentinel_ids: BTreeMap<NodeId, String>,
 }
 
@@ -110,7 +112,7 @@ impl TopologyBuilder {
         }
     }
 
-    /// Keeps the ids of these nodes only.
+    /// Adds the ids of new peers, and forgets the ids of nodes that are gone.
     fn update_sentinel_ids(&mut self, peers: &[PeerState]) {
         for node in peers.iter().map(|peer| peer.node) {
             self.sentinel_ids.entry(node).or_insert_with(|| sentinel_id(&self.hive_name, node));
@@ -130,15 +132,14 @@ impl TopologyBuilder {
         let leadership = view.leadership.filter(|leadership| leadership.epoch == epoch)?;
         let addr = match self.announce {
             Announce::Master => redis_socket_addr(master),
-            // The leader is alive even if the sidecar of the master is not, and all nodes name the
-            // same one.
+            // Announce the leader's proxy: the leader is alive even if the master's sidecar is not,
+            // and all nodes name the same leader.
             Announce::Proxy => SocketAddr::new(leadership.leader.ip, self.proxy_port),
         };
         let instance = sentinel_instance(addr, run_id.to_string(), true, Duration::ZERO);
         Some(TopologyMaster { instance, redis: master, epoch: epoch.0 })
     }
 
-    /// The local Redis.
     fn local_replica(&self, view: &ElectionStatus) -> Option<TopologyReplica> {
         let info = view.copy.map(|copy| copy.info);
         Some(self.to_replica(ObservedReplica {
@@ -152,7 +153,6 @@ impl TopologyBuilder {
         }))
     }
 
-    /// The Redis of another node.
     fn peer_replica(&self, peer: &PeerState) -> Option<TopologyReplica> {
         Some(self.to_replica(ObservedReplica {
             redis: peer.redis?,
@@ -165,7 +165,8 @@ impl TopologyBuilder {
         }))
     }
 
-    /// A Redis that readers may use.
+    /// Announces a Redis at its own address or, with `--sentinel-announce proxy`, at its node's
+    /// read port.
     fn to_replica(&self, observed: ObservedReplica) -> TopologyReplica {
         let addr = match (self.announce, self.read_port) {
             (Announce::Proxy, Some(port)) => SocketAddr::new(observed.node_ip, port),
@@ -187,7 +188,7 @@ impl TopologyBuilder {
         }
     }
 
-    /// Another node as a Sentinel.
+    /// Every other node is announced as a Sentinel.
     fn peer_sentinel(&self, peer: &PeerState) -> TopologyInstance {
         let addr = SocketAddr::new(peer.node.ip, self.sentinel_port);
         let id = self.sentinel_ids.get(&peer.node).cloned().unwrap_or_default();
@@ -195,11 +196,11 @@ impl TopologyBuilder {
     }
 }
 
-/// The state of a Redis, as its own node or this one sees it.
+/// The state of the local Redis or of a peer's Redis.
 struct ObservedReplica {
     redis: RedisAddr,
     node_ip: IpAddr,
-    /// The node is reachable.
+    /// The node of this Redis is reachable.
     connected: bool,
     /// The Redis answers its sidecar.
     redis_answers: bool,
@@ -219,26 +220,28 @@ fn sentinel_instance(
     TopologyInstance { addr, id, up, last_heard_at, changed_at: now }
 }
 
-/// The `SENTINEL MYID` of a node: the same on every node, and after a restart at the same address.
+/// The `SENTINEL MYID` of a node. Every node computes the same id, also after a restart at the same
+/// address.
 fn sentinel_id(hive_name: &str, node: NodeId) -> String {
     sha1_smol::Sha1::from(format!("{hive_name} {node}")).digest().to_string()
 }
 
-// would receive `READONLY` for ever. So they are disconnected, as Sentinel does it, and ask for the next master.
 
-/// Disconnects the direct clients of the local Redis, once after each time as a master.
+/// With `--sentinel-announce master`, clients connect to the master's Redis directly. When it
+/// becomes a replica, they would get `READONLY` errors forever. So they are disconnected, as
+/// Sentinel does it, and then ask for the new master.
 pub(super) struct DirectClientCloser {
     clients: DirectClients,
-    /// Lists the clients of the read endpoint, whose sessions stay at this Redis.
+    /// Lists the clients of the read endpoint, whose connections to this Redis must stay.
     readers: Option<ClientLister>,
     local_redis: RedisAddr,
     tenure: MasterTenure,
-    /// Is cancelled when the local Redis becomes a master again.
+    /// The task that disconnects clients. It is cancelled if the local Redis becomes master again.
     task: Option<AbortOnDropHandle<()>>,
 }
 
 impl DirectClientCloser {
-    /// `local` is the address of the local Redis in routes.
+    /// `local_redis` is the address of the local Redis as routes name it.
     pub fn new(
         clients: DirectClients,
         readers: Option<ClientLister>,
@@ -253,13 +256,14 @@ impl DirectClientCloser {
         }
     }
 
-    /// The write endpoint has a new route.
+    /// Notes whether the new route names another Redis as the master.
     pub fn handle_route(&mut self, route: &Route) {
         self.tenure.replaced =
             matches!(route, Route::Forward { master, .. } if *master != self.local_redis);
     }
 
-    /// The role of the local Redis in its latest answer. Must be called within a tokio runtime.
+    /// Takes the role that the local Redis reported last, and starts to disconnect its clients
+    /// after a demotion. Must be called within a tokio runtime.
     pub fn handle_role(&mut self, role: RedisRole) {
         if role == RedisRole::Master {
             self.task = None;
@@ -271,17 +275,17 @@ impl DirectClientCloser {
     }
 }
 
-/// Whether the local Redis has direct clients from its time as the master.
+/// Detects the end of the local Redis's time as the master.
 #[derive(Default)]
 struct MasterTenure {
-    /// It is a master, or has been one and still has these clients.
+    /// The local Redis is a master, or was one and still has the clients from that time.
     was_master: bool,
-    /// Clients of Sentinel receive the address of another master.
+    /// The Sentinel port announces another master.
     replaced: bool,
 }
 
 impl MasterTenure {
-    /// Whether the clients have to leave now. True once after each time as a master.
+    /// Whether the clients must be disconnected now. Returns `true` once after each time as master.
     fn should_disconnect(&mut self, role: RedisRole) -> bool {
         match role {
             RedisRole::Master => {
@@ -293,7 +297,8 @@ impl MasterTenure {
     }
 }
 
-/// Disconnects all clients but those of the read endpoint. Those of other proxies have left before.
+/// Disconnects all clients of the local Redis except those of the read endpoint. Other proxies have
+/// closed their connections by the end of the delay.
 async fn disconnect_direct_clients(clients: DirectClients, readers: Option<ClientLister>) {
     sleep(DIRECT_CLOSE_DELAY).await;
     loop {
@@ -328,7 +333,7 @@ async fn try_disconnect(
     readers: Option<&ClientLister>,
 ) -> Result<usize, StreamingError> {
     let connected = clients.list().await?;
-    // Listed later, so that no reader is missing here that Redis has listed.
+    // The readers are listed after Redis's clients, so that every reader in Redis's list is known.
     let sessions = match readers {
         Some(readers) => readers.list(usize::MAX).await.clients,
         None => Vec::new(),
@@ -376,7 +381,7 @@ mod tests {
         let view = election_status(2, 3);
         let servers = ("10.0.0.3:6379".to_owned(), all_addresses(6379));
         assert_eq!(announced(Announce::Master, Some(6381), &view), servers);
-        // A regent: its own endpoint lives, that of the master's hive may not.
+        // 10.0.0.2 is an acting leader: its proxy is alive, while the master's sidecar may be dead.
         let endpoints = ("10.0.0.2:6380".to_owned(), all_addresses(6381));
         assert_eq!(announced(Announce::Proxy, Some(6381), &view), endpoints);
         assert_eq!(announced(Announce::Proxy, None, &view).1, servers.1);
@@ -402,7 +407,7 @@ mod tests {
             (replica.sidecar_reachable, replica.instance.up, replica.link_up)
         };
         let replicas: Vec<_> = topology.replicas.iter().map(up).collect();
-        // The local one has not answered yet.
+        // The local Redis has not answered yet.
         let down = (true, false, false);
         assert_eq!(replicas, [down, (false, false, false), down]);
         let up: Vec<_> = topology.sentinels.iter().map(|node| node.up).collect();
@@ -411,10 +416,10 @@ mod tests {
         assert_eq!(topology.sentinels[0].id.len(), 40);
         view.peers.remove(0);
         assert_eq!(builder.build(&view).sentinels.len(), 2);
-        assert_eq!(builder.sentinel_ids.len(), 2, "who has gone is forgotten");
+        assert_eq!(builder.sentinel_ids.len(), 2, "a removed node is forgotten");
     }
 
-    /// In a switchover the role changes first; after a partition the old master hears of the new one first.
+    /// In a switchover the role changes first. After a partition the route changes first.
     #[test]
     fn clients_leave_once_when_their_master_is_a_replica_and_another_one_is_known() {
         use RedisRole::{Master, Replica};

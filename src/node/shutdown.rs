@@ -1,39 +1,38 @@
-//! The shutdown, from the first SIGTERM to the end of the process (ELECTION 6, Stopping).
+//! The phases of a shutdown, from the first SIGTERM to the exit. The node keeps serving until the
+//! election releases it, which means that no other node needs it any more (ELECTION 6, Stopping).
 
 use std::time::{Duration, Instant};
 
 /// How often a stopping node checks whether its clients have left.
 pub(super) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a stopping node still accepts clients, because Services need some time to remove it.
+/// How long a released node still accepts clients, because a Kubernetes Service needs some time to
+/// stop sending them.
 const ACCEPT_GRACE: Duration = Duration::from_secs(5);
-/// Interval between log lines about why the node does not stop.
+/// How often the node logs why it cannot stop yet.
 const STOP_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The progress of the shutdown.
 pub(super) struct Shutdown {
     drain_timeout: Duration,
-    /// Number of signals.
+    /// The number of stop signals received.
     signals: u32,
-    /// Since when no other node has needed this one. The time limit for clients counts from here.
+    /// When the election released this node. `--drain-timeout` counts from here.
     released_at: Option<Instant>,
     logged_at: Option<Instant>,
 }
 
-/// What the event loop has to do.
+/// What the event loop does with clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ShutdownPhase {
-    /// Serve clients normally: there was no signal, or other nodes need this one.
+    /// Serve clients normally: there was no signal, or other nodes still need this node.
     Serve,
-    /// No other node needs this one. New clients are still accepted.
+    /// The node is released, but still accepts new clients.
     Accept,
     /// Accept no new clients, and close the others as soon as they have no open requests.
     Drain,
-    /// Exit now.
     Exit,
 }
 
 impl Shutdown {
-    /// Before the first signal.
     pub fn new(drain_timeout: Duration) -> Shutdown {
         Shutdown { drain_timeout, signals: 0, released_at: None, logged_at: None }
     }
@@ -44,27 +43,26 @@ impl Shutdown {
         self.signals
     }
 
-    /// No other node needs this one.
+    /// Records that no other node needs this node. A repeated call keeps the first time.
     pub fn release(&mut self, now: Instant) {
         self.released_at.get_or_insert(now);
     }
 
-    /// Other nodes need this one again.
+    /// Records that other nodes need this node again.
     pub fn cancel_release(&mut self) {
         self.released_at = None;
     }
 
-    /// Whether it ends whatever other nodes need.
+    /// Whether a second signal forces the exit, even if other nodes need this node.
     pub fn is_forced(&self) -> bool {
         self.signals > 1
     }
 
-    /// Whether the event loop has to check for the end regularly.
+    /// Whether the node is released, so that the event loop has to poll for the exit.
     pub fn is_draining(&self) -> bool {
         self.released_at.is_some()
     }
 
-    /// The current phase, for this number of connected clients.
     pub fn phase(&self, now: Instant, clients: u64) -> ShutdownPhase {
         if self.is_forced() {
             return ShutdownPhase::Exit;
@@ -82,7 +80,7 @@ impl Shutdown {
         }
     }
 
-    /// Whether to log again why the node does not stop.
+    /// Whether it is time to log again why the node cannot stop.
     pub fn should_log_delay(&mut self, now: Instant) -> bool {
         let due = self.signals > 0
             && self.released_at.is_none()
@@ -121,7 +119,7 @@ mod tests {
         assert_eq!(shutdown.phase(released_at + 15 * SECOND, 1), ShutdownPhase::Exit);
     }
 
-    /// The node that had another copy dies while the clients of this one leave.
+    /// The node with the other copy dies while this node drains its clients.
     #[test]
     fn a_node_that_is_needed_again_serves_and_later_drains_anew() {
         let start = Instant::now();
@@ -162,7 +160,7 @@ mod tests {
     fn the_delay_is_logged_once_a_second() {
         let start = Instant::now();
         let mut shutdown = Shutdown::new(15 * SECOND);
-        assert!(!shutdown.should_log_delay(start), "nobody said stop");
+        assert!(!shutdown.should_log_delay(start), "no signal has arrived");
         shutdown.record_signal();
         assert!(shutdown.should_log_delay(start));
         assert!(!shutdown.should_log_delay(start + SECOND / 2));

@@ -1,4 +1,5 @@
-//! x
+//! The state of all parts of a node at one moment. The event loop collects it once for each
+//! published status, so that the status, its problems and the metrics agree with each other.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use hive_redis::LocalRedisStatus;
 use hive_status::journal::Transition;
 use hive_status::problem::Problem;
 
-/// The data for a status.
 pub(super) struct NodeSnapshot {
+    /// The election's state, with the route that clients really get.
     pub view: ElectionStatus,
     pub redis: Arc<LocalRedisStatus>,
     /// Problems with passwords and certificates for Redis.
@@ -23,12 +24,13 @@ pub(super) struct NodeSnapshot {
     pub reads: Option<(ProxyCounters, bool)>,
     pub dns: Vec<ServiceState>,
     pub transitions: Vec<Transition>,
-    /// Addresses that answer but are not accepted as nodes, with the reason.
+    /// Addresses that answer but are not accepted as nodes, each with the reason.
     pub refused_peers: Vec<(IpAddr, String)>,
     /// Why the current content of the secret file is not used.
     pub secret_problem: Option<Problem>,
+    /// The latest run of the local Redis whose copy has been in sync.
     pub synced_run_id: Option<RunId>,
     pub dataset: DatasetReport,
-    /// How long the newest marker took to be confirmed.
+    /// With `--sync-replicas`: how long the newest marker took to be confirmed.
     pub confirm_latency: Option<Duration>,
 }

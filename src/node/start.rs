@@ -1,4 +1,5 @@
-//! Starts all parts of a node, and connects them.
+//! Starts all parts of a node and connects them. The flags become the settings of each part here,
+//! so this is where a new flag is passed on.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -38,25 +39,25 @@ use super::sentinel::{DirectClientCloser, SentinelAnnouncer};
 use super::shutdown::Shutdown;
 use super::status::StatusBuilder;
 
-/// Length of the queue of requests from the HTTP server.
+/// How many admin requests may wait for the event loop.
 const ADMIN_QUEUE_SIZE: usize = 16;
-/// Length of the queue of proxies that ask for routes.
+/// How many new connections of application proxies may wait for the event loop.
 const APP_PROXY_QUEUE_SIZE: usize = 256;
-/// File descriptors that are not for clients: links, HTTP, Redis, DNS, pipes, and clients above the
-/// limit.
+/// File descriptors that clients cannot use. They are left for peer links, HTTP, Redis, DNS, pipes,
+/// and for refusing clients above the limit.
 const RESERVED_FDS: u64 = 1024;
-/// How long a node with several addresses waits until DNS lists one of them. In Docker Swarm the
-/// address of the default route is the same on all machines, and nodes with the same address ignore each
-/// other.
+/// How long a node with several addresses waits for DNS to list one of them. The fallback, the
+/// address of the default route, is the same on all machines of a Docker Swarm, and nodes with the
+/// same address ignore each other.
 const DNS_LISTING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Threads of the read endpoint. Its clients that use the master of another node are served by the
+/// The threads of the read endpoint. Readers that use the master of another node are served by the
 /// threads of the write endpoint.
 const READ_THREADS: usize = 1;
 
 impl Node {
-    /// `None` if a signal ends it before it has an address.
+    /// Returns `None` if a stop signal arrives while the node is still looking for its own address.
     pub(super) async fn start(config: Config) -> anyhow::Result<Option<Node>> {
-        // First of all: the first process of a container ignores signals that it does not handle.
+        // This comes first, because the first process of a container ignores unhandled signals.
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let search = DnsSearch::system();
@@ -216,8 +217,8 @@ fn hive_name(config: &Config, search: &DnsSearch) -> String {
     })
 }
 
-/// The address by which other nodes know this one: given, found in DNS, or the address of the
-/// default route.
+/// The address by which other nodes know this node: `--advertise`, else a local address that DNS or
+/// `--peer` lists, else the address of the default route.
 async fn resolve_node_id(config: &Config, search: &DnsSearch) -> anyhow::Result<NodeId> {
     if let Some(ip) = config.advertise {
         return Ok(NodeId::new(ip, config.peer_port));
@@ -235,7 +236,6 @@ async fn resolve_node_id(config: &Config, search: &DnsSearch) -> anyhow::Result<
     }
 }
 
-/// The settings of the election core.
 fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> Settings {
     let timing = config.timing;
     Settings {
@@ -269,7 +269,6 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
     }
 }
 
-/// The settings for links to other nodes.
 fn peer_settings(
     config: &Config,
     me: NodeId,
@@ -288,7 +287,7 @@ fn peer_settings(
     }
 }
 
-/// How the node at `own` resolves the services.
+/// The settings for resolving `--service`. `own_ip` is `None` until the node knows its address.
 pub(crate) fn discovery_settings(
     config: &Config,
     search: DnsSearch,
@@ -306,7 +305,6 @@ pub(crate) fn discovery_settings(
     }
 }
 
-/// The settings for connections to Redis servers.
 fn redis_settings(config: &Config, me: NodeId) -> anyhow::Result<RedisSettings> {
     let redis = RedisAddr::new(config.redis.ip(), config.redis.port());
     Ok(RedisSettings {
@@ -321,11 +319,11 @@ fn redis_settings(config: &Config, me: NodeId) -> anyhow::Result<RedisSettings> 
     })
 }
 
-/// The credentials for Redis servers.
+/// Loads the credentials and certificates for Redis servers.
 ///
 /// # Errors
 ///
-/// A file could be read when the flags were parsed, but not now.
+/// A file that was readable when the flags were parsed cannot be read any more.
 pub(crate) fn redis_access(config: &Config) -> anyhow::Result<RedisAccess> {
     let password = match (&config.redis_password_file, &config.redis_password) {
         (Some(file), _) => PasswordSource::File(file.clone()),
@@ -341,8 +339,7 @@ pub(crate) fn redis_access(config: &Config) -> anyhow::Result<RedisAccess> {
     })
 }
 
-/// Opens the write endpoint and, if it is on, the read endpoint. `routed` receives the number of
-/// each route that all threads of an endpoint use.
+/// Opens the write endpoint and, with `--read-port`, the read endpoint.
 fn start_proxies(
     config: &Config,
     clock_origin: Instant,
@@ -378,8 +375,7 @@ fn start_proxies(
     Ok((write, Some(read)))
 }
 
-/// Starts a proxy. On machines without IPv6, the default address for IPv6 and IPv4 becomes the one
-/// for IPv4.
+/// Starts a proxy. On a machine without IPv6, it listens on `0.0.0.0` instead of `::`.
 fn start_with_ipv4_fallback(
     mut settings: ProxySettings,
     start: impl Fn(ProxySettings) -> Result<Proxy, ProxyError>,

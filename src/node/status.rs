@@ -1,4 +1,4 @@
-//! Builds the answer of `/status` from the state of the election core and the other parts.
+//! Builds the answer of `/status` from a snapshot of the node.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -22,7 +22,7 @@ use hive_status::{
 use super::problems::{ProblemDetector, is_stopping};
 use super::snapshot::NodeSnapshot;
 
-/// Values that never change, and since when there has been no route.
+/// Holds the parts of the status that come from flags, and the little history that it reports.
 pub(super) struct StatusBuilder {
     me: NodeId,
     incarnation: Incarnation,
@@ -30,11 +30,11 @@ pub(super) struct StatusBuilder {
     uses_dns: bool,
     quorum: u32,
     pub names: NodeNames,
-    /// The names of all members.
+    /// The names in `--members`.
     members: Vec<String>,
     priority: u32,
     sync_reads: bool,
-    /// The address of the local Redis for other nodes; `None` for a witness.
+    /// The address at which other nodes reach the local Redis; `None` for a witness.
     redis: Option<SocketAddr>,
     /// `--redis-memory-limit` in bytes; 0 if not set.
     memory_limit: u64,
@@ -74,7 +74,7 @@ impl StatusBuilder {
         }
     }
 
-    /// Records a new route.
+    /// Tracks since when the route has named no master, which decides the node's readiness.
     pub fn record_route(&mut self, route: &Route) {
         if matches!(route, Route::Forward { .. } | Route::Held { .. }) {
             (self.no_route_since, self.had_route) = (None, true);
@@ -83,7 +83,7 @@ impl StatusBuilder {
         }
     }
 
-    /// The status before the first turn of the main loop.
+    /// The status before the first turn of the event loop.
     pub fn initial_status(&self) -> Status {
         Status {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -126,7 +126,7 @@ impl StatusBuilder {
         }
     }
 
-    /// The current status. `troubles` are the problems of this node.
+    /// Returns the status, and the problem flags for this node's heartbeats.
     pub fn build(&mut self, snapshot: NodeSnapshot) -> (Status, NodeProblems) {
         let view = &snapshot.view;
         let leadership = view.leadership;
@@ -217,8 +217,8 @@ fn status_role(role: NodeRole) -> ReportedRole {
     }
 }
 
-/// Clients of the read endpoint do not count as clients of the write endpoint, even if its threads
-/// serve them.
+/// Redirected readers count as clients of the read endpoint, although the threads of the write
+/// endpoint serve them.
 fn proxy_status(write: &ProxyCounters, reads: Option<(ProxyCounters, bool)>) -> ProxyStatus {
     let redirected_readers = write.redirected_readers;
     let total = |field: fn(&ProxyCounters) -> u64| {
@@ -243,11 +243,11 @@ fn local_redis_status(view: &ElectionStatus) -> RedisStatus {
         .map_or_else(RedisStatus::default, |copy| redis_status(view, &copy, view.redis_responsive))
 }
 
-/// The Redis of a node, from the node's own report.
+/// The status of one Redis, from the copy state that its node reports.
 fn redis_status(view: &ElectionStatus, copy: &DataCopy, up: bool) -> RedisStatus {
     let info = copy.info;
     let is_master = info.role == RedisRole::Master;
-    // Until a new replica has loaded its copy, its offset is 0.
+    // A new replica reports the offset 0 until it has loaded its copy, which is no real lag.
     let complete = copy.state == CopyState::Complete;
     let lag = view.master_offset.filter(|_| complete);
     let lag = lag.map(|offset| offset.saturating_sub(info.offset));
@@ -302,14 +302,13 @@ fn peer_status(view: &ElectionStatus, peer: &PeerState) -> PeerStatus {
         backups: peer.problems.backup_flags().map(|flag| flag.as_str().to_owned()).collect(),
         redis: peer.copy.map(|copy| RedisStatus {
             addr: peer.redis.map(redis_socket_addr),
-            // Nobody knows how it is now.
+            // The last report of an unreachable node may be outdated.
             current: peer.reachable && copy.in_sync,
             ..redis_status(view, &copy, peer.reachable && peer.redis_responsive)
         }),
     }
 }
 
-/// What a node reports about its names.
 pub(super) fn peer_names(peer: &PeerState) -> NodeNames {
     NodeNames {
         member: peer.membership.name.clone(),
@@ -337,12 +336,12 @@ fn dns_status(services: &[ServiceState]) -> DnsStatus {
     }
 }
 
-/// The last time in which too few copies confirmed writes.
+/// Remembers the last period in which writes waited because too few copies confirmed them.
 #[derive(Default)]
 struct SyncWaitTracker(Option<SyncWait>);
 
 impl SyncWaitTracker {
-    /// Takes the problems of a new status, and adds the last wait to it.
+    /// Updates that period from the problems in a new status, and adds the period to the status.
     fn update(&mut self, status: &mut Status) {
         let Some(sync) = &mut status.sync else { return };
         let problems = &status.diagnosis;
@@ -364,7 +363,6 @@ impl SyncWaitTracker {
     }
 }
 
-/// Converts the address of a Redis.
 pub(super) fn redis_socket_addr(addr: RedisAddr) -> SocketAddr {
     SocketAddr::new(addr.ip, addr.port)
 }

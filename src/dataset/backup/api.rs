@@ -1,7 +1,7 @@
 //! `GET /backup`: sends the newest backup, or with `?fresh` a copy that is made for this request.
 //!
-//! The request needs the secret of the hive, like requests that change something. If another node has
-//! the file, the answer is a redirect.
+//! The request needs the secret of the hive. If another node has the file, the answer is a
+//! redirect.
 
 use std::io;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::{BackupDownload, BackupLookup, BackupRequest};
 
 pub const BACKUP_PATH: &str = "/backup";
-/// Maximum number of downloads at the same time.
+/// How many downloads may run at the same time.
 const MAX_DOWNLOADS: usize = 4;
-/// How long a client waits for the first byte.
+/// How long a request waits for the start of the download before the client is asked to retry.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Forwards requests for backups to the node.
+/// Passes `GET /backup` to the backup task, and streams the answer.
 #[derive(Clone, Debug)]
 pub struct BackupEndpoint {
     requests: mpsc::Sender<BackupRequest>,
@@ -31,7 +31,6 @@ pub struct BackupEndpoint {
 }
 
 impl BackupEndpoint {
-    /// `wanted` receives the requests.
     pub fn new(requests: mpsc::Sender<BackupRequest>) -> BackupEndpoint {
         BackupEndpoint { requests, permits: Arc::new(Semaphore::new(MAX_DOWNLOADS)) }
     }
@@ -76,7 +75,8 @@ fn download_response(
         let chunk = match parts.recv().await {
             Some(RdbChunk::Bytes(bytes)) => Ok(bytes.into()),
             Some(RdbChunk::End) => return None,
-            // The connection breaks, so that the client notices.
+            // An error aborts the connection, so the client cannot mistake the part for a whole
+            // file.
             None => Err(io::Error::other("the copy was not complete")),
         };
         context.mark_progress();

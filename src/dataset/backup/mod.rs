@@ -1,7 +1,8 @@
 //! Writes backups to `--backup-dir`, and serves them to clients of `GET /backup`.
 //!
-//! All nodes see the same state of the hive and choose the same writer ([`plan`]). A copy makes a
-//! Redis fork, so a node first announces that it begins, and waits if another node does too.
+//! All nodes see the same state of the hive and choose the same writer (`plan`). A backup is read
+//! from a Redis as a full sync, which makes that Redis fork. So only one backup runs in a hive at a
+//! time: a node announces its backup in its heartbeats, and waits if another node does so too.
 
 pub mod api;
 mod plan;
@@ -27,51 +28,49 @@ use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Number of pieces of a file in the queue to a client.
+/// How many chunks of a file may wait for a slow client.
 const DOWNLOAD_QUEUE_SIZE: usize = 4;
-/// How often the backup directory and the state of the hive are compared.
+/// How often the backup directory is read to see whether a backup is due.
 const BACKUP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the backup directory is tested by writing to it.
+/// How often a test file is written to the backup directory.
 const DIRECTORY_TEST_INTERVAL: Duration = Duration::from_secs(30);
-/// How long the backup directory may take to answer. Meanwhile the node answers no requests for backups.
+/// How long a scan of the backup directory may take. The task answers no requests meanwhile.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a backup failed, unless `--backup-every` is shorter. Another node may try earlier.
+/// How long a node writes no backup after a failed one, unless `--backup-every` is shorter. Another
+/// node may try earlier.
 const BACKUP_RETRY_DELAY: Duration = Duration::from_secs(600);
-/// Time for the other nodes to notice that this one begins a backup: the next heartbeat reports it.
+/// How long a node waits after announcing a backup, so that its heartbeats reach the other nodes.
 const BACKUP_ANNOUNCE_DELAY: Duration = Duration::from_secs(1);
-/// How often a running backup is compared with the state of the hive.
+/// How often a running backup checks whether a replica needs the master for a full sync.
 const BACKUP_CONFLICT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A request for a backup.
+/// A client's request to download a backup.
 #[derive(Debug)]
 pub struct BackupRequest {
-    /// A new copy, not the newest file.
+    /// Make a new copy for this request instead of sending the newest file.
     pub fresh: bool,
-    /// The channel for the answer.
     pub reply: oneshot::Sender<BackupLookup>,
 }
 
-/// Where a backup is.
+/// The answer to a [`BackupRequest`].
 #[derive(Debug)]
 pub enum BackupLookup {
-    /// Here.
+    /// This node sends the backup.
     Local(BackupDownload),
-    /// This node has one.
+    /// The node at this address has a backup, or a fresher one than this node.
     Redirect(IpAddr),
-    /// There will be one later. The reason is a sentence.
+    /// A backup may be available later. The sentence says why none is available yet.
     RetryLater(String),
-    /// There is none. The reason is a sentence.
+    /// No backups are configured. The sentence says what to do.
     Missing(String),
 }
 
-/// A backup on its way.
+/// A backup that is being sent to a client.
 #[derive(Debug)]
 pub struct BackupDownload {
-    /// The name of the file.
     pub name: String,
-    /// Its length, if it is known.
+    /// The length of the file; `None` for a fresh copy, whose length is not known in advance.
     pub bytes: Option<u64>,
-    /// Its content.
     pub parts: mpsc::Receiver<RdbChunk>,
 }
 
@@ -81,25 +80,26 @@ pub struct BackupReport {
     /// `--backup-every`; `None` without `--backup-dir`.
     interval: Option<Duration>,
     running: bool,
-    /// Number of copies that this node has requested, for files and for clients.
+    /// The number of full syncs that this node has requested, for files and for clients.
     pub copies_requested: u64,
     can_write: bool,
-    /// The directory has been read. Until then it is not known whether there is a backup.
+    /// The directory has been read at least once. Until then, `newest` is unknown rather than
+    /// absent.
     directory_read: bool,
     /// The newest complete backup.
     newest: Option<BackupFile>,
-    /// Why this node writes none.
+    /// Why this node cannot write backups, or a warning about a backup dated in the future.
     pub problem: Option<Problem>,
 }
 
 impl BackupReport {
-    /// The newest backup is younger than `--backup-every`.
+    /// Whether the newest backup is younger than `--backup-every`.
     fn is_fresh(&self) -> bool {
         let newest = self.newest.as_ref().zip(self.interval);
         newest.is_some_and(|(newest, every)| newest.is_younger_than(every))
     }
 
-    /// For the other nodes.
+    /// The flags for this node's heartbeats, from which all nodes choose the writer.
     pub fn flags(&self) -> impl Iterator<Item = BackupFlag> {
         let flags = [
             (BackupFlag::Capable, self.can_write),
@@ -110,7 +110,6 @@ impl BackupReport {
         flags.into_iter().filter_map(|(flag, applies)| applies.then_some(flag))
     }
 
-    /// For `/status`.
     pub fn status(&self) -> Option<BackupStatus> {
         self.interval?;
         let newest = self.newest.as_ref();
@@ -122,7 +121,8 @@ impl BackupReport {
         })
     }
 
-    /// For `/metrics`. `data`: the hive has data that should be in a backup.
+    /// The values for `/metrics`; `None` without `--backup-dir`. `has_data`: the hive has keys, so
+    /// a missing backup is a fault.
     pub fn metrics(&self, has_data: bool) -> Option<BackupMetrics> {
         let newest = self.newest.as_ref();
         let at =
@@ -138,43 +138,43 @@ impl BackupReport {
 /// The newest backup, for metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupMetrics {
-    /// When it was begun, in seconds since the Unix epoch; 0: there is none. `None`: not known, or the hive is empty and
-    /// writes none.
+    /// When the backup began, in seconds since the Unix epoch; 0 if there is no backup. `None` if
+    /// the directory has not been read yet, or if the hive is empty and so writes no backups.
     pub started_at: Option<u64>,
-    /// Its length.
+    /// The length of the file.
     pub bytes: Option<u64>,
-    /// `--backup-every`
     pub interval: Duration,
 }
 
+/// Writes backups when they are due, and answers requests to download one.
 pub(crate) struct BackupTask {
     schedule: Option<BackupSchedule>,
     runner: BackupRunner,
     report: watch::Sender<BackupReport>,
-    /// Copies for files and for clients. Only the former have a result.
+    /// The running backups and fresh downloads. Only backups have an outcome.
     jobs: JoinSet<Option<BackupOutcome>>,
-    /// A look at the directory that has not ended.
+    /// A scan of the directory that has not returned yet. It is awaited again instead of starting
+    /// another one, so a hung file server blocks only one thread.
     pending_scan: Option<JoinHandle<DirectoryScan>>,
-    /// When the directory was last tested.
+    /// When a test file was last written; `None` makes the next scan write one.
     write_tested_at: Option<Instant>,
     /// Why nothing can be written to the directory.
     directory_error: Option<String>,
-    /// A backup with a time in the future.
+    /// The name of a backup whose time is in the future.
     future_backup: Option<String>,
-    /// Why the last copy failed, and when.
+    /// Why the last backup failed, and when.
     last_failure: Option<(String, Instant)>,
-    /// This node was the writer when it last looked.
+    /// This node was the chosen writer at the previous check.
     was_writer: bool,
 }
 
-/// When and where backups are written.
 #[derive(Clone, Debug)]
 struct BackupSchedule {
     store: BackupStore,
     interval: Duration,
 }
 
-/// The result of a test of the directory, if it was due, and its backups.
+/// The result of the write test, if one was due, and the backups in the directory.
 type DirectoryScan = (Option<Result<(), String>>, io::Result<Vec<BackupFile>>);
 
 impl BackupTask {
@@ -229,13 +229,13 @@ impl BackupTask {
                     }
                 }
                 _ = ticker.tick(), if self.schedule.is_some() => self.back_up_if_due().await,
-                // The HTTP server has ended.
+                // The HTTP server has stopped, and there is no schedule.
                 else => return,
             }
         }
     }
 
-    /// Reads the directory, and begins a backup if it is due and this node is the writer.
+    /// Reads the directory, and starts a backup if one is due and this node is the writer.
     async fn back_up_if_due(&mut self) {
         let Some(BackupSchedule { store, interval: every }) = self.schedule.clone() else { return };
         let write_test_due =
@@ -244,7 +244,7 @@ impl BackupTask {
         let scan_directory = move || (write_test_due.then(|| scanned.prepare()), scanned.list());
         let pending_scan = self.pending_scan.get_or_insert_with(|| spawn_blocking(scan_directory));
         let Ok(scan) = timeout(DIRECTORY_TIMEOUT, pending_scan).await else {
-            // A file server is out of reach. Another node may have a directory that works.
+            // A file server may be unreachable. Another node may have a directory that works.
             (self.write_tested_at, self.directory_error) =
                 (None, Some("the directory does not respond".to_owned()));
             let newest = self.report.borrow().newest.clone();
@@ -256,7 +256,7 @@ impl BackupTask {
             (self.write_tested_at, self.directory_error) = (Some(Instant::now()), write_test.err());
         }
         if backups.is_err() {
-            // It has vanished. The next look has the reason.
+            // The directory may have vanished. The write test of the next scan reports the reason.
             self.write_tested_at = None;
         }
         let status = self.runner.status();
@@ -277,9 +277,9 @@ impl BackupTask {
         self.publish(newest, can_write);
         let is_writer = !fresh
             && plan::choose_writer(&status, self.runner.me, can_write) == Some(self.runner.me)
-            // An empty hive would replace backups that have data.
+            // Backups of an empty hive would displace the backups that have data.
             && plan::choose_source(&status, self.runner.me).is_ok_and(|source| source.has_data);
-        // The same answer twice: a hive that is changing has time to settle.
+        // A node must be chosen twice in a row, so that no backup starts while the hive changes.
         let was_writer = std::mem::replace(&mut self.was_writer, is_writer);
         let running = self.report.borrow().running;
         if is_writer && was_writer && !running {
@@ -309,7 +309,6 @@ impl BackupTask {
         });
     }
 
-    /// Writes a backup in a task of its own.
     fn start_backup(&mut self, store: BackupStore) {
         let runner = self.runner.clone();
         self.jobs.spawn(async move { Some(runner.write_to_store(store).await) });
@@ -328,16 +327,16 @@ impl BackupTask {
             }
             BackupOutcome::Failed(reason) => {
                 self.last_failure = Some((reason, Instant::now()));
-                // A full disk is the most likely reason.
+                // A full disk is the most likely cause, so test the directory at the next scan.
                 self.write_tested_at = None;
-                // In a statement of its own: `publish` waits until the value is no longer borrowed.
+                // A statement of its own, because `publish` would deadlock on the borrow.
                 let newest = self.report.borrow().newest.clone();
                 self.publish(newest, false);
             }
         }
     }
 
-    /// Answers a client.
+    /// Answers `GET /backup`. A fresh backup of another node is preferred to an old local one.
     fn handle_request(&mut self, request: BackupRequest) {
         if request.fresh {
             let runner = self.runner.clone();
@@ -369,21 +368,21 @@ impl BackupTask {
                     .to_owned(),
             ),
         };
-        // The client may have left.
+        // The client may have disconnected.
         let _ = request.reply.send(response);
     }
 }
 
-/// Sends a file to a client.
+/// Starts a thread that reads the file for a client.
 fn start_download(store: BackupStore, backup: BackupFile) -> BackupLookup {
     let (sender, parts) = mpsc::channel(DOWNLOAD_QUEUE_SIZE);
     let (name, bytes) = (backup.name.clone(), Some(backup.bytes));
-    // Without the end of the file the client notices an error.
+    // After a read error the end marker is missing, which aborts the download.
     spawn_blocking(move || store.send(&backup, &sender));
     BackupLookup::Local(BackupDownload { name, bytes, parts })
 }
 
-/// Everything that a copy needs.
+/// Reads a full sync from a Redis, for a file or for a client.
 #[derive(Clone)]
 struct BackupRunner {
     me: NodeId,
@@ -392,20 +391,20 @@ struct BackupRunner {
     shutdown: CancellationToken,
     status: watch::Receiver<Arc<Status>>,
     report: watch::Sender<BackupReport>,
-    /// One copy at a time.
+    /// Has one permit, so that this node runs one full sync at a time.
     semaphore: Arc<Semaphore>,
     hive_name: Arc<str>,
 }
 
-/// The end of an attempt to write a backup.
+/// How an attempt to write a backup ended.
 enum BackupOutcome {
     Written(BackupFile),
-    /// Something more important needs the Redis.
+    /// Another backup runs, or a replica needs the Redis for its own full sync.
     Postponed(String),
     Failed(String),
 }
 
-/// While this exists, the other nodes begin no copy.
+/// While this value exists, the node announces a running backup, and other nodes start none.
 struct BackupPermit {
     report: watch::Sender<BackupReport>,
     _permit: OwnedSemaphorePermit,
@@ -418,13 +417,12 @@ impl Drop for BackupPermit {
 }
 
 impl BackupRunner {
-    /// The newest state of the hive.
     fn status(&self) -> Arc<Status> {
         self.status.borrow().clone()
     }
 
-    /// Announces a copy, and waits until the other nodes know. Returns the Redis to read from, or why
-    /// the copy has to wait.
+    /// Announces a backup and waits until the other nodes know of it. Returns the Redis to read
+    /// from, or why the backup has to wait.
     async fn acquire(&self) -> Result<(BackupPermit, BackupSource), String> {
         let busy = || "this node makes another copy".to_owned();
         let permit = Arc::clone(&self.semaphore).try_acquire_owned().map_err(|_| busy())?;
@@ -433,14 +431,14 @@ impl BackupRunner {
         self.report.send_modify(|report| report.running = true);
         sleep(BACKUP_ANNOUNCE_DELAY).await;
         let status = self.status();
-        // If two nodes begin at the same time, the one with the lower address continues.
+        // If two nodes announce at the same time, the node with the lower address continues.
         plan::check_no_other_backup(&status, Some(self.me))?;
         let source = plan::choose_source(&status, self.me)?;
         self.report.send_modify(|report| report.copies_requested += 1);
         Ok((backup_permit, source))
     }
 
-    /// Ends when a copy from this Redis would disturb the hive, with the reason.
+    /// Returns, with the reason, as soon as the backup keeps a replica from its full sync.
     async fn wait_for_conflict(&self, source: &BackupSource) -> String {
         loop {
             sleep(BACKUP_CONFLICT_INTERVAL).await;
@@ -450,7 +448,7 @@ impl BackupRunner {
         }
     }
 
-    /// Writes a copy to the directory.
+    /// Writes a backup to the directory.
     async fn write_to_store(&self, store: BackupStore) -> BackupOutcome {
         let (_permit, source) = match self.acquire().await {
             Ok(acquired) => acquired,
@@ -466,12 +464,12 @@ impl BackupRunner {
         }
     }
 
-    /// Sends a copy to a client.
+    /// Sends a fresh copy to a client, without writing a file.
     async fn stream_to_client(&self, response_tx: oneshot::Sender<BackupLookup>) {
         let (_permit, source) = match self.acquire().await {
             Ok(acquired) => acquired,
             Err(reason) => {
-                // The client may have left.
+                // The client may have disconnected.
                 let _ = response_tx.send(BackupLookup::RetryLater(format!("{reason}: try again")));
                 return;
             }
@@ -495,12 +493,15 @@ impl BackupRunner {
         }
     }
 
-    /// Receives a copy from this Redis, or from the local one. `write` gets it in a thread that may
-    /// block. Dropping the future closes the connection, and Redis stops.
+    /// Receives a full sync from the Redis at `source`, or from the local Redis. `write` consumes
+    /// it in a thread that may block. Dropping the future closes the connection, which stops Redis.
+    ///
+    /// The connection announces no port and acknowledges nothing, so neither Redis nor the hive
+    /// counts it as a replica.
     ///
     /// # Errors
     ///
-    /// The reason of Redis, of the connection or of `write`, as the end of a sentence.
+    /// The error of Redis, of the connection or of `write`, as the end of a sentence.
     async fn fetch<T: Send + 'static>(
         &self,
         source: Option<RedisAddr>,
@@ -551,7 +552,7 @@ mod tests {
         assert_eq!(
             at(BackupReport { directory_read: false, ..report(None) }, true),
             None,
-            "it has just started"
+            "the directory has not been read yet"
         );
     }
 }

@@ -1,23 +1,23 @@
-//! Decides which node writes the next backup, and from which Redis. All nodes decide the same, because
-//! they see the same state of the hive.
+//! Decides which node writes the next backup, and from which Redis. All nodes reach the same
+//! decision, because they see the same state of the hive.
 
 use std::net::{IpAddr, SocketAddr};
 
 use hive_election::{BackupFlag, NodeId, RedisAddr};
 use hive_status::{RedisStatus, ReportedCopyState, ReportedRedisRole, ReportedRole, Status};
 
-/// The Redis that a copy is read from.
+/// The Redis from which a backup is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BackupSource {
-    /// `None`: the local one.
+    /// `None` for the local Redis.
     pub addr: Option<RedisAddr>,
-    /// It is the master, because no replica is in sync.
+    /// The source is the master, which happens only if no replica is in sync.
     pub is_master: bool,
-    /// It has keys.
+    /// The source has at least one key.
     pub has_data: bool,
 }
 
-/// A node that takes part, with its Redis.
+/// A node that could write a backup, or whose Redis could be the source.
 struct BackupCandidate<'a> {
     addr: SocketAddr,
     redis: &'a RedisStatus,
@@ -43,7 +43,8 @@ fn has_flag(flags: &[String], flag: BackupFlag) -> bool {
     flags.iter().any(|it| it == flag.as_str())
 }
 
-/// All nodes with a Redis that can be reached, by address.
+/// The reachable nodes that have a Redis and are not stopping, sorted by address. `can_write` is
+/// the state of this node's directory.
 fn backup_candidates(status: &Status, me: NodeId, can_write: bool) -> Vec<BackupCandidate<'_>> {
     let peers =
         status.peers.iter().filter(|it| it.reachable && it.role != Some(ReportedRole::Draining));
@@ -69,8 +70,8 @@ fn backup_candidates(status: &Status, me: NodeId, can_write: bool) -> Vec<Backup
     nodes
 }
 
-/// The node that writes the next backup: one whose own Redis is a replica in sync, else any that can.
-/// `able`: this node can.
+/// The node that writes the next backup. Among the nodes that can write, a node whose Redis is a
+/// replica in sync is preferred. `can_write` says whether this node can.
 pub(super) fn choose_writer(status: &Status, me: NodeId, can_write: bool) -> Option<NodeId> {
     let nodes = backup_candidates(status, me, can_write);
     let can_write = nodes.iter().filter(|node| node.can_write);
@@ -78,12 +79,12 @@ pub(super) fn choose_writer(status: &Status, me: NodeId, can_write: bool) -> Opt
     Some(NodeId::new(best.addr.ip(), best.addr.port()))
 }
 
-/// The Redis to read from: the local one if it is a replica in sync, else another replica in sync, else
-/// the master.
+/// The Redis to read from: the local Redis if it is a replica in sync, else another replica in
+/// sync, else the master.
 ///
 /// # Errors
 ///
-/// Why no copy may begin now, as a sentence.
+/// Why no backup may start yet, as a sentence.
 pub(super) fn choose_source(status: &Status, me: NodeId) -> Result<BackupSource, String> {
     let nodes = backup_candidates(status, me, false);
     let usable = nodes.iter().filter(|node| node.is_in_sync());
@@ -104,12 +105,12 @@ pub(super) fn choose_source(status: &Status, me: NodeId) -> Result<BackupSource,
     check_may_continue(status, &source).map(|()| source)
 }
 
-/// Whether a copy from this Redis may continue. A master that is read for a backup lets a new replica
-/// wait for its data.
+/// Checks that a backup from `source` may continue. A master forks for one full sync at a time, so
+/// a backup from the master would keep a new replica waiting for its data.
 ///
 /// # Errors
 ///
-/// Why not, as a sentence.
+/// Which replica needs the master, as a sentence.
 pub(super) fn check_may_continue(status: &Status, source: &BackupSource) -> Result<(), String> {
     let mut servers = status.reachable_servers();
     match servers.find(|(_, redis)| source.is_master && redis.up && !redis.complete) {
@@ -118,11 +119,12 @@ pub(super) fn check_may_continue(status: &Status, source: &BackupSource) -> Resu
     }
 }
 
-/// Whether no other node makes a copy. With `before`, only nodes with a lower address count.
+/// Checks that no other node runs a backup. With `lower_than`, only nodes with a lower address than
+/// that node count.
 ///
 /// # Errors
 ///
-/// Which node does, as a sentence.
+/// Which node runs a backup, as a sentence.
 pub(super) fn check_no_other_backup(
     status: &Status,
     lower_than: Option<NodeId>,
@@ -142,7 +144,7 @@ pub(super) fn is_fresh_elsewhere(status: &Status) -> bool {
     find_peer_with_flag(status, BackupFlag::Fresh).is_some()
 }
 
-/// Another node with this note.
+/// A reachable node whose heartbeats carry this flag.
 pub(super) fn find_peer_with_flag(status: &Status, flag: BackupFlag) -> Option<IpAddr> {
     let mut peers = status.peers.iter().filter(|peer| peer.reachable);
     peers.find(|peer| has_flag(&peer.backups, flag)).map(|peer| peer.addr.ip())
@@ -152,7 +154,7 @@ pub(super) fn find_peer_with_flag(status: &Status, flag: BackupFlag) -> Option<I
 mod tests {
     use super::*;
 
-    /// 10.0.0.2 follows 10.0.0.1, as 10.0.0.3 does.
+    /// The status of 10.0.0.2. Its Redis and the Redis of 10.0.0.3 are replicas of 10.0.0.1.
     fn example_status() -> Status {
         let json = include_str!("../../../tests/support/status.json");
         let mut status: Status = serde_json::from_str(json).expect("the example is a status");
@@ -182,7 +184,7 @@ mod tests {
         assert_eq!(
             choose_writer(&example_status(), node(2), false),
             Some(node(3)),
-            "its disk is full"
+            "the local disk is full"
         );
         let alone = writer_of(|it| {
             it.redis.current = false;

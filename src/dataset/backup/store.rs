@@ -1,4 +1,5 @@
-//! The directory of `--backup-dir`. Several nodes may share it.
+//! The files in `--backup-dir`: their names, writing, pruning and reading. Several nodes and
+//! several hives may share the directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,31 +13,30 @@ use tokio::sync::mpsc;
 
 const BACKUP_PREFIX: &str = "backup_";
 const BACKUP_SUFFIX: &str = ".rdb";
-/// Suffix of the file that tests the directory.
+/// The suffix of the file that tests whether the directory is writable.
 const WRITE_TEST_SUFFIX: &str = ".trial";
-/// Nothing is written to an unfinished file for this long: its node was killed. A copy that makes no
-/// progress is cancelled earlier.
+/// An unfinished file that is not written for this long belongs to a killed node, because a running
+/// node cancels a stalled backup earlier.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20);
-/// Clocks differ by less than this, as a rule: a backup with a later time was written while a clock was wrong.
+/// How far the clocks of the nodes may differ. A backup that is dated further in the future was
+/// written with a wrong clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(300);
-/// Maximum length of the name of the hive in a file name, which may have 255 bytes.
+/// The hive's name is cut to this length in file names, which may have at most 255 bytes.
 const MAX_HIVE_NAME_LEN: usize = 150;
-/// The size of one read.
 const SEND_CHUNK_SIZE: usize = 64 << 10;
 
-/// A complete backup.
+/// A complete backup in the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupFile {
-    /// The name of the file.
     pub name: String,
-    /// When it was begun, in seconds since the Unix epoch.
+    /// When the backup began, in seconds since the Unix epoch.
     pub started_at: u64,
-    /// The length of the file.
     pub bytes: u64,
 }
 
 impl BackupFile {
-    /// The time since a backup was begun, by the clock of this machine. `None`: its time is in the future.
+    /// The time since the backup began, by this machine's clock; `None` if it is dated in the
+    /// future.
     pub fn age(&self) -> Option<Duration> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let started_at = Duration::from_secs(self.started_at);
@@ -52,7 +52,7 @@ impl BackupFile {
 #[derive(Clone, Debug)]
 pub struct BackupStore {
     dir: PathBuf,
-    /// The beginning of the names of all backups.
+    /// The start of the file names of this hive's backups.
     prefix: String,
     /// The node as it appears in the names of unfinished files.
     node: String,
@@ -60,7 +60,7 @@ pub struct BackupStore {
 }
 
 impl BackupStore {
-    /// `keep` is the number of backups that stay, at least one.
+    /// `retention` is the number of backups to keep; at least one is kept.
     pub fn new(dir: PathBuf, hive: &str, node: &str, retention: usize) -> BackupStore {
         BackupStore {
             dir,
@@ -70,16 +70,12 @@ impl BackupStore {
         }
     }
 
-    /// The name of a backup of this hive that begins now, at this replication offset.
+    /// The file name for a backup of `hive` that begins at `now` and at this replication offset.
     pub fn file_name(hive: &str, now: SystemTime, offset: u64) -> String {
         format!("{}{}_{offset}{BACKUP_SUFFIX}", backup_prefix(hive), format_compact_utc(now))
     }
 
     /// All complete backups of this hive, oldest first.
-    ///
-    /// # Errors
-    ///
-    /// The directory cannot be read.
     pub fn list(&self) -> io::Result<Vec<BackupFile>> {
         let mut backups = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
@@ -87,7 +83,7 @@ impl BackupStore {
             let Ok(name) = entry.file_name().into_string() else { continue };
             let parsed = parse_backup_name(&name).filter(|_| name.starts_with(&self.prefix));
             let Some((_, started_at)) = parsed else { continue };
-            // Another node may have deleted it.
+            // Another node may have deleted the file just now.
             let Ok(metadata) = entry.metadata() else { continue };
             backups.push(BackupFile { name, started_at, bytes: metadata.len() });
         }
@@ -95,11 +91,8 @@ impl BackupStore {
         Ok(backups)
     }
 
-    /// The names of all other hives that have backups here, as their files have them.
-    ///
-    /// # Errors
-    ///
-    /// The directory cannot be read.
+    /// The names of the other hives that have backups in this directory, as spelled in the file
+    /// names.
     pub fn other_hives(&self) -> io::Result<BTreeSet<String>> {
         let names = fs::read_dir(&self.dir)?.flatten().map(|entry| entry.file_name());
         let names: Vec<_> = names.filter_map(|name| name.into_string().ok()).collect();
@@ -107,24 +100,25 @@ impl BackupStore {
         Ok(others.filter_map(|name| Some(parse_backup_name(name)?.0.to_owned())).collect())
     }
 
-    /// Tests whether a backup can be written, and deletes abandoned unfinished files.
+    /// Deletes abandoned unfinished files, and tests whether a backup can be written.
     ///
     /// # Errors
     ///
-    /// Why not, as the end of a sentence.
+    /// Why no backup can be written, as the end of a sentence.
     pub fn prepare(&self) -> Result<(), String> {
         let describe = |error: io::Error| format!("{}: {error}", self.dir.display());
         let test_file = self.dir.join(format!("{}{}{WRITE_TEST_SUFFIX}", self.prefix, self.node));
-        // The clock of a file server may differ from the one of this machine.
+        // Take the time from a new file, because a file server's clock may differ from the local
+        // one.
         let now = File::create(&test_file).and_then(|file| file.metadata()?.modified());
-        // Before the test: a disk may be full of abandoned files.
+        // Delete before the write test, because abandoned files may fill the disk.
         let in_progress_bytes = self.remove_abandoned(now.map_err(describe)?).map_err(describe)?;
         let written = fs::write(&test_file, [0; 4096]);
         fs::remove_file(&test_file).and(written).map_err(describe)?;
         let newest = self.list().map_err(describe)?.pop();
         let disk = rustix::fs::statvfs(&self.dir).map_err(|error| describe(error.into()))?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        // The backup that is being written already has a part of its space.
+        // A backup that is being written has already taken part of the space that it needs.
         match newest.filter(|newest| newest.bytes > free.saturating_add(in_progress_bytes)) {
             None => Ok(()),
             Some(last) => Err(format!(
@@ -136,7 +130,8 @@ impl BackupStore {
         }
     }
 
-    /// Deletes abandoned unfinished files. Returns the size of the others.
+    /// Deletes abandoned unfinished files. Returns the total size of the files that are still being
+    /// written.
     fn remove_abandoned(&self, now: SystemTime) -> io::Result<u64> {
         let mut in_progress_bytes = 0;
         for entry in fs::read_dir(&self.dir)?.flatten() {
@@ -148,7 +143,7 @@ impl BackupStore {
             let idle =
                 metadata.modified().ok().and_then(|modified| now.duration_since(modified).ok());
             if idle.is_some_and(|idle| idle >= ABANDONED_AFTER) {
-                // Another node may do the same.
+                // Another node may delete the file at the same time.
                 let _ = fs::remove_file(entry.path());
             } else {
                 in_progress_bytes += metadata.len();
@@ -157,12 +152,12 @@ impl BackupStore {
         Ok(in_progress_bytes)
     }
 
-    /// Writes a copy that begins now, at this replication offset. When it is complete and checked,
-    /// the oldest backups are deleted.
+    /// Writes a backup that begins now, at this replication offset. The oldest backups are deleted
+    /// only after the new file is complete and validated.
     ///
     /// # Errors
     ///
-    /// Why there is no new backup, as the end of a sentence. The old ones stay.
+    /// Why there is no new backup, as the end of a sentence. The old backups stay.
     pub fn write(
         &self,
         offset: u64,
@@ -185,8 +180,8 @@ impl BackupStore {
         Ok(BackupFile { name, started_at: parse_compact_utc(&time).unwrap_or_default(), bytes })
     }
 
-    /// Deletes the oldest backups. One that cannot be deleted is tried again after the next backup. Backups with a time in the
-    /// future do not count, or they would take the place of new ones.
+    /// Deletes the oldest backups. A file that cannot be deleted is tried again after the next
+    /// backup. Backups dated in the future do not count, or they would displace the new ones.
     fn prune(&self) {
         let mut backups = self.list().unwrap_or_default();
         backups.retain(|backup| backup.age().is_some());
@@ -195,11 +190,7 @@ impl BackupStore {
         }
     }
 
-    /// Sends a backup in pieces, until the end or until the receiver is gone.
-    ///
-    /// # Errors
-    ///
-    /// The file was deleted, or the disk has an error.
+    /// Sends a backup in chunks, until its end or until the receiver is dropped.
     pub fn send(&self, backup: &BackupFile, sender: &mpsc::Sender<RdbChunk>) -> io::Result<()> {
         let mut file = File::open(self.dir.join(&backup.name))?;
         loop {
@@ -217,21 +208,21 @@ impl BackupStore {
 /// The hive and the time in the name of a backup; `None` for other files.
 fn parse_backup_name(name: &str) -> Option<(&str, u64)> {
     let rest = name.strip_prefix(BACKUP_PREFIX)?.strip_suffix(BACKUP_SUFFIX)?;
-    // The name of the hive has no underscore, see `plain`.
+    // The hive's name contains no underscore, because `sanitize_name` replaces it.
     let (hive, rest) = rest.split_once('_')?;
     let (time, offset) = rest.split_once('_')?;
     offset.parse::<u64>().ok()?;
     Some((hive, parse_compact_utc(time)?))
 }
 
-/// The beginning of the names of all backups of a hive.
+/// The start of the file names of a hive's backups.
 fn backup_prefix(hive: &str) -> String {
     let hive: String =
         sanitize_name(hive).trim_end_matches('.').chars().take(MAX_HIVE_NAME_LEN).collect();
     format!("{BACKUP_PREFIX}{hive}_")
 }
 
-/// A text without characters that have a meaning in file names.
+/// Replaces everything except ASCII letters, digits and dots by a dash.
 fn sanitize_name(text: &str) -> String {
     let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
     text.chars().map(sanitize).collect()
@@ -243,7 +234,7 @@ mod tests {
 
     use super::*;
 
-    /// A whole file: `REDIS0011`, the end, and no checksum.
+    /// The smallest valid RDB file: the header, the end marker, and a disabled checksum.
     const EMPTY_RDB: &[u8] = b"REDIS0011\xff\0\0\0\0\0\0\0\0";
 
     fn store(dir: &TempDir, node: &str, retention: usize) -> BackupStore {
@@ -261,7 +252,7 @@ mod tests {
 
     fn chunk_receiver(chunks: Vec<RdbChunk>) -> mpsc::Receiver<RdbChunk> {
         let (sender, receiver) = mpsc::channel(8);
-        chunks.into_iter().for_each(|chunk| sender.try_send(chunk).expect("room"));
+        chunks.into_iter().for_each(|chunk| sender.try_send(chunk).expect("the queue has space"));
         receiver
     }
 
@@ -348,7 +339,7 @@ mod tests {
         assert_eq!(file_names(&dir), [busy]);
     }
 
-    /// Else no backup could ever be written again.
+    /// Otherwise no backup could ever be written again.
     #[test]
     fn files_of_a_killed_node_are_deleted_from_a_full_disk() {
         let dir = tempdir().expect("a temporary directory");

@@ -1,8 +1,10 @@
-//! `/import`: the hive takes over the data of a server outside of it.
+//! The HTTP endpoint of imports.
 //!
-//! `POST /import` begins with the server that the body names, `POST /import/cutover` ends the writes to that server and
-//! replaces the data of the hive by its data, and `POST /import/abort` ends the import. They need the secret of the hive.
-//! `GET /import` shows the state, also with a view secret. Passwords are only in the body, which is never logged.
+//! `POST /import` starts to replicate from the server that the body names. `POST /import/cutover`
+//! stops the writes to that server and replaces the data of the hive by its data. `POST
+//! /import/abort` cancels the import. These requests need the secret of the hive. `GET /import`
+//! shows the state, also with a view secret. Passwords travel only in the body, which is never
+//! logged.
 
 use std::time::Duration;
 
@@ -15,25 +17,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::messages::{ImportCommand, ImportRequest, ImportStatus};
 
-/// The path of the state, and of the request that begins an import.
 pub const IMPORT_PATH: &str = "/import";
-/// The path of the request that ends it with the data of the other server.
 pub const CUTOVER_PATH: &str = "/import/cutover";
-/// The path of the request that ends it without.
 pub const ABORT_PATH: &str = "/import/abort";
-/// The path of the request with which an importing node asks another one to watch its cutover.
+/// An importing node uses this path to ask another node to watch its cutover.
 pub const WATCH_PATH: &str = "/import/watch";
-/// The longest time for which the writers of the old server wait after the cutover.
+/// The upper limit of `--hold`: how long the writers of the old server may wait after the cutover.
 pub const MAX_HOLD_SECONDS: u64 = 60;
-/// The largest body: a few certificates.
+/// The size limit of a request body, which is enough for a few certificates.
 const MAX_IMPORT_BODY_BYTES: usize = 64 << 10;
 
-/// Forwards requests to the node.
+/// Passes requests to the import task, and serves its status.
 #[derive(Clone, Debug)]
 pub struct ImportEndpoint {
-    /// Receives the requests.
     pub requests: mpsc::Sender<ImportRequest>,
-    /// Has the state.
     pub status: watch::Receiver<ImportStatus>,
 }
 
@@ -95,7 +92,7 @@ async fn parse_import_command(
                     false => serde_json::from_slice(&body)
                         .map(|start| ImportCommand::Start(Box::new(start))),
                 };
-            // An error of the parser could quote a password.
+            // The parser's error is dropped, because it could quote a password.
             command.map_err(|_| {
                 bad_request("the body is not like {\"from\":\"redis://old:6379\"}".to_owned())
             })

@@ -1,4 +1,5 @@
-//! The address of a server outside of the hive, as people write it.
+//! How an import reaches the old server: the address that the user gave, the lookup through a
+//! Sentinel, and a connection for commands that notices when another server takes over the address.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,25 +18,27 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_REDIS_PORT: u16 = 6379;
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
 
-/// Where a server outside of the hive is. Contains no password.
+/// The URL of the old server, parsed. It contains no password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OldServerAddress {
-    /// The server, or a Sentinel that knows it.
+    /// The old server itself, or a Sentinel that knows it.
     pub endpoint: Endpoint,
-    /// The name under which Sentinel knows the master; `None`: `endpoint` is the server.
+    /// The name under which the Sentinel knows the master; `None` if `endpoint` is the server
+    /// itself.
     pub master_name: Option<String>,
-    /// The ACL user; `None`: the default one.
+    /// The ACL user; `None` for the default user.
     pub username: Option<String>,
-    /// `rediss`
+    /// The scheme is `rediss` or `rediss+sentinel`.
     pub tls: bool,
 }
 
 impl OldServerAddress {
-    /// Reads `redis://[USER@]HOST[:PORT]`, or `redis+sentinel://HOST[:PORT]/NAME`; with `rediss` for TLS.
+    /// Parses `redis://[USER@]HOST[:PORT]` or `redis+sentinel://HOST[:PORT]/NAME`, each also with
+    /// `rediss` for TLS.
     ///
     /// # Errors
     ///
-    /// What is wrong, and how to write it. Contains no part of a password.
+    /// What is wrong, and how to write the address. The text contains no part of a password.
     pub fn parse(text: &str) -> Result<OldServerAddress, String> {
         let usage = "write redis://HOST:PORT";
         let (scheme, rest) = text.trim().split_once("://").ok_or(usage)?;
@@ -78,7 +81,7 @@ impl OldServerAddress {
         Ok(OldServerAddress { endpoint, master_name, username, tls })
     }
 
-    /// The address with the name of the user, as [`OldServerAddress::parse`] reads it.
+    /// The URL including the user name, which `Display` omits.
     pub fn to_string_with_user(&self) -> String {
         let text = self.to_string();
         match &self.username {
@@ -113,22 +116,24 @@ fn parse_endpoint(host_port: &str, default_port: u16) -> Option<Endpoint> {
     is_valid_host.then(|| Endpoint { host: host.to_owned(), port })
 }
 
-/// The address that people gave, and how to log in there.
+/// Finds the old server anew for each connection, because a Sentinel may name another master after
+/// a failover.
 #[derive(Clone)]
 pub(super) struct ServerLocator {
-    /// To the address: the server, or a Sentinel.
+    /// Connects to the given address, which is the server or a Sentinel.
     pub connector: Connector,
-    /// Without a password: most Sentinels have none, and refuse one then.
+    /// The same access without a password. Most Sentinels have none, and reject a login that has
+    /// one.
     pub anonymous_access: RedisAccess,
     pub address: OldServerAddress,
 }
 
 impl ServerLocator {
-    /// How to reach the server itself.
+    /// A connector to the old server itself.
     ///
     /// # Errors
     ///
-    /// No Sentinel names it, as a sentence.
+    /// Why the Sentinel names no master, as a sentence.
     pub async fn resolve(&self) -> Result<Connector, String> {
         let endpoint = match &self.address.master_name {
             None => return Ok(self.connector.clone()),
@@ -137,7 +142,8 @@ impl ServerLocator {
         Ok(Connector { endpoint, ..self.connector.clone() })
     }
 
-    /// The address of this master, from a Sentinel.
+    /// Asks the Sentinel for the address of the master `name`, first with the password and then
+    /// without.
     async fn query_sentinel(&self, name: &str) -> Result<Endpoint, String> {
         let endpoint = &self.connector.endpoint;
         let mut last_error = String::new();
@@ -162,14 +168,14 @@ impl ServerLocator {
     }
 }
 
-/// A connection that is opened again when it is needed.
+/// A connection for commands to one Redis. It reconnects when needed.
 pub(super) struct ControlConnection {
     pub connector: Connector,
     connection: Option<Arc<RedisConnection>>,
-    /// Only this run of the server gets orders; `None`: any server. The address may lead to another server later, also to the
-    /// hive itself.
+    /// Commands go only to the Redis with this run id; `None`: to any Redis. The address may lead
+    /// to another server later, even to this hive, which must not get the commands of a cutover.
     pub pinned_run_id: Option<RunId>,
-    /// The run at the other end of the connection; `None`: unknown.
+    /// The run id of the Redis at the other end; `None` until it has answered `INFO`.
     run_id: Option<RunId>,
 }
 
@@ -184,7 +190,7 @@ impl ControlConnection {
         }
     }
 
-    /// What `INFO` says.
+    /// Reads `INFO`, and remembers the run id in it.
     pub async fn info(&mut self) -> Result<RedisInfo, String> {
         let reply = match self.connection.as_ref().filter(|connection| !connection.is_closed()) {
             Some(connection) => {
@@ -197,7 +203,7 @@ impl ControlConnection {
         Ok(info)
     }
 
-    /// Whether another server, or another run of the same one, answers at the address.
+    /// Whether a Redis with another run id than the pinned one answers at the address.
     pub fn is_replaced(&self) -> bool {
         self.pinned_run_id.is_some() && self.run_id.is_some() && self.run_id != self.pinned_run_id
     }
@@ -211,7 +217,8 @@ impl ControlConnection {
         }
     }
 
-    /// A server that is too old for a hive, and whose data may still be of use.
+    /// Parses the `INFO` of a server that is too old to be part of a hive, but can still be
+    /// imported.
     fn parse_legacy_info(&self, reply: &RedisReply) -> Result<RedisInfo, String> {
         let RedisReply::Text(text) = reply else {
             return Err(self.error_message("it does not answer"));
@@ -226,7 +233,7 @@ impl ControlConnection {
     }
 
     fn error_message(&self, reason: &str) -> String {
-        // The flags of a node are not those of this request.
+        // The errors of `hive_redis` name the node's flag, but an import has a flag of its own.
         let reason = reason.replace("--redis-ca", "--ca-file");
         format!("{}: {reason}", self.connector.endpoint)
     }
@@ -248,7 +255,7 @@ impl ControlConnection {
         }
     }
 
-    /// The value of a setting.
+    /// Reads a setting with `CONFIG GET`.
     pub async fn get_setting(&mut self, name: &str) -> Result<String, String> {
         let reply = self.query(&["CONFIG", "GET", name]).await?;
         let value =
@@ -256,7 +263,7 @@ impl ControlConnection {
         value.ok_or_else(|| self.error_message(&format!("it has no setting {name}")))
     }
 
-    /// The answer to a command that is no error.
+    /// Sends a command. An error reply becomes an `Err`, like a failure of the connection.
     pub async fn query<W: AsRef<[u8]>>(&mut self, command: &[W]) -> Result<RedisReply, String> {
         let needs_connect =
             self.connection.as_ref().is_none_or(|connection| connection.is_closed());
@@ -285,7 +292,7 @@ impl ControlConnection {
             Ok(RedisReply::Disconnected) => Err(self.error_message("it closed the connection")),
             Ok(reply) => Ok(reply),
             Err(_) => {
-                // It must not be executed later.
+                // Close the connection, so that the server does not execute the command later.
                 connection.close();
                 Err(self.error_message("it does not answer"))
             }

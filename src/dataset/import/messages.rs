@@ -1,4 +1,5 @@
-//! x
+//! The requests that the import task serves, and the status that it publishes. The field names are
+//! part of the JSON of `/import`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,30 +10,28 @@ use secrecy::SecretString;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-/// A request for the node.
+/// A request to the import task, from HTTP or from a standby site.
 #[derive(Debug)]
 pub struct ImportRequest {
-    /// What.
     pub command: ImportCommand,
-    /// Who sent it.
     pub requester: Requester,
-    /// The channel for the result. It is closed when the client no longer waits.
+    /// Receives the result. The channel is closed when the client no longer waits.
     pub reply: oneshot::Sender<RoutedReply>,
 }
 
-/// What the node has to do.
 #[derive(Debug)]
 pub enum ImportCommand {
-    /// Begin to import.
     Start(Box<StartImport>),
-    /// Make the data of the old server those of the hive.
+    /// Stop the writes to the old server, and replace the data of the hive by the imported copy.
     Cutover {
-        /// How long the clients of that server wait with their writes, until they are disconnected.
+        /// How long the writers of the old server wait after the cutover, before they are
+        /// disconnected.
         hold: Duration,
-        /// Take over what the hive has, even if that server does not take part.
+        /// Use the copy as it is, even if the old server cannot confirm that its writes have
+        /// stopped.
         force: bool,
     },
-    /// End the import, and leave everything as it was.
+    /// Cancel the import. The old server and the hive keep their data.
     Abort,
     /// Watch the cutover of another node.
     Watch(Box<WatchCutover>),
@@ -42,18 +41,17 @@ pub enum ImportCommand {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StartImport {
-    /// The address of the server, without a password.
+    /// The URL of the old server, without a password.
     pub from: String,
-    /// Its password.
     #[serde(default, deserialize_with = "deserialize_secret")]
     pub password: Option<SecretString>,
-    /// The certificates that sign its own (PEM).
+    /// The CA certificates that sign the old server's certificate (PEM).
     #[serde(default)]
     pub ca: Option<String>,
-    /// The hive may have data, which is replaced.
+    /// The import may replace keys that the hive already has.
     #[serde(default)]
     pub replace: bool,
-    /// That data may be discarded without a copy.
+    /// The hive's keys may be discarded without saving them.
     #[serde(default)]
     pub discard: bool,
 }
@@ -74,59 +72,55 @@ fn deserialize_secret<'de, D: serde::Deserializer<'de>>(
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WatchCutover {
-    /// The old server.
     pub old: StartImport,
-    /// The Redis that imports its data.
+    /// The address of the Redis that imports the data.
     pub redis: SocketAddr,
-    /// Its run id.
     pub run_id: String,
-    /// For how many seconds the clients of the old server wait after the cutover.
+    /// For how many seconds the writers of the old server wait after the cutover.
     pub hold: u64,
 }
 
 /// The answer to `GET /import`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportStatus {
-    /// How far it is.
     pub state: ImportPhase,
     /// The address of the old server, without a password.
     pub from: String,
-    /// The number of bytes that have arrived.
+    /// The number of bytes received from the old server.
     pub received_bytes: u64,
     /// Bytes of writes that the local Redis lacks; `None` until it has the copy.
     pub lag_bytes: Option<u64>,
     /// The number of keys at the old server.
     pub keys: u64,
-    /// Since when the old server has been away; `None`: it is there.
+    /// Since when the old server has been unreachable or unusable; `None` while it works.
     #[serde(default)]
     pub away_since: Option<String>,
-    /// The result, or why there is none.
+    /// The result of the import, or its current obstacle, as a sentence.
     pub text: String,
 }
 
-/// How far an import is.
+/// How far an import has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ImportPhase {
     /// This node has imported nothing since it started.
     #[default]
     None,
-    /// The present data of the hive is saved.
+    /// The present data of the hive is being saved.
     Saving,
-    /// The local Redis receives a copy of the data.
+    /// The local Redis is receiving a full sync from the old server.
     Copying,
-    /// It has the copy, and receives every write.
+    /// The local Redis has the copy, and receives every write.
     Following,
-    /// The hive has taken over.
+    /// The cutover is complete, and the hive serves the imported data.
     Done,
-    /// It ended without a result, and the hive has its old data.
+    /// The import has failed, and the hive keeps its old data.
     Failed,
-    /// As [`ImportPhase::Failed`], because somebody wanted that.
+    /// The import was cancelled on request, and the hive keeps its old data.
     Aborted,
 }
 
 impl ImportPhase {
-    /// Whether an import runs.
     pub fn is_running(self) -> bool {
         matches!(self, ImportPhase::Saving | ImportPhase::Copying | ImportPhase::Following)
     }

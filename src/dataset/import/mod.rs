@@ -1,7 +1,13 @@
-//! Takes over the data of a server outside of the hive ([`api`]).
+//! Imports the data of a Redis outside of the hive, the "old server".
 //!
-//! The Redis of a replica follows that server through its sidecar, for as long as people want. At the cutover the server
-//! ends its writes, and the election gives the copy a rank above all others, as for a restored file.
+//! The Redis of one replica follows the old server through its sidecar until an operator requests
+//! the cutover. Then the old server stops accepting writes, and the election ranks the imported
+//! copy above all others, as it does with a restored file (ELECTION 2.12).
+//!
+//! This file holds the task that leads through these steps. `messages` has its requests and its
+//! status, and [`api`] their HTTP endpoint. `old_server` checks the old server and stops its
+//! writes, over a `connection`. `relay` carries the replication stream. `watcher` runs on a second
+//! node, and undoes a cutover whose node has died.
 
 pub mod api;
 mod connection;
@@ -33,36 +39,38 @@ pub(crate) use watcher::PeerHttpClient;
 use crate::fake_master::FakeMaster;
 use crate::replacer::{DataChange, DataReplacer, IN_SYNC_TIMEOUT, flatten_reply, master_keys};
 
-/// How often the progress is read.
+/// How often the status of a running import is updated.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the election may take to hear of a copy that the local Redis has just loaded, which the next `INFO` shows.
+/// How long the election may take to notice a copy that the local Redis has just loaded. It learns
+/// of the copy from the next `INFO`.
 const COPY_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Runs the imports of a node, one at a time, and watches the cutovers of other nodes.
 pub(crate) struct ImportTask {
     pub replacer: DataReplacer,
     pub peer_client: PeerHttpClient,
     pub status: watch::Sender<ImportStatus>,
-    /// The old server of another node's import refuses writes, and the hive does not have its data.
+    /// Set while a failed cutover of another node leaves the old server refusing writes.
     pub problem: watch::Sender<Option<Problem>>,
 }
 
-/// An import that was accepted.
+/// An import that has passed its checks.
 struct ActiveImport {
     old_server: OldServer,
-    /// The address of the server, for people.
+    /// The URL of the old server, for messages.
     from: String,
     requester: Requester,
     options: Box<StartImport>,
 }
 
-/// Why an import ended without a result: [`ImportPhase::Failed`] or [`ImportPhase::Aborted`], and the reason.
+/// Why an import ended without a cutover: [`ImportPhase::Failed`] or [`ImportPhase::Aborted`], and
+/// a sentence.
 type ImportAbort = (ImportPhase, String);
 
-/// A request for a cutover.
 struct CutoverRequest {
-    /// How long the clients of the old server may wait afterwards.
+    /// How long the writers of the old server wait after the cutover.
     hold: Duration,
-    /// The hive takes over what it has, even if the old server does not take part.
+    /// Use the copy as it is, even if the old server cannot confirm that its writes have stopped.
     force: bool,
     requester: Requester,
     reply: oneshot::Sender<RoutedReply>,
@@ -70,9 +78,10 @@ struct CutoverRequest {
 
 /// Why a cutover failed.
 enum CutoverError {
-    /// The import continues.
+    /// The import continues, and the cutover can be requested again.
     Retryable(AdminError),
-    /// The import has ended. After a cutover without `force` the old server accepts no writes any more.
+    /// The import has ended. Unless the cutover was forced, the old server refuses writes from now
+    /// on.
     Fatal(AdminError),
 }
 
@@ -82,11 +91,12 @@ impl From<AdminError> for CutoverError {
     }
 }
 
-/// How the old server ended its writes.
+/// Whether the old server took part in the cutover.
 enum WriteStop {
-    /// It refuses them. This is its state.
+    /// The old server refuses writes, and this is its final state.
     Confirmed(ReplicationInfo),
-    /// The hive does not wait for it, for this reason. This is the state of the local copy.
+    /// `--force` went ahead without the old server. Holds the state of the local copy, and why the
+    /// old server did not take part.
     Forced(ReplicationInfo, String),
 }
 
@@ -111,7 +121,8 @@ impl ImportTask {
         }
     }
 
-    /// Serves a request while no import runs. One that begins an import returns at its end.
+    /// Serves a request while no import runs. If the request starts an import, this returns only
+    /// when the import has ended.
     async fn handle_request(
         &self,
         ImportRequest { command, requester, reply }: ImportRequest,
@@ -124,7 +135,7 @@ impl ImportTask {
         match self.replacer.wait_for_replica().await {
             Ok(None) => {}
             Ok(Some(other_node)) => {
-                // The client may have left.
+                // The client may have disconnected.
                 let _ = reply.send(RoutedReply::Redirect(other_node));
                 return;
             }
@@ -157,7 +168,7 @@ impl ImportTask {
         }
     }
 
-    /// Checks the request, the server and the hive.
+    /// Checks the request, the old server and the hive before anything is changed.
     async fn validate(
         &self,
         options: Box<StartImport>,
@@ -165,14 +176,14 @@ impl ImportTask {
     ) -> Result<ActiveImport, AdminError> {
         let unusable = |reason: String| (AdminResult::Ineligible, reason);
         let address = OldServerAddress::parse(&options.from).map_err(unusable)?;
-        // Refuses now what it would refuse later, when the old server has already begun to send its data.
+        // Test the listener first: a later failure would have cost the old server a fork.
         FakeMaster::listen(&self.replacer.redis.access).await.map_err(unusable)?;
         self.replacer.dry_run(AdminRequest::CheckImport, IN_SYNC_TIMEOUT).await?;
         let ca = options.ca.as_deref().map(str::as_bytes);
         let connected =
             OldServer::connect(&self.replacer.redis, &address, options.password.clone(), ca).await;
         let mut old_server = connected.map_err(unusable)?;
-        // The status may not show yet what clients have just written.
+        // Ask Redis for its keys, because the status may not include the latest writes.
         let (_, local_info) = old_server.query_both().await.map_err(unusable)?;
         old_server.check_importable().map_err(unusable)?;
         self.check_replace_flags(local_info.keys, &options)?;
@@ -181,14 +192,14 @@ impl ImportTask {
         if status.servers().any(|redis| redis.run_id.as_ref() == Some(&run_id)) {
             return Err(unusable("that server belongs to this hive".to_owned()));
         }
-        // A standby site needs the copy even if only `--force` can promote it.
+        // A standby site needs its copy even without these rights: `--force` can still promote it.
         if status.standby.is_none() {
             old_server.check_cutover_rights().await.map_err(unusable)?;
         }
         Ok(ActiveImport { old_server, from: address.to_string(), requester, options })
     }
 
-    /// Imports until the end, whatever it is.
+    /// Runs an import until its cutover, failure or abort, and publishes the result.
     async fn run_import(
         &self,
         mut import: ActiveImport,
@@ -202,7 +213,7 @@ impl ImportTask {
             ..ImportStatus::default()
         });
         let result = self.follow_until_cutover(&mut import, requests).await;
-        // If the local Redis still follows the server, it returns to its master.
+        // If the local Redis still follows the old server, this returns it to the hive's master.
         if let Ok(result) = self.replacer.submit(AdminRequest::EndRestore).await {
             let _ = result.await;
         }
@@ -241,11 +252,12 @@ impl ImportTask {
         self.set_status(state, text);
     }
 
-    /// Follows the server until the cutover. Returns the result, and how long the clients of the server may wait.
+    /// Follows the old server until a cutover succeeds. Returns the result as a sentence, and how
+    /// long the writers of the old server are to be held.
     ///
     /// # Errors
     ///
-    /// Why the import ended.
+    /// Why the import ended without a cutover.
     async fn follow_until_cutover(
         &self,
         import: &mut ActiveImport,
@@ -300,11 +312,12 @@ impl ImportTask {
         }
     }
 
-    /// Saves the data of the hive, and lets the local Redis follow the server.
+    /// Saves the data of the hive, and lets the local Redis follow the old server.
     async fn prepare(&self, import: &mut ActiveImport) -> Result<ImportReplication, AdminError> {
         let failed = |reason: String| (AdminResult::Failed, reason);
         let saved_file = match import.old_server.query_local().await.map_err(failed)?.keys {
-            // A standby site would write such a file at every attempt.
+            // An empty hive is not saved: a standby site would write an empty file at every
+            // attempt.
             0 => None,
             _ => self.replacer.save_existing_data(import.options.discard).await?,
         };
@@ -318,7 +331,8 @@ impl ImportTask {
         Ok(ImportReplication { saved_file, sent, loaded: None, relay, stop_resync, reply })
     }
 
-    /// Serves a request during an import. Returns one for a cutover; an error ends the import.
+    /// Serves a request while an import runs. A request for a cutover is returned to the caller; an
+    /// error ends the import.
     fn handle_request_during_import(
         &self,
         ImportRequest { command, reply, requester }: ImportRequest,
@@ -386,7 +400,8 @@ impl ImportTask {
         self.status.send_modify(|status| (status.state, status.text) = (state, text));
     }
 
-    /// Ends the writes to the old server, and makes its data those of the hive. Returns the result as a sentence.
+    /// Stops the writes to the old server, and makes the local copy the data of the hive. Returns
+    /// the result as a sentence.
     async fn cut_over(
         &self,
         import: &mut ActiveImport,
@@ -395,7 +410,8 @@ impl ImportTask {
     ) -> Result<String, CutoverError> {
         let (hold, requester) = (*hold, requester.clone());
         self.update_progress(import, replication).await;
-        // With `--force` the copy may be the last one, and `maxmemory` can be raised later.
+        // `--force` skips this check: the copy may be the last one, and `maxmemory` can be raised
+        // later.
         if !*force {
             import
                 .old_server
@@ -420,7 +436,7 @@ impl ImportTask {
         let write_stop = match self.stop_old_server_writes(import, &status_before, hold).await {
             Ok(old_info) => WriteStop::Confirmed(old_info),
             Err((_, reason)) if *force => {
-                // A server that returns now must not replace the copy.
+                // If the old server returns, a full sync from it must not replace the copy.
                 replication.stop_resync.cancel();
                 let local_info = replication
                     .complete_copy(import)
@@ -437,7 +453,7 @@ impl ImportTask {
             .await;
         let response_result = match submitted {
             Err(refusal) => Err(refusal),
-            // Without an answer the election may have accepted it.
+            // Without an answer the election may have accepted the cutover, so do not roll back.
             Ok(response) => response.await.unwrap_or_else(|_| Ok(String::new())),
         };
         match (response_result, &write_stop) {
@@ -448,7 +464,7 @@ impl ImportTask {
             (Err(refusal), WriteStop::Forced(..)) => return Err(CutoverError::Fatal(refusal)),
         }
         let forced = matches!(write_stop, WriteStop::Forced(..));
-        // From now on the copy can win any election, so the old server must not accept writes again.
+        // From here on the copy can win any election, so no failure may reopen the old server.
         let fatal = |(result, reason): AdminError| {
             let local_addr =
                 &status_before.redis.addr.map_or_else(String::new, |addr| addr.to_string());
@@ -495,7 +511,8 @@ impl ImportTask {
         Ok(format!("{text}. {old_server_summary}"))
     }
 
-    /// Ends the writes to the old server. Returns its state, which the local copy has too.
+    /// Stops the writes to the old server. Returns its final state, which the local copy has
+    /// reached.
     async fn stop_old_server_writes(
         &self,
         import: &mut ActiveImport,
@@ -544,7 +561,8 @@ impl ImportTask {
         import.old_server.stop_writes(!hold.is_zero()).await.map_err(failed)
     }
 
-    /// Data of the hive is only replaced on purpose. Names all flags that are missing for that.
+    /// Refuses to replace the `keys` of the hive unless the request allows it. The error names all
+    /// missing flags at once.
     fn check_replace_flags(&self, keys: u64, options: &StartImport) -> Result<(), AdminError> {
         let is_safe = options.discard || self.replacer.rescuer.is_some();
         let flags = match (options.replace, is_safe) {
@@ -564,34 +582,36 @@ impl ImportTask {
     }
 }
 
-/// The local Redis follows the server.
+/// The replication from the old server to the local Redis, while it runs.
 struct ImportReplication {
-    /// The file with the data from before.
+    /// The file to which the hive's previous data was saved.
     saved_file: Option<String>,
-    /// What the local Redis was sent.
+    /// What the relay has sent to the local Redis.
     sent: watch::Receiver<RelayProgress>,
-    /// The same at the moment when it was last known to have loaded the last copy.
+    /// The value of `sent` when the local Redis was last seen to have loaded its newest full sync.
     loaded: Option<RelayProgress>,
-    /// Ends when the local Redis cannot follow any more.
+    /// The relay's task. It ends, with the reason, when the local Redis cannot follow any more.
     relay: AbortOnDropHandle<String>,
-    /// Cancelled when nothing may replace the copy any more.
+    /// Cancelling this token keeps the old server from sending another full sync.
     stop_resync: CancellationToken,
-    /// The reply of the election, which comes at the end.
+    /// The election's reply to the import request, which arrives when the import ends.
     reply: oneshot::Receiver<AdminReply>,
 }
 
 impl ImportReplication {
-    /// Notes what the local Redis has loaded. `sent` was read before the state of that Redis.
+    /// Records that the local Redis has loaded the newest full sync, if it has. `sent` must have
+    /// been read before `local_info`.
     fn record_loaded(&mut self, sent: &RelayProgress, local_info: &ReplicationInfo) {
-        // There is no link if the server was lost while Redis loaded the copy.
+        // The link is down if the old server was lost while Redis was loading.
         let loaded = local_info.link_up || sent.is_loaded();
         if loaded && !local_info.loading && local_info.replid == sent.replid {
             self.loaded = Some(sent.clone());
         }
     }
 
-    /// The state of the local Redis, if it has a whole copy: the last one that it was sent, or the one before it. Redis keeps
-    /// that until it loads the next one, and has no keys if the load fails.
+    /// The state of the local Redis, if it has a complete copy: from the newest full sync or from
+    /// the previous one. Redis keeps the previous copy until it loads the next one, and has no keys
+    /// if that load fails.
     async fn complete_copy(&self, import: &mut ActiveImport) -> Option<ReplicationInfo> {
         let sent = self.sent.borrow().clone();
         let local_info = import.old_server.query_local().await.ok()?;
@@ -601,7 +621,7 @@ impl ImportReplication {
         (has_previous_copy || self.is_complete(&sent, &local_info)).then_some(local_info)
     }
 
-    /// Whether the local Redis has the last copy that it was sent.
+    /// Whether the local Redis has loaded the newest full sync.
     fn is_complete(&self, sent: &RelayProgress, local_info: &ReplicationInfo) -> bool {
         let loaded =
             self.loaded.as_ref().is_some_and(|loaded| loaded.full_syncs == sent.full_syncs);
@@ -610,7 +630,7 @@ impl ImportReplication {
 }
 
 fn send_reply(reply_tx: oneshot::Sender<RoutedReply>, reply: AdminReply) {
-    // The client may have left.
+    // The client may have disconnected.
     let _ = reply_tx.send(RoutedReply::Local(reply));
 }
 

@@ -1,4 +1,8 @@
-//! A server outside of the hive whose data the hive takes over: what must be known of it, and the end of its writes.
+//! The old server of an import: the checks that its data fits the local Redis, and the commands
+//! that stop its writes at the cutover or let it accept writes again.
+//!
+//! The old server may be the master of another hive. That hive would replace a master that refuses
+//! writes, so it gets a handover instead, after which it elects no master (ELECTION 2.14).
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -41,52 +45,53 @@ const HANDOVER_STABLE_AFTER: Duration = Duration::from_secs(1);
 const CUTOVER_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sentinels subscribe to this channel at each master that they watch.
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
-/// The setting with which a master refuses writes if it has fewer replicas, and a number that no server has.
+/// A server before Redis 6.2 is made to refuse writes by setting this to a number of replicas that
+/// no server has.
 const MIN_REPLICAS_TO_WRITE: &str = "min-replicas-to-write";
 const IMPOSSIBLE_REPLICA_COUNT: &str = "2147483647";
-/// The setting with which a replica refuses writes.
 const READ_ONLY_SETTING: &str = "replica-read-only";
-/// With these commands an old server accepts writes again, whatever a cutover has left there.
+/// The commands that let an old server accept writes again, whatever a cutover has left there.
 pub const REOPEN_COMMANDS: &str =
     "REPLICAOF NO ONE, then CLIENT UNPAUSE (before Redis 6.2: CONFIG SET min-replicas-to-write 0)";
-/// The setting that refuses writes is only in memory.
+/// Added to the result of a cutover if the old server's configuration file could not be rewritten.
 pub const UNTIL_RESTART_NOTE: &str = " until it restarts, so stop it soon";
 
-/// The server, with a connection to it and one to the local Redis.
+/// The old server, with a connection to it and one to the local Redis.
 pub struct OldServer {
     pub(super) locator: ServerLocator,
     pub(super) server: ControlConnection,
     pub(super) local: ControlConnection,
-    /// What it reported last. Another run is another server.
+    /// The old server's latest `INFO`.
     server_info: RedisInfo,
-    /// What the local Redis reported last.
+    /// The local Redis's latest `INFO`.
     local_info: RedisInfo,
-    /// The number of databases of the local Redis; `None`: unknown.
     pub(super) databases: Option<u32>,
-    /// It belongs to another hive.
+    /// The old server is the master of another hive.
     in_hive: bool,
-    /// How many replicas its writes need, if it is older than Redis 6.2.
+    /// The old server's own `min-replicas-to-write`, to be restored later. Set only for servers
+    /// before Redis 6.2, whose writes are stopped through that setting.
     original_min_replicas: Option<String>,
 }
 
-// that this hive takes over (ELECTION 2.14).
 
-/// What a new client of that hive finds.
+/// What a new client of the old hive finds after the handover.
 enum OldHiveState {
-    /// The nodes refuse it, because they have no master.
+    /// The nodes refuse the client, because they have no master.
     NoMaster,
     /// The connection leads to the old master itself, which is detached.
     Detached,
-    /// A master.
+    /// The old hive has a master, so the handover has failed.
     HasMaster,
 }
 
 impl OldServer {
-    /// Connects to a server outside of the hive. `ca` has the certificates that sign its own (PEM), for TLS.
+    /// Connects to the old server and to the local Redis, and checks that they are compatible. `ca`
+    /// has the certificates that sign the old server's certificate (PEM), for TLS.
     ///
     /// # Errors
     ///
-    /// Why its data cannot be imported, as a sentence that says what to do. Contains no password.
+    /// Why the data cannot be imported, as a sentence that says what to do. It contains no
+    /// password.
     pub async fn connect(
         redis: &RedisSettings,
         address: &OldServerAddress,
@@ -117,7 +122,8 @@ impl OldServer {
             match server_info.replication.version < MIN_REDIS_VERSION && !server_info.valkey {
                 true => {
                     let current = server.get_setting(MIN_REPLICAS_TO_WRITE).await?;
-                    // A cutover that failed has left this number.
+                    // The impossible number is a remnant of a failed cutover, not the server's own
+                    // value.
                     Some(if current == IMPOSSIBLE_REPLICA_COUNT { "0".to_owned() } else { current })
                 }
                 false => None,
@@ -134,22 +140,24 @@ impl OldServer {
         })
     }
 
-    /// What it reported last.
+    /// The replication state in the old server's latest `INFO`.
     pub fn last_replication(&self) -> &ReplicationInfo {
         &self.server_info.replication
     }
 
-    /// Whether the hive can continue with the data, as both servers have reported it last.
+    /// Checks, by the latest `INFO` of both servers, that the local Redis can load the data and has
+    /// enough `maxmemory` for it.
     ///
     /// # Errors
     ///
-    /// Why not, as a sentence that says what to do.
+    /// What does not fit, as a sentence that says what to do.
     pub fn check_importable(&self) -> Result<(), String> {
         check_compatible(&self.server_info, &self.local_info, self.databases)?;
         check_memory(&self.server_info, &self.local_info)
     }
 
-    /// Whether the local Redis refuses clients that log in as they do at this server, with the password of the default user.
+    /// Whether the local Redis rejects the password with which clients log in as the default user
+    /// at the old server.
     pub async fn would_lock_clients_out(&self) -> bool {
         let access = self.locator.connector.access.clone();
         let connector = Connector { access, ..self.local.connector.clone() };
@@ -161,26 +169,22 @@ impl OldServer {
         denied && self.locator.address.username.is_none()
     }
 
-    /// Its own address, also if a Sentinel named it.
+    /// The address of the old server itself, even if the user gave that of a Sentinel.
     pub fn address(&self) -> OldServerAddress {
         let endpoint = self.server.connector.endpoint.clone();
         OldServerAddress { endpoint, master_name: None, ..self.locator.address.clone() }
     }
 
-    /// Whether it refuses writes since a cutover.
-    ///
-    /// # Errors
-    ///
-    /// It does not answer.
+    /// Whether a cutover has detached the old server, so that it refuses writes.
     pub async fn is_detached(&mut self) -> Result<bool, String> {
         Ok(self.server.info().await?.replication.is_detached())
     }
 
-    /// The present state of the server and of the local Redis.
+    /// Reads the current state of the old server and of the local Redis, in this order.
     ///
     /// # Errors
     ///
-    /// One of them does not answer, or another server has taken its place.
+    /// One of the two does not answer, or the old server has been restarted or replaced.
     pub async fn query_both(&mut self) -> Result<(ReplicationInfo, ReplicationInfo), String> {
         let old = self.server.info().await?;
         if self.server.is_replaced() {
@@ -190,12 +194,8 @@ impl OldServer {
         Ok((self.server_info.replication, self.query_local().await?))
     }
 
-    /// As [`OldServer::query_both`]. If the server has restarted or is no master any more, the one that has taken its place
-    /// counts from now on.
-    ///
-    /// # Errors
-    ///
-    /// There is no server that can be imported now.
+    /// Like [`OldServer::query_both`], but if the old server has restarted or is no longer a
+    /// master, switches to the server that its address or Sentinel leads to.
     pub async fn query_or_relocate(
         &mut self,
     ) -> Result<(ReplicationInfo, ReplicationInfo), String> {
@@ -210,22 +210,18 @@ impl OldServer {
         }
     }
 
-    /// The state of the local Redis.
-    ///
-    /// # Errors
-    ///
-    /// It does not answer.
+    /// Reads the current state of the local Redis.
     pub async fn query_local(&mut self) -> Result<ReplicationInfo, String> {
         self.local_info = self.local.info().await?;
         Ok(self.local_info.replication)
     }
 
-    /// Whether the server would execute the commands of a cutover. Changes nothing there, except that it ends what a cutover that
-    /// failed may have left.
+    /// Checks that the old server would execute the commands of a cutover. This changes nothing
+    /// there, except that it ends a pause that a failed cutover has left.
     ///
     /// # Errors
     ///
-    /// Which command it refuses, as a sentence that says what to do.
+    /// Which command the server refuses, as a sentence that says what to do.
     pub async fn check_cutover_rights(&mut self) -> Result<(), String> {
         let refusal_message = |reason: String| {
             format!(
@@ -233,7 +229,7 @@ impl OldServer {
                  docs/migrate.md, and remove `rename-command`"
             )
         };
-        // Another hive ends its writes in its own way.
+        // Another hive stops its writes through a handover, which these checks do not cover.
         if self.detect_hive().await.map_err(refusal_message)? {
             return Ok(());
         }
@@ -243,7 +239,8 @@ impl OldServer {
             .query(&["CONFIG", "SET", READ_ONLY_SETTING, &current])
             .await
             .map_err(refusal_message)?;
-        // The port is not valid, so this is never executed. A Sentinel may be changing the role of the server just now.
+        // The invalid port tests the right to run `REPLICAOF` without changing the role, which a
+        // Sentinel may be doing just now.
         let reply = self.server.query(&["REPLICAOF", "NO", "PORT"]).await;
         let is_denied =
             |reason: &String| reason.contains("NOPERM") || reason.contains("unknown command");
@@ -253,23 +250,22 @@ impl OldServer {
         self.unpause_writes().await.map(drop).map_err(refusal_message)
     }
 
-    /// Whether Sentinels watch this server. They would make one of its replicas the master.
-    ///
-    /// # Errors
-    ///
-    /// It does not answer, or refuses the question.
+    /// Whether Sentinels watch the old server. After a cutover they would promote one of its
+    /// replicas.
     pub async fn has_sentinels(&mut self) -> Result<bool, String> {
         let channels = self.server.query(&["PUBSUB", "CHANNELS", SENTINEL_CHANNEL]).await?;
         Ok(matches!(channels, RedisReply::List(channels) if !channels.is_empty()))
     }
 
-    /// Ends the writes to this server. Its writers wait until the local Redis has everything. Then the server is a
-    /// replica of nothing: it refuses writes, and still answers reads. If its writers are `held`, they wait instead until
-    /// [`OldServer::release_clients`]. Returns the state of the server, which the local copy has too.
+    /// Stops the writes to the old server. Its writers wait until the local Redis has caught up.
+    /// Then the server is detached: it refuses writes and still answers reads. With `hold_writers`,
+    /// the writers keep waiting until [`OldServer::release_clients`]. Returns the server's final
+    /// state, which the local copy has reached.
     ///
     /// # Errors
     ///
-    /// Why not. The server accepts writes again; otherwise the text says so.
+    /// Why the writes were not stopped. The server accepts writes again, unless the text says
+    /// otherwise.
     pub async fn stop_writes(&mut self, hold_writers: bool) -> Result<ReplicationInfo, String> {
         if self.in_hive {
             return self.hand_over().await;
@@ -284,13 +280,14 @@ impl OldServer {
         }
     }
 
-    /// Whether its writers can wait. Redis before 6.2 can only let all clients wait, also this node, which then could not end the
-    /// pause. So it refuses writes instead.
+    /// Whether the old server has `CLIENT PAUSE WRITE`. Redis before 6.2 can only pause all
+    /// clients, including this node, which then could not end the pause. Such a server refuses
+    /// writes instead.
     pub fn supports_write_pause(&self) -> bool {
         self.original_min_replicas.is_none()
     }
 
-    /// Lets the writers wait.
+    /// Makes the writers of the old server wait, or before Redis 6.2 makes it refuse them.
     async fn pause_writes(&mut self, duration: Duration) -> Result<RedisReply, String> {
         if !self.supports_write_pause() {
             return self
@@ -312,18 +309,19 @@ impl OldServer {
     }
 
     async fn drain_and_detach(&mut self, hold_writers: bool) -> Result<ReplicationInfo, String> {
-        // The clock of the server runs on while this machine is suspended. It was last read before another node was asked to
-        // watch the cutover.
+        // The old server's uptime is the clock, because it keeps running while this machine is
+        // suspended. This value was read before another node was asked to watch the cutover.
         let start_uptime = self.server_info.uptime;
-        // A copy that could not be loaded may still have the replication id and the offset.
+        // Require the link: after a failed load, Redis may still report the right id and offset.
         self.wait_for_catch_up(|local| local.link_up).await?;
         if hold_writers {
             self.pause_writes(CUTOVER_HOLD_DURATION).await?;
         }
-        // A replica that refuses writes does so at once, also during a pause.
+        // A read-only replica refuses writes even during a pause, so held writers need a writable
+        // one.
         self.set_read_only(!hold_writers).await?;
         self.server.query(&replicaof_command(RedisAddr::DETACHED)).await?;
-        // A ping to its replicas may have come in between.
+        // The old server may have advanced its offset with a `PING` to its replicas meanwhile.
         let old = self.wait_for_catch_up(|_| true).await?;
         let elapsed = self
             .server_info
@@ -331,7 +329,7 @@ impl OldServer {
             .zip(start_uptime)
             .map(|(uptime, start_uptime)| uptime.saturating_sub(start_uptime));
         if hold_writers && elapsed.is_some_and(|elapsed| elapsed >= HELD_CUTOVER_TIMEOUT) {
-            // The offset does not count writes to a replica.
+            // The offsets cannot reveal such writes, because a replica does not count its own.
             return Err("this node was suspended in the cutover, and the old server may have accepted writes: repeat the \
                         cutover"
                 .to_owned());
@@ -343,7 +341,8 @@ impl OldServer {
         }
     }
 
-    /// Waits until the local Redis is `fit` and has everything that the server has. Returns the state of the server.
+    /// Waits until the local Redis has the old server's replication id and offset, and satisfies
+    /// `is_ready`. Returns the state of the old server.
     async fn wait_for_catch_up(
         &mut self,
         is_ready: fn(&ReplicationInfo) -> bool,
@@ -365,7 +364,7 @@ impl OldServer {
         }
     }
 
-    /// Waits until the local Redis is a master, or has had its time.
+    /// Waits until the local Redis is a master, for at most [`PROMOTION_TIMEOUT`].
     pub async fn wait_for_promotion(&mut self) {
         let started = Instant::now();
         while started.elapsed() < PROMOTION_TIMEOUT {
@@ -377,25 +376,26 @@ impl OldServer {
         }
     }
 
-    /// Ends a pause of the writes to this server.
+    /// Ends the pause of the old server's writes.
     pub async fn resume_writes(&mut self) {
-        // Without an answer the pause ends by itself.
+        // If the command fails, the pause ends at its timeout.
         let _ = self.unpause_writes().await;
     }
 
-    /// Lets the server accept writes again. Returns the reason, with a warning if that failed.
+    /// Undoes a cutover, so that the old server accepts writes again. Returns `reason`, extended by
+    /// a warning if that failed.
     pub async fn roll_back(&mut self, mut reason: String) -> String {
         if self.in_hive {
-            // Its nodes forward no request now.
+            // The nodes of the old hive forward no commands after the handover.
             return reason
                 + "; the old hive may refuse its clients now: run `redis-hive resume --take-back` there";
         }
         let started = Instant::now();
-        // An order without an answer must not be executed later.
+        // Close the connection, so that an unanswered command cannot be executed after the
+        // rollback.
         self.server.close();
         while let Err(error) = self.restore_master().await {
             if started.elapsed() >= CUTOVER_RELEASE_TIMEOUT || self.server.is_replaced() {
-                // Writing to a String does not fail.
                 let _ = write!(
                     reason,
                     "; the old server may refuse writes now ({error}): run {REOPEN_COMMANDS} there"
@@ -407,25 +407,28 @@ impl OldServer {
         reason
     }
 
-    /// Makes the server a master again, and ends the pause of its writers.
+    /// Makes the old server a master again, and ends the pause of its writers.
     async fn restore_master(&mut self) -> Result<(), String> {
         let result = self.server.query(&["REPLICAOF", "NO", "ONE"]).await;
-        // A server that refuses this order has refused the one before too, and is still a master.
+        // An error matters only if the server is detached. A server that refuses `REPLICAOF` has
+        // also refused to detach, and is still a master.
         if self.is_detached().await? {
             result?;
         }
-        // `--hold` has changed it. Without an answer the next order fails too.
+        // `--hold` has switched this setting off. If the server does not answer, the next command
+        // reports that.
         let _ = self.set_read_only(true).await;
         self.unpause_writes().await.map(drop)
     }
 
-    /// Lets the server refuse writes, and disconnects its clients, so that they look up the address again. Returns until when
-    /// it refuses writes, as the end of a sentence.
+    /// Makes the old server refuse writes, and disconnects its clients so that they resolve its
+    /// address again. Returns the end of a sentence that says until when the server refuses writes.
     pub async fn release_clients(&mut self) -> &'static str {
         if self.in_hive {
             return ", until somebody runs `redis-hive resume --take-back` there";
         }
-        // Before the end of the pause, and again while the server does not answer: otherwise it accepts writes.
+        // This must succeed before the pause ends, or the detached server would accept writes. So
+        // it is repeated while the server does not answer.
         let started = Instant::now();
         while self.set_read_only(true).await.is_err() && started.elapsed() < CUTOVER_RELEASE_TIMEOUT
         {
@@ -441,7 +444,7 @@ impl OldServer {
         }
     }
 
-    /// Whether its address leads to another server now, which gets no orders.
+    /// Whether the old server's address leads to another Redis, which gets no commands.
     pub fn is_replaced(&self) -> bool {
         self.server.is_replaced()
     }
@@ -451,38 +454,36 @@ impl OldServer {
         self.server.query(&["CONFIG", "SET", READ_ONLY_SETTING, enabled]).await
     }
 
-    /// Disconnects its clients.
     async fn disconnect_clients(&mut self) {
         for kind in ["normal", "pubsub"] {
-            // Without this right its clients get errors for their writes instead.
+            // If the user may not run this command, the clients stay and get errors for their
+            // writes.
             let _ = self.server.query(&["CLIENT", "KILL", "TYPE", kind]).await;
         }
         let _ = self.unpause_writes().await;
     }
 
-    /// Whether this server belongs to another hive.
-    ///
-    /// # Errors
-    ///
-    /// It does not answer, or refuses the question.
+    /// Whether the old server is the master of another hive, judged by the names of its clients.
     pub async fn detect_hive(&mut self) -> Result<bool, String> {
         let clients = self.server.query(&["CLIENT", "LIST", "TYPE", "normal"]).await?;
         let RedisReply::Text(clients) = clients else { return Ok(false) };
         let mut names = clients.split(' ').filter_map(|field| field.strip_prefix("name="));
         self.in_hive = names.any(|name| {
             let purpose = name.strip_prefix(CLIENT_NAME_PREFIX);
-            // The import itself has such names too.
+            // The connections of this import have the same prefix.
             purpose.is_some_and(|purpose| !purpose.starts_with("import-"))
         });
         Ok(self.in_hive)
     }
 
-    /// Ends the writes to that hive: its writers wait until the local Redis has everything, and are refused from then on.
-    /// Returns the state of its master, which the local copy has too.
+    /// Stops the writes to the old hive: its writers wait until the local Redis has caught up, and
+    /// are refused from then on. Returns the final state of its master, which the local copy has
+    /// reached.
     ///
     /// # Errors
     ///
-    /// Why not. The hive continues to serve its clients; otherwise the text says so.
+    /// Why the handover failed. The old hive serves its clients again, unless the text says
+    /// otherwise.
     async fn hand_over(&mut self) -> Result<ReplicationInfo, String> {
         self.pause_writes(CUTOVER_PAUSE_DURATION).await?;
         let old = match self.wait_for_catch_up(|local| local.link_up).await {
@@ -492,7 +493,7 @@ impl OldServer {
                 return Err(reason);
             }
         };
-        // The reply may get lost, because the clients of that hive are disconnected.
+        // The reply may be lost, because the old hive disconnects its clients.
         let result = self.server.query(&replicaof_command(RedisAddr::HANDED_OVER)).await;
         match (self.confirm_handover().await, result) {
             (Some(true), _) => Ok(old),
@@ -508,7 +509,7 @@ impl OldServer {
         }
     }
 
-    /// Whether that hive continues without a master; `None`: it is not known.
+    /// Whether the old hive stays without a master; `None` if that cannot be determined in time.
     async fn confirm_handover(&mut self) -> Option<bool> {
         let started = Instant::now();
         let mut detached_since = None;
@@ -516,7 +517,8 @@ impl OldServer {
             match self.probe_hive().await {
                 Some(OldHiveState::NoMaster) => return Some(true),
                 Some(OldHiveState::HasMaster) => return Some(false),
-                // That it has not been promoted yet says little.
+                // A detached master proves nothing at first: an older hive would promote it again
+                // shortly.
                 Some(OldHiveState::Detached) => {
                     let since = *detached_since.get_or_insert_with(Instant::now);
                     if since.elapsed() >= HANDOVER_STABLE_AFTER {
@@ -530,7 +532,7 @@ impl OldServer {
         None
     }
 
-    /// Connects as a new client. `None`: there is no answer, or clients have to wait.
+    /// Connects to the old hive as a new client. `None`: it does not answer, or holds its clients.
     async fn probe_hive(&mut self) -> Option<OldHiveState> {
         let query = self.server.connector.connect_and_info();
         let (Ok((_, reply)) | Err(ConnectError::Failed(reply))) =
@@ -540,7 +542,7 @@ impl OldServer {
         };
         match &reply {
             RedisReply::Busy(BusyReason::MasterDown) => return Some(OldHiveState::NoMaster),
-            // There was TLS until now.
+            // The address spoke TLS before, so the plain text is a node's refusal of its clients.
             RedisReply::TlsRefused(reason) if reason.starts_with(NO_TLS_MESSAGE) => {
                 return Some(OldHiveState::NoMaster);
             }
@@ -555,7 +557,7 @@ impl OldServer {
     }
 }
 
-/// Connects to the server, and checks that the local Redis can take its data.
+/// Connects to the old server, and checks that the local Redis can replicate from it.
 async fn connect_and_validate(
     locator: &ServerLocator,
     local: &mut ControlConnection,
@@ -568,7 +570,7 @@ async fn connect_and_validate(
     Ok((server, server_info, local_info))
 }
 
-/// Whether the local Redis can copy from this server.
+/// Checks that the old server is a master other than the local Redis, with compatible data.
 fn check_source(
     old: &RedisInfo,
     local_info: &RedisInfo,
@@ -593,8 +595,8 @@ fn check_source(
     check_compatible(old, local_info, databases)
 }
 
-/// Whether the local Redis can load a whole copy. If it cannot, it notices that when it has discarded its own data.
-/// `databases`: how many it has.
+/// Checks that the local Redis, which has `databases` databases, can load a full sync from the old
+/// server. Redis itself would notice a mismatch only after discarding its own data.
 pub(crate) fn check_compatible(
     old: &RedisInfo,
     local_info: &RedisInfo,
@@ -617,7 +619,8 @@ pub(crate) fn check_compatible(
     ))
 }
 
-/// Whether `maxmemory` allows the data. A replica ignores that limit, and a master refuses writes or deletes keys.
+/// Checks that the data fits into `maxmemory`. A replica ignores that limit, but once it is the
+/// master it would refuse writes or evict keys.
 fn check_memory(old: &RedisInfo, local_info: &RedisInfo) -> Result<(), String> {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let (data, max) = (data_bytes(old.memory, old.buffer_bytes), local_info.memory.max);
@@ -632,8 +635,8 @@ fn check_memory(old: &RedisInfo, local_info: &RedisInfo) -> Result<(), String> {
     Ok(())
 }
 
-/// What the data of a server takes, without the buffers of its connections. Beyond its `maxmemory` there are only buffers:
-/// otherwise it would evict keys, or refuse writes.
+/// The memory that a server's data takes, without the buffers of its connections. Anything above
+/// `maxmemory` must be buffers too, or the server would evict keys or refuse writes.
 fn data_bytes(memory: MemoryInfo, buffers: u64) -> u64 {
     let data = memory.used.saturating_sub(buffers);
     if memory.max > 0 { data.min(memory.max) } else { data }
@@ -664,6 +667,6 @@ mod tests {
         assert_eq!(data_bytes(memory(600, 0), 80), 520);
         assert_eq!(data_bytes(memory(513, 512), 0), 512, "a full cache");
         assert_eq!(data_bytes(memory(300, 512), 0), 300);
-        assert_eq!(data_bytes(memory(10, 0), 80), 0, "they were counted at another moment");
+        assert_eq!(data_bytes(memory(10, 0), 80), 0, "the buffers were counted later");
     }
 }

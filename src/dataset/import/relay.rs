@@ -1,5 +1,8 @@
-//! Passes the data of a server outside of the hive on to the local Redis, which sees a master: first a whole copy, then
-//! every write. Neither of the two needs to reach the other, or to know its password.
+//! Relays the replication stream of the old server to the local Redis: first a full sync, then
+//! every write. Neither server needs to reach the other, or to know its password.
+//!
+//! The relay also guards the imported copy, which may be the last one: it lets no full sync through
+//! from an old server that has lost its data.
 
 use std::time::Duration;
 
@@ -19,7 +22,8 @@ use super::connection::{ControlConnection, ServerLocator};
 use super::old_server::{OldServer, check_compatible};
 use crate::fake_master::{FakeMaster, PsyncRequest};
 
-/// After this number of whole copies that the local Redis has not loaded, it will not load the next one either.
+/// After this many full syncs in a row that the local Redis has not loaded, another one would fail
+/// too.
 const MAX_LOAD_ATTEMPTS: u32 = 3;
 /// The longest silence of the old server. A Redis pings its replicas every ten seconds, and may
 /// send less while it prepares a full sync.
@@ -29,28 +33,27 @@ const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const STREAM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const RELAY_BUFFER_SIZE: usize = 64 << 10;
 
-/// The way from the old server to the local Redis.
+/// Connects each replication request of the local Redis to the old server.
 pub struct ImportRelay {
     locator: ServerLocator,
-    /// The local Redis.
     local: ControlConnection,
-    /// How many databases it has.
+    /// The number of databases of the local Redis; `None` if unknown.
     databases: Option<u32>,
     fake_master: FakeMaster,
     first_stream: Option<ReplicationStream>,
     progress: watch::Sender<RelayProgress>,
     attempts: LoadAttempts,
     data_loss: Option<DataLoss>,
-    /// The old server is not asked any more.
+    /// Once cancelled, nothing more is requested from the old server.
     disconnect: CancellationToken,
 }
 
 impl ImportRelay {
-    /// Asks the server for its data. The local Redis will get it at `source`.
+    /// Requests a full sync from the old server. The local Redis will get it from `fake_master`.
     ///
     /// # Errors
     ///
-    /// Why the server does not send it, as a sentence.
+    /// Why the old server sends no data, as a sentence.
     pub async fn open(
         old_server: &OldServer,
         fake_master: FakeMaster,
@@ -74,25 +77,27 @@ impl ImportRelay {
         })
     }
 
-    /// What has been sent.
     pub fn progress(&self) -> watch::Receiver<RelayProgress> {
         self.progress.subscribe()
     }
 
-    /// Leaves the local Redis alone with its copy when this is cancelled. It still waits for its master then: Redis 6.2 gives its
-    /// copy up if the connection closes while it asks where to continue.
+    /// Cancelling this token cuts the local Redis off from the old server, so that its copy stays
+    /// as it is. The relay still keeps Redis waiting for an answer, because Redis 6.2 discards its
+    /// copy if the connection closes during `PSYNC`.
     pub fn disconnect_token(&self) -> CancellationToken {
         self.disconnect.clone()
     }
 
-    /// Passes data on until the local Redis takes no more, and returns the reason. If the old server is away, or has
-    /// restarted, the local Redis continues where it was, or gets a new copy.
+    /// Relays until the local Redis cannot follow any more, and returns the reason. After an outage
+    /// or restart of the old server, the local Redis continues at its offset or gets a new full
+    /// sync.
     pub async fn run(mut self) -> String {
         loop {
             let mut request = match self.fake_master.accept_replica().await {
                 Ok(request) => request,
                 Err(reason) if self.first_stream.is_some() => return reason,
-                // While it loads a copy it does not connect, and its copy may be the last one. If it ends, so does the import.
+                // Keep waiting: Redis does not connect while it loads, and its copy may be the last
+                // one. If Redis exits, the election ends the import.
                 Err(_) => continue,
             };
             let id = request.psync.get(1);
@@ -130,7 +135,8 @@ impl ImportRelay {
         }
     }
 
-    /// Continues where the local Redis is, as soon as the old server allows that. `None`: the local Redis has left.
+    /// Repeats the `PSYNC` of the local Redis at the old server until it succeeds. `None`: the
+    /// local Redis has disconnected.
     async fn reconnect(&mut self, request: &mut PsyncRequest) -> Option<ReplicationStream> {
         let disconnect = self.disconnect.clone();
         loop {
@@ -143,7 +149,7 @@ impl ImportRelay {
                 None => {}
             }
             sleep(STREAM_RETRY_INTERVAL).await;
-            // As long as it gets empty lines, Redis waits for the answer.
+            // Empty lines keep Redis from timing out while it waits for the answer.
             request.stream.write_all(b"\n").await.ok()?;
         }
     }
@@ -157,7 +163,7 @@ impl ImportRelay {
         let (old, local) =
             (ControlConnection::new(connector.clone()).info().await?, self.local.info().await?);
         let old_ids = replids(&old);
-        // Each request for a whole copy costs that server a fork, so none is sent in vain.
+        // This `PSYNC` may cause a full sync, which costs the old server a fork. So check first.
         if !old_ids.contains(&local.replication.replid)
             || self.data_loss.is_some_and(|it| it.matches(old_ids))
         {
@@ -173,7 +179,8 @@ impl ImportRelay {
         Ok(stream)
     }
 
-    /// Whether a whole copy of the server may replace the one that the local Redis has, which may be the last one.
+    /// Checks that a full sync from the old server may replace the local copy, which may be the
+    /// last one.
     fn check_replaceable(&mut self, old: &RedisInfo, local: &RedisInfo) -> Result<(), String> {
         let compatible = check_compatible(old, local, self.databases);
         compatible.map_err(|reason| format!("the old server has changed: {reason}"))?;
@@ -188,30 +195,31 @@ impl ImportRelay {
     }
 }
 
-/// What the local Redis has been sent.
+/// What the relay has sent to the local Redis.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RelayProgress {
-    /// The number of bytes.
     pub bytes: u64,
-    /// The number of whole copies.
+    /// The number of full syncs that were started.
     pub full_syncs: u32,
-    /// The last of them that the local Redis has certainly loaded, because it asked for the writes after it; 0: none.
+    /// The number of the last full sync that the local Redis has certainly loaded, because it asked
+    /// for the writes after it; 0 if there is none.
     pub loaded_syncs: u32,
-    /// The replication id that the data has now. It changes when the server restarts or another one takes over.
+    /// The replication id of the stream. It changes when the old server restarts or fails over.
     pub replid: ReplId,
-    /// Why nothing is sent at present.
+    /// Why the old server sends no stream at present.
     pub stream_error: Option<String>,
-    /// Why the local Redis gets no copy for a while, although the old server is there.
+    /// Why full syncs are suspended although the old server is available.
     pub load_error: Option<String>,
 }
 
 impl RelayProgress {
-    /// Whether the local Redis has certainly loaded the last whole copy.
+    /// Whether the local Redis has certainly loaded the newest full sync.
     pub fn is_loaded(&self) -> bool {
         self.full_syncs > 0 && self.loaded_syncs == self.full_syncs
     }
 
-    /// Notes with which replication id the local Redis asks for data. Only one that has loaded a copy knows the id of that copy.
+    /// Records the replication id in a `PSYNC` of the local Redis. Redis knows the id of a full
+    /// sync only after it has loaded that data.
     fn record_psync(&mut self, id: Option<ReplId>) {
         if self.full_syncs > 0 && id == Some(self.replid) {
             self.loaded_syncs = self.full_syncs;
@@ -219,22 +227,22 @@ impl RelayProgress {
     }
 }
 
-/// A stream that the old server has begun.
+/// A connection on which the old server has accepted `PSYNC`.
 struct ReplicationStream {
     stream: BufReader<RedisStream>,
-    /// Its first line.
+    /// The reply to `PSYNC`: `+FULLRESYNC ...` or `+CONTINUE ...`.
     first_line: String,
     replid: ReplId,
 }
 
 impl ReplicationStream {
-    /// Whether it begins with a whole copy, and does not continue an earlier one.
     fn is_full_sync(&self) -> bool {
         self.first_line.starts_with("+FULLRESYNC")
     }
 }
 
-/// Asks for everything behind this offset. No port is announced, so that nothing connects to the local Redis.
+/// Sends `PSYNC id offset`. No listening port is announced, so that no Sentinel discovers the local
+/// Redis as a replica and connects to it.
 async fn open_replication_stream(
     connector: &Connector,
     id: &str,
@@ -266,7 +274,8 @@ async fn open_replication_stream(
     })
 }
 
-/// Passes bytes on in both directions until one side has ended. Returns whether that was the local Redis.
+/// Copies bytes in both directions until one side closes. Returns whether that side was the local
+/// Redis.
 async fn relay_stream(
     redis: TcpStream,
     stream: ReplicationStream,
@@ -291,34 +300,33 @@ async fn relay_stream(
     };
     let to_master = async {
         if copy(&mut from_redis, &mut to_old).await.is_err() {
-            // The old server may have closed the connection behind data that is still to be read.
+            // The old server has closed the connection, but data from it may still be unread.
             std::future::pending::<()>().await;
         }
     };
     tokio::select! { local_closed = to_replica => local_closed, () = to_master => true }
 }
 
-/// Counts the whole copies in a row that the local Redis has not loaded.
+/// Counts the full syncs in a row that the local Redis has not loaded.
 #[derive(Debug, Default)]
 struct LoadAttempts {
     failed: u32,
-    /// It has closed the connection of the last one.
+    /// The local Redis closed the connection of the last full sync.
     last_rejected: bool,
 }
 
-/// What follows a request of the local Redis.
+/// What the relay does with a `PSYNC` of the local Redis.
 #[derive(Debug, PartialEq, Eq)]
 enum RelayAction {
-    /// It gets the data.
     Send,
-    /// The import waits, and then sends one more copy: Redis may still have an earlier one, which would be lost with the import.
+    /// Wait, and then try one more full sync. Redis may still have an earlier copy, which would be
+    /// lost if the import ended.
     BackOff,
-    /// The import ends.
     Abort,
 }
 
 impl LoadAttempts {
-    /// `lacks`: Redis asks for a whole copy. `has_copy`: it has loaded one before.
+    /// `needs_full_sync`: Redis asks for a full sync. `has_copy`: Redis has loaded one before.
     fn next_action(&mut self, needs_full_sync: bool, has_copy: bool) -> RelayAction {
         self.failed = if needs_full_sync { self.failed + u32::from(self.last_rejected) } else { 0 };
         match has_copy {
@@ -332,22 +340,24 @@ impl LoadAttempts {
     }
 }
 
-/// A server that has lost the data. It stays refused when clients fill it again.
+/// Identifies an old server that has lost its data. That server stays refused even after clients
+/// have filled it again.
 #[derive(Clone, Copy)]
 struct DataLoss {
     replid: ReplId,
-    /// The number of its keys when that was last noticed.
+    /// The server's number of keys when the loss was last seen.
     keys: u64,
 }
 
 impl DataLoss {
-    /// Whether the server with these replication ids is the one that has lost the data, perhaps after a failover.
+    /// Whether the server with these replication ids is the server that lost its data, or its
+    /// successor after a failover.
     fn matches(self, replids: [ReplId; 2]) -> bool {
         replids.contains(&self.replid)
     }
 
-    /// Whether a server with this number of keys has lost data that the local Redis still has: less than half of them is left, or
-    /// was left when it was noticed `before`.
+    /// Detects a loss: the server has fewer than half as many `keys` as the local Redis, or it is
+    /// the server of the `previous` loss.
     fn detect(
         previous: Option<DataLoss>,
         replids: [ReplId; 2],
@@ -362,7 +372,7 @@ impl DataLoss {
     }
 }
 
-/// The replication ids of a server: the present one, and the one before its last failover.
+/// A server's current replication id, and its id before the last failover.
 fn replids(server: &RedisInfo) -> [ReplId; 2] {
     [server.replication.replid, server.replication.replid2]
 }
@@ -381,7 +391,7 @@ mod tests {
         progress.record_psync(Some(OLD));
         assert!(!progress.is_loaded() && progress.loaded_syncs == 0, "nothing was sent");
         progress.full_syncs = 1;
-        // It still has the data of the hive, or none.
+        // Redis still has the data of the hive, or no data.
         for id in [Some(NEW), None] {
             progress.record_psync(id);
             assert!(!progress.is_loaded());
@@ -390,7 +400,7 @@ mod tests {
         assert!(progress.is_loaded());
         (progress.full_syncs, progress.replid) = (2, NEW);
         progress.record_psync(None);
-        assert!(!progress.is_loaded() && progress.loaded_syncs == 1, "it still has the first copy");
+        assert!(!progress.is_loaded() && progress.loaded_syncs == 1, "Redis still has the first copy");
     }
 
     #[test]
@@ -408,7 +418,7 @@ mod tests {
             actions_after(3, false),
             [RelayAction::Send, RelayAction::Send, RelayAction::Abort]
         );
-        // After each pause it gets one more.
+        // After each pause Redis gets one more full sync.
         let backoffs =
             [RelayAction::Send, RelayAction::Send, RelayAction::BackOff, RelayAction::BackOff];
         assert_eq!(actions_after(4, true), backoffs);
@@ -425,7 +435,7 @@ mod tests {
         let loss = DataLoss::detect(None, without_history(OLD), 3, 500);
         assert_eq!(loss.map(|it| it.keys), Some(3));
         let refilled = DataLoss::detect(loss, without_history(OLD), 600, 500);
-        assert_eq!(refilled.map(|it| it.keys), Some(3), "clients have filled it again");
+        assert_eq!(refilled.map(|it| it.keys), Some(3), "clients have refilled the server");
         let after_failover = DataLoss::detect(refilled, [NEW, OLD], 600, 500);
         assert!(
             after_failover.is_some_and(|it| it.matches(without_history(NEW))),
@@ -433,7 +443,7 @@ mod tests {
         );
         assert!(
             DataLoss::detect(refilled, without_history(NEW), 600, 500).is_none(),
-            "it has other data"
+            "a server with another history is accepted"
         );
     }
 }

@@ -1,5 +1,6 @@
-//! Watches the cutover of another node (ELECTION 2.12). If that node is lost when the old server already refuses writes, and
-//! before a second copy of the data exists, this one lets the old server accept writes again.
+//! Watches the cutover of another node. If the importing node is lost after the old server has
+//! stopped its writes, and before a second copy of the data exists, no server would accept writes.
+//! The watcher then lets the old server accept writes again (ELECTION 2.12).
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -21,31 +22,33 @@ use super::messages::{ImportPhase, ImportStatus, StartImport, WatchCutover};
 use super::old_server::{OldServer, REOPEN_COMMANDS};
 use crate::replacer::DataReplacer;
 
-/// How long another node may take to connect to the old server. Nobody waits yet.
+/// How long the watching node may take to connect to the old server. Writes are not paused yet.
 const WATCH_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the watching node checks both servers.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// A cutover ends within this time, or the old server still accepts writes.
+/// If the old server is not detached after this time, the cutover has failed or never began.
 const CUTOVER_TIMEOUT: Duration = Duration::from_secs(60);
-/// The hive has this time to elect the node with the imported data, or to lose it.
+/// How long the old server stays detached before the watcher steps in. In this time the hive can
+/// elect the Redis with the imported data.
 const ELECTION_GRACE: Duration = Duration::from_secs(3);
-/// An old server that has not answered for this long was switched off.
+/// An old server that has not answered for this long is taken as switched off, and its problem is
+/// no longer reported.
 const OLD_SERVER_GONE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How a node sends requests to the others.
+/// Sends the importing node's request for a watcher to another node.
 #[derive(Clone)]
 pub struct PeerHttpClient {
     pub keyring: Keyring,
-    /// All nodes use the same port.
+    /// The HTTP port, which is the same on all nodes.
     pub port: u16,
 }
 
 impl PeerHttpClient {
-    /// Asks the leader, or else another node with a Redis, to watch the cutover of this one.
+    /// Asks the leader, or else another node with a Redis, to watch this node's cutover.
     ///
     /// # Errors
     ///
-    /// Why no node does that.
+    /// Why no node watches.
     pub async fn request_watcher(
         &self,
         status: &Status,
@@ -90,7 +93,7 @@ impl PeerHttpClient {
     }
 }
 
-/// The cutover of another node.
+/// The task that watches one cutover of another node.
 pub(super) struct CutoverWatcher {
     replacer: DataReplacer,
     status: watch::Sender<ImportStatus>,
@@ -101,16 +104,15 @@ pub(super) struct CutoverWatcher {
     redis: SocketAddr,
     run_id: String,
     hold: Duration,
-    /// How often the data of the hive was replaced before.
+    /// The master's number of restores before the cutover. A higher number shows the takeover.
     restores_before: u64,
 }
 
-/// What is left of a copy whose node was lost.
+/// Whether the importing Redis still has the imported data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ImportedCopyState {
-    /// That Redis has ended, or has other data.
+    /// That Redis has exited or restarted, or has other data.
     Lost,
-    /// It is there.
     Present,
     /// That Redis does not answer.
     Unknown,
@@ -143,7 +145,7 @@ impl CutoverWatcher {
         })
     }
 
-    /// Watches until the hive has the data twice, or the import has ended otherwise.
+    /// Watches until the hive has two copies of the imported data, or the cutover has failed.
     pub async fn run(mut self) {
         let started_at = Instant::now();
         let (mut closed_since, mut answered_at) = (None, Instant::now());
@@ -163,7 +165,7 @@ impl CutoverWatcher {
                 answered_at = Instant::now();
             }
             match is_closed {
-                // People may have switched it off.
+                // An operator may have switched the old server off.
                 Err(_) if answered_at.elapsed() >= OLD_SERVER_GONE_TIMEOUT => {
                     self.problem.send_replace(None);
                 }
@@ -203,7 +205,8 @@ impl CutoverWatcher {
         if is_same { ImportedCopyState::Present } else { ImportedCopyState::Lost }
     }
 
-    /// The importing node may have died while the clients of the old server waited.
+    /// Releases the held writers of the old server, in case the importing node has died before it
+    /// could.
     async fn release_writers(&mut self) {
         if !self.hold.is_zero() {
             sleep(self.hold + WATCH_INTERVAL).await;
@@ -211,7 +214,8 @@ impl CutoverWatcher {
         }
     }
 
-    /// Whether the hive has the imported data, in two copies; `None`: that is not decided.
+    /// `Some(true)`: the hive has two copies of the imported data. `Some(false)`: its master has
+    /// the old data. `None`: there is no master, or only one copy so far.
     fn has_taken_over(&self) -> Option<bool> {
         let status = self.replacer.status.borrow();
         if status.master_server()?.restores <= self.restores_before {
@@ -221,8 +225,10 @@ impl CutoverWatcher {
         (copies.count() > 1).then_some(true)
     }
 
-    /// The old server refuses writes, and the hive does not have its data. Lets that server accept writes again if no node can
-    /// have the data any more: even a node that was only stopped for a while. Returns whether that is done.
+    /// Handles an old server that refuses writes although the hive does not have its data. The
+    /// server is reopened only if the imported copy is certainly lost: a node that was merely
+    /// suspended could return with it. Otherwise this reports a problem. Returns whether the server
+    /// was reopened.
     async fn try_undo_cutover(&mut self, copy_state: ImportedCopyState) -> bool {
         let (node, from) = (self.redis.ip(), &self.from);
         let mut text = format!(

@@ -1,8 +1,8 @@
 //! `PUT /restore?hive=NAME`: replaces the data of the hive by the RDB file in the body.
 //!
-//! The request needs the secret of the hive. The name protects from restoring into the wrong one. The body is read
-//! only when the node is ready for it, so a client that waits for `100 Continue` sends nothing in vain. If another node
-//! has to load the file, the answer is a redirect.
+//! The request needs the secret of the hive. The name guards against restoring into the wrong hive.
+//! The body is read only when the node is ready for it, so a client that waits for `100 Continue`
+//! sends nothing in vain. If another node has to load the file, the answer is a redirect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,15 @@ use tokio::time::{interval, timeout};
 use super::RestoreRequest;
 
 pub const RESTORE_PATH: &str = "/restore";
-/// A client that sends nothing for this long has left.
+/// An upload is cancelled if the client sends nothing for this long.
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the connection is marked as used: more often than the server checks it.
+/// How often a running restore marks its connection as active, so that the HTTP server does not
+/// close the connection as idle.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest name of a file that is written to the log and the journal.
+/// The client's file name is cut to this length for the log and the journal.
 const MAX_FILE_NAME_CHARS: usize = 100;
 
-/// Forwards files to the node, one at a time.
+/// Passes uploads to the restore task, one at a time.
 #[derive(Clone, Debug)]
 pub struct RestoreEndpoint {
     requests: mpsc::Sender<RestoreRequest>,
@@ -35,7 +36,6 @@ pub struct RestoreEndpoint {
 }
 
 impl RestoreEndpoint {
-    /// `wanted` receives the files.
     pub fn new(requests: mpsc::Sender<RestoreRequest>) -> RestoreEndpoint {
         RestoreEndpoint { requests, permit: Arc::new(Semaphore::new(1)) }
     }
@@ -71,7 +71,7 @@ impl RestoreEndpoint {
             if let Ok(sender) = (&mut start_rx).await {
                 forward_body(request.into_body(), sender).await;
             }
-            // The result comes by itself.
+            // The upload has ended. The `select!` below still has to wait for the result.
             std::future::pending::<()>().await;
         };
         tokio::pin!(forwarding);
@@ -90,7 +90,7 @@ impl RestoreEndpoint {
     }
 }
 
-/// Writes the body into the channel, and [`Part::End`] only behind the whole of it.
+/// Writes the body into the channel. [`RdbChunk::End`] follows only if the body is complete.
 async fn forward_body(mut body: Incoming, sender: mpsc::Sender<RdbChunk>) {
     loop {
         match timeout(UPLOAD_IDLE_TIMEOUT, body.frame()).await {
@@ -101,11 +101,11 @@ async fn forward_body(mut body: Incoming, sender: mpsc::Sender<RdbChunk>) {
                 }
             }
             Ok(None) => {
-                // The node may have stopped reading.
+                // The restore may have failed already and dropped the receiver.
                 let _ = sender.send(RdbChunk::End).await;
                 return;
             }
-            // The client has left.
+            // The client has disconnected or stalled.
             Ok(Some(Err(_))) | Err(_) => return,
         }
     }

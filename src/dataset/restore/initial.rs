@@ -1,4 +1,8 @@
-//! An empty hive begins with the newest backup that any node has (`--restore-from`, ELECTION 2.13).
+//! `--restore-from`: an empty hive starts with the newest backup that any node has.
+//!
+//! Each node reports its newest backup in `/status` and reads the reports of the others. The node
+//! with the newest backup loads it. Data that a Redis has loaded from its own disk takes
+//! precedence. If there is neither, the hive starts empty (ELECTION 2.13).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,38 +25,40 @@ use crate::backup::store::{BackupFile, BackupStore};
 use crate::fake_master::FakeMaster;
 use crate::replacer::{DataChange, DataReplacer, flatten_reply};
 
-/// How often the nodes are compared while the hive is empty.
+/// How often the backups of all nodes are compared while the hive is empty.
 const BACKUP_SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// How long another node may take to answer.
+/// How long another node may take to answer `GET /status`.
 const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after the first attempt to load a file that failed. It doubles with each further one, because Redis may have ended.
+/// The pause after the first failed attempt to load a file. It doubles with each further failure,
+/// because the file may be what makes Redis crash.
 const LOAD_RETRY_DELAY: Duration = Duration::from_secs(2);
-/// It doubles this often.
+/// How many times [`LOAD_RETRY_DELAY`] doubles at most.
 const MAX_RETRY_DOUBLINGS: u32 = 4;
 
+/// The task that finds and loads the first data of an empty hive.
 pub struct InitialRestore {
     replacer: DataReplacer,
     store: BackupStore,
     port: u16,
     status: watch::Sender<Option<RestoreFromStatus>>,
     problem: watch::Sender<Option<Problem>>,
-    /// The files that could not be loaded, by name and length: a damaged one may be replaced.
+    /// The files that could not be loaded. The key includes the length, so that a damaged file is
+    /// tried again after an operator has replaced it.
     failures: BTreeMap<(String, u64), LoadFailure>,
-    /// A node had a backup: without it the hive does not begin empty.
+    /// Some node has reported a backup. The hive must then not start empty, even if that node
+    /// vanishes.
     had_backup: bool,
-    /// What was last logged.
+    /// The last logged reason for waiting, so that each reason is logged once.
     last_logged: String,
 }
 
-/// A file that could not be loaded.
+/// Why a file could not be loaded, and when to try again.
 struct LoadFailure {
-    /// The file is damaged, so the one before it is used. After any other failure that one would lack writes for a reason that
-    /// people can remove, such as too little memory.
+    /// The file is damaged, so the next older backup is used. Other failures, such as too little
+    /// memory, can be fixed by an operator, and an older backup would lose writes needlessly.
     damaged: bool,
-    /// Number of attempts.
     attempts: u32,
     reason: String,
-    /// When it is tried again.
     retry_at: Instant,
 }
 
@@ -96,7 +102,8 @@ impl InitialRestore {
                 self.failures.clear();
                 self.last_logged.clear();
                 self.problem.send_replace(None);
-                // If all data is lost later, the directory may have other files, and the others have to wait for a new look.
+                // Reset the report. If all data is lost later, the other nodes must wait for a new
+                // scan, because the directory may have other files by then.
                 self.status.send_replace(Some(RestoreFromStatus::default()));
                 continue;
             }
@@ -113,11 +120,11 @@ impl InitialRestore {
         }
     }
 
-    /// Compares the backups, and loads the newest one if this node has it.
+    /// Compares the backups of all nodes, and loads the newest backup if this node has it.
     ///
     /// # Errors
     ///
-    /// Why the hive does not begin yet.
+    /// Why this node has not started the hive.
     async fn try_bootstrap(&mut self, status: &Status) -> Result<(), String> {
         let (local_backup, other_hives) = self.newest_usable_backup().await?;
         let report = self.build_status(local_backup.as_ref(), other_hives);
@@ -130,13 +137,14 @@ impl InitialRestore {
             reports.insert(ip, report);
             disks.extend(disk);
         }
-        // Nodes that share a directory take turns: the Redis of another one may be able to load the file.
+        // Nodes that share a directory take turns after failures, because another node's Redis may
+        // be able to load the file.
         let rank = |(ip, report): (&IpAddr, &RestoreFromStatus)| {
             Some((report.at?, Reverse(report.tries), Reverse(*ip)))
         };
         let newest = reports.iter().filter_map(rank).max();
         self.had_backup |= newest.is_some();
-        // What a Redis has loaded from its own disk is newer than any backup.
+        // Data that a Redis has loaded from its own disk is newer than any backup.
         if let Some(node) = node_with_newest_disk(&disks) {
             self.problem.send_replace(None);
             if node != status.node {
@@ -169,7 +177,7 @@ impl InitialRestore {
         }
     }
 
-    /// What this node reports, with its newest usable file.
+    /// This node's report for the other nodes, given its newest usable backup.
     fn build_status(
         &self,
         local_backup: Option<&BackupFile>,
@@ -189,15 +197,15 @@ impl InitialRestore {
         }
     }
 
-    /// Lets the hive begin without a backup.
+    /// Lets the election start the hive empty, or with the data from the local Redis's disk.
     async fn bootstrap_without_backup(&self, first_data: InitialData) -> Result<(), String> {
         let result = self.replacer.submit(AdminRequest::Bootstrap(first_data)).await;
         let reply = result.map_err(|(_, reason)| reason)?.await;
         flatten_reply(reply).map(drop).map_err(|(_, reason)| reason)
     }
 
-    /// The newest file of this node that is not known to be damaged. If it has no file of this hive: the names of the
-    /// hives that have some.
+    /// Returns this node's newest backup that is not known to be damaged. If the directory has no
+    /// backup of this hive, also returns the names of the hives whose backups it has.
     async fn newest_usable_backup(&mut self) -> Result<(Option<BackupFile>, Vec<String>), String> {
         let store = self.store.clone();
         let read = move || {
@@ -217,7 +225,7 @@ impl InitialRestore {
         Ok((backups.into_iter().rev().find(usable), other_hives))
     }
 
-    /// The backups of another node, and what its Redis has from its disk.
+    /// Reads another node's report about its backups, and what its Redis has loaded from disk.
     async fn query_peer(
         &self,
         ip: IpAddr,
@@ -236,7 +244,7 @@ impl InitialRestore {
             _ if status.role == ReportedRole::Starting => Err(format!("{ip} is starting")),
             (Some(report), None) if !report.known => Err(format!("{ip} looks for backups")),
             (Some(report), None) => Ok((report, disk)),
-            // It runs without this setting.
+            // That node runs without `--restore-from`.
             (None, None) => Ok((RestoreFromStatus::default(), disk)),
         }
     }
@@ -259,7 +267,7 @@ impl InitialRestore {
                 tracing::info!(event = "restored", reason = text, "restored a file");
                 Ok(())
             }
-            // The hive is not ready for it.
+            // The hive is not ready for the file, which is no fault of the file.
             Err((AdminResult::Conflict, reason)) => Err(reason),
             Err((result, reason)) => {
                 let error = failed(&reason);
@@ -311,7 +319,8 @@ fn failure_key(backup: &BackupFile) -> (String, u64) {
     (backup.name.clone(), backup.bytes)
 }
 
-/// Why the hive does not begin, if people have to decide. `had_one`: a node had a backup.
+/// Why the hive cannot start, if an operator has to step in. `had_backup`: some node has reported a
+/// backup earlier.
 fn bootstrap_problem(
     reports: &BTreeMap<IpAddr, RestoreFromStatus>,
     had_backup: bool,
@@ -334,14 +343,16 @@ fn bootstrap_problem(
     }
 }
 
-/// The data of a Redis that has some. What it receives from outside of the hive is not complete.
+/// The data of a Redis that has keys. Keys that arrive in a restore or an import are incomplete,
+/// and do not count.
 fn disk_data(node: IpAddr, redis: &RedisStatus) -> Option<DiskData> {
     let (replid, offset, keys) = (redis.replid.clone(), redis.offset, redis.keys);
     (keys > 0 && !redis.imports).then_some(DiskData { node, replid, offset, keys })
 }
 
-/// The node with the newest data. RDB files contain the replication id and the offset, so those of one stream can be compared.
-/// Otherwise, and with an append-only file, the number of keys decides.
+/// The node with the newest data. An RDB file contains the replication id and the offset, so files
+/// with the same id are compared by offset. Otherwise, and with an append-only file, the number of
+/// keys decides.
 fn node_with_newest_disk(disks: &[DiskData]) -> Option<IpAddr> {
     let is_older = |disk: &DiskData| {
         disks.iter().any(|other| other.replid == disk.replid && other.offset > disk.offset)
@@ -350,7 +361,8 @@ fn node_with_newest_disk(disks: &[DiskData]) -> Option<IpAddr> {
     newest.max_by_key(|disk| (disk.keys, Reverse(disk.node))).map(|disk| disk.node)
 }
 
-/// Whether a Redis of the hive has data, or receives it. Then an election decides, without backups.
+/// Whether a Redis of the hive has data or is receiving some. Then a normal election decides, and
+/// no backup is loaded.
 fn hive_has_data(status: &Status) -> bool {
     status.servers().any(|redis| redis.state.is_some_and(|state| state != ReportedCopyState::Blank))
 }
@@ -374,7 +386,7 @@ mod tests {
         let [old, new] = [disk(1, "a", 100, 900), disk(2, "a", 200, 7)];
         assert_eq!(node_with_newest_disk(&[old, new]), Some(node(2)));
         let all = [disk(1, "a", 100, 900), disk(2, "a", 200, 7), disk(3, "b", 0, 8)];
-        assert_eq!(node_with_newest_disk(&all), Some(node(3)), "nothing else is known");
+        assert_eq!(node_with_newest_disk(&all), Some(node(3)), "between histories the keys decide");
         assert_eq!(node_with_newest_disk(&[disk(2, "a", 5, 7), disk(1, "a", 5, 7)]), Some(node(1)));
         assert_eq!(node_with_newest_disk(&[]), None);
     }
@@ -394,7 +406,7 @@ mod tests {
         assert_eq!(
             problem_text([report(None, ""), report(None, "")], false),
             None,
-            "it begins empty"
+            "the hive starts empty"
         );
         assert_eq!(problem_text([report(Some(7), ""), report(None, "b: damaged")], true), None);
         assert_eq!(problem_text([report(Some(7), "a: memory"), report(Some(8), "")], true), None);

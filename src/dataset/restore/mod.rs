@@ -1,7 +1,9 @@
-//! Replaces the data of the hive by a file ([`api`]).
+//! Replaces the data of the hive by an RDB file: an upload ([`api`]), or a backup for an empty hive
+//! (`initial`).
 //!
-//! The node of a replica saves the present data, and lets its Redis load the file. The election does the rest: it gives
-//! the restored copy a rank above all others.
+//! The node of a replica saves the present data, and lets its Redis load the file as a full sync
+//! from the sidecar. The election then ranks the restored copy above all others, so that Redis
+//! becomes the master (ELECTION 2.11).
 
 pub mod api;
 pub(crate) mod initial;
@@ -22,25 +24,25 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::fake_master::FakeMaster;
 use crate::replacer::{DataChange, DataReplacer, flatten_reply};
 
-/// After Redis has received a file and closed the connection, its node needs a moment to see the new data.
+/// How long the election may take to notice the new data after Redis has received the file and
+/// closed the connection.
 const RESTORE_GRACE: Duration = Duration::from_secs(5);
-/// Number of pieces of the file between the client and Redis.
+/// How many chunks of the file may wait in each queue between the client and Redis.
 const UPLOAD_QUEUE_CHUNKS: usize = 4;
 
-/// A file for the node.
+/// A client's request to restore a file.
 #[derive(Debug)]
 pub struct RestoreRequest {
-    /// The hive for which it is meant.
+    /// The name of the hive for which the client means the file.
     pub hive: String,
-    /// Its name, for people.
+    /// The name of the file, for the log and the journal.
     pub file: String,
-    /// The person or program behind it.
     pub requester: Requester,
-    /// The present data may be discarded without a copy.
+    /// The present data may be discarded without saving it.
     pub discard: bool,
-    /// Takes the channel into which the content is written. Until then the client waits.
+    /// Receives the channel for the file's content once the task is ready to read it.
     pub start_upload: oneshot::Sender<mpsc::Sender<RdbChunk>>,
-    /// The channel for the result. It is closed when the client no longer waits.
+    /// Receives the result. The channel is closed when the client no longer waits.
     pub reply: oneshot::Sender<RoutedReply>,
 }
 
@@ -97,11 +99,12 @@ async fn handle_request(replacer: &DataReplacer, request: RestoreRequest) {
     }
     let result =
         result.map_err(|(result, reason)| (result, format!("nothing was restored: {reason}")));
-    // The client may have left.
+    // The client may have disconnected.
     let _ = reply.send(RoutedReply::Local(result));
 }
 
-/// Returns the result as a sentence.
+/// Checks the file, saves the present data, loads the file, and waits until the local Redis is the
+/// master. Returns the result as a sentence.
 async fn restore(
     replacer: &DataReplacer,
     start_upload: oneshot::Sender<mpsc::Sender<RdbChunk>>,
@@ -127,13 +130,15 @@ async fn restore(
     .await?;
     let takeover = replacer.wait_for_takeover(&status_before, change, saved_file.as_deref()).await;
     if takeover.is_err() {
-        // Clients continue with the present data, which the file must not replace later.
+        // Clients continue to write to the old data, so the file must not win a later election.
         let _ = replacer.submit(AdminRequest::EndRestore).await?.await;
     }
     takeover
 }
 
-/// Lets Redis load the file. If that fails, Redis returns to its master.
+/// Validates the file while the local Redis loads it. If that fails, Redis returns to its master.
+/// `make_request` builds the election's request from the address of `fake_master` and the new
+/// replication id.
 async fn load_file(
     replacer: &DataReplacer,
     fake_master: FakeMaster,
@@ -168,7 +173,7 @@ async fn load_file(
     {
         return flatten_reply(reply);
     }
-    // The connection is closed, so nothing of the file arrives any more.
+    // The connection is closed, so no more of the file can arrive: end the restore.
     let _ = replacer.submit(AdminRequest::EndRestore).await?.await;
     if let Ok(Ok(Ok(text))) = timeout(RESTORE_GRACE, loaded).await {
         return Ok(text);
@@ -179,17 +184,18 @@ async fn load_file(
         (Err(_), Some(ForwardRdbError::Damaged(error))) => {
             (AdminResult::Ineligible, error.to_string())
         }
-        // The file may be good: it did not arrive, or Redis has left.
+        // The file itself may be valid: the upload broke off, or Redis disconnected.
         (Err(reason), _) => failed(reason),
     })
 }
 
-/// Whether the local Redis can load this file. `all_lost`: there is no other data, so a Redis that refuses some writes is
-/// better than an empty one.
+/// Checks that the local Redis can read the file's format and has enough `maxmemory`.
+/// `is_last_resort`: the hive has no other data, so a Redis that refuses some writes is better than
+/// an empty one.
 ///
 /// # Errors
 ///
-/// Why not, as a sentence that says what to do.
+/// Why the file cannot be loaded, as a sentence that says what to do.
 fn check_loadable(
     status: &LocalRedisStatus,
     file: &RdbMetadata,
@@ -216,23 +222,24 @@ fn check_loadable(
     }
 }
 
-/// Whether data that took this much memory is too large for this server. A file states all memory of the server that wrote it.
-/// That of a full one is a little above `maxmemory`, because it includes buffers. So a server that evicts keys accepts a tenth
-/// more, and any other one only if `all_lost`: it may refuse writes then.
+/// Whether a file's data is too large for this server. `memory` is what the server that wrote the
+/// file used in total. That includes buffers, so a full server reports a little more than its
+/// `maxmemory`. Therefore a server that evicts keys accepts a tenth more. Any other server may
+/// refuse writes then, and accepts the tenth only as a last resort.
 fn exceeds_maxmemory(memory: u64, server: &MemoryInfo, is_last_resort: bool) -> bool {
     let MemoryInfo { max, evicts, .. } = *server;
     let tolerance = if evicts || is_last_resort { max / 10 } else { 0 };
     max > 0 && memory > max + tolerance
 }
 
-/// The beginning of a file, with its facts.
+/// The beginning of an RDB file, which contains its metadata.
 struct FileHead {
     bytes: Vec<u8>,
-    /// Nothing follows.
+    /// The file is so short that `bytes` is all of it.
     is_whole_file: bool,
 }
 
-/// `None`: the client has left.
+/// Reads enough of the file to parse its metadata; `None` if the file breaks off before that.
 async fn read_file_head(parts: &mut mpsc::Receiver<RdbChunk>) -> Option<FileHead> {
     let mut head = FileHead { bytes: Vec::new(), is_whole_file: false };
     while head.bytes.len() < MAX_METADATA_BYTES && !head.is_whole_file {
@@ -244,12 +251,12 @@ async fn read_file_head(parts: &mut mpsc::Receiver<RdbChunk>) -> Option<FileHead
     Some(head)
 }
 
-/// The queue for the content of a file.
 fn upload_channel() -> (mpsc::Sender<RdbChunk>, mpsc::Receiver<RdbChunk>) {
     mpsc::channel(UPLOAD_QUEUE_CHUNKS)
 }
 
-/// Whether this hive is meant. The final dot of its name does not count. Of a DNS name, Service and namespace are enough.
+/// Whether `input` names the hive called `name`. Case and a final dot are ignored. For a DNS name,
+/// its first labels (Service and namespace) are enough.
 fn matches_hive_name(name: &str, input: &str) -> bool {
     let normalize = |text: &str| text.trim().trim_end_matches('.').to_ascii_lowercase();
     let (name, input) = (normalize(name), normalize(input));
@@ -294,7 +301,7 @@ mod tests {
             assert!(matches_hive_name(name, input), "{input}");
         }
         let others = ["", ".", "redis-hive-peers", "redis-hive-peers.sh", "peers.shop"];
-        // A narrow terminal may show two hives by this name.
+        // A narrow terminal may shorten the names of two different hives to this text.
         for input in others.into_iter().chain(["redis-hive-peers.sho…ter.local"]) {
             assert!(!matches_hive_name(name, input), "{input}");
         }
