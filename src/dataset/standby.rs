@@ -113,7 +113,8 @@ impl StandbyGate {
         match self.is_copying {
             Some(false) => None,
             Some(true) => refuse(format!(
-                "this hive is the standby site of {primary_site}: use that one, or promote this one with `redis-hive import cutover`"
+                "this hive is the standby site of {primary_site}: use that one, or promote this \
+                 one with `redis-hive import cutover`"
             )),
             None => Some(Route::Hold),
         }

@@ -407,12 +407,13 @@ mod tests {
                 // Only the second reading is certain to be requested after the event.
                 fleet.take_reading();
                 fleet.take_reading();
-                let has_room = ProxyFleet::USABLE.saturating_sub(fleet.clients()) >= proxy_count as u64;
+                let free = ProxyFleet::USABLE.saturating_sub(fleet.clients());
+                let room = u64::from(free >= proxy_count as u64);
                 for (current, limit) in fleet.proxies.iter().zip(&fleet.limits) {
-                    prop_assert!(*limit >= current.clients + u64::from(has_room), "{current:?} {limit}");
+                    prop_assert!(*limit >= current.clients + room, "{current:?} {limit}");
                 }
                 if proxy_count == 1 {
-                    prop_assert!(fleet.clients() <= ProxyFleet::USABLE, "every client can get a connection");
+                    prop_assert!(fleet.clients() <= ProxyFleet::USABLE, "all can get a connection");
                 }
             }
         }

@@ -123,7 +123,8 @@ impl Node {
                 _ = self.terminate.recv() => self.handle_stop_signal(),
                 _ = self.interrupt.recv() => self.handle_stop_signal(),
                 Some(call) = self.admin_calls.recv() => {
-                    if let Some(input) = self.pending_requests.register(call, self.election.status().epoch) {
+                    let epoch = self.election.status().epoch;
+                    if let Some(input) = self.pending_requests.register(call, epoch) {
                         self.handle_input(input);
                     }
                 }
@@ -131,8 +132,12 @@ impl Node {
                     self.handle_input(input);
                     self.process_pending().await;
                 }
-                Some((endpoint, id)) = self.applied_routes.recv() => self.handle_route_applied(endpoint, id),
-                Some((stream, buffered)) = self.app_proxy_connections.recv() => self.route_publisher.add_connection(stream, buffered),
+                Some((endpoint, id)) = self.applied_routes.recv() => {
+                    self.handle_route_applied(endpoint, id);
+                }
+                Some((stream, buffered)) = self.app_proxy_connections.recv() => {
+                    self.route_publisher.add_connection(stream, buffered);
+                }
                 () = self.timer.wait_until(deadline) => self.process_pending().await,
                 () = tokio::time::sleep(DRAIN_POLL_INTERVAL), if self.shutdown.is_draining() => {}
             }

@@ -364,7 +364,6 @@ fn upsert<T>(items: &mut Vec<T>, item: T, is_same: impl Fn(&T) -> bool) {
     }
 }
 
-
 /// Writes the log lines about changes of the leader: a few lines for each change, with stable
 /// events and fields (docs/logs.md).
 #[derive(Default)]

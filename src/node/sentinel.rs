@@ -226,7 +226,6 @@ fn sentinel_id(hive_name: &str, node: NodeId) -> String {
     sha1_smol::Sha1::from(format!("{hive_name} {node}")).digest().to_string()
 }
 
-
 /// With `--sentinel-announce master`, clients connect to the master's Redis directly. When it
 /// becomes a replica, they would get `READONLY` errors forever. So they are disconnected, as
 /// Sentinel does it, and then ask for the new master.
@@ -313,7 +312,8 @@ async fn disconnect_direct_clients(clients: DirectClients, readers: Option<Clien
             }
             Err(StreamingError::Refused(reason)) => {
                 let message = format!(
-                    "cannot disconnect the direct clients of the old master, so they cannot write: {reason}"
+                    "cannot disconnect the direct clients of the old master, so they cannot \
+                     write: {reason}"
                 );
                 return tracing::warn!(
                     event = "redis_warning",

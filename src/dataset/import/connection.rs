@@ -224,10 +224,13 @@ impl ControlConnection {
             return Err(self.error_message("it does not answer"));
         };
         match RedisInfo::parse_with_min_version(MIN_IMPORT_VERSION, text) {
-            Ok(info) if info.cluster_enabled => Err(self.error_message("it is a node of a Redis Cluster")),
+            Ok(info) if info.cluster_enabled => {
+                Err(self.error_message("it is a node of a Redis Cluster"))
+            }
             Ok(info) => Ok(info),
             Err(_) => Err(self.error_message(
-                "it is older than Redis 5.0: copy a file with `redis-cli --rdb` and `redis-hive restore` instead",
+                "it is older than Redis 5.0: copy a file with `redis-cli --rdb` and `redis-hive \
+                 restore` instead",
             )),
         }
     }

@@ -129,7 +129,8 @@ impl ImportTask {
         requests: &mut mpsc::Receiver<ImportRequest>,
     ) {
         let ImportCommand::Start(options) = command else {
-            let reason = "this node imports nothing: `redis-hive import status` shows whether another one does";
+            let reason = "this node imports nothing: `redis-hive import status` shows whether \
+                          another one does";
             return send_reply(reply, Err((AdminResult::Conflict, reason.to_owned())));
         };
         match self.replacer.wait_for_replica().await {
@@ -160,7 +161,8 @@ impl ImportTask {
                     import.old_server.last_replication().keys
                 );
                 if import.old_server.would_lock_clients_out().await {
-                    text += ". Its clients cannot log in at the hive yet: see \"Move the clients\" in docs/migrate.md";
+                    text += ". Its clients cannot log in at the hive yet: see \"Move the \
+                             clients\" in docs/migrate.md";
                 }
                 send_reply(reply, Ok(text));
                 self.run_import(import, requests).await;
@@ -233,8 +235,8 @@ impl ImportTask {
                         tracing::warn!(
                             event = "old_writers_wait",
                             from,
-                            "the address leads to another server now: run CONFIG SET replica-read-only yes and \
-                             CLIENT UNPAUSE at the old one"
+                            "the address leads to another server now: run CONFIG SET \
+                             replica-read-only yes and CLIENT UNPAUSE at the old one"
                         );
                     }
                 }
@@ -269,7 +271,9 @@ impl ImportTask {
             tokio::pin!(prepared);
             loop {
                 tokio::select! { biased;
-                    prepared = &mut prepared => break prepared.map_err(|(_, reason)| failed(reason))?,
+                    prepared = &mut prepared => {
+                        break prepared.map_err(|(_, reason)| failed(reason))?;
+                    }
                     Some(request) = requests.recv() => {
                         if let Some(cutover) = self.handle_request_during_import(request)? {
                             send_reply(cutover.reply, Err(copy_incomplete_error()));
@@ -287,10 +291,13 @@ impl ImportTask {
                     return Err(failed(reason.unwrap_or_default()));
                 }
                 reason = &mut replication.relay => {
-                    return Err(failed(reason.unwrap_or_else(|_| "this node is stopping".to_owned())));
+                    let reason = reason.unwrap_or_else(|_| "this node is stopping".to_owned());
+                    return Err(failed(reason));
                 }
                 Some(request) = requests.recv() => {
-                    let Some(cutover) = self.handle_request_during_import(request)? else { continue };
+                    let Some(cutover) = self.handle_request_during_import(request)? else {
+                        continue;
+                    };
                     let result = self.cut_over(import, &mut replication, &cutover).await;
                     let CutoverRequest { hold, reply, .. } = cutover;
                     match result {
@@ -299,7 +306,8 @@ impl ImportTask {
                             return Ok((text, hold));
                         }
                         Err(CutoverError::Retryable((result, reason))) => {
-                            send_reply(reply, Err((result, format!("the hive has not taken over: {reason}"))));
+                            let reason = format!("the hive has not taken over: {reason}");
+                            send_reply(reply, Err((result, reason)));
                         }
                         Err(CutoverError::Fatal((result, reason))) => {
                             send_reply(reply, Err((result, reason.clone())));
@@ -343,8 +351,8 @@ impl ImportTask {
             }
             ImportCommand::Start(_) | ImportCommand::Watch(_) => {
                 let reason = format!(
-                    "this node imports from {} already: `redis-hive import status` shows the progress, and `redis-hive import \
-                     abort` ends it",
+                    "this node imports from {} already: `redis-hive import status` shows the \
+                     progress, and `redis-hive import abort` ends it",
                     self.status.borrow().from
                 );
                 send_reply(reply, Err((AdminResult::Conflict, reason)));
@@ -419,9 +427,11 @@ impl ImportTask {
                 .map_err(|reason| (AdminResult::Conflict, reason))?;
         }
         let status_before = self.replacer.status.borrow().clone();
-        self.check_replace_flags(master_keys(&status_before), &import.options).map_err(|(result, reason)| {
-            let advice = "Or delete these keys in the hive, and repeat the cutover. `redis-hive import abort`, which a new \
-                        start needs, discards the copy: do not use it if the old server is lost";
+        let keys = master_keys(&status_before);
+        self.check_replace_flags(keys, &import.options).map_err(|(result, reason)| {
+            let advice = "Or delete these keys in the hive, and repeat the cutover. `redis-hive \
+                          import abort`, which a new start needs, discards the copy: do not use \
+                          it if the old server is lost";
             (result, format!("{reason}. {advice}"))
         })?;
         let local_info =
@@ -473,12 +483,14 @@ impl ImportTask {
                 false => (
                     "The old server has all data, and refuses writes. ",
                     format!(
-                        "let it accept writes again (run {REOPEN_COMMANDS} there, or `redis-hive resume --take-back` if it is a hive), and "
+                        "let it accept writes again (run {REOPEN_COMMANDS} there, or `redis-hive \
+                         resume --take-back` if it is a hive), and "
                     ),
                 ),
             };
             let reason = format!(
-                "{reason}. {old_server_note}If `redis-hive status` does not show the Redis at {local_addr} as the master soon, {advice}import again"
+                "{reason}. {old_server_note}If `redis-hive status` does not show the Redis at \
+                 {local_addr} as the master soon, {advice}import again"
             );
             CutoverError::Fatal((result, reason))
         };
@@ -488,7 +500,8 @@ impl ImportTask {
         let old_server_summary = match write_stop {
             WriteStop::Forced(_, reason) => {
                 format!(
-                    "The old server took no part ({reason}): stop it, because the hive does not get its writes"
+                    "The old server took no part ({reason}): stop it, because the hive does not \
+                     get its writes"
                 )
             }
             WriteStop::Confirmed(_) => {
@@ -522,8 +535,8 @@ impl ImportTask {
         let import_status = self.status.borrow().clone();
         if let Some(since) = import_status.away_since {
             let reason = format!(
-                "the old server has been away since {since}: {}. If it does not return, stop it, and add --force: then the \
-                 hive takes over what it has",
+                "the old server has been away since {since}: {}. If it does not return, stop it, \
+                 and add --force: then the hive takes over what it has",
                 import_status.text
             );
             return Err((AdminResult::Conflict, reason));
@@ -533,19 +546,22 @@ impl ImportTask {
         }
         let failed = |reason| (AdminResult::Failed, reason);
         if import.old_server.has_sentinels().await.map_err(failed)? {
-            let reason = "Sentinels watch the old server, and would make one of its replicas the master: run \
-                       SENTINEL REMOVE with the name of the master at each of them first";
+            let reason = "Sentinels watch the old server, and would make one of its replicas the \
+                          master: run SENTINEL REMOVE with the name of the master at each of \
+                          them first";
             return Err((AdminResult::Conflict, reason.to_owned()));
         }
         if import.old_server.detect_hive().await.map_err(failed)? {
             if !hold.is_zero() {
-                let reason = "the old server belongs to a hive, which refuses its clients at once: leave out --hold";
+                let reason = "the old server belongs to a hive, which refuses its clients at \
+                              once: leave out --hold";
                 return Err((AdminResult::Conflict, reason.to_owned()));
             }
             return import.old_server.stop_writes(false).await.map_err(failed);
         }
         if !hold.is_zero() && !import.old_server.supports_write_pause() {
-            let reason = "the old server is older than Redis 6.2, and cannot let its writers wait: leave out --hold";
+            let reason = "the old server is older than Redis 6.2, and cannot let its writers \
+                          wait: leave out --hold";
             return Err((AdminResult::Conflict, reason.to_owned()));
         }
         let old_address = import.old_server.address();
@@ -576,7 +592,8 @@ impl ImportTask {
             "the hive has {keys} keys, which would be replaced: start the import with {flags}"
         );
         if !is_safe {
-            reason += ". With --backup-dir or --rescue-dir on all nodes they are saved, and --discard is not needed";
+            reason += ". With --backup-dir or --rescue-dir on all nodes they are saved, and \
+                       --discard is not needed";
         }
         Err((AdminResult::Conflict, reason))
     }

@@ -73,7 +73,6 @@ pub struct OldServer {
     original_min_replicas: Option<String>,
 }
 
-
 /// What a new client of the old hive finds after the handover.
 enum OldHiveState {
     /// The nodes refuse the client, because they have no master.
@@ -225,8 +224,8 @@ impl OldServer {
     pub async fn check_cutover_rights(&mut self) -> Result<(), String> {
         let refusal_message = |reason: String| {
             format!(
-                "the cutover would fail, because the old server refuses a command ({reason}): give the user the rights in \
-                 docs/migrate.md, and remove `rename-command`"
+                "the cutover would fail, because the old server refuses a command ({reason}): \
+                 give the user the rights in docs/migrate.md, and remove `rename-command`"
             )
         };
         // Another hive stops its writes through a handover, which these checks do not cover.
@@ -330,8 +329,8 @@ impl OldServer {
             .map(|(uptime, start_uptime)| uptime.saturating_sub(start_uptime));
         if hold_writers && elapsed.is_some_and(|elapsed| elapsed >= HELD_CUTOVER_TIMEOUT) {
             // The offsets cannot reveal such writes, because a replica does not count its own.
-            return Err("this node was suspended in the cutover, and the old server may have accepted writes: repeat the \
-                        cutover"
+            return Err("this node was suspended in the cutover, and the old server may have \
+                        accepted writes: repeat the cutover"
                 .to_owned());
         }
         if old.role == RedisRole::Replica {
@@ -388,7 +387,8 @@ impl OldServer {
         if self.in_hive {
             // The nodes of the old hive forward no commands after the handover.
             return reason
-                + "; the old hive may refuse its clients now: run `redis-hive resume --take-back` there";
+                + "; the old hive may refuse its clients now: run `redis-hive resume \
+                   --take-back` there";
         }
         let started = Instant::now();
         // Close the connection, so that an unanswered command cannot be executed after the
@@ -499,8 +499,8 @@ impl OldServer {
             (Some(true), _) => Ok(old),
             (Some(false), result) => {
                 self.resume_writes().await;
-                let update_advice = "the old server belongs to a hive that continues with another master: update its nodes to the \
-                             version of this hive first";
+                let update_advice = "the old server belongs to a hive that continues with \
+                    another master: update its nodes to the version of this hive first";
                 Err(result.err().unwrap_or_else(|| update_advice.to_owned()))
             }
             (None, _) => {
@@ -605,15 +605,16 @@ pub(crate) fn check_compatible(
     if let Some(count) = databases.filter(|count| old.databases > *count) {
         let last = old.databases - 1;
         return Err(format!(
-            "the old server has keys in database {last}, and the Redis of this node has only {count} databases: raise \
-             `databases` on all nodes, and import again"
+            "the old server has keys in database {last}, and the Redis of this node has only \
+             {count} databases: raise `databases` on all nodes, and import again"
         ));
     }
     if rdb::can_load_from(local_info, old) {
         return Ok(());
     }
     Err(format!(
-        "it is {}, whose data the {} of this node cannot read: use the same version in the hive, or a newer one",
+        "it is {}, whose data the {} of this node cannot read: use the same version in the hive, \
+         or a newer one",
         rdb::server_label(old),
         rdb::server_label(local_info)
     ))
@@ -626,8 +627,9 @@ fn check_memory(old: &RedisInfo, local_info: &RedisInfo) -> Result<(), String> {
     let (data, max) = (data_bytes(old.memory, old.buffer_bytes), local_info.memory.max);
     if max > 0 && data > max {
         return Err(format!(
-            "the data of the old server takes {} MiB of memory, and maxmemory of this node is {} MiB: \
-             raise it on all nodes, during an import with CONFIG SET, because a restart ends the import",
+            "the data of the old server takes {} MiB of memory, and maxmemory of this node is {} \
+             MiB: raise it on all nodes, during an import with CONFIG SET, because a restart \
+             ends the import",
             mib(data),
             mib(max)
         ));

@@ -189,8 +189,9 @@ impl ImportRelay {
             DataLoss::detect(self.data_loss, replids(old), old.replication.keys, local_keys);
         let Some(DataLoss { keys, .. }) = self.data_loss else { return Ok(()) };
         Err(format!(
-            "the old server has lost data: it returned with {keys} keys, and the copy has {local_keys}. The copy is kept. To copy \
-             that server anew, run `redis-hive import abort` and start again"
+            "the old server has lost data: it returned with {keys} keys, and the copy has \
+             {local_keys}. The copy is kept. To copy that server anew, run `redis-hive import \
+             abort` and start again"
         ))
     }
 }
@@ -241,8 +242,8 @@ impl ReplicationStream {
     }
 }
 
-/// Sends `PSYNC id offset`. No listening port is announced, so that no Sentinel discovers the local
-/// Redis as a replica and connects to it.
+/// Sends `PSYNC id offset`. No listening port is announced, so that nothing, such as a Sentinel,
+/// discovers the local Redis as a replica and connects to it.
 async fn open_replication_stream(
     connector: &Connector,
     id: &str,
@@ -400,7 +401,10 @@ mod tests {
         assert!(progress.is_loaded());
         (progress.full_syncs, progress.replid) = (2, NEW);
         progress.record_psync(None);
-        assert!(!progress.is_loaded() && progress.loaded_syncs == 1, "Redis still has the first copy");
+        assert!(
+            !progress.is_loaded() && progress.loaded_syncs == 1,
+            "Redis still has the first copy"
+        );
     }
 
     #[test]

@@ -249,8 +249,8 @@ impl CutoverWatcher {
         } else {
             let at = self.redis;
             text.push_str(&format!(
-                ". The Redis at {at} may still have it. If it is lost for good, run {REOPEN_COMMANDS} at the old server, and import \
-                 again"
+                ". The Redis at {at} may still have it. If it is lost for good, run \
+                 {REOPEN_COMMANDS} at the old server, and import again"
             ));
         }
         let problem = Problem::new(Code::OldServerClosed, &[from, &node]);

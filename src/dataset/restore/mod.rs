@@ -214,7 +214,8 @@ fn check_loadable(
     }
     match file.used_memory {
         Some(memory) if exceeds_maxmemory(memory, &status.memory, is_last_resort) => Err(format!(
-            "the data of the file takes {} MiB of memory, and maxmemory of this node is {} MiB: raise it",
+            "the data of the file takes {} MiB of memory, and maxmemory of this node is {} MiB: \
+             raise it",
             memory.div_ceil(1 << 20),
             status.memory.max >> 20
         )),
