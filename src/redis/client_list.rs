@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::CLIENT_NAME_PREFIX;
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
+use crate::config::CLIENT_NAME_PREFIX;
 use crate::timing::{REPLY_TIMEOUT, SIDECAR_CHECK_TIMEOUT};
 
 /// The names of all connections of a hive begin with this.
@@ -20,21 +20,14 @@ const HIVE_NAME_PREFIX: &str = "redis-hive";
 /// is long.
 const MAX_CLIENT_LINE_BYTES: usize = 1 << 10;
 
+/// Maximum number of simultaneous questions. Further ones are not asked.
+const MAX_SIDECAR_CHECKS: usize = 8;
+/// Maximum size of `INFO server`.
+const MAX_INFO_SERVER_BYTES: usize = 64 << 10;
+
 /// Lists and closes such connections.
 #[derive(Clone)]
-pub struct DirectClients(pub(super) Connector);
-
-/// Connections to the local Redis. The sessions of this node's proxies may be among them.
-pub struct DirectClientList {
-    connection: StreamingConnection,
-    clients: Vec<DirectClient>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct DirectClient {
-    id: u64,
-    addr: SocketAddr,
-}
+pub struct DirectClients(pub(crate) Connector);
 
 impl DirectClients {
     /// Asks Redis for its clients, except for replicas, its master and sidecars.
@@ -60,6 +53,18 @@ impl DirectClients {
         connection.query_bulk_chunks(&["CLIENT", "LIST"], read_lines).await?;
         Ok(DirectClientList { connection, clients })
     }
+}
+
+/// Connections to the local Redis. The sessions of this node's proxies may be among them.
+pub struct DirectClientList {
+    connection: StreamingConnection,
+    clients: Vec<DirectClient>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct DirectClient {
+    id: u64,
+    addr: SocketAddr,
 }
 
 impl DirectClientList {
@@ -95,11 +100,6 @@ fn parse_client_line(line: &str) -> Option<DirectClient> {
     }
     Some(DirectClient { id: field("id").parse().ok()?, addr: field("addr").parse().ok()? })
 }
-
-/// Maximum number of simultaneous questions. Further ones are not asked.
-const MAX_SIDECAR_CHECKS: usize = 8;
-/// Maximum size of `INFO server`.
-const MAX_INFO_SERVER_BYTES: usize = 64 << 10;
 
 pub(crate) struct SidecarChecker {
     inputs: mpsc::Sender<Input>,

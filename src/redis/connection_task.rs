@@ -1,553 +1,412 @@
-//! Keeps one connection to one Redis and reports its state at every change and every heartbeat. The
-//! loop accepts commands even while it waits for Redis.
+//! The task that keeps one connection to one Redis: the local Redis, or the watched master. The
+//! task polls `INFO`, reports the state of Redis at every change and every heartbeat, executes the
+//! orders of the election (ELECTION 7), and then applies settings.
+//!
+//! An order must not be executed late, when the hive may have another master. Resetting the
+//! connection is not enough for that: Linux delivers the data that arrived before a reset, so a
+//! stopped Redis still executes the order when it wakes up. There are three protections:
+//!
+//! - An order is only sent directly after a reply on the same connection.
+//! - An order that replaces an unanswered order is sent directly behind it, so that Redis executes
+//!   both before the commands of any other client.
+//! - If a promotion is abandoned without a reply, `REPLICAOF 127.0.0.1 1` is sent behind it.
 
-use std::collections::VecDeque;
-use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hive_election::{
-    Input, OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId,
-};
-use hive_net::{DeadlineTimer, boot_time_us};
+use hive_election::{OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo};
 use hive_status::problem::{Code, Problem};
-use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::{
-    BusyReason, ConnectError, Connector, RedisConnection, RedisReply, replicaof_command,
+    BusyReason, ConnectError, Connector, InfoQueryResult, RedisConnection, RedisReply,
+    replicaof_command,
 };
-use crate::info::{DatasetSizeFilter, RedisInfo};
-use crate::probe::{BoxFuture, InfoQueryResult, classify_reply, query_info};
-use crate::rdb::rescue::{RescueDirectory, RescueTask};
-use crate::resync::{ResyncBackoff, ResyncTracker};
-use crate::settings::checks::LastSettingsCheck;
-use crate::settings::metadata::PendingMetadata;
-use crate::settings::pending::PendingMinReplicas;
+use crate::info::{DatasetSizeFilter, RedisInfo, classify_reply};
+use crate::rdb::{RescueDirectory, RescueTask};
+use crate::resync::ResyncSupervisor;
+use crate::settings::checks::{LastSettingsCheck, check_settings};
+use crate::settings::metadata::MetadataStore;
+use crate::settings::pending::PendingSettings;
 use crate::settings::rotation::CredentialRotation;
-use crate::settings::sync::SettingsSync;
-use crate::status::{RedisClientCounts, StatusRegistry};
-use crate::task_context::{OrderDeadline, WaitResult};
+use crate::settings::sync::{SettingsSync, SharedSuccessors};
+use crate::status::RedisClientCounts;
+use crate::task_context::{
+    OrderDeadline, PendingOrder, ServeStaleState, TaskContext, TaskTarget, WaitInterrupted,
+    WaitResult,
+};
 use crate::timing::{
-    BACKLOG_POLL_INTERVAL, BACKLOG_TIMEOUT, BUSY_RETRY_INTERVAL, LINK_POLL_INTERVAL, MAX_LATENESS,
-    MEMORY_FULL_REPORT_PERIOD, REPLY_TIMEOUT, SPARE_CONNECTION_TIMEOUT, UNDO_PROMOTION_TIMEOUT,
-    UNUSABLE_RETRY_INTERVAL,
+    BACKLOG_POLL_INTERVAL, BACKLOG_TIMEOUT, BUSY_RETRY_INTERVAL, LINK_POLL_INTERVAL,
+    MEMORY_FULL_REPORT_PERIOD, REPLY_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL,
+    SPARE_CONNECTION_TIMEOUT, UNDO_PROMOTION_TIMEOUT, UNUSABLE_RETRY_INTERVAL,
 };
 
-/// How many new connections are opened without a pause when each one ends without an answer.
+/// How many connections in a row may end without a reply before the task waits between attempts.
 const MAX_IMMEDIATE_RETRIES: u32 = 3;
 
-/// The commands of a keeper.
-pub(crate) enum TaskCommand {
-    Order(PendingOrder),
-    Fence { run_id: RunId, to: RedisAddr, ordered_at: u64, lifted: CancellationToken },
-    Probe { deadline: Instant },
-    ServeStale,
-    SetMinReplicas(PendingMinReplicas),
-    StoreMetadata(PendingMetadata),
-}
-
-/// An order that has not finished.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingOrder {
-    pub id: u64,
-    pub run_id: RunId,
-    pub order: RedisOrder,
-    pub deadline: OrderDeadline,
-}
-
-/// Which Redis the connection leads to, and the state needed for that kind only.
-pub(crate) enum TaskTarget {
-    /// The local Redis.
-    Local(Box<LocalTarget>),
-    /// A remote master.
-    Watched(RedisAddr),
-}
-
-/// State that exists for the local Redis only.
-pub(crate) struct LocalTarget {
-    pub redis_timeout: Duration,
-    /// Whether this process may serve stale data.
-    pub serve_stale: ServeStaleState,
-}
-
-/// `replica-serve-stale-data yes`, set once for each Redis process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServeStaleState {
-    Disabled,
-    Requested,
-    Enabled,
-}
-
 pub(crate) struct ConnectionTask {
-    pub connector: Connector,
-    pub heartbeat: Duration,
-    pub target: TaskTarget,
-    pub registry: StatusRegistry,
-    pub inputs: mpsc::Sender<Input>,
-    pub commands: mpsc::UnboundedReceiver<TaskCommand>,
-    pub connection: Option<Arc<RedisConnection>>,
-    /// The Redis process whose run id was read on `link`.
-    pub run_id: Option<RunId>,
-    pub pending_order: Option<PendingOrder>,
-    /// Until when the current order is continued if the connection is no longer needed.
-    pub linger_until: Option<Instant>,
-    /// New passwords and certificates.
-    pub credential_rotation: CredentialRotation,
-    /// The value that Redis has not accepted yet.
-    pub pending_min_replicas: Option<PendingMinReplicas>,
-    /// Settings that Redis has refused, with their values.
-    pub refused_settings: Vec<(String, Instant)>,
-    pub pending_metadata: Option<PendingMetadata>,
-    /// The run of which it was read what it keeps, and one that refuses to keep anything.
-    pub metadata_read_run: Option<RunId>,
-    pub metadata_refused_run: Option<RunId>,
-    /// Where copies are saved.
-    pub rescue_dir: Option<RescueDirectory>,
-    /// The save that was started for the current order.
-    pub rescue_task: Option<RescueTask>,
-    /// The run that replicates without TLS, although the others use it.
-    pub plaintext_run: Option<RunId>,
-    /// A save has paused the writes of this Redis.
-    pub paused_for_rescue: bool,
-    /// An order has paused the writes. The next order that changes the role ends the pause.
-    pub paused_by_order: bool,
-    /// Full resyncs that have not finished, and the log lines about them.
-    pub resync_tracker: ResyncTracker,
-    pub resync_problem: Option<Problem>,
-    /// The pause between attempts to copy from a master.
-    pub resync_backoff: Option<ResyncBackoff>,
-    pub size_filter: DatasetSizeFilter,
-    /// Settings that clients changed at run time.
-    pub settings_sync: SettingsSync,
-    pub state: Option<RedisState>,
-    /// The latest copy state, reported while Redis is silent or busy.
-    pub replication: Option<ReplicationInfo>,
-    /// The Redis process whose settings were checked.
-    checked_run: Option<RunId>,
-    pub last_check: LastSettingsCheck,
-    pub probe_deadlines: VecDeque<Instant>,
-    pub next_report_at: Instant,
-    /// When it was last told to follow a master.
-    pub following_since: Option<Instant>,
-    /// Interrupts a wait.
-    pub alarm: DeadlineTimer,
+    context: TaskContext,
+
     consecutive_disconnects: u32,
-    /// The latest answer showed nearly as many connections as `maxclients` allows.
+    /// The latest `INFO` showed nearly as many connections as `maxclients` allows.
     near_max_clients: bool,
-    /// When it last had no memory for writes.
+    /// When the master was last found without memory for writes.
     memory_full_at: Option<Instant>,
-    pub stopped: bool,
+    size_filter: DatasetSizeFilter,
+
+    /// When Redis was ordered to follow its current master.
+    following_since: Option<Instant>,
+    /// [`RedisOrder::PauseWrites`] has paused the writes. The next other order ends the pause.
+    paused_by_order: bool,
+    /// The writes are paused so that the rescued copy contains all of them.
+    paused_for_rescue: bool,
+    rescue_dir: Option<RescueDirectory>,
+
+    last_settings_check: Option<LastSettingsCheck>,
+    pending_settings: PendingSettings,
+    metadata: MetadataStore,
+    credential_rotation: CredentialRotation,
+    settings_sync: SettingsSync,
+    resync: ResyncSupervisor,
+}
+
+/// The result of one attempt to execute an order.
+enum OrderProgress {
+    /// The order has ended, successfully or not.
+    Finished,
+    /// A newer order arrived before this one ended.
+    Superseded,
+    /// Redis has to be polled again, after this time.
+    RetryAfter(Duration),
 }
 
 impl ConnectionTask {
     pub fn new(
-        connector: Connector,
-        heartbeat: Duration,
-        target: TaskTarget,
-        registry: StatusRegistry,
-        inputs: mpsc::Sender<Input>,
-        commands: mpsc::UnboundedReceiver<TaskCommand>,
+        context: TaskContext,
+        rescue_dir: Option<RescueDirectory>,
+        successors: SharedSuccessors,
     ) -> ConnectionTask {
         ConnectionTask {
-            connector,
-            heartbeat,
-            target,
-            registry,
-            inputs,
-            commands,
-            connection: None,
-            run_id: None,
-            pending_order: None,
-            linger_until: None,
-            credential_rotation: CredentialRotation::default(),
-            pending_min_replicas: None,
-            pending_metadata: None,
-            metadata_read_run: None,
-            metadata_refused_run: None,
-            rescue_dir: None,
-            rescue_task: None,
-            plaintext_run: None,
-            paused_for_rescue: false,
-            paused_by_order: false,
-            resync_tracker: ResyncTracker::default(),
-            resync_problem: None,
-            resync_backoff: None,
-            size_filter: DatasetSizeFilter::default(),
-            settings_sync: SettingsSync::default(),
-            state: None,
-            replication: None,
-            checked_run: None,
-            last_check: LastSettingsCheck::default(),
-            probe_deadlines: VecDeque::new(),
-            next_report_at: Instant::now(),
-            following_since: None,
-            alarm: DeadlineTimer::new(),
+            context,
             consecutive_disconnects: 0,
             near_max_clients: false,
             memory_full_at: None,
-            refused_settings: Vec::new(),
-            stopped: false,
+            size_filter: DatasetSizeFilter::default(),
+            following_since: None,
+            paused_by_order: false,
+            paused_for_rescue: false,
+            rescue_dir,
+            last_settings_check: None,
+            pending_settings: PendingSettings::default(),
+            metadata: MetadataStore::default(),
+            credential_rotation: CredentialRotation::default(),
+            settings_sync: SettingsSync::new(successors),
+            resync: ResyncSupervisor::default(),
         }
     }
 
-    /// Runs until the sender of its commands or the receiver of its reports is gone.
+    /// Runs until the sender of the commands or the receiver of the reports is gone.
     pub async fn run(mut self) {
-        while !self.stopped {
+        while !self.context.stopped {
             let delay = self.poll_redis().await;
-            if self.stopped || delay.is_zero() {
+            if self.context.stopped || delay.is_zero() {
                 continue;
             }
             let deadline = Instant::now() + delay;
-            let connection = self.connection.clone();
-            let rescue_done = self.rescue_task.as_ref().filter(|it| it.is_running());
-            let rescue_done = rescue_done.map(|rescue| rescue.finished.clone());
+            let connection = self.context.connection.clone();
+            let rescue = self.context.rescue_task.as_ref().filter(|rescue| rescue.is_running());
+            let rescue_done = rescue.map(|rescue| rescue.finished.clone());
+            // The end of the connection ends the wait, so the death of Redis is noticed at once.
             let wakeup = async {
                 tokio::select! {
-                    () = wait_or_pending(connection.as_deref().map(RedisConnection::wait_closed)) => {}
-                    () = wait_or_pending(rescue_done.as_ref().map(CancellationToken::cancelled)) => {}
+                    () = or_pending(connection.as_deref().map(RedisConnection::wait_closed)) => {}
+                    () = or_pending(rescue_done.as_ref().map(CancellationToken::cancelled)) => {}
                 }
             };
-            // However the wait ends, the next turn follows.
-            self.wait_until(deadline, wakeup).await;
+            self.context.wait_until(deadline, wakeup).await;
         }
-        self.fail_order(OrderError::Gone).await;
+        self.context.fail_order(OrderError::Gone).await;
     }
 
-    /// Asks once and handles the answer. Returns the time until the next question.
+    // Polling
+
+    /// Sends `INFO` once and acts on the result. Returns the time until the next poll.
     async fn poll_redis(&mut self) -> Duration {
         let queried_at = Instant::now();
         match self.query_info().await {
             None => Duration::ZERO,
             Some(Err(ConnectError::Refused)) => {
-                self.drop_connection();
+                self.context.drop_connection();
                 self.near_max_clients = false;
-                self.report_state_throttled(RedisState::Gone).await;
-                self.publish_problems(Some(Problem::new(
-                    Code::RedisAbsent,
-                    &[&self.connector.endpoint],
-                )));
-                self.fail_order(OrderError::Gone).await;
-                self.heartbeat / 4
+                self.context.report_state_throttled(RedisState::Gone).await;
+                self.publish_connection_problem(Code::RedisAbsent);
+                self.context.fail_order(OrderError::Gone).await;
+                self.context.heartbeat / 4
             }
             Some(Err(ConnectError::Unreachable)) => {
-                self.drop_connection();
-                self.report_state_throttled(RedisState::Silent).await;
-                self.publish_problems(Some(Problem::new(
-                    Code::RedisUnreachable,
-                    &[&self.connector.endpoint],
-                )));
-                self.heartbeat
+                self.context.drop_connection();
+                self.context.report_state_throttled(RedisState::Silent).await;
+                self.publish_connection_problem(Code::RedisUnreachable);
+                self.context.heartbeat
             }
             Some(Err(ConnectError::Failed(reply))) => {
                 self.handle_info_reply(reply, queried_at).await
             }
             Some(Ok((connection, reply))) => {
-                if !self.connection.as_ref().is_some_and(|old| Arc::ptr_eq(old, &connection)) {
-                    self.run_id = None;
+                let old = self.context.connection.as_ref();
+                if !old.is_some_and(|old| Arc::ptr_eq(old, &connection)) {
+                    self.context.run_id = None;
                 }
-                self.connection = Some(connection);
+                self.context.connection = Some(connection);
                 self.handle_info_reply(reply, queried_at).await
             }
         }
     }
 
+    /// Sends `INFO` over the existing connection or a new one. Returns `None` if the task has to
+    /// end.
+    ///
+    /// A silent connection is kept, because a fence may need it. Meanwhile a spare connection shows
+    /// whether another process answers at the address, or none listens there.
+    async fn query_info(&mut self) -> Option<InfoQueryResult> {
+        let connection = self.context.connection.clone().filter(|open| !open.is_closed());
+        if connection.is_none() {
+            self.context.drop_connection();
+        }
+        let connector = self.context.connector.clone();
+        let mut query = Box::pin(async {
+            let Some(connection) = connection else { return connector.connect_and_info().await };
+            let reply = connection.info().await;
+            Ok((connection, reply))
+        });
+        let mut deadline = Instant::now() + REPLY_TIMEOUT;
+        let mut spare = None;
+        loop {
+            let race = async {
+                tokio::select! { biased;
+                    result = &mut query => (result, false),
+                    result = or_pending(spare.as_mut()) => (result, true),
+                }
+            };
+            match self.context.wait_until(deadline, race).await {
+                WaitResult::Stopped => return None,
+                WaitResult::Interrupted => {}
+                WaitResult::TimedOut => {
+                    self.context.report_state(RedisState::Silent).await;
+                    self.publish_connection_problem(Code::RedisHangs);
+                    spare = Some(Box::pin(connector.connect_and_info()));
+                    deadline = Instant::now() + SPARE_CONNECTION_TIMEOUT;
+                }
+                WaitResult::Done((result, is_spare)) if is_spare && has_no_reply(&result) => {
+                    spare = None;
+                    deadline = Instant::now() + self.context.heartbeat;
+                }
+                WaitResult::Done((result, _)) => return Some(result),
+            }
+        }
+    }
+
+    /// Returns the time until the next poll.
     async fn handle_info_reply(&mut self, mut reply: RedisReply, queried_at: Instant) -> Duration {
         if reply == RedisReply::Disconnected {
-            self.drop_connection();
+            self.context.drop_connection();
             self.consecutive_disconnects += 1;
             if self.consecutive_disconnects <= MAX_IMMEDIATE_RETRIES {
                 return Duration::ZERO;
             }
             if !self.near_max_clients {
-                self.report_state_throttled(RedisState::Silent).await;
-                self.publish_problems(Some(Problem::new(
-                    Code::RedisCloses,
-                    &[&self.connector.endpoint],
-                )));
-                return self.heartbeat / 4;
+                self.context.report_state_throttled(RedisState::Silent).await;
+                self.publish_connection_problem(Code::RedisCloses);
+                return self.context.heartbeat / 4;
             }
-            // Over TLS, a Redis without free connections closes a new one without an error. A dead
-            // one refuses it.
+            // Over TLS, a Redis that has reached `maxclients` closes a new connection without an
+            // error. It is alive: the port of a dead Redis would refuse the connection.
             reply = RedisReply::Busy(BusyReason::MaxClients);
         } else {
             self.consecutive_disconnects = 0;
         }
-        let (mut state, mut info, problem) = classify_reply(&reply);
-        if let Some(info) = &mut info {
-            self.size_filter.smooth(&mut info.replication);
-            state = RedisState::Up(info.replication);
+        let (state, info, unusable) = classify_reply(&reply);
+        if let Some(info) = info {
+            return self.handle_info(info, queried_at).await;
         }
-        let mut problem =
-            problem.map(|(code, reason)| Problem::new(code, &[&self.connector.endpoint, &reason]));
-        if let Some(info) = &info {
-            self.check_resyncs(info).await;
-            let code = self.write_problem(info);
-            problem = problem.or_else(|| Some(Problem::new(code?, &[])));
+        let endpoint = &self.context.connector.endpoint;
+        self.publish_problems(
+            unusable.map(|(code, reason)| Problem::new(code, &[endpoint, &reason])),
+        );
+        if state == RedisState::Busy {
+            self.context.extend_order_deadline();
+            self.context.report_state_throttled(state).await;
+            return self.next_poll_delay(queried_at);
         }
+        self.context.drop_connection();
+        self.context.report_state(state).await;
+        let error = OrderError::Refused("this is not a Redis that can be used".into());
+        self.context.fail_order(error).await;
+        UNUSABLE_RETRY_INTERVAL
+    }
+
+    /// Does everything that needs a Redis that has just replied. Returns the time until the next
+    /// poll.
+    async fn handle_info(&mut self, mut info: RedisInfo, queried_at: Instant) -> Duration {
+        self.size_filter.smooth(&mut info.replication);
+        self.resync.check(&mut self.context, &info).await;
+        let problem = self.write_problem(&info).map(|code| Problem::new(code, &[]));
         self.publish_problems(problem);
-        match info {
-            Some(info) => {
-                if !self.record_info(&info, queried_at).await {
-                    return Duration::ZERO;
-                }
-                self.report_state(state).await;
-                self.next_report_at = queried_at + self.heartbeat;
-                let delay = self.run_orders().await;
-                // Requests that came during the question are handled first.
-                if self.apply_pending_settings().await.is_ok() { delay } else { Duration::ZERO }
-            }
-            None if state == RedisState::Busy => {
-                self.extend_order_deadline();
-                self.report_state_throttled(state).await;
-                self.next_poll_delay(queried_at)
-            }
-            None => {
-                self.drop_connection();
-                self.report_state(state).await;
-                self.fail_order(OrderError::Refused("this is not a Redis that can be used".into()))
-                    .await;
-                UNUSABLE_RETRY_INTERVAL
-            }
+        if !self.record_info(&info, queried_at).await {
+            return Duration::ZERO;
         }
+        self.context.report_state(RedisState::Up(info.replication)).await;
+        self.context.next_report_at = queried_at + self.context.heartbeat;
+        let delay = self.run_orders().await;
+        // A command that interrupts the settings is executed after the next poll, so poll at once.
+        if self.apply_settings().await.is_ok() { delay } else { Duration::ZERO }
     }
 
-    /// Why this Redis answers writes with an error, although it is the master.
-    fn write_problem(&mut self, info: &RedisInfo) -> Option<Code> {
-        let is_master = info.replication.role == RedisRole::Master;
-        if is_master && info.memory.is_full() {
-            self.memory_full_at = Some(Instant::now());
-        }
-        // The buffers of clients change all the time.
-        let is_full = is_master
-            && self.memory_full_at.is_some_and(|at| at.elapsed() < MEMORY_FULL_REPORT_PERIOD);
-        if !info.saves_ok && self.is_persistent() {
-            return Some(Code::MisConf);
-        }
-        is_full.then_some(Code::MemoryFull)
-    }
-
-    /// Records which Redis answered. Returns `false` if the connection was lost.
+    /// Records which Redis process has replied. Reads the metadata of a new process and checks its
+    /// settings, before the election learns of it. Returns `false` if the task has to end or has no
+    /// connection.
     async fn record_info(&mut self, info: &RedisInfo, queried_at: Instant) -> bool {
+        let context = &mut self.context;
         let run_id = info.replication.run_id;
-        self.run_id = Some(run_id);
-        self.replication = Some(info.replication);
+        context.run_id = Some(run_id);
+        context.replication = Some(info.replication);
         self.near_max_clients = info.is_near_max_clients();
         let queried_at = queried_at.into_std();
         let client_counts =
             info.clients.map(|clients| RedisClientCounts { run_id, clients, queried_at });
-        self.registry.set_client_counts(client_counts, matches!(self.target, TaskTarget::Local(_)));
-        self.report_login();
-        if !self.read_metadata_once(run_id).await {
+        context.registry.set_client_counts(client_counts, context.is_local());
+        self.credential_rotation.report_login(context);
+        if !self.metadata.read_once(context, run_id).await {
             return false;
         }
-        let TaskTarget::Local(local) = &mut self.target else { return true };
-        if self.checked_run == Some(run_id) {
-            self.registry.record_info(info);
-            return self.recheck_settings(info).await;
+        let TaskTarget::Local { redis_timeout } = context.target else { return true };
+        if let Some(check) = self.last_settings_check.as_mut().filter(|it| it.run_id == run_id) {
+            context.registry.record_info(info);
+            // A check would undo the settings that an import or a restore needs.
+            let is_loading = self.pending_settings.plaintext_run.is_some()
+                || info.replication.is_loading_from_sidecar();
+            return is_loading || check.repeat_if_due(context, info, redis_timeout).await;
         }
-        local.serve_stale = ServeStaleState::Disabled;
-        let (Some(connection), timeout) = (self.connection.clone(), local.redis_timeout) else {
-            return false;
-        };
-        let (access, info) = (self.connector.access.clone(), info.clone());
+        context.serve_stale = ServeStaleState::Disabled;
+        let Some(connection) = context.connection.clone() else { return false };
+        let access = context.connector.access.clone();
         let (masterauth_generation, _) = access.replication_password();
-        let check = async move {
-            crate::settings::checks::check_settings(&connection, &access, &info, timeout).await
-        };
-        match self.await_reply(check).await {
+        match context.await_reply(check_settings(&connection, &access, info, redis_timeout)).await {
             WaitResult::Done(Some(result)) => {
-                (self.checked_run, self.plaintext_run) = (Some(run_id), None);
-                self.last_check = LastSettingsCheck::new(&result.status.warnings);
+                self.last_settings_check =
+                    Some(LastSettingsCheck::new(run_id, &result.status.warnings));
+                self.pending_settings.plaintext_run = None;
                 self.credential_rotation
                     .start_run(masterauth_generation, result.masterauth_refused);
-                self.registry.record_new_run(result.status);
+                context.registry.record_new_run(result.status);
             }
-            // It became busy or silent: its settings are checked next time.
+            // The check is repeated after the next poll.
             WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => {}
             WaitResult::Stopped => return false,
         }
         true
     }
 
-    pub async fn fail_order(&mut self, error: OrderError) {
-        self.cancel_rescue();
-        if let Some(pending) = self.pending_order.take() {
-            self.report_order_result(pending, Err(error)).await;
-        }
+    async fn apply_settings(&mut self) -> Result<(), WaitInterrupted> {
+        self.metadata.store_pending(&mut self.context).await?;
+        self.pending_settings.apply(&mut self.context).await?;
+        self.credential_rotation.advance(&mut self.context).await?;
+        self.settings_sync.advance(&mut self.context).await
     }
 
-    /// Reports the result of an order.
-    pub async fn report_order_result(
-        &mut self,
-        pending: PendingOrder,
-        result: Result<ReplicationInfo, OrderError>,
-    ) {
-        self.linger_until = None;
-        self.send_input(Input::OrderDone { id: pending.id, result }).await;
-    }
-
-    /// Redis has answered, so the time limit of the order starts again, unless this process was suspended.
-    pub fn extend_order_deadline(&mut self) {
-        if let Some(pending) =
-            self.pending_order.as_mut().filter(|pending| !pending.deadline.is_overdue())
-        {
-            pending.deadline = OrderDeadline::start();
-        }
-    }
-
-    pub fn drop_connection(&mut self) {
-        self.connection = None;
-        self.run_id = None;
-    }
-
-    /// The time until the next question, which is short while an order waits for a busy Redis, and while a replica
-    /// connects to its new master: clients may wait for that.
-    pub fn next_poll_delay(&self, queried_at: Instant) -> Duration {
-        let next_tick =
-            Instant::from(self.registry.next_tick_after(queried_at.into_std(), self.heartbeat));
+    /// The time until the next poll. It is short while an order waits for a busy Redis, and while a
+    /// replica connects to its new master, because clients may be waiting for both.
+    fn next_poll_delay(&self, queried_at: Instant) -> Duration {
+        let TaskContext { registry, heartbeat, replication, pending_order, .. } = &self.context;
+        let next_tick = Instant::from(registry.next_tick_after(queried_at.into_std(), *heartbeat));
         let connecting_since =
-            self.following_since.filter(|_| self.replication.is_some_and(|it| !it.link_up));
-        let next_poll_at = match (self.pending_order, connecting_since) {
+            self.following_since.filter(|_| replication.is_some_and(|it| !it.link_up));
+        let next_poll_at = match (pending_order, connecting_since) {
             (Some(_), _) => queried_at + BUSY_RETRY_INTERVAL,
-            // Most replicas need a few milliseconds. One that takes longer is asked less and less often.
-            (None, Some(since)) => next_tick.min(
-                queried_at
-                    + LINK_POLL_INTERVAL.max(queried_at.saturating_duration_since(since) / 2),
-            ),
+            // Most replicas connect within milliseconds. A slower replica is polled less and less
+            // often.
+            (None, Some(since)) => {
+                let interval = queried_at.saturating_duration_since(since) / 2;
+                next_tick.min(queried_at + interval.max(LINK_POLL_INTERVAL))
+            }
             (None, None) => next_tick,
         };
         next_poll_at.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
     }
 
-    fn is_persistent(&self) -> bool {
-        matches!(self.target, TaskTarget::Local(_)) && self.registry.is_persistent()
+    // Problems
+
+    /// The reason for which this Redis answers writes with `-MISCONF` or `-OOM`, if it does.
+    fn write_problem(&mut self, info: &RedisInfo) -> Option<Code> {
+        let is_master = info.replication.role == RedisRole::Master;
+        if is_master && info.memory.is_full() {
+            self.memory_full_at = Some(Instant::now());
+        }
+        // Client buffers grow and shrink all the time, so the problem would flap without a period.
+        let is_full = is_master
+            && self.memory_full_at.is_some_and(|at| at.elapsed() < MEMORY_FULL_REPORT_PERIOD);
+        if !info.saves_ok && self.context.is_local() && self.context.registry.is_persistent() {
+            return Some(Code::MisConf);
+        }
+        is_full.then_some(Code::MemoryFull)
     }
 
-    pub(crate) fn publish_problems(&mut self, problem: Option<Problem>) {
-        if let TaskTarget::Local(_) = self.target {
-            let problems = problem.into_iter().chain(self.resync_problem.clone());
-            let problems = problems
+    fn publish_connection_problem(&self, code: Code) {
+        self.publish_problems(Some(Problem::new(code, &[&self.context.connector.endpoint])));
+    }
+
+    /// Replaces the problems of the local Redis by `problem` and the problems that last longer than
+    /// one poll. The problems of a watched master are reported by its own node.
+    fn publish_problems(&self, problem: Option<Problem>) {
+        if self.context.is_local() {
+            let problems = problem
+                .into_iter()
+                .chain(self.resync.problem.clone())
                 .chain(self.credential_rotation.problems())
                 .chain(self.settings_sync.problems());
-            self.registry.set_problems(problems.collect());
+            self.context.registry.set_problems(problems.collect());
         }
     }
-}
 
-/// Waits for this future, or for ever if there is none.
-async fn wait_or_pending(future: Option<impl Future<Output = ()>>) {
-    match future {
-        Some(future) => future.await,
-        None => std::future::pending().await,
-    }
-}
+    // Orders
 
-impl ConnectionTask {
-    /// Asks Redis for its state, over the existing connection or a new one. Returns `None` if the
-    /// keeper was stopped.
-    pub(crate) async fn query_info(&mut self) -> Option<InfoQueryResult> {
-        let connection = self.connection.clone().filter(|connection| !connection.is_closed());
-        if connection.is_none() {
-            self.drop_connection();
-        }
-        let connector = self.connector.clone();
-        let connect = || -> BoxFuture<InfoQueryResult> {
-            let connector = connector.clone();
-            Box::pin(async move { connector.connect_and_info().await })
-        };
-        let mut query = match connection {
-            Some(connection) => query_info(connection),
-            None => connect(),
-        };
-        let mut deadline = Instant::now() + REPLY_TIMEOUT;
-        let mut spare: Option<BoxFuture<InfoQueryResult>> = None;
-        loop {
-            let race = async {
-                match spare.as_mut() {
-                    None => (true, query.as_mut().await),
-                    Some(spare) => tokio::select! { biased;
-                        result = query.as_mut() => (true, result),
-                        result = spare.as_mut() => (false, result),
-                    },
-                }
-            };
-            match self.wait_until(deadline, race).await {
-                WaitResult::Stopped => return None,
-                WaitResult::Interrupted => {}
-                WaitResult::TimedOut => {
-                    self.report_state(RedisState::Silent).await;
-                    self.publish_problems(Some(Problem::new(
-                        Code::RedisHangs,
-                        &[&self.connector.endpoint],
-                    )));
-                    spare = Some(connect());
-                    deadline = Instant::now() + SPARE_CONNECTION_TIMEOUT;
-                }
-                WaitResult::Done((true, result)) => return Some(result),
-                WaitResult::Done((
-                    false,
-                    Err(ConnectError::Unreachable | ConnectError::Failed(RedisReply::Disconnected))
-                    | Ok((_, RedisReply::Disconnected)),
-                )) => {
-                    // Keep the silent connection; open the next extra one after a heartbeat.
-                    spare = None;
-                    deadline = Instant::now() + self.heartbeat;
-                }
-                WaitResult::Done((false, result)) => return Some(result),
-            }
-        }
-    }
-}
-
-/// The result of a step of an order.
-enum OrderProgress {
-    /// The order has ended, successfully or not.
-    Finished,
-    /// A newer order replaces it.
-    Superseded,
-    /// Check Redis again after this time.
-    RetryAfter(Duration),
-}
-
-impl ConnectionTask {
-    /// Executes the current order on a Redis that has just answered. Returns the time until the
-    /// next check.
-    pub(crate) async fn run_orders(&mut self) -> Duration {
+    /// Executes the pending order, and every order that replaces it, on a Redis that has just
+    /// replied. Returns the time until the next poll.
+    async fn run_orders(&mut self) -> Duration {
         let polled_at = Instant::now();
         let mut unanswered: Option<(Arc<RedisConnection>, PendingOrder)> = None;
-        while let (Some(pending), Some(connection)) = (self.pending_order, self.connection.clone())
+        while let (Some(pending), Some(connection)) =
+            (self.context.pending_order, self.context.connection.clone())
         {
-            if self.run_id != Some(pending.run_id) {
-                self.fail_order(OrderError::OtherRun).await;
+            if self.context.run_id != Some(pending.run_id) {
+                self.context.fail_order(OrderError::OtherRun).await;
                 continue;
             }
             if let Some((connection, promotion)) = unanswered.take_if(|(_, it)| it.order.promotes())
                 && pending.order.preserves_role()
             {
-                // This order does not undo the promotion.
+                // The new order would leave the unanswered promotion in effect.
                 self.abandon_order(connection, promotion);
                 return Duration::ZERO;
             }
-            // A rescue begins with a pause of the writes.
+            // A rescue begins by pausing the writes, which an overdue order must not do.
             if !pending.deadline.is_overdue()
                 && let Some(delay) = self.poll_rescue(pending).await
             {
                 return delay;
             }
-            // The copy may be replaced: what is kept of both comes first.
             if let RedisOrder::Follow(master) = pending.order
-                && (self.store_pending_metadata().await.is_err()
-                    || self.set_tls_replication(Some(master)).await.is_err())
+                && self.prepare_to_follow(master).await.is_err()
             {
-                if self.stopped {
+                if self.context.stopped {
                     return Duration::ZERO;
                 }
                 continue;
             }
-            // It may have failed meanwhile, or have more time.
-            let Some(pending) = self.pending_order.take_if(|it| it.id == pending.id) else {
+            // During the waits above, the order may have failed or got a later deadline.
+            let Some(pending) = self.context.pending_order.take_if(|it| it.id == pending.id) else {
                 continue;
             };
             if pending.deadline.is_overdue() {
@@ -562,14 +421,21 @@ impl ConnectionTask {
             }
         }
         if let Some((connection, pending)) = unanswered {
-            // The newer order is for another run, so nothing is sent to this one.
+            // The newer order was for another Redis process, so no command follows the old order.
             self.abandon_order(connection, pending);
             return Duration::ZERO;
         }
-        if self.connection.is_none() {
+        if self.context.connection.is_none() {
             return Duration::ZERO;
         }
         self.next_poll_delay(polled_at)
+    }
+
+    /// `REPLICAOF` can replace the data, so the terms of the old and the new data are stored first.
+    /// Otherwise a restarted sidecar would rank the new data by the old term.
+    async fn prepare_to_follow(&mut self, master: RedisAddr) -> Result<(), WaitInterrupted> {
+        self.metadata.store_pending(&mut self.context).await?;
+        self.pending_settings.set_tls_replication(&mut self.context, Some(master)).await
     }
 
     async fn execute_order(
@@ -578,12 +444,12 @@ impl ConnectionTask {
         pending: PendingOrder,
     ) -> OrderProgress {
         if let RedisOrder::Follow(master) = pending.order
-            && self.is_backing_off_from(master)
+            && self.resync.is_backing_off_from(master)
         {
             let reason = "the copies of that master failed, and the next attempt has to wait";
             return self.finish_order(pending, Err(OrderError::Refused(reason.to_owned()))).await;
         }
-        let (replication, deadline) = (self.replication, OrderDeadline::start());
+        let (replication, deadline) = (self.context.replication, OrderDeadline::start());
         if matches!(pending.order, RedisOrder::Detach | RedisOrder::Rescue)
             && replication
                 .is_some_and(|it| it.role == RedisRole::Master && it.keys > 0 && !it.has_backlog)
@@ -594,16 +460,24 @@ impl ConnectionTask {
         if deadline.is_overdue() {
             return self.finish_order(pending, Err(OrderError::Silent)).await;
         }
-        let sender = connection.clone();
         let command = order_command(pending.order);
-        match self
-            .wait_during_order(REPLY_TIMEOUT, async move { sender.query(&command).await })
-            .await
-        {
-            WaitResult::Done(reply) => self.handle_order_reply(connection, pending, reply).await,
+        match self.context.wait_during_order(REPLY_TIMEOUT, connection.query(&command)).await {
+            WaitResult::Done(RedisReply::Text(_)) => self.complete_order(connection, pending).await,
+            WaitResult::Done(RedisReply::Busy(_)) => self.retry_order(pending),
+            WaitResult::Done(
+                RedisReply::Disconnected | RedisReply::TlsRefused(_) | RedisReply::ProtectedMode,
+            ) => self.retry_after_reconnect(pending).await,
+            WaitResult::Done(RedisReply::Error(text) | RedisReply::Denied(text)) => {
+                self.finish_order(pending, Err(OrderError::Refused(text))).await;
+                OrderProgress::RetryAfter(Duration::ZERO)
+            }
+            WaitResult::Done(RedisReply::Unexpected | RedisReply::List(_)) => {
+                self.context.drop_connection();
+                self.finish_order(pending, Err(OrderError::Gone)).await
+            }
             WaitResult::TimedOut => {
                 self.abandon_order(connection.clone(), pending);
-                self.report_state(RedisState::Silent).await;
+                self.context.report_state(RedisState::Silent).await;
                 self.finish_order(pending, Err(OrderError::Silent)).await
             }
             WaitResult::Interrupted => OrderProgress::Superseded,
@@ -614,78 +488,46 @@ impl ConnectionTask {
         }
     }
 
-    async fn handle_order_reply(
+    /// Continues after Redis has accepted the command of an order, and reports the new replication
+    /// state as the order's result.
+    async fn complete_order(
         &mut self,
-        connection: &Arc<RedisConnection>,
+        connection: &RedisConnection,
         pending: PendingOrder,
-        reply: RedisReply,
     ) -> OrderProgress {
-        match reply {
-            RedisReply::Text(_) => {}
-            RedisReply::Busy(_) => return self.retry_order(pending),
-            RedisReply::Disconnected | RedisReply::TlsRefused(_) | RedisReply::ProtectedMode => {
-                return self.retry_after_reconnect(pending).await;
-            }
-            RedisReply::Error(text) | RedisReply::Denied(text) => {
-                self.finish_order(pending, Err(OrderError::Refused(text))).await;
-                return OrderProgress::RetryAfter(Duration::ZERO);
-            }
-            RedisReply::Unexpected | RedisReply::List(_) => {
-                self.drop_connection();
-                return self.finish_order(pending, Err(OrderError::Gone)).await;
-            }
-        }
-        if pending.order == (RedisOrder::Promote { was_empty: true })
-            && let Some(progress) = self.ensure_backlog(connection, pending).await
-        {
-            return progress;
-        }
-        if let RedisOrder::PauseWrites { .. } = pending.order {
-            match self.sync_settings_for_switchover(connection.clone()).await {
-                WaitResult::Done(()) | WaitResult::TimedOut => {}
-                WaitResult::Interrupted => return OrderProgress::Superseded,
-                WaitResult::Stopped => {
-                    return self.finish_order(pending, Err(OrderError::Gone)).await;
+        match pending.order {
+            RedisOrder::Promote { was_empty: true } => {
+                if let Some(progress) = self.ensure_backlog(connection, pending).await {
+                    return progress;
                 }
             }
-        }
-        // Blocked writers are released, because their proxies wait for the answer, and the stream
-        // of a new master does not wait for the end of the pause.
-        match pending.order {
-            RedisOrder::PauseWrites { .. } => self.paused_by_order = true,
+            RedisOrder::PauseWrites { .. } => {
+                match self.settings_sync.sync_for_switchover(&mut self.context, connection).await {
+                    WaitResult::Done(()) | WaitResult::TimedOut => self.paused_by_order = true,
+                    WaitResult::Interrupted => return OrderProgress::Superseded,
+                    WaitResult::Stopped => {
+                        return self.finish_order(pending, Err(OrderError::Gone)).await;
+                    }
+                }
+            }
             RedisOrder::ResumeWrites => self.paused_by_order = false,
             _ => {}
         }
         let paused = self.paused_for_rescue || self.paused_by_order;
-        let resume = paused && !matches!(pending.order, RedisOrder::PauseWrites { .. });
-        let demoted = resume
-            && !matches!(pending.order, RedisOrder::Promote { .. } | RedisOrder::ResumeWrites);
-        let followup = connection.clone();
-        let followup = async move {
-            if resume && !demoted {
-                followup.query(&order_command(RedisOrder::ResumeWrites)).await;
-            }
-            let reply = followup.info().await;
-            let is_read_only =
-                matches!(&reply, RedisReply::Text(info) if is_read_only_replica(info));
-            if demoted && is_read_only {
-                followup.query(&order_command(RedisOrder::ResumeWrites)).await;
-            }
-            (reply, resume && (!demoted || is_read_only))
-        };
-        match self.wait_during_order(REPLY_TIMEOUT, followup).await {
+        let followup = resume_and_query_info(connection, pending.order, paused);
+        match self.context.wait_during_order(REPLY_TIMEOUT, followup).await {
             WaitResult::Done((RedisReply::Text(text), resumed)) => match RedisInfo::parse(&text) {
-                Ok(mut info) => {
-                    self.size_filter.smooth(&mut info.replication);
+                Ok(RedisInfo { mut replication, .. }) => {
+                    self.size_filter.smooth(&mut replication);
                     self.paused_for_rescue &= !resumed;
                     self.paused_by_order &= !resumed;
-                    self.replication = Some(info.replication);
+                    self.context.replication = Some(replication);
                     if !pending.order.preserves_role() {
                         let is_follow = matches!(pending.order, RedisOrder::Follow(_));
                         self.following_since = is_follow.then(Instant::now);
                     }
-                    self.report_state(RedisState::Up(info.replication)).await;
-                    self.finish_order(pending, Ok(info.replication)).await
+                    self.context.report_state(RedisState::Up(replication)).await;
+                    self.finish_order(pending, Ok(replication)).await
                 }
                 Err(error) => {
                     self.finish_order(pending, Err(OrderError::Refused(error.to_string()))).await
@@ -693,10 +535,10 @@ impl ConnectionTask {
             },
             WaitResult::Done((RedisReply::Busy(_), _)) => self.retry_order(pending),
             WaitResult::Done(_) => self.retry_after_reconnect(pending).await,
-            // The order was executed, so nothing has to be undone.
+            // Redis has already executed the order, so it cannot do so late and nothing is undone.
             WaitResult::TimedOut => {
-                self.drop_connection();
-                self.report_state(RedisState::Silent).await;
+                self.context.drop_connection();
+                self.context.report_state(RedisState::Silent).await;
                 self.finish_order(pending, Err(OrderError::Silent)).await
             }
             WaitResult::Interrupted => OrderProgress::Superseded,
@@ -704,32 +546,16 @@ impl ConnectionTask {
         }
     }
 
-    /// Waits like [`ConnectionTask::wait_until`], but only a newer order interrupts it.
-    pub(crate) async fn wait_during_order<T>(
-        &mut self,
-        timeout: Duration,
-        future: impl Future<Output = T>,
-    ) -> WaitResult<T> {
-        let deadline = Instant::now() + timeout;
-        let mut future = std::pin::pin!(future);
-        loop {
-            match self.wait_until(deadline, future.as_mut()).await {
-                WaitResult::Interrupted if self.pending_order.is_none() => {}
-                other => return other,
-            }
-        }
-    }
-
-    /// Makes Redis count the offset of this master (ELECTION 2.5), by a replica that asks for a
-    /// full copy and disconnects. Returns `None` to continue: the next `INFO` shows whether the
-    /// backlog exists.
+    /// Makes a master create its replication backlog. Without one, its offset does not count
+    /// writes, so its data could not be ranked (ELECTION 2.5). Returns `None` if the order can
+    /// continue; the next `INFO` shows whether the backlog exists.
     async fn ensure_backlog(
         &mut self,
-        connection: &Arc<RedisConnection>,
+        connection: &RedisConnection,
         pending: PendingOrder,
     ) -> Option<OrderProgress> {
-        let trigger = trigger_backlog(self.connector.clone(), connection.clone());
-        match self.wait_during_order(BACKLOG_TIMEOUT, trigger).await {
+        let trigger = trigger_backlog(self.context.connector.clone(), connection);
+        match self.context.wait_during_order(BACKLOG_TIMEOUT, trigger).await {
             WaitResult::Interrupted => Some(OrderProgress::Superseded),
             WaitResult::Stopped => Some(self.finish_order(pending, Err(OrderError::Gone)).await),
             WaitResult::Done(()) | WaitResult::TimedOut if connection.is_closed() => {
@@ -744,139 +570,258 @@ impl ConnectionTask {
         pending: PendingOrder,
         result: Result<ReplicationInfo, OrderError>,
     ) -> OrderProgress {
-        self.cancel_rescue();
-        self.report_order_result(pending, result).await;
+        self.context.finish_order(pending, result).await;
         OrderProgress::Finished
     }
 
-    /// Redis refused the order because it is busy or loading: the order is repeated.
+    /// Schedules the order again after Redis refused it as busy or loading, unless a newer order
+    /// has arrived.
     fn retry_order(&mut self, pending: PendingOrder) -> OrderProgress {
-        self.pending_order.get_or_insert(pending);
-        self.extend_order_deadline();
+        self.context.pending_order.get_or_insert(pending);
+        self.context.extend_order_deadline();
         OrderProgress::RetryAfter(self.next_poll_delay(Instant::now()))
     }
 
-    /// The connection broke, so it is unknown whether the order was executed. It is sent again to
-    /// the same run until its time is up. Repeating it changes nothing.
+    /// The connection broke, so it is unknown whether Redis executed the order. Orders are
+    /// idempotent, so the order is sent to the same Redis process again until its time is up.
     async fn retry_after_reconnect(&mut self, pending: PendingOrder) -> OrderProgress {
-        self.drop_connection();
-        if self.pending_order.is_none() && Instant::now() >= pending.deadline.expires_at {
+        self.context.drop_connection();
+        if self.context.pending_order.is_none() && Instant::now() >= pending.deadline.expires_at {
             return self.finish_order(pending, Err(OrderError::Gone)).await;
         }
-        self.pending_order.get_or_insert(pending);
+        self.context.pending_order.get_or_insert(pending);
         OrderProgress::RetryAfter(Duration::ZERO)
     }
 
-    /// Closes a connection that has an unanswered order.
+    /// Resets a connection that has an unanswered order. Redis may still execute a promotion, so a
+    /// command that detaches Redis is sent behind it first.
     fn abandon_order(&mut self, connection: Arc<RedisConnection>, pending: PendingOrder) {
-        self.drop_connection();
+        self.context.drop_connection();
         if !pending.order.promotes() {
             connection.close();
             return;
         }
         tokio::spawn(async move {
-            let _ = timeout(
-                UNDO_PROMOTION_TIMEOUT,
-                connection.query(&replicaof_command(RedisAddr::DETACHED)),
-            )
-            .await;
+            let detach = replicaof_command(RedisAddr::DETACHED);
+            let _ = timeout(UNDO_PROMOTION_TIMEOUT, connection.query(&detach)).await;
             connection.close();
         });
     }
+
+    /// Starts or continues the save of a [`RedisOrder::Rescue`]. Returns the time until the next
+    /// poll, or `None` if the order can be sent: Redis is detached even if the save has failed.
+    async fn poll_rescue(&mut self, pending: PendingOrder) -> Option<Duration> {
+        let rescue_dir = self.rescue_dir.clone().filter(|_| pending.order == RedisOrder::Rescue)?;
+        if self.context.rescue_task.as_ref().is_none_or(|rescue| rescue.order_id != pending.id) {
+            if !self.pause_writes_for_rescue().await {
+                return Some(Duration::ZERO);
+            }
+            let connector = self.context.connector.for_purpose("rescue");
+            self.context.rescue_task = Some(RescueTask::spawn(pending.id, connector, rescue_dir));
+        }
+        let rescue = self.context.rescue_task.as_mut()?;
+        if !rescue.is_running() {
+            rescue.report_result(&self.context.registry);
+            return None;
+        }
+        if rescue.paused_at.elapsed() >= RESCUE_PAUSE_RENEW_INTERVAL {
+            if !self.pause_writes_for_rescue().await {
+                return Some(Duration::ZERO);
+            }
+            if let Some(rescue) = &mut self.context.rescue_task {
+                rescue.paused_at = Instant::now();
+            }
+        }
+        self.context.extend_order_deadline();
+        Some(self.context.heartbeat)
+    }
+
+    /// Pauses the writes of a master, because later writes would be missing in the rescued copy.
+    /// Returns `false` if Redis has to be polled again first.
+    async fn pause_writes_for_rescue(&mut self) -> bool {
+        let context = &mut self.context;
+        let Some(connection) = context.connection.clone() else { return false };
+        if context.replication.is_none_or(|it| it.role != RedisRole::Master) {
+            return true;
+        }
+        self.paused_for_rescue = true;
+        let command = order_command(RedisOrder::PauseWrites { ms: RESCUE_PAUSE_MS });
+        match context.await_reply(connection.query(&command)).await {
+            WaitResult::Done(RedisReply::Error(text) | RedisReply::Denied(text)) => {
+                context.registry.add_warning(Problem::new(Code::RescueUnpaused, &[&text]));
+                true
+            }
+            WaitResult::Done(RedisReply::Text(_)) => {
+                context.registry.remove_warnings(|problem| problem.code == Code::RescueUnpaused);
+                true
+            }
+            _ => false,
+        }
+    }
 }
 
-/// Whether a replica refuses writes of clients. Otherwise waiting writes would be executed there
-/// and lost.
-fn is_read_only_replica(info: &str) -> bool {
-    info.lines().any(|line| line == "slave_read_only:1")
-}
-
-pub(crate) fn order_command(order: RedisOrder) -> Vec<String> {
+fn order_command(order: RedisOrder) -> Vec<String> {
     let args = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
     match order {
-        RedisOrder::Detach => replicaof_command(RedisAddr::DETACHED),
+        RedisOrder::Detach | RedisOrder::Rescue => replicaof_command(RedisAddr::DETACHED),
         RedisOrder::Follow(addr) => replicaof_command(addr),
         RedisOrder::Promote { .. } => args(&["REPLICAOF", "NO", "ONE"]),
         RedisOrder::PauseWrites { ms } => args(&["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
         RedisOrder::ResumeWrites => args(&["CLIENT", "UNPAUSE"]),
-        RedisOrder::Rescue => replicaof_command(RedisAddr::DETACHED),
     }
 }
 
-/// Sends `PSYNC ? -1` on a separate connection, and closes it as soon as `link` reports a backlog,
-/// or when the copy is refused.
-async fn trigger_backlog(connector: Connector, connection: Arc<RedisConnection>) {
-    if has_backlog(&connection).await != Some(false) {
+/// Reads `INFO` after an order, and ends a pause of the writes unless the order asked for the
+/// pause. Returns the reply and whether the pause was ended.
+///
+/// The pause must end: proxies wait for the replies to the blocked writes, and a paused replica
+/// does not apply the stream of its new master.
+async fn resume_and_query_info(
+    connection: &RedisConnection,
+    order: RedisOrder,
+    paused: bool,
+) -> (RedisReply, bool) {
+    let unpause = order_command(RedisOrder::ResumeWrites);
+    match order {
+        _ if !paused => (connection.info().await, false),
+        RedisOrder::PauseWrites { .. } => (connection.info().await, false),
+        RedisOrder::Promote { .. } | RedisOrder::ResumeWrites => {
+            connection.query(&unpause).await;
+            (connection.info().await, true)
+        }
+        RedisOrder::Detach | RedisOrder::Rescue | RedisOrder::Follow(_) => {
+            let reply = connection.info().await;
+            // A writable replica stays paused: it would acknowledge the blocked writes, and lose
+            // them.
+            let is_read_only = matches!(&reply, RedisReply::Text(info)
+                if info.lines().any(|line| line == "slave_read_only:1"));
+            if is_read_only {
+                connection.query(&unpause).await;
+            }
+            (reply, is_read_only)
+        }
+    }
+}
+
+/// Asks for a full sync on a second connection, because Redis creates its backlog for the first
+/// replica. Disconnects as soon as `connection` shows the backlog, or the full sync is refused.
+async fn trigger_backlog(connector: Connector, connection: &RedisConnection) {
+    if has_backlog(connection).await != Some(false) {
         return;
     }
     let Ok(psync_connection) = connector.connect().await else { return };
-    // With `capa eof` Redis writes no file, because the copy would go directly to the socket.
+    // With `capa eof`, Redis sends the data to the socket instead of writing a file first.
     psync_connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await;
-    let psync = std::pin::pin!(psync_connection.query(&["PSYNC", "?", "-1"]));
-    let backlog_active = async {
-        while has_backlog(&connection).await == Some(false) {
+    let psync = pin!(psync_connection.query(&["PSYNC", "?", "-1"]));
+    let wait_for_backlog = || async {
+        while has_backlog(connection).await == Some(false) {
             sleep(BACKLOG_POLL_INTERVAL).await;
         }
     };
     tokio::select! {
         reply = psync => match reply {
-            RedisReply::Text(_) => while has_backlog(&connection).await == Some(false) {
-                sleep(BACKLOG_POLL_INTERVAL).await;
-            },
+            RedisReply::Text(_) => wait_for_backlog().await,
             refused => tracing::warn!(
                 event = "backlog_failed", reason = ?refused,
                 "cannot start the replication backlog of Redis"
             ),
         },
-        () = backlog_active => {}
+        () = wait_for_backlog() => {}
     }
 }
 
 async fn has_backlog(connection: &RedisConnection) -> Option<bool> {
-    match connection.info().await {
-        RedisReply::Text(text) => {
-            RedisInfo::parse(&text).ok().map(|info| info.replication.has_backlog)
-        }
-        _ => None,
+    let RedisReply::Text(text) = connection.info().await else { return None };
+    RedisInfo::parse(&text).ok().map(|info| info.replication.has_backlog)
+}
+
+/// Whether a connection attempt has shown nothing about Redis: neither a reply nor a closed port.
+fn has_no_reply(result: &InfoQueryResult) -> bool {
+    matches!(
+        result,
+        Err(ConnectError::Unreachable | ConnectError::Failed(RedisReply::Disconnected))
+            | Ok((_, RedisReply::Disconnected))
+    )
+}
+
+/// Waits for this future, or for ever if there is none.
+async fn or_pending<T>(future: Option<impl Future<Output = T>>) -> T {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
     }
 }
 
-/// Late waits before the fence is sent all the same: on a busy machine every one may be late.
-const MAX_LATE_WAITS: u32 = 3;
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
 
-/// Sends the fence that the election `ordered` at this time of the boot-time clock, and keeps the connection open until the fence is
-/// lifted, which resets the connection.
-pub(crate) fn spawn_fence(
-    connection: Arc<RedisConnection>,
-    to: RedisAddr,
-    ordered_at: u64,
-    lifted: CancellationToken,
-) {
-    tokio::spawn(async move {
-        let fence = async {
-            let command = replicaof_command(to);
-            let mut checked_at = ordered_at;
-            loop {
-                for _ in 0..MAX_LATE_WAITS {
-                    if u128::from(boot_time_us().saturating_sub(checked_at))
-                        < MAX_LATENESS.as_micros()
-                    {
-                        break;
-                    }
-                    // This process may have been suspended, and the master may lead again. Then the election lifts the
-                    // fence in its first turn.
-                    checked_at = boot_time_us();
-                    sleep(MAX_LATENESS / 2).await;
-                }
-                checked_at = boot_time_us();
-                if !matches!(connection.query(&command).await, RedisReply::Busy(_)) {
-                    break;
-                }
-                sleep(BUSY_RETRY_INTERVAL).await;
+    use hive_election::{HexId, Input};
+    use hive_net::{boot_time_us, lock};
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::client::RedisAccess;
+    use crate::info::tests::REPLICA_INFO;
+    use crate::status::StatusRegistry;
+    use crate::task_context::TaskCommand;
+
+    /// Answers the commands of one connection, and records their names.
+    async fn mock_redis(listener: TcpListener, names: Arc<Mutex<Vec<String>>>) -> Option<()> {
+        let (reader, mut writer) = listener.accept().await.ok()?.0.into_split();
+        let mut lines = BufReader::new(reader).lines();
+        loop {
+            // The name follows the number of words and its own length.
+            while !lines.next_line().await.ok()??.starts_with('*') {}
+            lines.next_line().await.ok()?;
+            let name = lines.next_line().await.ok()??;
+            let reply = match name.as_str() {
+                "INFO" => format!("${}\r\n{REPLICA_INFO}\r\n", REPLICA_INFO.len()),
+                "CONFIG" => "*0\r\n".to_owned(),
+                _ => "+OK\r\n".to_owned(),
+            };
+            lock(&names).push(name);
+            writer.write_all(reply.as_bytes()).await.ok()?;
+        }
+    }
+
+    /// The result of an order with this limit, and whether Redis received it.
+    async fn run_order(deadline: OrderDeadline) -> (Result<(), OrderError>, bool) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let addr = listener.local_addr().expect("its address");
+        let addr = RedisAddr::new(addr.ip(), addr.port());
+        let names = Arc::<Mutex<Vec<String>>>::default();
+        tokio::spawn(mock_redis(listener, names.clone()));
+        let (access, client_name) = (RedisAccess::fixed(None, None), "test".to_owned());
+        let connector = Connector { endpoint: addr.into(), access, server: None, client_name };
+        let ((inputs, mut results), (command_tx, commands)) =
+            (mpsc::channel(8), mpsc::unbounded_channel());
+        let (heartbeat, target) = (Duration::from_millis(200), TaskTarget::Watched(addr));
+        let (registry, _) = StatusRegistry::new();
+        let context = TaskContext::new(connector, heartbeat, target, registry, inputs, commands);
+        tokio::spawn(ConnectionTask::new(context, None, SharedSuccessors::default()).run());
+        let pending =
+            PendingOrder { id: 1, run_id: HexId([0x11; 20]), order: RedisOrder::Detach, deadline };
+        assert!(command_tx.send(TaskCommand::Order(pending)).is_ok());
+        loop {
+            if let Input::OrderDone { result, .. } = results.recv().await.expect("the task runs") {
+                return (result.map(drop), lock(&names).iter().any(|name| name == "REPLICAOF"));
             }
-            connection.wait_closed().await;
-        };
-        lifted.run_until_cancelled(fence).await;
-        connection.close();
-    });
+        }
+    }
+
+    /// A test cannot put the machine to sleep. It can make a limit that has aged only on the boot-time clock.
+    #[tokio::test]
+    async fn an_order_from_before_a_sleep_of_the_machine_is_not_sent() {
+        let far_future = Instant::now() + Duration::from_secs(60);
+        assert_eq!(
+            run_order(OrderDeadline { expires_at: far_future, started_boot_time: u64::MAX }).await,
+            (Ok(()), true)
+        );
+        let after_sleep =
+            OrderDeadline { expires_at: far_future, started_boot_time: boot_time_us() - 2_000_000 };
+        assert_eq!(run_order(after_sleep).await, (Err(OrderError::Silent), false));
+    }
 }

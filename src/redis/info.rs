@@ -10,10 +10,11 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use hive_election::{HexId, RedisAddr, RedisRole, ReplicationInfo, RunId, Version};
+use hive_election::{HexId, RedisAddr, RedisRole, RedisState, ReplicationInfo, RunId, Version};
+use hive_status::problem::Code;
 use thiserror::Error;
 
-use crate::client::sanitize_text;
+use crate::client::{BusyReason, RedisReply, sanitize_text};
 
 /// The oldest version that is of use: `CLIENT PAUSE … WRITE`, `repl-diskless-load` and
 /// `rdb-del-sync-files` are all there.
@@ -21,6 +22,15 @@ pub const MIN_REDIS_VERSION: Version = Version { major: 6, minor: 2, patch: 0 };
 
 /// The oldest version whose data can be imported: it has `REPLICAOF`, and settings that are named after replicas.
 pub const MIN_IMPORT_VERSION: Version = Version { major: 5, minor: 0, patch: 0 };
+
+/// Replicas that are read of one `INFO`.
+const MAX_ATTACHED_REPLICAS: usize = 64;
+
+/// Maximum memory of a process on a 64-bit machine.
+const MAX_PLAUSIBLE_BYTES: u64 = 1 << 47;
+
+/// Number of answers. With a heartbeat of 200 ms they cover more than the second that Redis needs.
+const SIZE_SAMPLES: usize = 9;
 
 /// The fields without which a Redis cannot be used.
 pub const REQUIRED_INFO_FIELDS: [&str; 9] = [
@@ -34,9 +44,6 @@ pub const REQUIRED_INFO_FIELDS: [&str; 9] = [
     "master_replid2",
     "second_repl_offset",
 ];
-
-/// Replicas that are read of one `INFO`.
-const MAX_ATTACHED_REPLICAS: usize = 64;
 
 /// One `INFO`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -222,21 +229,63 @@ impl RedisInfo {
     }
 
     /// Whether at most a tenth of the connections that `maxclients` allows are left.
-    pub(super) fn is_near_max_clients(&self) -> bool {
+    pub(crate) fn is_near_max_clients(&self) -> bool {
         let Some(ClientsInfo { connected, max }) = self.clients else { return false };
         connected + u64::from(self.replication.replicas) >= max - max / 10
     }
 }
 
-/// Maximum memory of a process on a 64-bit machine.
-const MAX_PLAUSIBLE_BYTES: u64 = 1 << 47;
+/// Why a Redis cannot be used: the problem, and the text after the address.
+pub(crate) type UnusableReason = (Code, String);
+
+/// What an answer to `INFO` means, with the reason if this Redis cannot be used.
+pub fn classify_reply(
+    reply: &RedisReply,
+) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
+    let unusable_with = |code, reason: String| (RedisState::Unusable, None, Some((code, reason)));
+    let unusable = |reason: String| unusable_with(Code::RedisUnusable, reason);
+    match reply {
+        RedisReply::Busy(reason) => (RedisState::Busy, None, Some(busy_problem(*reason))),
+        RedisReply::ProtectedMode => {
+            unusable_with(Code::RedisProtected, "protected mode is on".to_owned())
+        }
+        RedisReply::Disconnected => (RedisState::Silent, None, None),
+        RedisReply::Denied(text) => unusable_with(Code::RedisLogin, text.clone()),
+        RedisReply::TlsRefused(reason) => unusable_with(Code::RedisTls, reason.clone()),
+        RedisReply::Unexpected | RedisReply::List(_) => {
+            unusable("what answers there is no Redis".to_owned())
+        }
+        RedisReply::Error(text) => unusable(format!("it refuses INFO: {text}")),
+        RedisReply::Text(text) => match RedisInfo::parse(text) {
+            Err(error @ InfoError::TooOld(_)) => unusable_with(Code::RedisOld, error.to_string()),
+            Err(error) => unusable(error.to_string()),
+            Ok(info) if info.cluster_enabled => unusable_with(
+                Code::RedisCluster,
+                "it is a node of a Redis Cluster; a hive needs a plain Redis".to_owned(),
+            ),
+            Ok(info) => (RedisState::Up(info.replication), Some(info), None),
+        },
+    }
+}
+
+fn busy_problem(reason: BusyReason) -> UnusableReason {
+    let busy = |activity: &str| (Code::RedisBusy, activity.to_owned());
+    match reason {
+        BusyReason::Script => busy("a script"),
+        BusyReason::Loading => busy("loading its data"),
+        BusyReason::MasterDown => busy("waiting for its master"),
+        BusyReason::MaxClients => {
+            (Code::RedisFull, "all that maxclients allows are in use".to_owned())
+        }
+    }
+}
 
 /// The fields of an `INFO` as it lists them. Sorting its two hundred lines takes longer than comparing
 /// them with the forty names that are read.
-pub(super) struct InfoFields<'a>(Vec<(&'a str, &'a str)>);
+struct InfoFields<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> InfoFields<'a> {
-    pub fn parse(text: &'a str) -> InfoFields<'a> {
+    fn parse(text: &'a str) -> InfoFields<'a> {
         InfoFields(text.lines().filter_map(|line| line.split_once(':')).collect())
     }
 
@@ -245,38 +294,38 @@ impl<'a> InfoFields<'a> {
     }
 
     /// If a name occurs twice, the first one counts.
-    pub fn get(&self, name: &str) -> Option<&'a str> {
+    fn get(&self, name: &str) -> Option<&'a str> {
         self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| value.trim_end())
     }
 
     /// Whether the field has this value.
-    pub fn equals(&self, name: &str, value: &str) -> bool {
+    fn equals(&self, name: &str, value: &str) -> bool {
         self.get(name) == Some(value)
     }
 
-    pub fn require(&self, name: &'static str) -> Result<&'a str, InfoError> {
+    fn require(&self, name: &'static str) -> Result<&'a str, InfoError> {
         self.get(name).ok_or(InfoError::Missing(name))
     }
 
-    pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+    fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         self.get(name)?.parse().ok()
     }
 
     /// A number that is only shown.
-    pub fn number_or_zero(&self, name: &str) -> u64 {
+    fn number_or_zero(&self, name: &str) -> u64 {
         self.number(name).unwrap_or(0)
     }
 
     /// A size in bytes; 0 if it is missing or impossible.
-    pub fn bytes(&self, name: &str) -> u64 {
+    fn bytes(&self, name: &str) -> u64 {
         self.number(name).filter(|bytes| *bytes <= MAX_PLAUSIBLE_BYTES).unwrap_or(0)
     }
 
-    pub fn seconds(&self, name: &str) -> Option<Duration> {
+    fn seconds(&self, name: &str) -> Option<Duration> {
         parse_seconds(self.get(name)?)
     }
 
-    pub fn memory(&self) -> MemoryInfo {
+    fn memory(&self) -> MemoryInfo {
         MemoryInfo {
             used: self.bytes("used_memory"),
             not_counted_for_evict: self.bytes("mem_not_counted_for_evict"),
@@ -290,18 +339,18 @@ impl<'a> InfoFields<'a> {
     /// The size of the data. Redis subtracts the size of client buffers at the last check from its
     /// current memory. While the buffers shrink, the result can be negative, which Redis prints as
     /// about 2^64.
-    pub fn dataset_bytes(&self, memory: &MemoryInfo) -> u64 {
+    fn dataset_bytes(&self, memory: &MemoryInfo) -> u64 {
         let bytes = self.bytes("used_memory_dataset");
         if memory.used > 0 && bytes > memory.used { 0 } else { bytes }
     }
 
     /// A replication offset. Redis uses signed numbers.
-    pub fn offset(&self, name: &'static str) -> Result<u64, InfoError> {
+    fn offset(&self, name: &'static str) -> Result<u64, InfoError> {
         let offset = self.require(name)?.parse::<i64>().ok().and_then(|it| u64::try_from(it).ok());
         offset.ok_or(InfoError::Invalid(name))
     }
 
-    pub fn flag(&self, name: &'static str) -> Result<bool, InfoError> {
+    fn flag(&self, name: &'static str) -> Result<bool, InfoError> {
         match self.require(name)? {
             "0" => Ok(false),
             "1" => Ok(true),
@@ -309,26 +358,26 @@ impl<'a> InfoFields<'a> {
         }
     }
 
-    pub fn id(&self, name: &'static str) -> Result<HexId, InfoError> {
+    fn id(&self, name: &'static str) -> Result<HexId, InfoError> {
         HexId::parse(self.require(name)?).ok_or(InfoError::Invalid(name))
     }
 
     /// Progress of a full copy. A replica that loads the received copy still reports that it syncs,
     /// and then only the load progresses. So the sum grows as long as either does.
-    pub fn loaded_bytes(&self, syncing: bool, loading: bool) -> u64 {
+    fn loaded_bytes(&self, syncing: bool, loading: bool) -> u64 {
         let read = if syncing { self.number_or_zero("master_sync_read_bytes") } else { 0 };
         let loaded = if loading { self.number_or_zero("loading_loaded_bytes") } else { 0 };
         read.saturating_add(loaded)
     }
 
-    pub fn upstream(&self) -> Option<RedisAddr> {
+    fn upstream(&self) -> Option<RedisAddr> {
         let ip = self.get("master_host")?.parse::<IpAddr>().ok()?;
         Some(RedisAddr::new(ip, self.number("master_port")?))
     }
 
     /// The lines `slaveN:ip=…,port=…,state=…,offset=…,lag=…`. Invalid lines are skipped, because no
     /// decision depends on them. Port 0 is not a replica, but a connection that only reads a copy.
-    pub fn attached_replicas(&self) -> Vec<AttachedReplica> {
+    fn attached_replicas(&self) -> Vec<AttachedReplica> {
         let parse_replica = |value: &str| {
             let part = |name: &str| {
                 let mut parts = value.split(',').filter_map(|part| part.split_once('='));
@@ -349,7 +398,7 @@ impl<'a> InfoFields<'a> {
             .collect()
     }
 
-    pub fn syncs(&self) -> Option<SyncCounters> {
+    fn syncs(&self) -> Option<SyncCounters> {
         Some(SyncCounters {
             full: self.number("sync_full")?,
             partial: self.number_or_zero("sync_partial_ok"),
@@ -357,7 +406,7 @@ impl<'a> InfoFields<'a> {
         })
     }
 
-    pub fn clients(&self) -> Option<ClientsInfo> {
+    fn clients(&self) -> Option<ClientsInfo> {
         // Redis counts both in 32 bits.
         let number = |name| self.number::<u32>(name).map(u64::from);
         let max = number("maxclients").filter(|max| *max > 0)?;
@@ -366,7 +415,7 @@ impl<'a> InfoFields<'a> {
 
     /// Sums up `dbN:keys=K,…`. Without such a line there are no keys. A line with an impossible
     /// number counts as one key, so that a copy with keys never counts as empty.
-    pub fn keys(&self, memory: &MemoryInfo) -> u64 {
+    fn keys(&self, memory: &MemoryInfo) -> u64 {
         let max_keys = if memory.used > 0 { memory.used } else { MAX_PLAUSIBLE_BYTES };
         let databases = self.pairs().filter(|(field, _)| is_numbered_field(field, "db"));
         let keys = databases.map(|(_, value)| {
@@ -378,7 +427,7 @@ impl<'a> InfoFields<'a> {
     }
 
     /// One more than the highest N of the lines `dbN:keys=…`.
-    pub fn databases(&self) -> u32 {
+    fn databases(&self) -> u32 {
         let number = |field: &str| field.strip_prefix("db")?.parse::<u32>().ok();
         let last = self.pairs().filter_map(|(field, _)| number(field)).max();
         last.map_or(0, |last| last.saturating_add(1))
@@ -397,7 +446,7 @@ fn is_numbered_field(field: &str, name: &str) -> bool {
 }
 
 /// Parses `7.0.15`. A suffix such as `-rc1` is ignored, and a missing patch version is 0.
-pub(super) fn parse_version(text: &str) -> Result<Version, InfoError> {
+fn parse_version(text: &str) -> Result<Version, InfoError> {
     let invalid = InfoError::Invalid("redis_version");
     let mut parts = text.splitn(3, '.');
     let mut part = || parts.next().unwrap_or_default();
@@ -410,9 +459,6 @@ pub(super) fn parse_version(text: &str) -> Result<Version, InfoError> {
     let patch = if patch.is_empty() { Ok(0) } else { patch.parse() };
     patch.map(|patch| Version { major, minor, patch }).map_err(|_| invalid)
 }
-
-/// Number of answers. With a heartbeat of 200 ms they cover more than the second that Redis needs.
-const SIZE_SAMPLES: usize = 9;
 
 #[derive(Debug, Default)]
 pub(crate) struct DatasetSizeFilter {

@@ -15,9 +15,9 @@ use hive_status::problem::{Code, Problem};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use crate::RedisSettings;
 use crate::client::{Connector, RedisConnection, RedisReply, StreamingConnection, StreamingError};
-use crate::probe::classify_reply;
+use crate::config::RedisSettings;
+use crate::info::classify_reply;
 use crate::status::StatusRegistry;
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
 
@@ -30,13 +30,7 @@ const SHARDED_PUBSUB_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
 /// Opens connections to masters for markers.
 #[derive(Clone)]
-pub struct MarkerPublisher(pub(super) RedisSettings);
-
-/// A connection to one run of a master.
-pub struct MarkerConnection {
-    connection: Arc<RedisConnection>,
-    command: &'static str,
-}
+pub struct MarkerPublisher(pub(crate) RedisSettings);
 
 impl MarkerPublisher {
     /// A connection to this very run, if it is there and a master.
@@ -56,6 +50,12 @@ impl MarkerPublisher {
     }
 }
 
+/// A connection to one run of a master.
+pub struct MarkerConnection {
+    connection: Arc<RedisConnection>,
+    command: &'static str,
+}
+
 impl MarkerConnection {
     /// Sends a marker; `false`: the master did not take it.
     pub async fn publish(&self, marker: &Marker) -> bool {
@@ -68,28 +68,8 @@ impl MarkerConnection {
     }
 }
 
-fn format_marker(marker: &Marker) -> String {
-    let Marker { node, incarnation, epoch, run_id, number } = marker;
-    format!("{MARKER_PREFIX} {node} {:x} {epoch} {run_id} {number}", incarnation.0)
-}
-
-fn parse_marker(line: &str) -> Option<Marker> {
-    let mut fields = line.split(' ');
-    if fields.next() != Some(MARKER_PREFIX) {
-        return None;
-    }
-    let node: SocketAddr = fields.next()?.parse().ok()?;
-    Some(Marker {
-        node: NodeId::new(node.ip(), node.port()),
-        incarnation: Incarnation(u64::from_str_radix(fields.next()?, 16).ok()?),
-        epoch: Epoch(fields.next()?.parse().ok()?),
-        run_id: HexId::parse(fields.next()?)?,
-        number: fields.next()?.parse().ok()?,
-    })
-}
-
 /// Reads the markers that the local Redis passes on, for ever.
-pub async fn run_marker_reader(
+pub(crate) async fn run_marker_reader(
     connector: Connector,
     registry: StatusRegistry,
     inputs: mpsc::Sender<Input>,
@@ -104,42 +84,6 @@ pub async fn run_marker_reader(
         }
         sleep(RESUBSCRIBE_DELAY).await;
     }
-}
-
-/// Sends this command, or the one without the first letter to Redis 6.2, which has no channels of a shard.
-async fn query_sharded_or_plain(
-    connection: &mut StreamingConnection,
-    sharded: &[&str],
-) -> Result<String, StreamingError> {
-    match connection.query(sharded).await {
-        Err(StreamingError::Refused(reason)) if reason.contains("unknown command") => {
-            let mut unsharded = sharded.to_vec();
-            if let Some(name) = unsharded.first_mut() {
-                *name = name.get(1..).unwrap_or_default();
-            }
-            connection.query(&unsharded).await
-        }
-        reply => reply,
-    }
-}
-
-/// Why the local Redis refuses the rights that `--sync-replicas` needs, with the command that grants them.
-/// `None` if it does not, or does not answer: then [`run_marker_reader`] reports it later.
-pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
-    let connector = settings.connector(settings.local.clone()?, "marker-");
-    let attempt = timeout(MARKER_TIMEOUT, async {
-        let mut connection = StreamingConnection::open(&connector, MARKER_TIMEOUT).await?;
-        query_sharded_or_plain(&mut connection, &["SPUBLISH", MARKER_CHANNEL, ""]).await?;
-        query_sharded_or_plain(&mut connection, &["SSUBSCRIBE", MARKER_CHANNEL]).await
-    });
-    let Ok(Err(StreamingError::Refused(reason))) = attempt.await else { return None };
-    let acl_rules = match settings.access.username() {
-        Some(user) => format!("{user} +@pubsub resetchannels &redis-hive:*"),
-        None => "default +@pubsub allchannels".to_owned(),
-    };
-    reason
-        .starts_with("NOPERM")
-        .then(|| format!("{reason}. Run on every Redis: ACL SETUSER {acl_rules}"))
 }
 
 async fn subscribe_to_markers(
@@ -173,6 +117,62 @@ async fn subscribe_to_markers(
             return Ok(());
         }
     }
+}
+
+/// Why the local Redis refuses the rights that `--sync-replicas` needs, with the command that grants them.
+/// `None` if it does not, or does not answer: then [`run_marker_reader`] reports it later.
+pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
+    let connector = settings.connector(settings.local.clone()?, "marker-");
+    let attempt = timeout(MARKER_TIMEOUT, async {
+        let mut connection = StreamingConnection::open(&connector, MARKER_TIMEOUT).await?;
+        query_sharded_or_plain(&mut connection, &["SPUBLISH", MARKER_CHANNEL, ""]).await?;
+        query_sharded_or_plain(&mut connection, &["SSUBSCRIBE", MARKER_CHANNEL]).await
+    });
+    let Ok(Err(StreamingError::Refused(reason))) = attempt.await else { return None };
+    let acl_rules = match settings.access.username() {
+        Some(user) => format!("{user} +@pubsub resetchannels &redis-hive:*"),
+        None => "default +@pubsub allchannels".to_owned(),
+    };
+    reason
+        .starts_with("NOPERM")
+        .then(|| format!("{reason}. Run on every Redis: ACL SETUSER {acl_rules}"))
+}
+
+/// Sends this command, or the one without the first letter to Redis 6.2, which has no channels of a shard.
+async fn query_sharded_or_plain(
+    connection: &mut StreamingConnection,
+    sharded: &[&str],
+) -> Result<String, StreamingError> {
+    match connection.query(sharded).await {
+        Err(StreamingError::Refused(reason)) if reason.contains("unknown command") => {
+            let mut unsharded = sharded.to_vec();
+            if let Some(name) = unsharded.first_mut() {
+                *name = name.get(1..).unwrap_or_default();
+            }
+            connection.query(&unsharded).await
+        }
+        reply => reply,
+    }
+}
+
+fn format_marker(marker: &Marker) -> String {
+    let Marker { node, incarnation, epoch, run_id, number } = marker;
+    format!("{MARKER_PREFIX} {node} {:x} {epoch} {run_id} {number}", incarnation.0)
+}
+
+fn parse_marker(line: &str) -> Option<Marker> {
+    let mut fields = line.split(' ');
+    if fields.next() != Some(MARKER_PREFIX) {
+        return None;
+    }
+    let node: SocketAddr = fields.next()?.parse().ok()?;
+    Some(Marker {
+        node: NodeId::new(node.ip(), node.port()),
+        incarnation: Incarnation(u64::from_str_radix(fields.next()?, 16).ok()?),
+        epoch: Epoch(fields.next()?.parse().ok()?),
+        run_id: HexId::parse(fields.next()?)?,
+        number: fields.next()?.parse().ok()?,
+    })
 }
 
 fn parse_replid(info: &str) -> Option<HexId> {

@@ -1,8 +1,6 @@
 //! Asks a Redis once for its state, and judges whether it can be used.
 
 use std::collections::BTreeSet;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,118 +11,23 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::CHECK_CLIENT_NAME;
 use crate::client::{
-    BusyReason, ConnectError, Connector, Endpoint, RedisAccess, RedisConnection, RedisReply,
+    ConnectError, Connector, Endpoint, InfoQueryResult, RedisAccess, RedisConnection, RedisReply,
     ServerKind, sanitize_text,
 };
-use crate::info::{InfoError, RedisInfo};
+use crate::config::CHECK_CLIENT_NAME;
+use crate::info::{RedisInfo, UnusableReason, classify_reply};
 use crate::settings::{metadata, read_settings};
+use crate::status::StatusRegistry;
 use crate::timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, DIAGNOSIS_TIMEOUT};
-
-pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// The answer to `INFO`, with its connection.
-pub(crate) type InfoQueryResult = Result<(Arc<RedisConnection>, RedisReply), ConnectError>;
-
-/// Asks over an existing connection.
-pub(crate) fn query_info(connection: Arc<RedisConnection>) -> BoxFuture<InfoQueryResult> {
-    Box::pin(async move {
-        let reply = connection.info().await;
-        Ok((connection, reply))
-    })
-}
-
-/// Asks the local Redis for its state as a node does, for `check`. Returns the connection too.
-///
-/// # Errors
-///
-/// Why a node cannot use this Redis.
-pub async fn query_local_redis(
-    access: &RedisAccess,
-    local: Endpoint,
-    max_wait: Duration,
-) -> Result<(Arc<RedisConnection>, RedisInfo), Problem> {
-    let client_name = CHECK_CLIENT_NAME.to_owned();
-    let (access, server) = (access.clone(), Some(ServerKind::Local));
-    let connector = Connector { endpoint: local.clone(), access, server, client_name };
-    let problem = |code| Err(Problem::new(code, &[&local]));
-    let Ok(result) = timeout(max_wait, connector.connect_and_info()).await else {
-        return problem(Code::RedisHangs);
-    };
-    let (connection, reply) = match result {
-        Err(ConnectError::Refused) => return problem(Code::RedisAbsent),
-        Err(ConnectError::Unreachable) => return problem(Code::RedisUnreachable),
-        Err(ConnectError::Failed(reply)) => (None, reply),
-        Ok((connection, reply)) => (Some(connection), reply),
-    };
-    match (classify_reply(&reply), connection) {
-        ((_, Some(info), _), Some(connection)) => Ok((connection, info)),
-        ((_, _, Some((code, reason))), _) => Err(Problem::new(code, &[&local, &reason])),
-        _ => problem(Code::RedisCloses),
-    }
-}
-
-/// Why a Redis cannot be used: the problem, and the text after the address.
-pub(crate) type UnusableReason = (Code, String);
-
-fn busy_problem(reason: BusyReason) -> UnusableReason {
-    let busy = |activity: &str| (Code::RedisBusy, activity.to_owned());
-    match reason {
-        BusyReason::Script => busy("a script"),
-        BusyReason::Loading => busy("loading its data"),
-        BusyReason::MasterDown => busy("waiting for its master"),
-        BusyReason::MaxClients => {
-            (Code::RedisFull, "all that maxclients allows are in use".to_owned())
-        }
-    }
-}
-
-/// What an answer to `INFO` means, with the reason if this Redis cannot be used.
-pub fn classify_reply(
-    reply: &RedisReply,
-) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
-    let unusable_with = |code, reason: String| (RedisState::Unusable, None, Some((code, reason)));
-    let unusable = |reason: String| unusable_with(Code::RedisUnusable, reason);
-    match reply {
-        RedisReply::Busy(reason) => (RedisState::Busy, None, Some(busy_problem(*reason))),
-        RedisReply::ProtectedMode => {
-            unusable_with(Code::RedisProtected, "protected mode is on".to_owned())
-        }
-        RedisReply::Disconnected => (RedisState::Silent, None, None),
-        RedisReply::Denied(text) => unusable_with(Code::RedisLogin, text.clone()),
-        RedisReply::TlsRefused(reason) => unusable_with(Code::RedisTls, reason.to_string()),
-        RedisReply::Unexpected | RedisReply::List(_) => {
-            unusable("what answers there is no Redis".to_owned())
-        }
-        RedisReply::Error(text) => unusable(format!("it refuses INFO: {text}")),
-        RedisReply::Text(text) => match RedisInfo::parse(text) {
-            Err(error @ InfoError::TooOld(_)) => unusable_with(Code::RedisOld, error.to_string()),
-            Err(error) => unusable(error.to_string()),
-            Ok(info) if info.cluster_enabled => unusable_with(
-                Code::RedisCluster,
-                "it is a node of a Redis Cluster; a hive needs a plain Redis".to_owned(),
-            ),
-            Ok(info) => (RedisState::Up(info.replication), Some(info), None),
-        },
-    }
-}
-
-/// The same for a Redis that could not be asked.
-pub(crate) fn classify_result(
-    result: &InfoQueryResult,
-) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
-    match result {
-        Err(ConnectError::Refused) => (RedisState::Gone, None, None),
-        Err(ConnectError::Unreachable) => (RedisState::Silent, None, None),
-        Err(ConnectError::Failed(reply)) | Ok((_, reply)) => classify_reply(reply),
-    }
-}
 
 /// Maximum number of simultaneous probes. Further ones wait, within their own time limit.
 const MAX_CONCURRENT_PROBES: usize = 64;
 /// Maximum number of addresses with a running probe. Further questions count as unanswered.
 const MAX_PROBED_ADDRESSES: usize = 1024;
+
+/// With this setting a replica of a Valkey takes its copy over a second connection, with `SYNC`.
+const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
 
 pub(crate) struct RedisProber {
     timeout: Duration,
@@ -200,13 +103,179 @@ async fn probe_with_metadata(
     (state, metadata.map(|metadata| (replication.run_id, metadata)))
 }
 
+/// The same for a Redis that could not be asked.
+fn classify_result(
+    result: &InfoQueryResult,
+) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
+    match result {
+        Err(ConnectError::Refused) => (RedisState::Gone, None, None),
+        Err(ConnectError::Unreachable) => (RedisState::Silent, None, None),
+        Err(ConnectError::Failed(reply)) | Ok((_, reply)) => classify_reply(reply),
+    }
+}
+
+/// Tests the local Redis at the address that other nodes use. A Redis can answer over loopback and
+/// still refuse all other connections, refuse replicas, or accept clients without a login.
+pub(crate) struct OwnAddressProber {
+    timeout: Duration,
+    inputs: mpsc::Sender<Input>,
+    registry: StatusRegistry,
+    last_rights_check: Mutex<Option<RightsCheck>>,
+    /// When the access without a login is tested next, and the Redis process of the last test.
+    next_open_access_check: Mutex<Option<(Instant, Option<RunId>)>>,
+}
+
+impl OwnAddressProber {
+    pub fn new(
+        timeout: Duration,
+        inputs: mpsc::Sender<Input>,
+        registry: StatusRegistry,
+    ) -> Arc<OwnAddressProber> {
+        Arc::new(OwnAddressProber {
+            timeout,
+            inputs,
+            registry,
+            last_rights_check: Mutex::default(),
+            next_open_access_check: Mutex::default(),
+        })
+    }
+
+    /// Tests the Redis behind `local` at `addr`, and reports the results.
+    pub async fn probe(self: Arc<Self>, local: Connector, addr: RedisAddr) {
+        let external = Connector { endpoint: addr.into(), ..local.clone() };
+        let result = query_own_address(&external, self.timeout).await;
+        let rights = self.check_rights_if_due(&result).await;
+        let OwnAddressProbe { state, problem } =
+            diagnose_own_address(local, &external, result).await;
+        self.registry.set_unreachable_problem(
+            problem.or_else(|| replication_rights_problem(&addr, &rights.as_ref()?.refused)),
+        );
+        // Sending only fails while the node is stopping.
+        if let Some(RightsCheck { run_id, refused, .. }) = rights {
+            let allowed = refused.is_empty();
+            let _ = self.inputs.send(Input::ReplicationAccess { run_id, allowed }).await;
+        }
+        let _ = self.inputs.send(Input::ProbeResult { addr, state }).await;
+        let run_id = match state {
+            RedisState::Up(replication) => Some(replication.run_id),
+            _ => None,
+        };
+        self.check_open_access_if_due(&external, addr, run_id).await;
+    }
+
+    /// Tests the Redis that has just answered `INFO`, if a test is due. Returns the latest result.
+    async fn check_rights_if_due(&self, result: &InfoQueryResult) -> Option<RightsCheck> {
+        if let Ok((connection, reply @ RedisReply::Text(info))) = result
+            && let (RedisState::Up(replication), ..) = classify_reply(reply)
+        {
+            let (run_id, noperm_count, checked_at) =
+                (replication.run_id, parse_noperm_count(info), Instant::now());
+            let is_current = lock(&self.last_rights_check)
+                .as_ref()
+                .is_some_and(|last| last.is_current(run_id, noperm_count, checked_at));
+            if !is_current
+                && let Ok(Some(refused)) =
+                    timeout(self.timeout, refused_replication_commands(connection)).await
+            {
+                *lock(&self.last_rights_check) =
+                    Some(RightsCheck { run_id, refused, checked_at, noperm_count });
+            }
+        }
+        lock(&self.last_rights_check).clone()
+    }
+
+    /// Warns if clients can use Redis without a login. Redis counts each refused test as an error,
+    /// so a Redis that refuses such clients is rarely tested again.
+    async fn check_open_access_if_due(
+        &self,
+        external: &Connector,
+        addr: RedisAddr,
+        run_id: Option<RunId>,
+    ) {
+        let (now, next_check) = (Instant::now(), &self.next_open_access_check);
+        if lock(next_check).is_some_and(|(due_at, checked)| now < due_at && checked == run_id) {
+            return;
+        }
+        *lock(next_check) = Some((now + CREDENTIAL_CHECK_INTERVAL, run_id));
+        match allows_anonymous_access(external, self.timeout).await {
+            Some(true) => self.registry.add_warning(Problem::new(Code::RedisOpen, &[&addr])),
+            Some(false) => {
+                self.registry.remove_warnings(|problem| problem.code == Code::RedisOpen);
+                *lock(next_check) = Some((now + ACL_CHECK_INTERVAL, run_id));
+            }
+            None => {}
+        }
+    }
+}
+
+/// Asks the local Redis for its state as a node does, for `check`. Returns the connection too.
+///
+/// # Errors
+///
+/// Why a node cannot use this Redis.
+pub async fn query_local_redis(
+    access: &RedisAccess,
+    local: Endpoint,
+    max_wait: Duration,
+) -> Result<(Arc<RedisConnection>, RedisInfo), Problem> {
+    let client_name = CHECK_CLIENT_NAME.to_owned();
+    let (access, server) = (access.clone(), Some(ServerKind::Local));
+    let connector = Connector { endpoint: local.clone(), access, server, client_name };
+    let problem = |code| Err(Problem::new(code, &[&local]));
+    let Ok(result) = timeout(max_wait, connector.connect_and_info()).await else {
+        return problem(Code::RedisHangs);
+    };
+    let (connection, reply) = match result {
+        Err(ConnectError::Refused) => return problem(Code::RedisAbsent),
+        Err(ConnectError::Unreachable) => return problem(Code::RedisUnreachable),
+        Err(ConnectError::Failed(reply)) => (None, reply),
+        Ok((connection, reply)) => (Some(connection), reply),
+    };
+    match (classify_reply(&reply), connection) {
+        ((_, Some(info), _), Some(connection)) => Ok((connection, info)),
+        ((_, _, Some((code, reason))), _) => Err(Problem::new(code, &[&local, &reason])),
+        _ => problem(Code::RedisCloses),
+    }
+}
+
+/// Tests the local Redis once at the address that other nodes use, for `check`. Returns a problem if clients without a login can
+/// use it too.
+///
+/// # Errors
+///
+/// Why other nodes cannot use it.
+pub async fn check_own_address(
+    access: &RedisAccess,
+    local: Endpoint,
+    addr: RedisAddr,
+) -> Result<Option<Problem>, Problem> {
+    let connector = |endpoint| Connector {
+        endpoint,
+        access: access.clone(),
+        server: None,
+        client_name: CHECK_CLIENT_NAME.to_owned(),
+    };
+    let external = connector(addr.into());
+    let result = diagnose_own_address(
+        connector(local),
+        &external,
+        query_own_address(&external, DIAGNOSIS_TIMEOUT).await,
+    )
+    .await;
+    if let Some(problem) = result.problem {
+        return Err(problem);
+    }
+    let open = allows_anonymous_access(&external, DIAGNOSIS_TIMEOUT).await == Some(true);
+    Ok(open.then(|| Problem::new(Code::RedisOpen, &[&addr])))
+}
+
 /// Asks the local Redis for its state at the address that other nodes use.
-pub(crate) async fn query_own_address(external: &Connector, max_wait: Duration) -> InfoQueryResult {
+async fn query_own_address(external: &Connector, max_wait: Duration) -> InfoQueryResult {
     timeout(max_wait, external.connect_and_info()).await.unwrap_or(Err(ConnectError::Unreachable))
 }
 
 /// Judges the answer to [`query_own_address`], and searches the settings behind `local` for the reason of a refusal.
-pub(crate) async fn diagnose_own_address(
+async fn diagnose_own_address(
     local: Connector,
     external: &Connector,
     result: InfoQueryResult,
@@ -225,20 +294,16 @@ pub(crate) async fn diagnose_own_address(
 }
 
 /// Whether clients without a login can read the data of a Redis at which the nodes log in. `None`: it did not say so.
-pub(crate) async fn allows_anonymous_access(
-    external: &Connector,
-    max_wait: Duration,
-) -> Option<bool> {
+async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Option<bool> {
     if !external.access.has_password() {
         return Some(false);
     }
     let anonymous = Arc::new(external.access.newest().without_login());
     let query = async {
-        match external.connect_with(&anonymous).await {
-            // The name of a key that no client has; a rule can allow only some keys, or only `PING`.
-            Ok(connection) => Ok(connection.query(&["TYPE", CHECK_CLIENT_NAME]).await),
-            Err(error) => Err(error),
-        }
+        let connection = external.connect_with(&anonymous).await?;
+        // `PING` would prove nothing, because an ACL rule can allow only `PING`, or only some keys.
+        // So ask for a key that no application uses.
+        Ok(connection.query(&["TYPE", CHECK_CLIENT_NAME]).await)
     };
     match timeout(max_wait, query).await.ok()? {
         Ok(RedisReply::Text(_)) => Some(true),
@@ -252,9 +317,9 @@ pub(crate) async fn allows_anonymous_access(
 
 /// The result of a test.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct OwnAddressProbe {
-    pub state: RedisState,
-    pub problem: Option<Problem>,
+struct OwnAddressProbe {
+    state: RedisState,
+    problem: Option<Problem>,
 }
 
 /// The settings, read over loopback.
@@ -270,7 +335,7 @@ struct NetworkSettings {
 impl NetworkSettings {
     /// `None`: Redis refuses new connections over loopback too.
     async fn read(local: &Connector) -> Option<NetworkSettings> {
-        let connection: Arc<RedisConnection> = local.connect().await.ok()?;
+        let connection = local.connect().await.ok()?;
         let names = ["bind", "protected-mode", "aclfile"];
         let values =
             read_settings(&connection, Version::default(), &names).await?.unwrap_or_default();
@@ -333,40 +398,6 @@ fn explain_refusal(
     }
 }
 
-/// Tests the local Redis once at the address that other nodes use, for `check`. Returns a problem if clients without a login can
-/// use it too.
-///
-/// # Errors
-///
-/// Why other nodes cannot use it.
-pub async fn check_own_address(
-    access: &RedisAccess,
-    local: Endpoint,
-    addr: RedisAddr,
-) -> Result<Option<Problem>, Problem> {
-    let connector = |endpoint| Connector {
-        endpoint,
-        access: access.clone(),
-        server: None,
-        client_name: CHECK_CLIENT_NAME.to_owned(),
-    };
-    let external = connector(addr.into());
-    let result = diagnose_own_address(
-        connector(local),
-        &external,
-        query_own_address(&external, DIAGNOSIS_TIMEOUT).await,
-    )
-    .await;
-    if let Some(problem) = result.problem {
-        return Err(problem);
-    }
-    let open = allows_anonymous_access(&external, DIAGNOSIS_TIMEOUT).await == Some(true);
-    Ok(open.then(|| Problem::new(Code::RedisOpen, &[&addr])))
-}
-
-/// With this setting a replica of a Valkey takes its copy over a second connection, with `SYNC`.
-const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
-
 /// The commands of a replica that this Redis refuses; `None` if an answer is missing. Close `link`
 /// afterwards.
 ///
@@ -399,15 +430,11 @@ pub fn replication_rights_problem(
     (!refused.is_empty()).then(|| Problem::new(Code::CopyRights, &[addr, &refused.join(", ")]))
 }
 
-/// The latest test of the local Redis.
-#[derive(Clone, Default)]
-pub(crate) struct RightsChecker(Arc<Mutex<Option<RightsCheck>>>);
-
 /// The result of a test.
 #[derive(Clone)]
-pub(crate) struct RightsCheck {
-    pub run_id: RunId,
-    pub refused: Vec<&'static str>,
+struct RightsCheck {
+    run_id: RunId,
+    refused: Vec<&'static str>,
     checked_at: Instant,
     /// How many commands Redis had refused for a missing right, to any user.
     noperm_count: u64,
@@ -423,32 +450,6 @@ impl RightsCheck {
             CREDENTIAL_CHECK_INTERVAL
         };
         self.run_id == run_id && self.refused.is_empty() && now < self.checked_at + max_age
-    }
-}
-
-impl RightsChecker {
-    /// Tests the Redis that has just answered `INFO`, if a test is due. Returns the latest result.
-    pub async fn check_if_due(
-        &self,
-        result: &InfoQueryResult,
-        max_wait: Duration,
-    ) -> Option<RightsCheck> {
-        if let Ok((connection, reply @ RedisReply::Text(info))) = result
-            && let (RedisState::Up(replication), ..) = classify_reply(reply)
-        {
-            let (run_id, noperm_count, checked_at) =
-                (replication.run_id, parse_noperm_count(info), Instant::now());
-            let is_current = lock(&self.0)
-                .as_ref()
-                .is_some_and(|last| last.is_current(run_id, noperm_count, checked_at));
-            if !is_current
-                && let Ok(Some(refused)) =
-                    timeout(max_wait, refused_replication_commands(connection)).await
-            {
-                *lock(&self.0) = Some(RightsCheck { run_id, refused, checked_at, noperm_count });
-            }
-        }
-        lock(&self.0).clone()
     }
 }
 

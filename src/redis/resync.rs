@@ -9,11 +9,10 @@ use hive_status::problem::{Code, Problem};
 use tokio::time::Instant;
 
 use crate::client::{RedisConnection, RedisReply, replicaof_command};
-use crate::connection_task::{ConnectionTask, TaskTarget};
 use crate::info::{AttachedReplica, MemoryInfo, RedisInfo};
 use crate::rdb::{can_load_from, may_be_too_old, server_label};
 use crate::settings::{get_setting, set_setting};
-use crate::task_context::WaitResult;
+use crate::task_context::{TaskContext, WaitResult};
 use crate::timing::{
     FORGET_REPLICA_AFTER, LINK_DOWN_TIMEOUT, MAX_RESYNC_BACKOFF, MIN_RESYNC_BACKOFF, REPLY_TIMEOUT,
     RESYNC_STABLE_AFTER,
@@ -35,121 +34,115 @@ const ATTEMPTS_BEFORE_BACKOFF: u32 = 6;
 /// Before this version, resizing the backlog discards its content.
 const BACKLOG_RESIZE_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
-/// The reason, and the changes that were made.
-struct TuningResult {
-    problem: Problem,
-    changed: Vec<String>,
+/// Maximum number of replicas that are followed.
+const MAX_TRACKED_REPLICAS: usize = 64;
+/// Number of failed attempts that are reported as a problem.
+const FAILURES_TO_REPORT: u32 = 2;
+
+/// The part of the connection task of the local Redis that deals with failing full syncs.
+#[derive(Default)]
+pub(crate) struct ResyncSupervisor {
+    tracker: ResyncTracker,
+    backoff: Option<ResyncBackoff>,
+    /// The explanation of the failures, for as long as they continue.
+    pub problem: Option<Problem>,
 }
 
-impl ConnectionTask {
+impl ResyncSupervisor {
     /// Detects full resyncs that never complete, explains them, and raises settings of the local
     /// Redis if that helps.
-    pub(crate) async fn check_resyncs(&mut self, info: &RedisInfo) {
-        if !matches!(self.target, TaskTarget::Local(_)) {
+    pub async fn check(&mut self, context: &mut TaskContext, info: &RedisInfo) {
+        if !context.is_local() {
             return;
         }
-        let failures = self.resync_tracker.observe(info, Instant::now());
-        let is_stable = self.resync_tracker.is_stable();
-        self.resync_backoff = self
-            .resync_backoff
-            .filter(|backoff| backoff.still_applies(&info.replication, is_stable));
-        if !self.resync_tracker.has_repeated_failures() && self.resync_backoff.is_none() {
-            self.resync_problem = None;
+        let failures = self.tracker.observe(info, Instant::now());
+        let is_stable = self.tracker.is_stable();
+        self.backoff =
+            self.backoff.filter(|backoff| backoff.still_applies(&info.replication, is_stable));
+        if !self.tracker.has_repeated_failures() && self.backoff.is_none() {
+            self.problem = None;
         }
-        if self.resync_tracker.is_crash_looping() {
-            self.resync_problem = Some(Problem::new(Code::CopyEnds, &[&"The local Redis"]));
+        if self.tracker.is_crash_looping() {
+            self.problem = Some(Problem::new(Code::CopyEnds, &[&"The local Redis"]));
         }
-        if let Some((name, absence)) = self.resync_tracker.take_returned_replica()
-            && let Some(remote) = self.query_remote_info(parse_replica_addr(&name)).await
+        if let Some((name, absence)) = self.tracker.take_returned_replica()
+            && let Some(remote) = query_remote_info(context, parse_replica_addr(&name)).await
         {
             // Redis reports its uptime in whole seconds.
             let restarted = |uptime: Duration| uptime + Duration::from_secs(1) < absence;
-            self.resync_tracker.record_restart(&name, remote.uptime.is_some_and(restarted));
+            self.tracker.record_restart(&name, remote.uptime.is_some_and(restarted));
         }
         // One at a time, because raised settings apply to all replicas.
         let (Some(failure), Some(connection)) =
-            (failures.into_iter().max_by_key(|it| it.attempts), self.connection.clone())
+            (failures.into_iter().max_by_key(|it| it.attempts), context.connection.clone())
         else {
             return;
         };
         // Larger buffers do not help if the process of the replica ends, or if it cannot load the format.
         if let Some(name) = failure.replica.as_ref().filter(|_| failure.restarted) {
-            self.resync_problem =
-                Some(Problem::new(Code::CopyEnds, &[&format!("The replica {name}")]));
+            self.problem = Some(Problem::new(Code::CopyEnds, &[&format!("The replica {name}")]));
             return;
         }
         let addr = match &failure.replica {
             Some(name) => parse_replica_addr(name),
             None => info.replication.upstream,
         };
-        if let Some(remote) = self.query_remote_info(addr).await {
+        if let Some(remote) = query_remote_info(context, addr).await {
             let (replica, master) =
                 if failure.replica.is_some() { (&remote, info) } else { (info, &remote) };
             if !can_load_from(replica, master)
                 || (failure.attempts > 0 && may_be_too_old(replica, master))
             {
                 let names = [server_label(replica), server_label(master)];
-                self.resync_problem = Some(Problem::new(Code::CopyFormat, &[&names[0], &names[1]]));
-                return self.start_backoff(info, MIN_RESYNC_BACKOFF).await;
+                self.problem = Some(Problem::new(Code::CopyFormat, &[&names[0], &names[1]]));
+                return self.start_backoff(context, info, MIN_RESYNC_BACKOFF).await;
             }
         }
         if failure.attempts == 0 {
             return;
         }
-        let last_backoff = self.resync_backoff.map(|backoff| backoff.duration);
+        let last_backoff = self.backoff.map(|backoff| backoff.duration);
         let delay = next_backoff(&failure, last_backoff)
             .filter(|_| !info.replication.is_loading_from_sidecar());
-        let local_info = info.clone();
-        let tune =
-            async move { tune_resync_settings(&connection, &local_info, &failure, delay).await };
-        if let WaitResult::Done(tuning) = self.await_reply(tune).await {
-            tuning.changed.into_iter().for_each(|it| self.registry.record_setting_change(it));
-            self.resync_problem = Some(tuning.problem);
+        let tune = tune_resync_settings(&connection, info, &failure, delay);
+        if let WaitResult::Done(tuning) = context.await_reply(tune).await {
+            tuning.changed.into_iter().for_each(|it| context.registry.record_setting_change(it));
+            self.problem = Some(tuning.problem);
         }
         if let Some(delay) = delay {
-            self.start_backoff(info, delay).await;
-        }
-    }
-
-    /// The `INFO` of the other server of a resync, if it answers.
-    async fn query_remote_info(&mut self, addr: Option<RedisAddr>) -> Option<RedisInfo> {
-        let connector = self.connector_to(addr?, "version");
-        let query = async move {
-            match connector.connect_and_info().await {
-                Ok((_, RedisReply::Text(text))) => RedisInfo::parse(&text).ok(),
-                _ => None,
-            }
-        };
-        match self.wait_until(Instant::now() + REPLY_TIMEOUT / 2, Box::pin(query)).await {
-            WaitResult::Done(info) => info,
-            _ => None,
+            self.start_backoff(context, info, delay).await;
         }
     }
 
     /// Detaches a replica for a while, because the copy of its master fails again and again.
-    async fn start_backoff(&mut self, info: &RedisInfo, duration: Duration) {
-        let (Some(master), Some(connection)) = (info.replication.upstream, self.connection.clone())
+    async fn start_backoff(
+        &mut self,
+        context: &mut TaskContext,
+        info: &RedisInfo,
+        duration: Duration,
+    ) {
+        let (Some(master), Some(connection)) =
+            (info.replication.upstream, context.connection.clone())
         else {
             return;
         };
         let until = Instant::now() + duration;
-        self.resync_backoff =
+        self.backoff =
             Some(ResyncBackoff { run_id: info.replication.run_id, master, until, duration });
-        let detach = async move { connection.query(&replicaof_command(RedisAddr::DETACHED)).await };
         // If the order gets lost, the next failure repeats it.
-        self.await_reply(detach).await;
+        context.await_reply(connection.query(&replicaof_command(RedisAddr::DETACHED))).await;
     }
 
     /// Whether the local Redis may not follow this master yet.
-    pub(crate) fn is_backing_off_from(&self, master: RedisAddr) -> bool {
-        self.resync_backoff
+    pub fn is_backing_off_from(&self, master: RedisAddr) -> bool {
+        self.backoff
             .is_some_and(|backoff| backoff.master == master && Instant::now() < backoff.until)
     }
 }
 
 /// A replica that waits before it copies from its master again: each attempt costs the master a fork.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ResyncBackoff {
+struct ResyncBackoff {
     run_id: RunId,
     master: RedisAddr,
     until: Instant,
@@ -170,6 +163,19 @@ fn next_backoff(failure: &ResyncFailure, last_backoff: Option<Duration>) -> Opti
         _ if failure.replica.is_some() => None,
         Some(last_backoff) => Some((last_backoff * 2).min(MAX_RESYNC_BACKOFF)),
         None => (failure.attempts >= ATTEMPTS_BEFORE_BACKOFF).then_some(MIN_RESYNC_BACKOFF),
+    }
+}
+
+/// The `INFO` of the server at the other end of a full sync, if that server replies.
+async fn query_remote_info(
+    context: &mut TaskContext,
+    addr: Option<RedisAddr>,
+) -> Option<RedisInfo> {
+    let connector = context.connector_to(addr?, "version");
+    let query = Box::pin(connector.connect_and_info());
+    match context.wait_until(Instant::now() + REPLY_TIMEOUT / 2, query).await {
+        WaitResult::Done(Ok((_, RedisReply::Text(text)))) => RedisInfo::parse(&text).ok(),
+        _ => None,
     }
 }
 
@@ -194,6 +200,12 @@ struct SettingChange {
     description: String,
 }
 
+/// The reason, and the changes that were made.
+struct TuningResult {
+    problem: Problem,
+    changed: Vec<String>,
+}
+
 /// Explains a failure, and raises what may have caused it. `pause`: the next attempt waits that long.
 async fn tune_resync_settings(
     connection: &RedisConnection,
@@ -203,7 +215,10 @@ async fn tune_resync_settings(
 ) -> TuningResult {
     let settings = ResyncSettings {
         timeout: get_numeric_setting(connection, TIMEOUT_SETTING).await,
-        buffer: get_buffer_limit(connection).await,
+        buffer: get_setting(connection, BUFFER_SETTING)
+            .await
+            .as_deref()
+            .and_then(OutputBufferLimit::parse),
         backlog: get_numeric_setting(connection, BACKLOG_SETTING).await,
     };
     let (causes, changes) = diagnose_resync(&settings, info, failure);
@@ -315,10 +330,6 @@ impl OutputBufferLimit {
     }
 }
 
-async fn get_buffer_limit(connection: &RedisConnection) -> Option<OutputBufferLimit> {
-    OutputBufferLimit::parse(&get_setting(connection, BUFFER_SETTING).await?)
-}
-
 fn raise_buffer_limit(old: OutputBufferLimit, max_bytes: u64) -> Option<SettingChange> {
     let new = old.raised(max_bytes);
     let description = format!("{BUFFER_SETTING} replica: {old} -> {new}");
@@ -329,28 +340,23 @@ fn raise_buffer_limit(old: OutputBufferLimit, max_bytes: u64) -> Option<SettingC
     })
 }
 
-/// Maximum number of replicas that are followed.
-const MAX_TRACKED_REPLICAS: usize = 64;
-/// Number of failed attempts that are reported as a problem.
-const FAILURES_TO_REPORT: u32 = 2;
-
 /// A repeated failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ResyncFailure {
+struct ResyncFailure {
     /// The replica as its master names it; `None`: this Redis is the replica.
-    pub replica: Option<String>,
+    replica: Option<String>,
     /// Number of failed attempts; 0: the link is down and no attempt was seen, because the transfer
     /// of a small copy takes less time than passes between two `INFO`s.
-    pub attempts: u32,
+    attempts: u32,
     /// How long nothing had arrived when the last one ended. A master does not see that: then this is the whole duration.
-    pub silence: Duration,
+    silence: Duration,
     /// The replica is known to have ended after an earlier one, and was started again.
-    pub restarted: bool,
+    restarted: bool,
 }
 
 /// The attempts that have not succeeded permanently.
 #[derive(Default)]
-pub(crate) struct ResyncTracker {
+struct ResyncTracker {
     run_id: Option<RunId>,
     /// This run had a copy.
     had_copy: bool,
@@ -364,7 +370,7 @@ pub(crate) struct ResyncTracker {
 
 impl ResyncTracker {
     /// Processes an `INFO`. Returns the attempts that it shows as failed.
-    pub fn observe(&mut self, info: &RedisInfo, now: Instant) -> Vec<ResyncFailure> {
+    fn observe(&mut self, info: &RedisInfo, now: Instant) -> Vec<ResyncFailure> {
         if self.run_id != Some(info.replication.run_id) {
             let consecutive_crashes =
                 self.consecutive_crashes + u32::from(!self.had_copy && self.local.waits_for_copy());
@@ -394,26 +400,26 @@ impl ResyncTracker {
     }
 
     /// Whether the local Redis ends each time it receives a copy.
-    pub fn is_crash_looping(&self) -> bool {
+    fn is_crash_looping(&self) -> bool {
         self.consecutive_crashes >= FAILURES_TO_REPORT
     }
 
     /// Whether the local Redis, as a replica, has had a link for long enough after its last copy.
-    pub fn is_stable(&self) -> bool {
+    fn is_stable(&self) -> bool {
         self.local.syncing.is_none()
             && self.local.up_since.is_none()
             && self.local.down_since.is_none()
     }
 
     /// Whether there were several failures without a permanent success.
-    pub fn has_repeated_failures(&self) -> bool {
+    fn has_repeated_failures(&self) -> bool {
         self.is_crash_looping()
             || self.local.failures >= FAILURES_TO_REPORT
             || self.replicas.values().any(|it| it.failures >= FAILURES_TO_REPORT)
     }
 
     /// A replica that asks for a copy again after a failed attempt, with the time since then.
-    pub fn take_returned_replica(&mut self) -> Option<(String, Duration)> {
+    fn take_returned_replica(&mut self) -> Option<(String, Duration)> {
         self.replicas.iter_mut().find_map(|(name, replica)| {
             let absence = replica.returned_after.take()?;
             Some((name.clone(), absence))
@@ -421,7 +427,7 @@ impl ResyncTracker {
     }
 
     /// Whether this replica has ended since its last attempt, and was started again.
-    pub fn record_restart(&mut self, name: &str, restarted: bool) {
+    fn record_restart(&mut self, name: &str, restarted: bool) {
         if let Some(replica) = self.replicas.get_mut(name) {
             replica.restarted = restarted;
         }

@@ -11,6 +11,9 @@ use tokio::sync::watch;
 use crate::info::{ClientsInfo, MemoryInfo, RedisInfo, SyncCounters};
 use crate::timing::STARTUP_GRACE_PERIOD;
 
+/// Maximum number of sentences of one kind. The newest are kept.
+const MAX_STATUS_ENTRIES: usize = 32;
+
 /// Facts about the local Redis, for `check`, `/status` and the log. Sentences never contain a secret, and their number and
 /// length are limited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -87,12 +90,9 @@ pub enum BootFenceState {
     Missing,
 }
 
-/// Maximum number of sentences of one kind. The newest are kept.
-const MAX_STATUS_ENTRIES: usize = 32;
-
 /// The facts about the local Redis, and changes on other servers. All connection tasks share it.
 #[derive(Clone)]
-pub(super) struct StatusRegistry {
+pub(crate) struct StatusRegistry {
     status: Arc<watch::Sender<LocalRedisStatus>>,
     started_at: Instant,
     /// The current problems were logged without a warning.
@@ -185,14 +185,6 @@ impl StatusRegistry {
             status.unreachable_problem = problem;
             changed
         });
-    }
-
-    /// Sets whether clients without a login can use the local Redis.
-    pub fn set_open_access_problem(&self, open: Option<Problem>) {
-        match open {
-            Some(problem) => self.add_warning(problem),
-            None => self.remove_warnings(|problem| problem.code == Code::RedisOpen),
-        }
     }
 
     /// Sets the current problems, and logs the new ones.

@@ -1,56 +1,196 @@
-//! The waiting loop of a connection task: while it waits, it accepts commands, reports the state of
-//! its Redis, and cancels what has timed out.
+//! The state that all parts of a connection task share, and the way in which these parts wait.
+//!
+//! A task must stay responsive while its Redis does not answer. So every part waits through
+//! [`TaskContext::wait_until`], which meanwhile accepts commands, sends fences, repeats the state
+//! of Redis to the election, and fails the orders and probes whose time is up.
 
-use std::future::Future;
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
-use hive_election::{Input, OrderError, RedisOrder, RedisState};
-use hive_net::boot_time_us;
-use tokio::time::Instant;
+use hive_election::{
+    Input, MAX_LATENESS, OrderError, RedisAddr, RedisOrder, RedisState, ReplicationInfo, RunId,
+    StoredMetadata,
+};
+use hive_net::{DeadlineTimer, boot_time_us};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
-use crate::connection_task;
-use crate::connection_task::{ConnectionTask, ServeStaleState, TaskCommand, TaskTarget};
-use crate::rdb::rescue::RescueTask;
-use crate::timing::{MAX_LATENESS, REPLY_TIMEOUT};
+use crate::client::{Connector, RedisConnection, RedisReply, ServerKind, replicaof_command};
+use crate::rdb::RescueTask;
+use crate::status::StatusRegistry;
+use crate::timing::{BUSY_RETRY_INTERVAL, REPLY_TIMEOUT};
 
-/// Maximum number of probes of one address that wait for the same answer.
+/// Maximum number of probes of one address that wait for the same reply.
 const MAX_PENDING_PROBES: usize = 8;
+/// How often a fence is postponed because this process woke up late. Then the fence is sent
+/// anyway: on a busy machine every wakeup may be late.
+const MAX_LATE_WAITS: u32 = 3;
 
-/// How a wait ended.
+/// The Redis to which a connection task is connected.
+#[derive(Clone, Copy)]
+pub(crate) enum TaskTarget {
+    /// The Redis of this node, with `--redis-timeout` for the check of its settings.
+    Local { redis_timeout: Duration },
+    /// The master that the election watches.
+    Watched(RedisAddr),
+}
+
+impl TaskTarget {
+    pub fn server_kind(self) -> ServerKind {
+        match self {
+            TaskTarget::Local { .. } => ServerKind::Local,
+            TaskTarget::Watched(_) => ServerKind::Watched,
+        }
+    }
+}
+
+/// A request of the controller to a connection task. A request with a run id is only for the Redis
+/// process with that id.
+pub(crate) enum TaskCommand {
+    Order(PendingOrder),
+    Fence(Fence),
+    Probe { deadline: Instant },
+    ServeStale,
+    SetMinReplicas { run_id: RunId, replicas: u32 },
+    StoreMetadata { run_id: RunId, metadata: StoredMetadata },
+}
+
+/// An order of the election whose result has not been reported yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PendingOrder {
+    pub id: u64,
+    pub run_id: RunId,
+    pub order: RedisOrder,
+    pub deadline: OrderDeadline,
+}
+
+/// The progress of `replica-serve-stale-data yes`, which is set once for each Redis process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServeStaleState {
+    Disabled,
+    Requested,
+    Enabled,
+}
+
 pub(crate) enum WaitResult<T> {
     Done(T),
     TimedOut,
-    /// A command arrived that cannot wait.
+    /// A command arrived that the task has to execute first.
     Interrupted,
-    /// The connection is no longer needed.
+    /// The controller or the election is gone, so the task has to end.
     Stopped,
 }
 
-/// A command arrived that cannot wait, or the connection is no longer needed.
+/// A wait ended with [`WaitResult::Interrupted`] or [`WaitResult::Stopped`].
 pub(crate) struct WaitInterrupted;
 
-impl ConnectionTask {
-    /// Waits for `what` until `until`. In the meantime it accepts commands, repeats the last view
-    /// every heartbeat if it does not come from answers, and cancels orders and probes that have
-    /// timed out.
+pub(crate) struct TaskContext {
+    pub connector: Connector,
+    /// The interval between two polls of Redis.
+    pub heartbeat: Duration,
+    pub target: TaskTarget,
+    pub registry: StatusRegistry,
+    inputs: mpsc::Sender<Input>,
+    commands: mpsc::UnboundedReceiver<TaskCommand>,
+    alarm: DeadlineTimer,
+    /// The controller or the election is gone, so the task has to end.
+    pub stopped: bool,
+
+    pub connection: Option<Arc<RedisConnection>>,
+    /// The run id that was read on `connection`. Orders and fences are only sent if they name this
+    /// id, so they never reach a Redis that has restarted at the same address.
+    pub run_id: Option<RunId>,
+    /// The replication state from the latest `INFO`. It stays while Redis is silent or busy.
+    pub replication: Option<ReplicationInfo>,
+    /// The state of Redis that was last reported to the election.
+    state: Option<RedisState>,
+    /// When an unchanged state is reported again.
+    pub next_report_at: Instant,
+    /// The deadlines of the probes that wait for the next report, oldest first.
+    probe_deadlines: VecDeque<Instant>,
+
+    pub pending_order: Option<PendingOrder>,
+    /// Until this time the task continues its order even if the controller has dropped the task.
+    linger_until: Option<Instant>,
+    /// The save of the data that belongs to the pending [`RedisOrder::Rescue`].
+    pub rescue_task: Option<RescueTask>,
+    /// The value of `min-replicas-to-write` that this Redis process has not accepted yet.
+    pub pending_min_replicas: Option<(RunId, u32)>,
+    /// The metadata that is not stored in this Redis process yet.
+    pub pending_metadata: Option<(RunId, StoredMetadata)>,
+    pub serve_stale: ServeStaleState,
+}
+
+impl TaskContext {
+    pub fn new(
+        connector: Connector,
+        heartbeat: Duration,
+        target: TaskTarget,
+        registry: StatusRegistry,
+        inputs: mpsc::Sender<Input>,
+        commands: mpsc::UnboundedReceiver<TaskCommand>,
+    ) -> TaskContext {
+        TaskContext {
+            connector,
+            heartbeat,
+            target,
+            registry,
+            inputs,
+            commands,
+            alarm: DeadlineTimer::new(),
+            stopped: false,
+            connection: None,
+            run_id: None,
+            replication: None,
+            state: None,
+            next_report_at: Instant::now(),
+            probe_deadlines: VecDeque::new(),
+            pending_order: None,
+            linger_until: None,
+            rescue_task: None,
+            pending_min_replicas: None,
+            pending_metadata: None,
+            serve_stale: ServeStaleState::Disabled,
+        }
+    }
+
+    pub fn is_local(&self) -> bool {
+        matches!(self.target, TaskTarget::Local { .. })
+    }
+
+    /// A connector for a short-lived connection to another Redis of the hive. `purpose` is appended
+    /// to the client name.
+    pub fn connector_to(&self, addr: RedisAddr, purpose: &str) -> Connector {
+        Connector { endpoint: addr.into(), server: None, ..self.connector.for_purpose(purpose) }
+    }
+
+    pub fn drop_connection(&mut self) {
+        self.connection = None;
+        self.run_id = None;
+    }
+
+    /// Waits for `future` until `deadline`, and meanwhile handles commands and timeouts.
     pub async fn wait_until<T>(
         &mut self,
         deadline: Instant,
         future: impl Future<Output = T>,
     ) -> WaitResult<T> {
-        let mut future = std::pin::pin!(future);
+        let mut future = pin!(future);
         loop {
-            let wake_at = [
-                Some(deadline),
+            let timeouts = [
                 self.next_report_deadline(),
                 self.pending_order.map(|pending| pending.deadline.expires_at),
+                self.probe_deadlines.front().copied(),
             ];
-            let wake_at =
-                wake_at.into_iter().flatten().chain(self.probe_deadlines.front().copied()).min();
+            let wake_at = timeouts.into_iter().flatten().fold(deadline, Instant::min);
             let alarm = &mut self.alarm;
             let timer = async move {
-                alarm.wait_until(wake_at.unwrap_or(deadline).into_std()).await;
-                // An answer that arrived in time counts, even if this process could not read it
-                // earlier.
+                alarm.wait_until(wake_at.into_std()).await;
+                // Let the connection read first: a reply that arrived in time counts, even if this
+                // process had no CPU time to read it earlier.
                 tokio::task::yield_now().await;
             };
             let order_lingers =
@@ -82,12 +222,30 @@ impl ConnectionTask {
         }
     }
 
-    /// Waits for an answer of Redis, which is silent if none comes in time.
+    /// Waits like [`TaskContext::wait_until`], but only a newer order interrupts the wait. The
+    /// caller has taken the order that it executes out of `pending_order`.
+    pub async fn wait_during_order<T>(
+        &mut self,
+        timeout: Duration,
+        future: impl Future<Output = T>,
+    ) -> WaitResult<T> {
+        let deadline = Instant::now() + timeout;
+        let mut future = pin!(future);
+        loop {
+            match self.wait_until(deadline, future.as_mut()).await {
+                WaitResult::Interrupted if self.pending_order.is_none() => {}
+                other => return other,
+            }
+        }
+    }
+
+    /// Waits for a query to Redis, for at most [`REPLY_TIMEOUT`].
     pub async fn await_reply<T>(&mut self, query: impl Future<Output = T>) -> WaitResult<T> {
         self.wait_until(Instant::now() + REPLY_TIMEOUT, Box::pin(query)).await
     }
 
-    /// The same for a question that can be asked again later; `None`: there was no answer in time.
+    /// Waits for a query that the caller can repeat after the next poll. Returns `None` if Redis
+    /// did not reply in time.
     pub async fn try_query<T>(
         &mut self,
         query: impl Future<Output = T>,
@@ -99,10 +257,44 @@ impl ConnectionTask {
         }
     }
 
-    /// When to repeat a view that does not come from answers.
-    pub fn next_report_deadline(&self) -> Option<Instant> {
-        let state = self.state?;
-        (!matches!(state, RedisState::Up(_) | RedisState::Busy)).then_some(self.next_report_at)
+    /// Records a command. Returns `true` if the task has to stop waiting to execute the command.
+    fn handle_command(&mut self, command: TaskCommand) -> bool {
+        match command {
+            TaskCommand::Order(pending) => {
+                self.cancel_rescue();
+                self.pending_order = Some(pending);
+                // An acting leader sends `Follow` to the old master just before it watches the new
+                // master, which drops this task. The order must still be executed.
+                let is_follow = matches!(pending.order, RedisOrder::Follow(_));
+                self.linger_until = is_follow.then_some(pending.deadline.expires_at);
+            }
+            TaskCommand::Fence(fence) => {
+                match self.connection.clone().filter(|_| self.run_id == Some(fence.run_id)) {
+                    Some(connection) => _ = tokio::spawn(fence.hold(connection)),
+                    None => tracing::debug!(
+                        to = %fence.to,
+                        "no open connection to the master that is to be fenced"
+                    ),
+                }
+                return false;
+            }
+            TaskCommand::Probe { deadline } => {
+                if self.probe_deadlines.len() < MAX_PENDING_PROBES {
+                    self.probe_deadlines.push_back(deadline);
+                }
+            }
+            TaskCommand::SetMinReplicas { run_id, replicas } => {
+                self.pending_min_replicas = Some((run_id, replicas));
+            }
+            TaskCommand::StoreMetadata { run_id, metadata } => {
+                self.pending_metadata = Some((run_id, metadata));
+            }
+            TaskCommand::ServeStale if self.serve_stale == ServeStaleState::Disabled => {
+                self.serve_stale = ServeStaleState::Requested;
+            }
+            TaskCommand::ServeStale => return false,
+        }
+        true
     }
 
     async fn handle_timeouts(&mut self, now: Instant) {
@@ -112,7 +304,7 @@ impl ConnectionTask {
             self.report_state(state).await;
         }
         if self.rescue_task.as_mut().is_some_and(RescueTask::poll_extends_deadline) {
-            // A save has its own limit for the time without progress.
+            // A save may take long. It has a timeout of its own for the time without progress.
             self.extend_order_deadline();
         }
         if self.pending_order.is_some_and(|pending| now >= pending.deadline.expires_at) {
@@ -132,70 +324,33 @@ impl ConnectionTask {
         }
     }
 
-    /// Processes a command. Returns `true` if the caller must handle it at once.
-    fn handle_command(&mut self, command: TaskCommand) -> bool {
-        match command {
-            TaskCommand::Order(pending) => {
-                self.cancel_rescue();
-                self.pending_order = Some(pending);
-                // An acting leader sends this to the old master just before it watches the new one.
-                let is_follow = matches!(pending.order, RedisOrder::Follow(_));
-                self.linger_until = is_follow.then_some(pending.deadline.expires_at);
-                true
-            }
-            TaskCommand::Fence { run_id, to, ordered_at, lifted } => {
-                if let (Some(connection), true) =
-                    (self.connection.clone(), self.run_id == Some(run_id))
-                {
-                    connection_task::spawn_fence(connection, to, ordered_at, lifted);
-                } else {
-                    tracing::debug!(%to, "no open connection to the master that is to be fenced");
-                }
-                false
-            }
-            TaskCommand::Probe { deadline } => {
-                if self.probe_deadlines.len() < MAX_PENDING_PROBES {
-                    self.probe_deadlines.push_back(deadline);
-                }
-                true
-            }
-            TaskCommand::SetMinReplicas(requested) => {
-                self.pending_min_replicas = Some(requested);
-                true
-            }
-            TaskCommand::StoreMetadata(metadata) => {
-                self.pending_metadata = Some(metadata);
-                true
-            }
-            TaskCommand::ServeStale => match &mut self.target {
-                TaskTarget::Local(local) if local.serve_stale == ServeStaleState::Disabled => {
-                    local.serve_stale = ServeStaleState::Requested;
-                    true
-                }
-                _ => false,
-            },
-        }
+    /// When the timer repeats the last state. `Up` and `Busy` are never repeated, because they
+    /// would claim a reply that Redis has not sent.
+    fn next_report_deadline(&self) -> Option<Instant> {
+        let state = self.state?;
+        (!matches!(state, RedisState::Up(_) | RedisState::Busy)).then_some(self.next_report_at)
     }
 
-    /// Reports the view, unless it was reported within this heartbeat.
-    pub async fn report_state_throttled(&mut self, state: RedisState) {
-        let is_reported = self.state == Some(state) && Instant::now() < self.next_report_at;
-        if !is_reported || !self.probe_deadlines.is_empty() {
-            self.report_state(state).await;
-        }
-    }
-
-    /// Reports the view to the election and to waiting probes.
+    /// Reports the state of Redis to the election, also as the result of all waiting probes.
     pub async fn report_state(&mut self, state: RedisState) {
         self.state = Some(state);
         self.next_report_at = Instant::now() + self.heartbeat;
-        let input = match &self.target {
-            TaskTarget::Local(_) => Input::LocalRedis(state),
-            TaskTarget::Watched(addr) => Input::WatchedMaster { addr: *addr, state },
+        let input = match self.target {
+            TaskTarget::Local { .. } => Input::LocalRedis(state),
+            TaskTarget::Watched(addr) => Input::WatchedMaster { addr, state },
         };
         self.send_input(input).await;
         while self.probe_deadlines.pop_front().is_some() {
             self.send_probe_result(state).await;
+        }
+    }
+
+    /// Reports the state of Redis, unless the same state was reported within the last heartbeat and
+    /// no probe waits.
+    pub async fn report_state_throttled(&mut self, state: RedisState) {
+        let is_reported = self.state == Some(state) && Instant::now() < self.next_report_at;
+        if !is_reported || !self.probe_deadlines.is_empty() {
+            self.report_state(state).await;
         }
     }
 
@@ -210,19 +365,58 @@ impl ConnectionTask {
             self.stopped = true;
         }
     }
+
+    /// Restarts the time limit of the pending order, because Redis is alive. An overdue order keeps
+    /// its limit, so that it is never sent.
+    pub fn extend_order_deadline(&mut self) {
+        if let Some(pending) =
+            self.pending_order.as_mut().filter(|pending| !pending.deadline.is_overdue())
+        {
+            pending.deadline = OrderDeadline::start();
+        }
+    }
+
+    /// Fails the pending order, if there is one.
+    pub async fn fail_order(&mut self, error: OrderError) {
+        match self.pending_order.take() {
+            Some(pending) => self.finish_order(pending, Err(error)).await,
+            None => self.cancel_rescue(),
+        }
+    }
+
+    /// Reports the result of an order to the election.
+    pub async fn finish_order(
+        &mut self,
+        pending: PendingOrder,
+        result: Result<ReplicationInfo, OrderError>,
+    ) {
+        self.cancel_rescue();
+        self.linger_until = None;
+        self.send_input(Input::OrderDone { id: pending.id, result }).await;
+    }
+
+    /// Ends the save of an order that has finished or was replaced.
+    fn cancel_rescue(&mut self) {
+        if let Some(rescue) = self.rescue_task.take() {
+            rescue.cancel(&self.registry);
+        }
+    }
 }
 
-/// A time limit on two clocks. Timers use the monotonic one, which stands still while the machine sleeps.
+/// The time limit of an order. An older order must not be sent, because the hive may have another
+/// leader by then.
+///
+/// The limit is measured on two clocks: timers use the monotonic clock, which stands still while
+/// the machine sleeps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OrderDeadline {
-    /// When the order fails if Redis does not answer at all.
+    /// When the order fails if Redis does not reply at all.
     pub expires_at: Instant,
-    /// The start of the limit, on the boot-time clock.
-    started_boot_time: u64,
+    /// The start of the limit on the boot-time clock, in microseconds.
+    pub started_boot_time: u64,
 }
 
 impl OrderDeadline {
-    /// A limit that starts now.
     pub fn start() -> OrderDeadline {
         OrderDeadline {
             expires_at: Instant::now() + REPLY_TIMEOUT,
@@ -230,92 +424,57 @@ impl OrderDeadline {
         }
     }
 
-    /// Whether the limit ended longer ago than a timer is late: this process was suspended, or the machine slept.
+    /// Whether the limit has passed by more than a timer can be late. Then this process was
+    /// suspended, or the machine slept.
     pub fn is_overdue(&self) -> bool {
-        u128::from(boot_time_us().saturating_sub(self.started_boot_time))
-            >= (REPLY_TIMEOUT + MAX_LATENESS).as_micros()
+        elapsed_boot_time(self.started_boot_time) >= REPLY_TIMEOUT + MAX_LATENESS
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::sync::{Arc, Mutex};
-    use std::time::Duration;
+/// A `REPLICAOF` for a master that does not answer. The command is sent over the existing
+/// connection, which stays open. When that Redis wakes up, it executes the command before the
+/// commands of the clients that it accepts later, so these clients cannot write to it.
+#[derive(Clone)]
+pub(crate) struct Fence {
+    pub run_id: RunId,
+    /// The address in `REPLICAOF`.
+    pub to: RedisAddr,
+    /// When the election ordered the fence, on the boot-time clock in microseconds.
+    pub ordered_at: u64,
+    /// Cancelled when the election lifts the fence.
+    pub lifted: CancellationToken,
+}
 
-    use hive_election::{HexId, Input, OrderError, RedisAddr, RedisOrder};
-    use hive_net::lock;
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
-    use tokio::sync::mpsc;
-
-    use super::*;
-    use crate::client::{Connector, RedisAccess};
-    use crate::connection_task::{ConnectionTask, PendingOrder, TaskCommand, TaskTarget};
-    use crate::info::tests::REPLICA_INFO;
-    use crate::status::StatusRegistry;
-
-    /// Answers the commands of one connection, and records their names.
-    async fn mock_redis(listener: TcpListener, names: Arc<Mutex<Vec<String>>>) -> Option<()> {
-        let (reader, mut writer) = listener.accept().await.ok()?.0.into_split();
-        let mut lines = BufReader::new(reader).lines();
-        loop {
-            // The name follows the number of words and its own length.
-            while !lines.next_line().await.ok()??.starts_with('*') {}
-            lines.next_line().await.ok()?;
-            let name = lines.next_line().await.ok()??;
-            let reply = match name.as_str() {
-                "INFO" => format!("${}\r\n{REPLICA_INFO}\r\n", REPLICA_INFO.len()),
-                "CONFIG" => "*0\r\n".to_owned(),
-                _ => "+OK\r\n".to_owned(),
-            };
-            lock(&names).push(name);
-            writer.write_all(reply.as_bytes()).await.ok()?;
-        }
-    }
-
-    /// The result of an order with this limit, and whether Redis received it.
-    async fn run_order(deadline: OrderDeadline) -> (Result<(), OrderError>, bool) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let addr = listener.local_addr().expect("its address");
-        let addr = RedisAddr::new(addr.ip(), addr.port());
-        let names = Arc::<Mutex<Vec<String>>>::default();
-        tokio::spawn(mock_redis(listener, names.clone()));
-        let (access, client_name) = (RedisAccess::fixed(None, None), "test".to_owned());
-        let connector = Connector { endpoint: addr.into(), access, server: None, client_name };
-        let ((inputs, mut results), (command_tx, commands)) =
-            (mpsc::channel(8), mpsc::unbounded_channel());
-        let (heartbeat, target) = (Duration::from_millis(200), TaskTarget::Watched(addr));
-        tokio::spawn(
-            ConnectionTask::new(
-                connector,
-                heartbeat,
-                target,
-                StatusRegistry::new().0,
-                inputs,
-                commands,
-            )
-            .run(),
-        );
-        let pending =
-            PendingOrder { id: 1, run_id: HexId([0x11; 20]), order: RedisOrder::Detach, deadline };
-        assert!(command_tx.send(TaskCommand::Order(pending)).is_ok());
-        loop {
-            if let Input::OrderDone { result, .. } = results.recv().await.expect("the task runs") {
-                return (result.map(drop), lock(&names).iter().any(|name| name == "REPLICAOF"));
+impl Fence {
+    /// Sends the fence and keeps the connection open. Resets the connection when the fence is
+    /// lifted.
+    async fn hold(self, connection: Arc<RedisConnection>) {
+        let fence = async {
+            let command = replicaof_command(self.to);
+            let mut checked_at = self.ordered_at;
+            loop {
+                for _ in 0..MAX_LATE_WAITS {
+                    if elapsed_boot_time(checked_at) < MAX_LATENESS {
+                        break;
+                    }
+                    // This process may have been suspended, and the fenced Redis may be the
+                    // rightful master again. Give the election time to lift the fence.
+                    checked_at = boot_time_us();
+                    sleep(MAX_LATENESS / 2).await;
+                }
+                checked_at = boot_time_us();
+                if !matches!(connection.query(&command).await, RedisReply::Busy(_)) {
+                    break;
+                }
+                sleep(BUSY_RETRY_INTERVAL).await;
             }
-        }
+            connection.wait_closed().await;
+        };
+        self.lifted.run_until_cancelled(fence).await;
+        connection.close();
     }
+}
 
-    /// A test cannot put the machine to sleep. It can make a limit that has aged only on the boot-time clock.
-    #[tokio::test]
-    async fn an_order_from_before_a_sleep_of_the_machine_is_not_sent() {
-        let far_future = Instant::now() + Duration::from_secs(60);
-        assert_eq!(
-            run_order(OrderDeadline { expires_at: far_future, started_boot_time: u64::MAX }).await,
-            (Ok(()), true)
-        );
-        let after_sleep =
-            OrderDeadline { expires_at: far_future, started_boot_time: boot_time_us() - 2_000_000 };
-        assert_eq!(run_order(after_sleep).await, (Err(OrderError::Silent), false));
-    }
+fn elapsed_boot_time(since_us: u64) -> Duration {
+    Duration::from_micros(boot_time_us().saturating_sub(since_us))
 }

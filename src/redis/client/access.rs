@@ -7,6 +7,7 @@
 //! several passwords, only the first one counts as new.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +18,6 @@ use subtle::{Choice, ConstantTimeEq};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::connection::Endpoint;
 use super::credentials::{AccessSettings, Credentials, PasswordSource, RedisLogin};
 use super::tls::{CertificateValidity, CredentialsError};
 
@@ -37,6 +37,21 @@ pub struct RedisAccess {
     state: watch::Sender<AccessState>,
     /// Reading the files stops when the last of these is dropped.
     _alive: watch::Receiver<AccessState>,
+}
+
+/// The values at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CredentialMetrics {
+    /// Time since the files last changed, or since the start; `None` without a password and without
+    /// TLS.
+    pub since_change: Option<Duration>,
+    /// Time since the files were last read successfully; `None` without files.
+    pub since_read: Option<Duration>,
+    /// A server rejects the new credentials.
+    pub refused: bool,
+    /// When each certificate expires, in seconds since the Unix epoch: `client` and `ca` from the
+    /// files, `redis` and `master` as these servers present them.
+    pub certificate_expiries: Vec<(&'static str, u64)>,
 }
 
 struct AccessState {
@@ -60,7 +75,7 @@ struct AccessState {
     /// What servers refuse.
     refusals: BTreeMap<ServerKind, CredentialsRefusal>,
     /// The certificates of the servers.
-    server_certificates: BTreeMap<ServerKind, (Endpoint, CertificateValidity)>,
+    server_certificates: BTreeMap<ServerKind, (String, CertificateValidity)>,
 }
 
 /// Something that a server refuses.
@@ -186,6 +201,30 @@ impl RedisAccess {
         problems
     }
 
+    /// The current values.
+    pub fn metrics(&self) -> CredentialMetrics {
+        let state = self.state.borrow();
+        let tls = state.newest.tls.as_ref();
+        let server_validity =
+            |server| state.server_certificates.get(&server).map(|(_, validity)| *validity);
+        let validities = [
+            ("client", tls.and_then(|tls| tls.client_validity)),
+            ("ca", tls.and_then(|tls| tls.ca_validity)),
+            ("redis", server_validity(ServerKind::Local)),
+            ("master", server_validity(ServerKind::Watched)),
+        ];
+        let has_credentials = tls.is_some() || !state.newest.passwords.is_empty();
+        CredentialMetrics {
+            since_change: has_credentials.then(|| state.changed_at.elapsed()),
+            since_read: self.settings.has_files().then(|| state.read_at.elapsed()),
+            refused: state.refusals.values().any(|refusal| refusal.concerns_new),
+            certificate_expiries: validities
+                .into_iter()
+                .filter_map(|(label, validity)| Some((label, validity?.not_after)))
+                .collect(),
+        }
+    }
+
     /// Number of changes of the files that are in use; `None` while a server has not accepted the
     /// last one.
     pub fn accepted_generation(&self) -> Option<u64> {
@@ -224,12 +263,9 @@ impl RedisAccess {
         ));
     }
 
-    /// The watched master has changed, or there is none.
-    pub(crate) fn set_watching(&self, watching: bool) {
-        self.set_required(ServerKind::Watched, watching);
-    }
-
-    fn set_required(&self, server: ServerKind, required: bool) {
+    /// Sets whether this server has to accept new credentials, and forgets what the server of this
+    /// kind has reported so far.
+    pub(crate) fn set_required(&self, server: ServerKind, required: bool) {
         self.state.send_modify(|state| {
             state.accepted_by.remove(&server);
             state.refusals.remove(&server);
@@ -258,7 +294,7 @@ impl RedisAccess {
     pub(crate) fn record_accepted(
         &self,
         server: ServerKind,
-        endpoint: &Endpoint,
+        endpoint: &dyn Display,
         login: &RedisLogin,
     ) {
         let password = login.password();
@@ -295,7 +331,7 @@ impl RedisAccess {
     pub(crate) fn record_refused(
         &self,
         server: ServerKind,
-        endpoint: &Endpoint,
+        endpoint: &dyn Display,
         reason: &str,
         in_use: bool,
     ) {
@@ -311,11 +347,11 @@ impl RedisAccess {
     pub(crate) fn record_certificate(
         &self,
         server: ServerKind,
-        endpoint: &Endpoint,
+        endpoint: &dyn Display,
         validity: CertificateValidity,
     ) {
         self.state.send_modify(|state| {
-            state.server_certificates.insert(server, (endpoint.clone(), validity));
+            state.server_certificates.insert(server, (endpoint.to_string(), validity));
         });
     }
 
@@ -420,47 +456,6 @@ fn unusable_file_problem(error: &CredentialsError) -> Problem {
     Problem::new(Code::FileUnusable, &[&error.flag, &error.problem])
 }
 
-/// The values at one moment.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CredentialMetrics {
-    /// Time since the files last changed, or since the start; `None` without a password and without
-    /// TLS.
-    pub since_change: Option<Duration>,
-    /// Time since the files were last read successfully; `None` without files.
-    pub since_read: Option<Duration>,
-    /// A server rejects the new credentials.
-    pub refused: bool,
-    /// When each certificate expires, in seconds since the Unix epoch: `client` and `ca` from the
-    /// files, `redis` and `master` as these servers present them.
-    pub certificate_expiries: Vec<(&'static str, u64)>,
-}
-
-impl RedisAccess {
-    /// The current values.
-    pub fn metrics(&self) -> CredentialMetrics {
-        let state = self.state.borrow();
-        let tls = state.newest.tls.as_ref();
-        let server_validity =
-            |server| state.server_certificates.get(&server).map(|(_, validity)| *validity);
-        let validities = [
-            ("client", tls.and_then(|tls| tls.client_validity)),
-            ("ca", tls.and_then(|tls| tls.ca_validity)),
-            ("redis", server_validity(ServerKind::Local)),
-            ("master", server_validity(ServerKind::Watched)),
-        ];
-        let has_credentials = tls.is_some() || !state.newest.passwords.is_empty();
-        CredentialMetrics {
-            since_change: has_credentials.then(|| state.changed_at.elapsed()),
-            since_read: self.settings.has_files().then(|| state.read_at.elapsed()),
-            refused: state.refusals.values().any(|refusal| refusal.concerns_new),
-            certificate_expiries: validities
-                .into_iter()
-                .filter_map(|(label, validity)| Some((label, validity?.not_after)))
-                .collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -495,14 +490,14 @@ mod tests {
     fn accept_password(access: &RedisAccess, server: ServerKind, password_index: usize) {
         let login =
             RedisLogin { credentials: access.newest(), password_index: Some(password_index) };
-        access.record_accepted(server, &Endpoint { host: "a".into(), port: 1 }, &login);
+        access.record_accepted(server, &"a:1", &login);
     }
 
     #[test]
     fn old_credentials_stay_until_all_required_servers_accept_the_newest() {
         let access = access("old");
         access.set_required(ServerKind::Local, true);
-        access.set_watching(true);
+        access.set_required(ServerKind::Watched, true);
         accept(&access, ServerKind::Local);
         reload(&access, Ok(credentials("new")));
         assert_eq!(passwords(&access), ["new", "old"]);
@@ -515,7 +510,7 @@ mod tests {
         // Nobody else is left to wait for.
         reload(&access, Ok(credentials("newer")));
         accept(&access, ServerKind::Local);
-        access.set_watching(false);
+        access.set_required(ServerKind::Watched, false);
         assert_eq!(passwords(&access), ["newer"]);
     }
 
@@ -557,7 +552,7 @@ mod tests {
         accept(&access, ServerKind::Local);
         let (first, password) = access.replication_password();
         assert_eq!(password.expect("one").expose_secret(), "old");
-        access.set_watching(true);
+        access.set_required(ServerKind::Watched, true);
         reload(&access, Ok(credentials("new")));
         accept(&access, ServerKind::Local);
         assert_eq!(access.replication_password().0, first, "the master has not taken it");
@@ -574,7 +569,7 @@ mod tests {
     fn a_starting_node_has_a_replication_password_before_the_master_answers() {
         let access = access("only");
         access.set_required(ServerKind::Local, true);
-        access.set_watching(true);
+        access.set_required(ServerKind::Watched, true);
         accept(&access, ServerKind::Local);
         assert_eq!(access.replication_password().1.expect("one").expose_secret(), "only");
     }
@@ -606,10 +601,9 @@ mod tests {
         access.set_required(ServerKind::Watched, true);
         let now = SystemTime::now();
         let refuse = |in_use| {
-            let endpoint = Endpoint { host: "a".into(), port: 1 };
             access.record_refused(
                 ServerKind::Watched,
-                &endpoint,
+                &"a:1",
                 "its certificate has expired",
                 in_use,
             );
@@ -657,12 +651,7 @@ mod tests {
     fn no_secret_is_shown() {
         let access =
             RedisAccess::fixed(Some("hive".into()), Some(SecretString::from("sesame".to_owned())));
-        access.record_refused(
-            ServerKind::Local,
-            &Endpoint { host: "a".into(), port: 1 },
-            "WRONGPASS",
-            false,
-        );
+        access.record_refused(ServerKind::Local, &"a:1", "WRONGPASS", false);
         let output = format!("{access:?} {:?}", access.problems(SystemTime::now()));
         assert!(!output.contains("sesame") && output.contains("WRONGPASS"), "{output}");
     }

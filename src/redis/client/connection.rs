@@ -9,7 +9,6 @@ use std::{fmt, io};
 
 use hive_election::RedisAddr;
 use hive_net::lock;
-use hive_resp::{Replies, Reply};
 use secrecy::ExposeSecret;
 use socket2::SockRef;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -22,9 +21,10 @@ use zeroize::Zeroizing;
 use super::access::{RedisAccess, ServerKind};
 use super::credentials::{Credentials, RedisLogin};
 use super::reply::{
-    BusyReason, RedisReply, is_max_clients_error, redact_auth_error, sanitize_text,
+    BusyReason, DecodeResult, RedisReply, ReplyDecoder, is_max_clients_error, redact_auth_error,
+    sanitize_text,
 };
-use super::tls;
+use super::tls::explain_tls_error;
 
 /// Connect timeout. After it the address counts as silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,6 +32,30 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of addresses of a name that are tried.
 const MAX_RESOLVED_ADDRESSES: usize = 16;
+
+/// Maximum size of one read.
+const READ_BUFFER_SIZE: usize = 4 << 10;
+
+/// The sections of `INFO` that most questions ask for. The others only have figures for people, and
+/// `errorstats` can be long.
+const SHORT_INFO_COMMAND: [&str; 8] =
+    ["INFO", "server", "clients", "memory", "persistence", "replication", "cluster", "keyspace"];
+/// The heading of the last of them.
+const LAST_INFO_SECTION: &str = "# Keyspace";
+/// One of this many answers has all sections.
+const FULL_INFO_EVERY: usize = 5;
+
+/// Maximum size of one read.
+const STREAM_BUFFER_SIZE: usize = 64 << 10;
+/// Maximum length of a line: an error, or the header of a longer answer.
+const MAX_LINE_BYTES: usize = 4 << 10;
+
+/// A byte stream, with or without TLS.
+pub trait AsyncReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncReadWrite for T {}
+
+pub type RedisStream = Box<dyn AsyncReadWrite>;
 
 /// The address of a Redis.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,12 +82,19 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A byte stream, with or without TLS.
-pub trait AsyncReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
+/// Why a connection could not be opened.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ConnectError {
+    /// Nothing listens there.
+    Refused,
+    /// No answer, no route, or the name does not resolve.
+    Unreachable,
+    /// TLS or the login failed.
+    Failed(RedisReply),
+}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncReadWrite for T {}
-
-pub type RedisStream = Box<dyn AsyncReadWrite>;
+/// The reply to `INFO` with the connection on which it came, or the reason why there is none.
+pub(crate) type InfoQueryResult = Result<(Arc<RedisConnection>, RedisReply), ConnectError>;
 
 /// Everything that is needed to open a connection.
 #[derive(Clone, Debug)]
@@ -76,18 +107,12 @@ pub struct Connector {
     pub client_name: String,
 }
 
-/// Why a connection could not be opened.
-#[derive(Clone, Debug, PartialEq)]
-pub enum ConnectError {
-    /// Nothing listens there.
-    Refused,
-    /// No answer, no route, or the name does not resolve.
-    Unreachable,
-    /// TLS or the login failed.
-    Failed(RedisReply),
-}
-
 impl Connector {
+    /// A connector to the same Redis, whose client name ends with `-<purpose>`.
+    pub(crate) fn for_purpose(&self, purpose: &str) -> Connector {
+        Connector { client_name: format!("{}-{purpose}", self.client_name), ..self.clone() }
+    }
+
     /// Opens a connection and logs in, with the newest credentials first and then with the previous
     /// ones. If all are refused, returns the refusal of the newest.
     pub async fn connect(&self) -> Result<Arc<RedisConnection>, ConnectError> {
@@ -97,9 +122,7 @@ impl Connector {
 
     /// The same, and asks for `INFO`. The login and the question take one round trip together, because servers at other
     /// sites are far away.
-    pub async fn connect_and_info(
-        &self,
-    ) -> Result<(Arc<RedisConnection>, RedisReply), ConnectError> {
+    pub async fn connect_and_info(&self) -> InfoQueryResult {
         self.try_all_credentials(|credentials| async move {
             self.connect_and_info_with(&credentials).await
         })
@@ -129,7 +152,7 @@ impl Connector {
 
     /// Opens a connection and logs in with these credentials. The TLS handshake has no timeout of its
     /// own, like a command.
-    pub async fn connect_with(
+    pub(crate) async fn connect_with(
         &self,
         credentials: &Arc<Credentials>,
     ) -> Result<Arc<RedisConnection>, ConnectError> {
@@ -140,10 +163,10 @@ impl Connector {
     }
 
     /// As [`Connector::connect_and_info`], with these credentials.
-    pub async fn connect_and_info_with(
+    pub(crate) async fn connect_and_info_with(
         &self,
         credentials: &Arc<Credentials>,
-    ) -> Result<(Arc<RedisConnection>, RedisReply), ConnectError> {
+    ) -> InfoQueryResult {
         let connection =
             RedisConnection::new(self.open_stream(credentials).await?, credentials.clone());
         let info_query = async { Ok(connection.info().await) };
@@ -171,15 +194,23 @@ impl Connector {
         };
         let set_name = async { Ok(connection.query(&command).await) };
         let ((), pipelined_reply) = tokio::try_join!(biased; login, set_name)?;
-        match if connection.login().used_fallback_password() { connection.query(&command).await } else { pipelined_reply } {
+        let reply = if connection.login().used_fallback_password() {
+            connection.query(&command).await
+        } else {
+            pipelined_reply
+        };
+        match reply {
             RedisReply::Denied(text) if !text.starts_with("NOAUTH") => Ok(()),
+            // No Redis answers this command with `-MASTERDOWN`. The proxy of a hive without a master
+            // does, and closes the connection.
             fatal @ (RedisReply::Disconnected
             | RedisReply::Unexpected
             | RedisReply::TlsRefused(_)
             | RedisReply::ProtectedMode
             | RedisReply::Denied(_)
-            // No Redis answers so, only the nodes of a hive without a master: they close the connection.
-            | RedisReply::Busy(BusyReason::MaxClients | BusyReason::MasterDown)) => Err(ConnectError::Failed(fatal)),
+            | RedisReply::Busy(BusyReason::MaxClients | BusyReason::MasterDown)) => {
+                Err(ConnectError::Failed(fatal))
+            }
             // The name is only for people, so other errors are ignored.
             _ => Ok(()),
         }
@@ -191,8 +222,8 @@ impl Connector {
         let Some(tls) = &credentials.tls else { return Ok(Box::new(socket)) };
         let handshake = tls.handshake(&self.endpoint.host, socket).await;
         let (stream, certificate) = handshake.map_err(|error| {
-            ConnectError::Failed(match tls::explain_tls_error(&error) {
-                Some(refusal) => RedisReply::TlsRefused(refusal.to_string()),
+            ConnectError::Failed(match explain_tls_error(&error) {
+                Some(refusal) => RedisReply::TlsRefused(refusal),
                 None => RedisReply::Disconnected,
             })
         })?;
@@ -235,24 +266,13 @@ impl Connector {
     }
 }
 
-/// Maximum size of one read.
-const READ_BUFFER_SIZE: usize = 4 << 10;
-/// Maximum size of an answer in memory. `INFO` has about 8 KiB. A server that sends more is not Redis,
-/// unless it is one long string.
-const MAX_REPLY_BYTES: usize = 1 << 20;
-/// How much is kept of the beginning and of the end of such a string. `INFO` may have any length, because
-/// `errorstats` has no limit, but the replication state is at its beginning and the number of keys at its
-/// end.
-const TRUNCATED_EDGE_BYTES: usize = MAX_REPLY_BYTES / 4;
-
-/// The sections of `INFO` that most questions ask for. The others only have figures for people, and
-/// `errorstats` can be long.
-const SHORT_INFO_COMMAND: [&str; 8] =
-    ["INFO", "server", "clients", "memory", "persistence", "replication", "cluster", "keyspace"];
-/// The heading of the last of them.
-const LAST_INFO_SECTION: &str = "# Keyspace";
-/// One of this many answers has all sections.
-const FULL_INFO_EVERY: usize = 5;
+/// A request to the task of a connection.
+enum ConnectionRequest {
+    /// Send these commands, and pass on the answer to each.
+    Query(Zeroizing<Vec<u8>>, Vec<oneshot::Sender<RedisReply>>),
+    /// Hand over the connection. No answer is outstanding.
+    TakeStream(oneshot::Sender<RedisStream>),
+}
 
 /// An open connection. It is closed when its last handle is dropped.
 pub struct RedisConnection {
@@ -267,17 +287,9 @@ pub struct RedisConnection {
     supports_sections: AtomicBool,
 }
 
-/// A request to the task of a connection.
-enum ConnectionRequest {
-    /// Send these commands, and pass on the answer to each.
-    Query(Zeroizing<Vec<u8>>, Vec<oneshot::Sender<RedisReply>>),
-    /// Hand over the connection. No answer is outstanding.
-    TakeStream(oneshot::Sender<RedisStream>),
-}
-
 impl RedisConnection {
     /// Nothing was sent on `stream` yet. `with` will be offered to the server.
-    pub(super) fn new(stream: RedisStream, credentials: Arc<Credentials>) -> Arc<RedisConnection> {
+    fn new(stream: RedisStream, credentials: Arc<Credentials>) -> Arc<RedisConnection> {
         let (requests, request_rx) = mpsc::unbounded_channel();
         let (closed, final_reply) =
             (CancellationToken::new(), Arc::<OnceLock<RedisReply>>::default());
@@ -305,7 +317,7 @@ impl RedisConnection {
 
     /// `AUTH`, with one password after the other; `None` if one was accepted or none is needed. If
     /// all are refused, the connection keeps its previous login.
-    pub async fn authenticate(&self, credentials: &Arc<Credentials>) -> Option<RedisReply> {
+    pub(crate) async fn authenticate(&self, credentials: &Arc<Credentials>) -> Option<RedisReply> {
         let mut refusal = None;
         for (password_index, password) in credentials.passwords.iter().enumerate() {
             let mut auth = vec!["AUTH"];
@@ -329,8 +341,7 @@ impl RedisConnection {
     }
 
     fn record_login(&self, credentials: &Arc<Credentials>, password_index: Option<usize>) {
-        let mut login = lock(&self.login);
-        *login = RedisLogin { credentials: credentials.clone(), password_index };
+        *lock(&self.login) = RedisLogin { credentials: credentials.clone(), password_index };
     }
 
     /// Sends a command and waits for its answer, without a timeout. Commands are sent in the order
@@ -338,11 +349,12 @@ impl RedisConnection {
     pub async fn query<W: AsRef<[u8]>>(&self, command: &[W]) -> RedisReply {
         let (reply_tx, reply_rx) = oneshot::channel();
         self.send(hive_resp::encode_request(command), vec![reply_tx]);
-        self.await_reply(reply_rx).await
+        let final_reply = || self.final_reply.get().cloned().unwrap_or(RedisReply::Disconnected);
+        reply_rx.await.unwrap_or_else(|_| final_reply())
     }
 
     /// Sends several commands at once. `None` if an answer is missing.
-    pub async fn query_all(&self, commands: &[Vec<&str>]) -> Option<Vec<RedisReply>> {
+    pub(crate) async fn query_all(&self, commands: &[Vec<&str>]) -> Option<Vec<RedisReply>> {
         let (mut bytes, mut senders, mut receivers) = (Vec::new(), Vec::new(), Vec::new());
         for command in commands {
             let (sender, receiver) = oneshot::channel();
@@ -361,11 +373,6 @@ impl RedisConnection {
     fn send(&self, commands: Zeroizing<Vec<u8>>, senders: Vec<oneshot::Sender<RedisReply>>) {
         // After the end of the connection this drops `told`, which the receivers notice.
         let _ = self.requests.send(ConnectionRequest::Query(commands, senders));
-    }
-
-    async fn await_reply(&self, reply_rx: oneshot::Receiver<RedisReply>) -> RedisReply {
-        let final_reply = || self.final_reply.get().cloned().unwrap_or(RedisReply::Disconnected);
-        reply_rx.await.unwrap_or_else(|_| final_reply())
     }
 
     /// Sends `INFO`. If the server can leave sections out, most answers have only [`SHORT_INFO_COMMAND`].
@@ -399,14 +406,14 @@ impl RedisConnection {
     }
 
     /// Takes the byte stream out of a connection without outstanding answers; `None` if it has ended.
-    pub(super) async fn into_stream(self: Arc<RedisConnection>) -> Option<RedisStream> {
+    async fn into_stream(self: Arc<RedisConnection>) -> Option<RedisStream> {
         let (stream_tx, stream) = oneshot::channel();
         self.requests.send(ConnectionRequest::TakeStream(stream_tx)).ok()?;
         stream.await.ok()
     }
 
     /// Completes when the connection has ended.
-    pub async fn wait_closed(&self) {
+    pub(crate) async fn wait_closed(&self) {
         self.closed.cancelled().await;
     }
 
@@ -429,8 +436,7 @@ impl Drop for RedisConnection {
 
 /// Whether the server with this `INFO` accepts several sections: Redis 7.0 and later, and Valkey.
 fn supports_sections(info: &str) -> bool {
-    let version =
-        info.lines().find_map(|password_index| password_index.strip_prefix("redis_version:"));
+    let version = info.lines().find_map(|line| line.strip_prefix("redis_version:"));
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     major.is_some_and(|major| major >= 7)
 }
@@ -465,8 +471,8 @@ async fn run_connection(
                 Ok(count @ 1..) => buffer.get(..count).unwrap_or_default(),
                 Ok(0) => break RedisReply::Disconnected,
                 // With TLS 1.3 a server refuses a certificate only after the handshake.
-                Err(error) => break match tls::explain_tls_error(&error).filter(|_| !has_replied) {
-                    Some(refusal) => RedisReply::TlsRefused(refusal.to_string()),
+                Err(error) => break match explain_tls_error(&error).filter(|_| !has_replied) {
+                    Some(refusal) => RedisReply::TlsRefused(refusal),
                     None => RedisReply::Disconnected,
                 },
             },
@@ -490,67 +496,6 @@ async fn run_connection(
     };
     let _ = final_reply.set(reason);
 }
-
-/// The answer that is being received.
-#[derive(Default)]
-struct ReplyDecoder {
-    scanner: Replies,
-    /// Its bytes. If it is one long string, the middle is left out.
-    bytes: Vec<u8>,
-    is_truncated: bool,
-}
-
-enum DecodeResult {
-    Reply(RedisReply),
-    /// The answer is incomplete, and all input was processed.
-    Incomplete,
-    /// This is not an answer of Redis.
-    Invalid,
-}
-
-impl ReplyDecoder {
-    /// Processes input up to the end of an answer, and removes it from `input`.
-    fn decode(&mut self, input: &mut &[u8]) -> DecodeResult {
-        match self.scanner.next(input) {
-            Reply::Complete { end, .. } => {
-                let unread = *input;
-                let (bytes, rest) = unread.split_at_checked(end).unwrap_or((unread, &[]));
-                self.bytes.extend_from_slice(bytes);
-                *input = rest;
-                let mut raw_reply = std::mem::take(&mut self.bytes);
-                if std::mem::take(&mut self.is_truncated) {
-                    fix_bulk_length(&mut raw_reply);
-                }
-                DecodeResult::Reply(RedisReply::parse(&raw_reply))
-            }
-            Reply::Partial { .. } => {
-                self.bytes.extend_from_slice(std::mem::take(input));
-                if self.bytes.len() <= MAX_REPLY_BYTES {
-                    return DecodeResult::Incomplete;
-                }
-                if self.bytes.first() != Some(&b'$') {
-                    return DecodeResult::Invalid;
-                }
-                self.bytes.drain(TRUNCATED_EDGE_BYTES..self.bytes.len() - TRUNCATED_EDGE_BYTES);
-                self.is_truncated = true;
-                DecodeResult::Incomplete
-            }
-            Reply::Invalid => DecodeResult::Invalid,
-        }
-    }
-}
-
-/// Corrects the length at the beginning of a string that was shortened.
-fn fix_bulk_length(string: &mut Vec<u8>) {
-    let body_start = string.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-    let length = string.len().saturating_sub(body_start + 2);
-    string.splice(..body_start, format!("${length}\r\n").into_bytes());
-}
-
-/// Maximum size of one read.
-const STREAM_BUFFER_SIZE: usize = 64 << 10;
-/// Maximum length of a line: an error, or the header of a longer answer.
-const MAX_LINE_BYTES: usize = 4 << 10;
 
 /// Why nothing was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -622,14 +567,14 @@ impl StreamingConnection {
     }
 
     /// Requests a long string and returns its length. Its bytes and a line end follow.
-    pub async fn query_bulk_len(&mut self, args: &[&str]) -> Result<usize, StreamingError> {
+    async fn query_bulk_len(&mut self, args: &[&str]) -> Result<usize, StreamingError> {
         let line = self.query(args).await?;
         let length = line.strip_prefix('$').and_then(|length| length.parse().ok());
         length.ok_or_else(protocol_error)
     }
 
     /// Requests a long string and passes it on piece by piece, until `done` returns `true`. Returns whether it did.
-    pub async fn query_bulk_chunks(
+    pub(crate) async fn query_bulk_chunks(
         &mut self,
         args: &[&str],
         mut on_chunk: impl FnMut(&[u8]) -> bool,
@@ -648,7 +593,7 @@ impl StreamingConnection {
     }
 
     /// Requests a string of at most `max` bytes.
-    pub async fn query_text(
+    pub(crate) async fn query_text(
         &mut self,
         args: &[&str],
         max: usize,
@@ -668,7 +613,7 @@ impl StreamingConnection {
     }
 
     /// Reads a line that is not empty, because Redis sends empty lines while it prepares a copy.
-    pub async fn read_line(&mut self) -> Result<String, StreamingError> {
+    pub(crate) async fn read_line(&mut self) -> Result<String, StreamingError> {
         let mut line = Vec::new();
         loop {
             let chunk = self.fill_buf().await?;
@@ -701,7 +646,7 @@ impl StreamingConnection {
     }
 
     /// The longest time without a byte from now on.
-    pub fn set_idle_timeout(&mut self, idle_timeout: Duration) {
+    pub(crate) fn set_idle_timeout(&mut self, idle_timeout: Duration) {
         self.idle_timeout = idle_timeout;
     }
 
@@ -819,64 +764,6 @@ mod tests {
         assert_eq!(
             connect_to_mock("new\nold", &script).await,
             Ok(RedisReply::Text("facts".to_owned()))
-        );
-    }
-
-    /// The answers in this input, given in pieces of this size.
-    fn decode_replies(mut input: &[u8], size: usize) -> Vec<RedisReply> {
-        let (mut decoder, mut replies) = (ReplyDecoder::default(), Vec::new());
-        while !input.is_empty() {
-            let (mut chunk, rest) = input.split_at(size.min(input.len()));
-            input = rest;
-            while !chunk.is_empty() {
-                match decoder.decode(&mut chunk) {
-                    DecodeResult::Reply(reply) => replies.push(reply),
-                    DecodeResult::Incomplete => {}
-                    DecodeResult::Invalid => return replies,
-                }
-            }
-        }
-        replies
-    }
-
-    #[test]
-    fn replies_do_not_depend_on_chunking() {
-        let text = |text: &str| RedisReply::Text(text.to_owned());
-        let list = RedisReply::List(vec!["save".to_owned(), "$9\n".to_owned()]);
-        let input =
-            b"+OK\r\n$0\r\n\r\n*2\r\n$4\r\nsave\r\n$3\r\n$9\n\r\n-ERR no\r\n:7\r\nHTTP/1.1 400\r\n";
-        let expected = [
-            text("OK"),
-            text(""),
-            list,
-            RedisReply::Error("ERR no".to_owned()),
-            RedisReply::Unexpected,
-        ];
-        for size in 1..=input.len() {
-            assert_eq!(decode_replies(input, size), expected, "pieces of {size}");
-        }
-    }
-
-    #[test]
-    fn a_long_string_is_truncated_in_the_middle() {
-        for length in [MAX_REPLY_BYTES - 100, MAX_REPLY_BYTES + 1, 5 << 20] {
-            let text = format!("begin{}end", "x".repeat(length - 8));
-            let input = format!("${length}\r\n{text}\r\n+next\r\n");
-            for size in [READ_BUFFER_SIZE, input.len()] {
-                let replies = decode_replies(input.as_bytes(), size);
-                let [RedisReply::Text(truncated), next] = &replies[..] else {
-                    panic!("{length}: two answers")
-                };
-                assert!(truncated.starts_with("beginx") && truncated.ends_with("xend"));
-                assert!(truncated.len() >= TRUNCATED_EDGE_BYTES * 2 - 100);
-                assert_eq!(next, &RedisReply::Text("next".to_owned()));
-            }
-        }
-        let list = "*3\r\n$9000000\r\n".to_owned() + &"x".repeat(2 * MAX_REPLY_BYTES);
-        assert_eq!(
-            decode_replies(list.as_bytes(), READ_BUFFER_SIZE),
-            [],
-            "a list is not shortened"
         );
     }
 }

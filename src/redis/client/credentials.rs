@@ -8,11 +8,16 @@ use hive_secrets::{SecretsError, read_small_file};
 use secrecy::{ExposeSecret, SecretString};
 use zeroize::Zeroizing;
 
-use crate::client::tls::{CredentialsError, PemFile, RedisTls, TlsMaterial};
+use super::tls::{CredentialsError, PemFile, RedisTls, TlsMaterial};
 
 const PASSWORD_FILE_FLAG: &str = "--redis-password-file";
 /// Maximum size of a PEM file. The certificates of a private CA are smaller.
 const MAX_PEM_BYTES: usize = 256 << 10;
+
+/// Larger files are refused.
+const MAX_PASSWORD_FILE_BYTES: usize = 4096;
+/// The maximum number of passwords.
+const MAX_PASSWORDS: usize = 4;
 
 /// Where the credentials come from.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +28,12 @@ pub struct AccessSettings {
     pub password: PasswordSource,
     /// `--redis-tls`
     pub tls: Option<TlsFiles>,
+}
+
+impl AccessSettings {
+    pub(super) fn has_files(&self) -> bool {
+        self.tls.is_some() || matches!(self.password, PasswordSource::File(_))
+    }
 }
 
 /// The source of the password.
@@ -49,12 +60,6 @@ pub struct TlsFiles {
     pub server_name: Option<String>,
 }
 
-impl AccessSettings {
-    pub(super) fn has_files(&self) -> bool {
-        self.tls.is_some() || matches!(self.password, PasswordSource::File(_))
-    }
-}
-
 /// The content of all files at one time.
 pub struct Credentials {
     /// Number of this read.
@@ -65,52 +70,6 @@ pub struct Credentials {
     pub(crate) tls: Option<RedisTls>,
     /// The raw content, to detect changes.
     raw: RawCredentials,
-}
-
-/// The content of the files.
-#[derive(PartialEq)]
-struct RawCredentials {
-    passwords: Option<SecretBytes>,
-    tls: Option<RawTls>,
-}
-
-/// The content of the TLS files.
-#[derive(PartialEq)]
-struct RawTls {
-    files: TlsFiles,
-    ca: SecretBytes,
-    pair: Option<(SecretBytes, SecretBytes)>,
-}
-
-impl RawTls {
-    fn pem_pair(&self) -> Option<(PemFile<'_>, PemFile<'_>)> {
-        let (paths, (chain, key)) = self.files.pair.as_ref().zip(self.pair.as_ref())?;
-        let chain = PemFile { flag: "--redis-cert", path: &paths.0, bytes: chain };
-        Some((chain, PemFile { flag: "--redis-key", path: &paths.1, bytes: key }))
-    }
-}
-
-type SecretBytes = Zeroizing<Vec<u8>>;
-
-/// The credentials with which a connection was opened.
-#[derive(Clone)]
-pub struct RedisLogin {
-    /// All offered credentials.
-    pub credentials: Arc<Credentials>,
-    /// Index of the accepted password, from 0; `None`: none was needed yet.
-    pub password_index: Option<usize>,
-}
-
-impl RedisLogin {
-    /// The accepted password.
-    pub fn password(&self) -> Option<&SecretString> {
-        self.credentials.passwords.get(self.password_index?)
-    }
-
-    /// Whether the first password was refused and another one accepted.
-    pub fn used_fallback_password(&self) -> bool {
-        self.password_index > Some(0)
-    }
 }
 
 impl Credentials {
@@ -201,6 +160,44 @@ impl Credentials {
     }
 }
 
+/// The credentials with which a connection was opened.
+#[derive(Clone)]
+pub struct RedisLogin {
+    /// All offered credentials.
+    pub credentials: Arc<Credentials>,
+    /// Index of the accepted password, from 0; `None`: none was needed yet.
+    pub password_index: Option<usize>,
+}
+
+impl RedisLogin {
+    /// The accepted password.
+    pub fn password(&self) -> Option<&SecretString> {
+        self.credentials.passwords.get(self.password_index?)
+    }
+
+    /// Whether the first password was refused and another one accepted.
+    pub fn used_fallback_password(&self) -> bool {
+        self.password_index > Some(0)
+    }
+}
+
+/// The content of the files.
+#[derive(PartialEq)]
+struct RawCredentials {
+    passwords: Option<SecretBytes>,
+    tls: Option<RawTls>,
+}
+
+/// The content of the TLS files.
+#[derive(PartialEq)]
+struct RawTls {
+    files: TlsFiles,
+    ca: SecretBytes,
+    pair: Option<(SecretBytes, SecretBytes)>,
+}
+
+type SecretBytes = Zeroizing<Vec<u8>>;
+
 impl RawCredentials {
     /// Reads all files. Unreadable ones are missing in the result, and their errors are returned.
     fn read(settings: &AccessSettings) -> (RawCredentials, Vec<CredentialsError>) {
@@ -234,10 +231,13 @@ impl RawCredentials {
     }
 }
 
-/// Larger files are refused.
-pub(super) const MAX_PASSWORD_FILE_BYTES: usize = 4096;
-/// The maximum number of passwords.
-const MAX_PASSWORDS: usize = 4;
+impl RawTls {
+    fn pem_pair(&self) -> Option<(PemFile<'_>, PemFile<'_>)> {
+        let (paths, (chain, key)) = self.files.pair.as_ref().zip(self.pair.as_ref())?;
+        let chain = PemFile { flag: "--redis-cert", path: &paths.0, bytes: chain };
+        Some((chain, PemFile { flag: "--redis-key", path: &paths.1, bytes: key }))
+    }
+}
 
 /// What was read.
 pub struct PasswordList {

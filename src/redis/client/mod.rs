@@ -11,11 +11,12 @@ mod tls;
 
 pub(crate) use access::ServerKind;
 pub use access::{CredentialMetrics, RedisAccess};
+pub(crate) use connection::InfoQueryResult;
 pub use connection::{
     ConnectError, Connector, Endpoint, RedisConnection, RedisStream, StreamingConnection,
     StreamingError, protocol_error, replicaof_command,
 };
 pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
-pub(crate) use credentials::{Credentials, RedisLogin};
+pub(crate) use credentials::RedisLogin;
 pub use reply::{BusyReason, RedisReply, sanitize_text};
 pub use tls::{CredentialsError, NO_TLS_MESSAGE};

@@ -1,6 +1,17 @@
 //! The meaning of replies.
 
+use hive_resp::{Replies, Reply};
 use redis::Value;
+
+/// Maximum size of an answer in memory. `INFO` has about 8 KiB. A server that sends more is not Redis,
+/// unless it is one long string.
+const MAX_REPLY_BYTES: usize = 1 << 20;
+/// How much is kept of the beginning and of the end of such a string. `INFO` may have any length, because
+/// `errorstats` has no limit, but the replication state is at its beginning and the number of keys at its
+/// end.
+const TRUNCATED_EDGE_BYTES: usize = MAX_REPLY_BYTES / 4;
+/// Errors that never contain the arguments of the command.
+const DENIED_CODES: [&str; 3] = ["NOAUTH", "WRONGPASS", "NOPERM"];
 
 /// The answer to a command.
 #[derive(Clone, Debug, PartialEq)]
@@ -40,7 +51,7 @@ pub enum BusyReason {
 
 impl RedisReply {
     /// Reads a complete reply.
-    pub(super) fn parse(reply: &[u8]) -> RedisReply {
+    fn parse(reply: &[u8]) -> RedisReply {
         redis::parse_redis_value(reply).map_or(RedisReply::Unexpected, RedisReply::from_value)
     }
 
@@ -82,9 +93,6 @@ impl RedisReply {
     }
 }
 
-/// Errors that never contain the arguments of the command.
-const DENIED_CODES: [&str; 3] = ["NOAUTH", "WRONGPASS", "NOPERM"];
-
 /// The first word of an error.
 fn error_code(error: &str) -> &str {
     error.split(' ').next().unwrap_or_default()
@@ -109,6 +117,62 @@ pub(super) fn redact_auth_error(error: String) -> String {
     "AUTH failed with an error that may quote the password and is not shown: is a password set in \
      Redis, and has AUTH its own name there?"
         .to_owned()
+}
+
+/// The answer that is being received.
+#[derive(Default)]
+pub(super) struct ReplyDecoder {
+    scanner: Replies,
+    /// Its bytes. If it is one long string, the middle is left out.
+    bytes: Vec<u8>,
+    is_truncated: bool,
+}
+
+pub(super) enum DecodeResult {
+    Reply(RedisReply),
+    /// The answer is incomplete, and all input was processed.
+    Incomplete,
+    /// This is not an answer of Redis.
+    Invalid,
+}
+
+impl ReplyDecoder {
+    /// Processes input up to the end of an answer, and removes it from `input`.
+    pub fn decode(&mut self, input: &mut &[u8]) -> DecodeResult {
+        match self.scanner.next(input) {
+            Reply::Complete { end, .. } => {
+                let unread = *input;
+                let (bytes, rest) = unread.split_at_checked(end).unwrap_or((unread, &[]));
+                self.bytes.extend_from_slice(bytes);
+                *input = rest;
+                let mut raw_reply = std::mem::take(&mut self.bytes);
+                if std::mem::take(&mut self.is_truncated) {
+                    fix_bulk_length(&mut raw_reply);
+                }
+                DecodeResult::Reply(RedisReply::parse(&raw_reply))
+            }
+            Reply::Partial { .. } => {
+                self.bytes.extend_from_slice(std::mem::take(input));
+                if self.bytes.len() <= MAX_REPLY_BYTES {
+                    return DecodeResult::Incomplete;
+                }
+                if self.bytes.first() != Some(&b'$') {
+                    return DecodeResult::Invalid;
+                }
+                self.bytes.drain(TRUNCATED_EDGE_BYTES..self.bytes.len() - TRUNCATED_EDGE_BYTES);
+                self.is_truncated = true;
+                DecodeResult::Incomplete
+            }
+            Reply::Invalid => DecodeResult::Invalid,
+        }
+    }
+}
+
+/// Corrects the length at the beginning of a string that was shortened.
+fn fix_bulk_length(string: &mut Vec<u8>) {
+    let body_start = string.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    let length = string.len().saturating_sub(body_start + 2);
+    string.splice(..body_start, format!("${length}\r\n").into_bytes());
 }
 
 #[cfg(test)]
@@ -157,5 +221,59 @@ mod tests {
         ] {
             assert!(!redact_auth_error(quoting.to_owned()).contains("sesame"), "{quoting}");
         }
+    }
+
+    /// The answers in this input, given in pieces of this size.
+    fn decode_replies(mut input: &[u8], size: usize) -> Vec<RedisReply> {
+        let (mut decoder, mut replies) = (ReplyDecoder::default(), Vec::new());
+        while !input.is_empty() {
+            let (mut chunk, rest) = input.split_at(size.min(input.len()));
+            input = rest;
+            while !chunk.is_empty() {
+                match decoder.decode(&mut chunk) {
+                    DecodeResult::Reply(reply) => replies.push(reply),
+                    DecodeResult::Incomplete => {}
+                    DecodeResult::Invalid => return replies,
+                }
+            }
+        }
+        replies
+    }
+
+    #[test]
+    fn replies_do_not_depend_on_chunking() {
+        let text = |text: &str| RedisReply::Text(text.to_owned());
+        let list = RedisReply::List(vec!["save".to_owned(), "$9\n".to_owned()]);
+        let input =
+            b"+OK\r\n$0\r\n\r\n*2\r\n$4\r\nsave\r\n$3\r\n$9\n\r\n-ERR no\r\n:7\r\nHTTP/1.1 400\r\n";
+        let expected = [
+            text("OK"),
+            text(""),
+            list,
+            RedisReply::Error("ERR no".to_owned()),
+            RedisReply::Unexpected,
+        ];
+        for size in 1..=input.len() {
+            assert_eq!(decode_replies(input, size), expected, "pieces of {size}");
+        }
+    }
+
+    #[test]
+    fn a_long_string_is_truncated_in_the_middle() {
+        for length in [MAX_REPLY_BYTES - 100, MAX_REPLY_BYTES + 1, 5 << 20] {
+            let text = format!("begin{}end", "x".repeat(length - 8));
+            let input = format!("${length}\r\n{text}\r\n+next\r\n");
+            for size in [4 << 10, input.len()] {
+                let replies = decode_replies(input.as_bytes(), size);
+                let [RedisReply::Text(truncated), next] = &replies[..] else {
+                    panic!("{length}: two answers")
+                };
+                assert!(truncated.starts_with("beginx") && truncated.ends_with("xend"));
+                assert!(truncated.len() >= TRUNCATED_EDGE_BYTES * 2 - 100);
+                assert_eq!(next, &RedisReply::Text("next".to_owned()));
+            }
+        }
+        let list = "*3\r\n$9000000\r\n".to_owned() + &"x".repeat(2 * MAX_REPLY_BYTES);
+        assert_eq!(decode_replies(list.as_bytes(), 4 << 10), [], "a list is not shortened");
     }
 }

@@ -13,7 +13,6 @@ use hive_secrets::text::{BYTE_ORDER_MARK, DecodedText, numbered_lines};
 use hive_status::parse_compact_utc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::default_provider;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::{self, PemObject};
@@ -28,25 +27,31 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
 
+const PEM_BEGIN: &str = "-----BEGIN";
+const BROKEN_PEM_MESSAGE: &str = "is broken: a line is missing or damaged";
+
+/// A certificate that expires within this time is reported.
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * SECONDS_PER_DAY);
+const SECONDS_PER_DAY: u64 = 86_400;
+
+const TAG_SEQUENCE: u8 = 0x30;
+const TAG_UTC_TIME: u8 = 0x17;
+const TAG_GENERALIZED_TIME: u8 = 0x18;
+/// The tag of the version, which is missing in version 1.
+const TAG_VERSION: u8 = 0xa0;
+
+/// What is seen where the answer to a TLS handshake is plain text. The sidecars of a hive answer so without a master,
+/// because they have no certificate.
+pub const NO_TLS_MESSAGE: &str = "it does not speak TLS on this port";
+
 /// The TLS files.
-pub(crate) struct TlsMaterial<'a> {
+pub(super) struct TlsMaterial<'a> {
     /// `--redis-ca`: one or more certificates.
     pub ca: PemFile<'a>,
     /// `--redis-cert` (the chain, starting with the client certificate) and `--redis-key`.
     pub pair: Option<(PemFile<'a>, PemFile<'a>)>,
     /// `--redis-tls-server-name`
     pub server_name: Option<&'a str>,
-}
-
-/// The TLS configuration for connections.
-#[derive(Clone)]
-pub(crate) struct RedisTls {
-    connector: TlsConnector,
-    server_name: Option<ServerName<'static>>,
-    /// Validity of the CA certificate that expires last.
-    pub ca_validity: Option<CertificateValidity>,
-    /// Validity of the client certificate.
-    pub client_validity: Option<CertificateValidity>,
 }
 
 /// An error in a file: its flag, and the reason without any content.
@@ -64,13 +69,24 @@ impl CredentialsError {
     }
 }
 
+/// The TLS configuration for connections.
+#[derive(Clone)]
+pub(crate) struct RedisTls {
+    connector: TlsConnector,
+    server_name: Option<ServerName<'static>>,
+    /// Validity of the CA certificate that expires last.
+    pub ca_validity: Option<CertificateValidity>,
+    /// Validity of the client certificate.
+    pub client_validity: Option<CertificateValidity>,
+}
+
 impl RedisTls {
     /// Parses the files.
     ///
     /// # Errors
     ///
     /// The first error in each file.
-    pub fn new(material: &TlsMaterial<'_>) -> Result<RedisTls, Vec<CredentialsError>> {
+    pub(super) fn new(material: &TlsMaterial<'_>) -> Result<RedisTls, Vec<CredentialsError>> {
         let mut errors = Vec::new();
         let mut record_error = |error: CredentialsError| errors.push(error);
         let verifier = load_verifier(&material.ca).map_err(&mut record_error).ok();
@@ -138,8 +154,10 @@ fn load_verifier(
     }
     let longest_validity =
         pinned.iter().map(|certificate| CertificateValidity::parse(certificate)).max().flatten();
-    let verifier = RedisCertVerifier::new(pinned, roots, Arc::new(default_provider()));
-    Ok((verifier.map_err(|reason| file.error(&unusable_message(&reason)))?, longest_validity))
+    let provider = Arc::new(default_provider());
+    let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
+    let webpki = webpki.map_err(|error| file.error(&unusable_message(&error)))?;
+    Ok((RedisCertVerifier { pinned, webpki }, longest_validity))
 }
 
 /// The client certificate with its key, which is stored only once: [`ClientConfig`] would keep a copy. Passes the errors
@@ -195,26 +213,9 @@ fn client_config(
 
 /// The content of `--redis-ca`, as a verifier for rustls.
 #[derive(Debug)]
-pub(super) struct RedisCertVerifier {
+struct RedisCertVerifier {
     pinned: Vec<CertificateDer<'static>>,
     webpki: Arc<WebPkiServerVerifier>,
-}
-
-impl RedisCertVerifier {
-    /// Trusts the certificates in `listed`, and the ones that they signed. `roots` is made from
-    /// `listed`.
-    ///
-    /// # Errors
-    ///
-    /// There is no certificate.
-    pub fn new(
-        pinned: Vec<CertificateDer<'static>>,
-        roots: RootCertStore,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<RedisCertVerifier, String> {
-        let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
-        Ok(RedisCertVerifier { pinned, webpki: webpki.build().map_err(|error| error.to_string())? })
-    }
 }
 
 impl ServerCertVerifier for RedisCertVerifier {
@@ -267,39 +268,28 @@ impl ServerCertVerifier for RedisCertVerifier {
     }
 }
 
-const PEM_BEGIN: &str = "-----BEGIN";
-const BROKEN_PEM_MESSAGE: &str = "is broken: a line is missing or damaged";
-
 /// A PEM file.
 #[derive(Clone, Copy)]
-pub(crate) struct PemFile<'a> {
+pub(super) struct PemFile<'a> {
     pub flag: &'static str,
     pub path: &'a Path,
     pub bytes: &'a [u8],
 }
 
-/// A part of a file, from one `BEGIN` line to the next.
-struct PemBlock {
-    line: usize,
-    text: Zeroizing<String>,
-}
-
 impl PemFile<'_> {
     /// An error that concerns the whole file. `what` follows its name.
-    pub(super) fn error(&self, message: &str) -> CredentialsError {
+    fn error(&self, message: &str) -> CredentialsError {
         CredentialsError::new(self.flag, format!("{} {message}", self.path.display()))
     }
 
     /// An error in the certificate or the key that begins in this line.
-    pub(super) fn error_at(&self, line: usize, kind: &str, message: &str) -> CredentialsError {
+    fn error_at(&self, line: usize, kind: &str, message: &str) -> CredentialsError {
         let path = self.path.display();
         CredentialsError::new(self.flag, format!("the {kind} in line {line} of {path} {message}"))
     }
 
     /// All certificates, each with its line: at least one.
-    pub(super) fn certificates(
-        &self,
-    ) -> Result<Vec<(usize, CertificateDer<'static>)>, CredentialsError> {
+    fn certificates(&self) -> Result<Vec<(usize, CertificateDer<'static>)>, CredentialsError> {
         let mut certificates = Vec::new();
         for PemBlock { line, text } in self.blocks() {
             match CertificateDer::from_pem_slice(text.as_bytes()) {
@@ -316,9 +306,7 @@ impl PemFile<'_> {
     }
 
     /// The first private key.
-    pub(super) fn private_key(
-        &self,
-    ) -> Result<Zeroizing<PrivateKeyDer<'static>>, CredentialsError> {
+    fn private_key(&self) -> Result<Zeroizing<PrivateKeyDer<'static>>, CredentialsError> {
         for PemBlock { line, text } in self.blocks() {
             if text.lines().take(2).any(|header| header.contains("ENCRYPTED")) {
                 let message = "is encrypted: remove its passphrase with `openssl pkey`";
@@ -364,15 +352,11 @@ impl PemFile<'_> {
     }
 }
 
-/// A certificate that expires within this time is reported.
-pub const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * SECONDS_PER_DAY);
-const SECONDS_PER_DAY: u64 = 86_400;
-
-const TAG_SEQUENCE: u8 = 0x30;
-const TAG_UTC_TIME: u8 = 0x17;
-const TAG_GENERALIZED_TIME: u8 = 0x18;
-/// The tag of the version, which is missing in version 1.
-const TAG_VERSION: u8 = 0xa0;
+/// A part of a file, from one `BEGIN` line to the next.
+struct PemBlock {
+    line: usize,
+    text: Zeroizing<String>,
+}
 
 /// The validity period of a certificate, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -504,31 +488,10 @@ fn parse_der_time(der: &[u8]) -> Option<(u64, &[u8])> {
     Some((seconds, rest))
 }
 
-/// What is seen where the answer to a TLS handshake is plain text. The sidecars of a hive answer so without a master,
-/// because they have no certificate.
-pub const NO_TLS_MESSAGE: &str = "it does not speak TLS on this port";
-
-/// Why a TLS connection to a Redis failed, and how to fix it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsRefusal {
-    /// What happened, as a part of a sentence about that Redis.
-    pub description: String,
-    /// How to fix it.
-    pub advice: &'static str,
-}
-
-impl std::fmt::Display for TlsRefusal {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.description, self.advice)
-    }
-}
-
 /// The explanation of an error of a TLS connection; `None` if it is not a TLS error.
-pub fn explain_tls_error(error: &io::Error) -> Option<TlsRefusal> {
+pub(super) fn explain_tls_error(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
-    let refusal = |description: &str, advice| {
-        Some(TlsRefusal { description: description.to_owned(), advice })
-    };
+    let refusal = |description: &str, advice: &str| Some(format!("{description}: {advice}"));
     match error {
         Error::InvalidCertificate(cause) => Some(explain_certificate_error(cause)),
         Error::AlertReceived(AlertDescription::CertificateRequired) => refusal(
@@ -546,26 +509,24 @@ pub fn explain_tls_error(error: &io::Error) -> Option<TlsRefusal> {
             | AlertDescription::HandshakeFailure
             | AlertDescription::DecryptError
             | AlertDescription::AccessDenied),
-        ) => Some(TlsRefusal {
-            description: format!(
-                "it refuses the certificate of this hive, or wants one ({alert:?})"
-            ),
-            advice: "give --redis-cert and --redis-key that are valid and signed by a CA in the \
+        ) => refusal(
+            &format!("it refuses the certificate of this hive, or wants one ({alert:?})"),
+            "give --redis-cert and --redis-key that are valid and signed by a CA in the \
                    tls-ca-cert-file of Redis",
-        }),
+        ),
         Error::InvalidMessage(_) => refusal(
             NO_TLS_MESSAGE,
             "start Redis with --tls-port for this port, or leave out --redis-tls",
         ),
-        other => Some(TlsRefusal {
-            description: format!("TLS fails: {other}"),
-            advice: "look at the log of Redis, and at its tls-protocols and tls-ciphers",
-        }),
+        other => refusal(
+            &format!("TLS fails: {other}"),
+            "look at the log of Redis, and at its tls-protocols and tls-ciphers",
+        ),
     }
 }
 
 /// Why the certificate of a Redis is not trusted.
-fn explain_certificate_error(cause: &CertificateError) -> TlsRefusal {
+fn explain_certificate_error(cause: &CertificateError) -> String {
     let (description, advice) = match cause {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => (
             "its certificate has expired".to_owned(),
@@ -611,7 +572,7 @@ fn explain_certificate_error(cause: &CertificateError) -> TlsRefusal {
             "give Redis a certificate for servers, signed by a CA of --redis-ca",
         ),
     };
-    TlsRefusal { description, advice }
+    format!("{description}: {advice}")
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 
-use super::format::{RdbError, RdbValidator, validate_rdb};
+use super::format::{RdbValidator, validate_rdb};
 
 /// Suffix of unfinished files.
 pub const TEMP_SUFFIX: &str = ".part";
@@ -19,9 +19,56 @@ const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
 /// delete it as abandoned.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(5);
 
+/// An RDB file under a temporary name. Dropping it deletes the file.
+#[derive(Debug)]
+pub struct RdbWriter {
+    temp: TempFile,
+    validator: RdbValidator,
+}
+
+impl RdbWriter {
+    /// Creates a file with this beginning of its name, which only its owner can read.
+    ///
+    /// # Errors
+    ///
+    /// The directory is missing or not writable.
+    pub fn create(prefix: PathBuf) -> io::Result<RdbWriter> {
+        Ok(RdbWriter { temp: TempFile::create(prefix)?, validator: RdbValidator::default() })
+    }
+
+    /// Adds bytes. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// The disk is full, or the bytes are not an RDB file.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let validated = self.validator.push(bytes)?;
+        self.temp.write(&validated)
+    }
+
+    /// Number of bytes that were written.
+    pub fn length(&self) -> u64 {
+        self.validator.length()
+    }
+
+    /// Checks the data, reads the file once more from the disk, and gives it its name. Returns its
+    /// length. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// The file is not complete, or the disk has an error. The file is deleted.
+    pub fn finish(mut self, name: &Path) -> io::Result<u64> {
+        self.temp.write(&self.validator.finish()?)?;
+        self.temp.file.sync_all()?;
+        let length = validate_rdb(TouchingReader::open(&self.temp.path)?)?;
+        self.temp.persist(name)?;
+        Ok(length)
+    }
+}
+
 /// A file under a temporary name. Dropping it deletes the file.
 #[derive(Debug)]
-pub struct TempFile {
+pub(super) struct TempFile {
     path: PathBuf,
     file: File,
     length: u64,
@@ -72,15 +119,6 @@ impl TempFile {
     }
 }
 
-/// Some network file systems cannot synchronize a directory. A complete file must not count as failed there, or the oldest ones
-/// would never be deleted.
-fn sync_directory(dir: &Path) -> io::Result<()> {
-    match File::open(dir)?.sync_all() {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        result => result,
-    }
-}
-
 impl Drop for TempFile {
     fn drop(&mut self) {
         if !self.persisted {
@@ -89,50 +127,12 @@ impl Drop for TempFile {
     }
 }
 
-/// An RDB file under a temporary name. Dropping it deletes the file.
-#[derive(Debug)]
-pub struct RdbWriter {
-    temp: TempFile,
-    validator: RdbValidator,
-}
-
-impl RdbWriter {
-    /// Creates a file with this beginning of its name, which only its owner can read.
-    ///
-    /// # Errors
-    ///
-    /// The directory is missing or not writable.
-    pub fn create(prefix: PathBuf) -> io::Result<RdbWriter> {
-        Ok(RdbWriter { temp: TempFile::create(prefix)?, validator: RdbValidator::default() })
-    }
-
-    /// Adds bytes. Blocks.
-    ///
-    /// # Errors
-    ///
-    /// The disk is full, or the bytes are not an RDB file.
-    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let validated = self.validator.push(bytes).map_err(invalid_data)?;
-        self.temp.write(&validated)
-    }
-
-    /// Number of bytes that were written.
-    pub fn length(&self) -> u64 {
-        self.validator.length()
-    }
-
-    /// Checks the data, reads the file once more from the disk, and gives it its name. Returns its
-    /// length. Blocks.
-    ///
-    /// # Errors
-    ///
-    /// The file is not complete, or the disk has an error. The file is deleted.
-    pub fn finish(mut self, name: &Path) -> io::Result<u64> {
-        self.temp.write(&self.validator.finish().map_err(invalid_data)?)?;
-        self.temp.file.sync_all()?;
-        let length = validate_rdb(TouchingReader::open(&self.temp.path)?)?;
-        self.temp.persist(name)?;
-        Ok(length)
+/// Some network file systems cannot synchronize a directory. A complete file must not count as failed there, or the oldest ones
+/// would never be deleted.
+fn sync_directory(dir: &Path) -> io::Result<()> {
+    match File::open(dir)?.sync_all() {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        result => result,
     }
 }
 
@@ -160,10 +160,6 @@ impl Read for TouchingReader {
         }
         self.file.read(buffer)
     }
-}
-
-fn invalid_data(error: RdbError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::io::{self, Read};
 use hive_election::Version;
 
 use crate::info::RedisInfo;
-use crate::rdb;
 
 /// `REDIS0011`, or `VALKEY080` of Valkey 9.
 const HEADER_LEN: usize = 9;
@@ -17,6 +16,16 @@ const CHECKSUM_LEN: usize = 8;
 const OPCODE_EOF: u8 = 0xff;
 /// The size of one read from a file.
 const CHECK_CHUNK_SIZE: usize = 256 << 10;
+
+/// The opcode before a name and a value.
+const OPCODE_AUX: u8 = 0xfa;
+/// The server writes its facts first, in far fewer bytes than this.
+pub const MAX_METADATA_BYTES: usize = 1 << 10;
+
+/// The newest format in this table. An unknown version may have a newer one.
+const NEWEST_RDB_VERSION: u32 = 14;
+
+const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
 /// Why bytes are not an RDB file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +42,12 @@ pub enum RdbError {
     /// The checksum does not match the data.
     #[error("its checksum does not match its data")]
     ChecksumMismatch,
+}
+
+impl From<RdbError> for io::Error {
+    fn from(error: RdbError) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, error)
+    }
 }
 
 /// Checks a file while it passes through.
@@ -96,6 +111,28 @@ impl RdbValidator {
     }
 }
 
+/// Checks a whole file, and returns its length. Blocks.
+///
+/// # Errors
+///
+/// An error of the disk, or a [`RdbError`] as `InvalidData`.
+pub fn validate_rdb(mut file: impl Read) -> io::Result<u64> {
+    let (mut validator, mut chunk) = (RdbValidator::default(), vec![0; CHECK_CHUNK_SIZE]);
+    loop {
+        match file.read(&mut chunk) {
+            Ok(0) => break,
+            Ok(count) => {
+                validator.push(chunk.get(..count).unwrap_or_default())?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let length = validator.length();
+    validator.finish()?;
+    Ok(length)
+}
+
 /// The version of the format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RdbVersion {
@@ -106,7 +143,7 @@ pub enum RdbVersion {
 }
 
 /// Reads the version, and returns it with the rest of the bytes.
-pub(super) fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
+fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
     let (header, rest) = input.split_at_checked(HEADER_LEN).ok_or(RdbError::NotRdb)?;
     let (digits, is_redis) = match (header.strip_prefix(b"REDIS"), header.strip_prefix(b"VALKEY")) {
         (Some(digits), _) => (digits, true),
@@ -122,34 +159,6 @@ pub(super) fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), Rdb
         Some(version) => Ok((RdbVersion::Valkey(version), rest)),
     }
 }
-
-/// Checks a whole file, and returns its length. Blocks.
-///
-/// # Errors
-///
-/// An error of the disk, or a [`RdbError`] as `InvalidData`.
-pub fn validate_rdb(mut file: impl Read) -> io::Result<u64> {
-    let invalid = |error: RdbError| io::Error::new(io::ErrorKind::InvalidData, error);
-    let (mut validator, mut chunk) = (RdbValidator::default(), vec![0; CHECK_CHUNK_SIZE]);
-    loop {
-        match file.read(&mut chunk) {
-            Ok(0) => break,
-            Ok(count) => {
-                validator.push(chunk.get(..count).unwrap_or_default()).map_err(invalid)?;
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    let length = validator.length();
-    validator.finish().map_err(invalid)?;
-    Ok(length)
-}
-
-/// The opcode before a name and a value.
-const OPCODE_AUX: u8 = 0xfa;
-/// The server writes its facts first, in far fewer bytes than this.
-pub const MAX_METADATA_BYTES: usize = 1 << 10;
 
 /// The facts of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -216,9 +225,6 @@ fn parse_rdb_integer(value: RdbString<'_>) -> Option<u64> {
     std::str::from_utf8(value.bytes).ok()?.parse().ok()
 }
 
-/// The newest format in this table. An unknown version may have a newer one.
-const NEWEST_RDB_VERSION: u32 = 14;
-
 /// The highest format version that a server writes and reads; `None`: this version is too new to be known here.
 fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
     Some(match (valkey, version.major, version.minor) {
@@ -236,13 +242,13 @@ fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
 }
 
 /// Whether this server can read a file. An unknown version is believed to.
-pub fn can_read_file(server: Version, valkey: bool, file: rdb::RdbVersion) -> bool {
+pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
     match file {
-        rdb::RdbVersion::Redis(version) => {
+        RdbVersion::Redis(version) => {
             max_rdb_version(server, valkey).is_none_or(|newest| version <= newest)
         }
         // Valkey writes this format since version 9.
-        rdb::RdbVersion::Valkey(_) => valkey && server.major >= 9,
+        RdbVersion::Valkey(_) => valkey && server.major >= 9,
     }
 }
 
@@ -270,8 +276,6 @@ pub fn server_label(info: &RedisInfo) -> String {
     let product = if info.valkey { "Valkey" } else { "Redis" };
     format!("{product} {}", info.replication.version)
 }
-
-const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
 /// Eight bytes are processed at once, each with a table of its own.
 static CRC64_TABLES: [[u64; 256]; 8] = build_crc64_tables();
@@ -303,7 +307,7 @@ const fn build_crc64_tables() -> [[u64; 256]; 8] {
 }
 
 /// Continues the checksum `crc` with these bytes. The first value is 0.
-pub(super) fn update_crc64(mut crc: u64, bytes: &[u8]) -> u64 {
+fn update_crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<8>();
     for block in blocks {
         let mixed = (crc ^ u64::from_le_bytes(*block)).to_le_bytes();

@@ -3,10 +3,10 @@
 //! save succeeded or not.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use std::{fs, io};
 
-use hive_election::{RedisOrder, RedisRole, ReplId};
+use hive_election::ReplId;
 use hive_status::problem::{Code, Problem};
 use hive_status::{format_compact_utc, parse_compact_utc};
 use tokio::sync::{mpsc, oneshot};
@@ -15,17 +15,25 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::transfer::receive_rdb;
-use crate::Rescue;
-use crate::client::{Connector, RedisReply};
-use crate::connection_task::{ConnectionTask, PendingOrder};
-use crate::rdb::{RdbChunk, TEMP_SUFFIX, TempFile};
+use super::file::{TEMP_SUFFIX, TempFile};
+use super::transfer::{FullSyncHeader, RdbChunk, receive_rdb};
+use crate::client::{Connector, Endpoint};
 use crate::status::StatusRegistry;
-use crate::task_context::WaitResult;
 use crate::timing::{
-    COPY_STALL_TIMEOUT, FILE_FINISH_TIMEOUT, RESCUE_PAUSE_MS, RESCUE_PAUSE_RENEW_INTERVAL,
-    TEMP_FILE_CLEANUP_INTERVAL, TEMP_FILE_MAX_IDLE,
+    COPY_STALL_TIMEOUT, FILE_FINISH_TIMEOUT, TEMP_FILE_CLEANUP_INTERVAL, TEMP_FILE_MAX_IDLE,
 };
+
+const RESCUE_PREFIX: &str = "redis-hive_";
+const RESCUE_SUFFIX: &str = ".rdb";
+
+/// Where diverged copies are saved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rescue {
+    /// A directory that this process can write to.
+    pub dir: PathBuf,
+    /// The limit for all saved copies together. The oldest are deleted first.
+    pub max_bytes: u64,
+}
 
 /// Saves the data of the local Redis to `--rescue-dir` before a restore or an import replaces it.
 #[derive(Clone)]
@@ -52,22 +60,26 @@ impl Rescuer {
     }
 }
 
-/// A save that belongs to an order. Dropping it cancels the save.
+/// The running save of a `RedisOrder::Rescue`. Dropping the task cancels the save.
 pub(crate) struct RescueTask {
-    order_id: u64,
-    /// The save was over when the time limit of its order was last checked.
-    was_finished: bool,
-    paused_at: Instant,
-    result_rx: Option<oneshot::Receiver<Result<String, String>>>,
+    pub order_id: u64,
+    /// When the writes of Redis were last paused for this save.
+    pub paused_at: Instant,
     /// Cancelled when the result is available.
     pub finished: CancellationToken,
+    endpoint: Endpoint,
+    /// The save had already ended when the deadline of its order was last checked.
+    was_finished: bool,
+    /// Receives the name of the file or the error. `None` once the result is reported.
+    result_rx: Option<oneshot::Receiver<Result<String, String>>>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl RescueTask {
-    fn spawn(order_id: u64, connector: Connector, rescue_dir: RescueDirectory) -> RescueTask {
+    pub fn spawn(order_id: u64, connector: Connector, rescue_dir: RescueDirectory) -> RescueTask {
         let (result_tx, result_rx) = oneshot::channel();
         let finished = CancellationToken::new();
+        let endpoint = connector.endpoint.clone();
         let finished_guard = finished.clone().drop_guard();
         let task = async move {
             let write =
@@ -75,15 +87,14 @@ impl RescueTask {
             let _ = result_tx.send(receive_rdb(connector, COPY_STALL_TIMEOUT, write).await);
             drop(finished_guard);
         };
-        let _task = AbortOnDropHandle::new(tokio::spawn(task));
-        let paused_at = Instant::now();
         RescueTask {
             order_id,
-            was_finished: false,
-            paused_at,
-            result_rx: Some(result_rx),
+            paused_at: Instant::now(),
             finished,
-            _task,
+            endpoint,
+            was_finished: false,
+            result_rx: Some(result_rx),
+            _task: AbortOnDropHandle::new(tokio::spawn(task)),
         }
     }
 
@@ -97,108 +108,34 @@ impl RescueTask {
     pub fn is_running(&self) -> bool {
         !self.finished.is_cancelled()
     }
-}
 
-impl ConnectionTask {
-    /// Continues a rescue order on a Redis that has just answered. Returns the time to wait, or
-    /// `None` when Redis is to be detached.
-    pub(crate) async fn poll_rescue(&mut self, pending: PendingOrder) -> Option<Duration> {
-        let rescue_dir = self.rescue_dir.clone().filter(|_| pending.order == RedisOrder::Rescue)?;
-        let started = self.rescue_task.as_ref().is_some_and(|rescue| rescue.order_id == pending.id);
-        if !started {
-            if !self.pause_writes().await {
-                return Some(Duration::ZERO);
-            }
-            let mut connector = self.connector.clone();
-            connector.client_name = format!("{}-rescue", connector.client_name);
-            self.rescue_task = Some(RescueTask::spawn(pending.id, connector, rescue_dir));
-        }
-        let rescue = self.rescue_task.as_mut()?;
-        if rescue.is_running() {
-            if rescue.paused_at.elapsed() >= RESCUE_PAUSE_RENEW_INTERVAL {
-                if !self.pause_writes().await {
-                    return Some(Duration::ZERO);
-                }
-                if let Some(rescue) = &mut self.rescue_task {
-                    rescue.paused_at = Instant::now();
-                }
-            }
-            self.extend_order_deadline();
-            return Some(self.heartbeat);
-        }
-        self.report_rescue_result();
-        None
-    }
-
-    /// Reports the result of a save, once.
-    fn report_rescue_result(&mut self) {
-        let finished = self.rescue_task.as_mut().filter(|rescue| !rescue.is_running());
-        let Some(mut result_rx) = finished.and_then(|rescue| rescue.result_rx.take()) else {
-            return;
-        };
+    /// Reports the result of a save that has ended. Further calls do nothing.
+    pub fn report_result(&mut self, registry: &StatusRegistry) {
+        let is_finished = !self.is_running();
+        let Some(mut result_rx) = self.result_rx.take_if(|_| is_finished) else { return };
         match result_rx.try_recv().unwrap_or_else(|_| Err("it was cancelled".to_owned())) {
-            Ok(file) => self.registry.record_rescue(file),
+            Ok(file) => registry.record_rescue(file),
             Err(reason) => {
-                let parts: [&dyn std::fmt::Display; 2] = [&self.connector.endpoint, &reason];
-                self.registry.add_warning(Problem::new(Code::RescueFails, &parts));
+                registry.add_warning(Problem::new(Code::RescueFails, &[&self.endpoint, &reason]));
             }
         }
     }
 
-    /// The order has ended or was replaced: cancels a running save.
-    pub(crate) fn cancel_rescue(&mut self) {
-        self.report_rescue_result();
-        if self.rescue_task.take().is_some_and(|rescue| rescue.is_running()) {
-            let redis = &self.connector.endpoint;
+    /// Cancels the save if it is still running, and reports its result otherwise.
+    pub fn cancel(mut self, registry: &StatusRegistry) {
+        self.report_result(registry);
+        if self.is_running() {
             tracing::warn!(
-                event = "copy_not_saved", %redis,
+                event = "copy_not_saved", redis = %self.endpoint,
                 "the copy was not saved completely: another order came first"
             );
         }
     }
-
-    /// Pauses the writes of a master. Returns `false` if Redis has to be checked again first.
-    async fn pause_writes(&mut self) -> bool {
-        let Some(connection) = self.connection.clone() else { return false };
-        if self.replication.is_none_or(|it| it.role != RedisRole::Master) {
-            return true;
-        }
-        self.paused_for_rescue = true;
-        let command =
-            crate::connection_task::order_command(RedisOrder::PauseWrites { ms: RESCUE_PAUSE_MS });
-        let query = async move { connection.query(&command).await };
-        match self.await_reply(query).await {
-            WaitResult::Done(RedisReply::Error(text) | RedisReply::Denied(text)) => {
-                self.registry.add_warning(Problem::new(Code::RescueUnpaused, &[&text]));
-                true
-            }
-            WaitResult::Done(RedisReply::Text(_)) => {
-                self.registry.remove_warnings(|problem| problem.code == Code::RescueUnpaused);
-                true
-            }
-            WaitResult::Done(_)
-            | WaitResult::TimedOut
-            | WaitResult::Interrupted
-            | WaitResult::Stopped => false,
-        }
-    }
-}
-
-const RESCUE_PREFIX: &str = "redis-hive_";
-const RESCUE_SUFFIX: &str = ".rdb";
-
-/// Facts about a copy that are known before its first byte.
-#[derive(Clone, Copy, Debug)]
-pub struct FullSyncHeader {
-    /// The id of its replication stream.
-    pub replid: ReplId,
-    /// Its replication offset.
-    pub offset: u64,
 }
 
 /// Where the room for a copy comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SpacePolicy {
+enum SpacePolicy {
     /// The oldest copies are deleted when this one is complete, or when the disk is full.
     EvictOldest,
     /// Nothing is deleted, also not for the copy that the master saves afterwards. If that is not possible, there is no copy.
@@ -258,7 +195,7 @@ impl RescueDirectory {
 
     /// Writes a copy until its end, and then gives the file its name. Without an end, or after an
     /// error, the file is deleted. Blocks.
-    pub fn write(
+    fn write(
         &self,
         header: FullSyncHeader,
         policy: SpacePolicy,
@@ -274,7 +211,7 @@ impl RescueDirectory {
     }
 
     /// The path of a file in the directory.
-    pub fn path(&self, name: &str) -> PathBuf {
+    fn path(&self, name: &str) -> PathBuf {
         self.config.dir.join(name)
     }
 

@@ -2,20 +2,37 @@
 
 use std::time::Duration;
 
-use hive_election::HexId;
+use hive_election::{HexId, ReplId};
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::rescue::FullSyncHeader;
+use super::format::{RdbError, RdbValidator};
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
-use crate::rdb::RdbChunk;
 use crate::timing::{COPY_CLOSE_TIMEOUT, COPY_RETRY_INTERVAL, COPY_STALL_TIMEOUT};
 
 /// Number of pieces in the queue between socket and disk.
 const CHUNK_QUEUE_LEN: usize = 4;
 /// Length of the marker that ends a copy of unknown length.
 const EOF_MARK_LEN: usize = 40;
+
+/// Facts about a copy that are known before its first byte.
+#[derive(Clone, Copy, Debug)]
+pub struct FullSyncHeader {
+    /// The id of its replication stream.
+    pub replid: ReplId,
+    /// Its replication offset.
+    pub offset: u64,
+}
+
+/// A part of a copy on its way.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RdbChunk {
+    /// The next bytes.
+    Bytes(Vec<u8>),
+    /// The copy is complete. If the channel closes without this, the copy is not usable.
+    End,
+}
 
 /// How a copy ends.
 enum RdbFraming {
@@ -191,5 +208,42 @@ async fn send_chunk(sender: &mpsc::Sender<RdbChunk>, chunk: RdbChunk) -> Result<
     match timeout(COPY_STALL_TIMEOUT, sender.send(chunk)).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(TransferError::Writer),
+    }
+}
+
+/// Why a copy was not passed on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ForwardRdbError {
+    /// It is not a whole RDB file.
+    #[error("{0}")]
+    Damaged(#[from] RdbError),
+    /// The sender has left.
+    #[error("the copy was not complete")]
+    Incomplete,
+    /// The receiver has left.
+    #[error("the client has left")]
+    ReceiverClosed,
+}
+
+/// Checks a copy while it passes on to `to`. Blocks.
+///
+/// # Errors
+///
+/// As the end of a sentence.
+pub fn forward_validated(
+    mut chunks: mpsc::Receiver<RdbChunk>,
+    sender: &mpsc::Sender<RdbChunk>,
+) -> Result<(), ForwardRdbError> {
+    let mut validator = RdbValidator::default();
+    let send = |chunk| sender.blocking_send(chunk).map_err(|_| ForwardRdbError::ReceiverClosed);
+    loop {
+        match chunks.blocking_recv() {
+            Some(RdbChunk::Bytes(bytes)) => send(RdbChunk::Bytes(validator.push(&bytes)?))?,
+            Some(RdbChunk::End) => {
+                send(RdbChunk::Bytes(validator.finish()?.to_vec()))?;
+                return send(RdbChunk::End);
+            }
+            None => return Err(ForwardRdbError::Incomplete),
+        }
     }
 }

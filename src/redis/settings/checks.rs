@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use hive_election::{RedisRole, Version};
+use hive_election::{RedisRole, RunId, Version};
 use hive_status::problem::{Code, Problem};
 use secrecy::{ExposeSecret, SecretString};
 use tokio::time::Instant;
@@ -11,10 +11,9 @@ use zeroize::Zeroizing;
 
 use super::{RedisConfigValues, read_settings, set_setting, try_get_setting};
 use crate::client::{RedisAccess, RedisConnection, RedisReply, sanitize_text};
-use crate::connection_task::{ConnectionTask, TaskTarget};
 use crate::info::RedisInfo;
 use crate::status::{BootFenceState, LocalRedisStatus};
-use crate::task_context::WaitResult;
+use crate::task_context::{TaskContext, WaitResult};
 use crate::timing::{MAX_BOOT_FENCE_UPTIME, SETTINGS_CHECK_INTERVAL};
 
 /// Settings that can be corrected on a running Redis, with their required values.
@@ -31,7 +30,7 @@ pub const REQUIRED_SETTINGS: [(&str, &str); 6] = [
 pub(super) const TLS_REPLICATION_SETTING: &str = "tls-replication";
 
 /// `replica-serve-stale-data`, which is `no` at the start and `yes` once the copy was current.
-pub(crate) const SERVE_STALE_SETTING: &str = "replica-serve-stale-data";
+pub(super) const SERVE_STALE_SETTING: &str = "replica-serve-stale-data";
 
 /// Persistence, with the values that turn it off.
 const PERSISTENCE_OFF: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
@@ -51,6 +50,9 @@ pub const INSPECTED_SETTINGS: [&str; 5] = [
 /// which its copy looks like an empty one. For these versions the setting is `yes` from the first
 /// contact.
 const NO_STALE_PING_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
+
+/// The text about a changed password, which contains neither the old nor the new one.
+pub(super) const MASTERAUTH_SET_MESSAGE: &str = "masterauth: set";
 
 /// The result of the first contact.
 pub(crate) struct SettingsCheckResult {
@@ -122,6 +124,45 @@ pub(crate) async fn check_settings(
         }
     }
     Some(SettingsCheckResult { status, masterauth_refused })
+}
+
+/// The latest check of the local Redis. While it has warnings the check is repeated, because an
+/// operator may have changed the settings or granted the missing permissions.
+pub(crate) struct LastSettingsCheck {
+    pub run_id: RunId,
+    warnings: Vec<Problem>,
+    checked_at: Instant,
+}
+
+impl LastSettingsCheck {
+    pub fn new(run_id: RunId, warnings: &[Problem]) -> LastSettingsCheck {
+        LastSettingsCheck { run_id, warnings: warnings.to_vec(), checked_at: Instant::now() }
+    }
+
+    /// Returns `false` if the task has to end.
+    pub async fn repeat_if_due(
+        &mut self,
+        context: &mut TaskContext,
+        info: &RedisInfo,
+        redis_timeout: Duration,
+    ) -> bool {
+        let is_due = !self.warnings.is_empty()
+            && self.checked_at.elapsed() >= SETTINGS_CHECK_INTERVAL
+            && context.pending_order.is_none();
+        let Some(connection) = context.connection.clone().filter(|_| is_due) else { return true };
+        self.checked_at = Instant::now();
+        let access = context.connector.access.clone();
+        match context.await_reply(check_settings(&connection, &access, info, redis_timeout)).await {
+            WaitResult::Done(Some(result)) => {
+                let checked = LastSettingsCheck::new(self.run_id, &result.status.warnings);
+                let previous = std::mem::replace(self, checked);
+                context.registry.record_recheck(&previous.warnings, result.status);
+                true
+            }
+            WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => true,
+            WaitResult::Stopped => false,
+        }
+    }
 }
 
 /// Adds what is not corrected.
@@ -200,14 +241,11 @@ async fn correct_setting(
     Some(())
 }
 
-/// The text about a changed password, which contains neither the old nor the new one.
-pub(crate) const MASTERAUTH_SET_MESSAGE: &str = "masterauth: set";
-
 /// Redis refused the value. Its error could quote the arguments, so it is not repeated.
-pub(crate) struct MasterauthRefused;
+pub(super) struct MasterauthRefused;
 
 /// Sets `masterauth` if it differs, and returns whether it did. `None` if Redis did not answer.
-pub(crate) async fn set_masterauth(
+pub(super) async fn set_masterauth(
     connection: &RedisConnection,
     password: &SecretString,
 ) -> Option<Result<bool, MasterauthRefused>> {
@@ -248,54 +286,4 @@ fn parse_busy_threshold(values: &RedisConfigValues) -> Option<Duration> {
     let [name, legacy_name] = BUSY_THRESHOLD_SETTINGS;
     let text = values.get(name).or_else(|| values.get(legacy_name))?;
     text.parse().ok().map(Duration::from_millis)
-}
-
-/// What the last check has reported.
-#[derive(Default)]
-pub(crate) struct LastSettingsCheck {
-    warnings: Vec<Problem>,
-    checked_at: Option<Instant>,
-}
-
-impl LastSettingsCheck {
-    /// These warnings were found just now.
-    pub fn new(warnings: &[Problem]) -> LastSettingsCheck {
-        LastSettingsCheck { warnings: warnings.to_vec(), checked_at: Some(Instant::now()) }
-    }
-
-    fn is_due(&self) -> bool {
-        !self.warnings.is_empty()
-            && self
-                .checked_at
-                .is_none_or(|checked_at| checked_at.elapsed() >= SETTINGS_CHECK_INTERVAL)
-    }
-}
-
-impl ConnectionTask {
-    /// Returns `false` if the connection is no longer needed.
-    pub(crate) async fn recheck_settings(&mut self, info: &RedisInfo) -> bool {
-        // An import needs other settings.
-        let is_importing =
-            self.plaintext_run.is_some() || info.replication.is_loading_from_sidecar();
-        if !self.last_check.is_due() || self.pending_order.is_some() || is_importing {
-            return true;
-        }
-        let TaskTarget::Local(local) = &self.target else { return true };
-        let (Some(connection), timeout) = (self.connection.clone(), local.redis_timeout) else {
-            return true;
-        };
-        self.last_check.checked_at = Some(Instant::now());
-        let (access, info) = (self.connector.access.clone(), info.clone());
-        let check = async move { check_settings(&connection, &access, &info, timeout).await };
-        match self.await_reply(check).await {
-            WaitResult::Done(Some(result)) => {
-                let checked = LastSettingsCheck::new(&result.status.warnings);
-                let previous = std::mem::replace(&mut self.last_check, checked);
-                self.registry.record_recheck(&previous.warnings, result.status);
-                true
-            }
-            WaitResult::Done(None) | WaitResult::TimedOut | WaitResult::Interrupted => true,
-            WaitResult::Stopped => false,
-        }
-    }
 }

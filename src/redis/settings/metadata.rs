@@ -10,8 +10,7 @@ use hive_status::problem::{Code, Problem};
 
 use super::{set_setting, try_get_setting};
 use crate::client::RedisConnection;
-use crate::connection_task::{ConnectionTask, TaskTarget};
-use crate::task_context::{WaitInterrupted, WaitResult};
+use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
 
 /// The second one is for Redis 6.2, which lacks the first. Newer servers limit its length.
 const METADATA_SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
@@ -19,15 +18,99 @@ const METADATA_FORMAT: &str = "redis-hive-1";
 /// The most characters of a host name.
 const MAX_METADATA_LEN: usize = 255;
 /// The first number after `sync`: the copy counts, and no other one does. 0: it counts; 1: it does not.
-const SYNC_ALONE: u32 = 2;
+const SYNC_ONLY_COPY: u32 = 2;
 /// How often the question is put again when something else comes in between.
 const MAX_READ_ATTEMPTS: u32 = 8;
 
-/// The text to store in a Redis, valid for one run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingMetadata {
-    pub run_id: RunId,
-    pub metadata: StoredMetadata,
+/// The digits of a shortened id: five bits each.
+const ID_RADIX: u32 = 32;
+/// So many bytes of an id make [`ID_GROUP_DIGITS`] whole digits.
+const ID_GROUP_BYTES: usize = 5;
+const ID_GROUP_DIGITS: usize = 8;
+
+/// The part of a connection task that reads and stores the metadata.
+#[derive(Default)]
+pub(crate) struct MetadataStore {
+    /// The Redis process whose metadata was read.
+    read_run: Option<RunId>,
+    /// The Redis process that has refused to store metadata.
+    refused_run: Option<RunId>,
+}
+
+impl MetadataStore {
+    /// Reads and reports the metadata of a new Redis process. The election needs the metadata before
+    /// the first state of that process. Returns `false` if the task has to end.
+    pub async fn read_once(&mut self, context: &mut TaskContext, run_id: RunId) -> bool {
+        for _ in 0..MAX_READ_ATTEMPTS {
+            let is_due = self.read_run != Some(run_id);
+            let Some(connection) = context.connection.clone().filter(|_| is_due) else { break };
+            match context.await_reply(read_metadata(&connection, run_id)).await {
+                WaitResult::Done(Some(metadata)) => {
+                    self.read_run = Some(run_id);
+                    let is_local = context.is_local();
+                    context.send_input(Input::MetadataRead { run_id, metadata, is_local }).await;
+                }
+                WaitResult::Interrupted => {}
+                WaitResult::Done(None) | WaitResult::TimedOut => break,
+                WaitResult::Stopped => return false,
+            }
+        }
+        true
+    }
+
+    /// Stores the pending metadata if it is for the connected Redis process. A process that refuses
+    /// is not asked again. A restarted sidecar then knows no terms, and copies rank by offset.
+    pub async fn store_pending(
+        &mut self,
+        context: &mut TaskContext,
+    ) -> Result<(), WaitInterrupted> {
+        let (Some((run_id, metadata)), Some(connection)) =
+            (context.pending_metadata, context.connection.clone())
+        else {
+            return Ok(());
+        };
+        if context.run_id != Some(run_id) || self.refused_run == Some(run_id) {
+            return Ok(());
+        }
+        let text = encode_metadata(run_id, &metadata);
+        let write = write_metadata(&connection, &text);
+        let Some(result) = context.try_query(write).await?.flatten() else { return Ok(()) };
+        if let Err(reason) = result {
+            tracing::debug!(%reason, "this Redis does not keep the term of its copy");
+            if metadata.sync.is_some() {
+                let redis = format!("The Redis at {}", context.connector.endpoint);
+                let parts: [&dyn std::fmt::Display; 3] = [&redis, &METADATA_SETTINGS[0], &reason];
+                context.registry.add_warning(Problem::new(Code::SettingRefused, &parts));
+            }
+            self.refused_run = Some(run_id);
+        } else if metadata.sync.is_some() && context.is_local() {
+            let metadata = Some(metadata);
+            context.send_input(Input::MetadataRead { run_id, metadata, is_local: true }).await;
+        }
+        context.pending_metadata = None;
+        Ok(())
+    }
+}
+
+/// The text in the Redis of this run. The outer `None`: no answer came.
+pub(crate) async fn read_metadata(
+    connection: &RedisConnection,
+    run_id: RunId,
+) -> Option<Option<StoredMetadata>> {
+    for setting in METADATA_SETTINGS {
+        if let Some(text) = try_get_setting(connection, setting).await? {
+            return Some(parse_metadata(&text, run_id));
+        }
+    }
+    Some(None)
+}
+
+async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Result<(), String>> {
+    let [setting, legacy_setting] = METADATA_SETTINGS;
+    match set_setting(connection, setting, text).await? {
+        Ok(()) => Some(Ok(())),
+        Err(_) => set_setting(connection, legacy_setting, text).await,
+    }
 }
 
 /// `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas` also `.sync-0-1-1`. A host name
@@ -39,15 +122,11 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
             let _ = write!(text, ".{name}-{replid}-{}", term.to_number());
         }
     }
-    if let Some(StoredSyncState {
-        lost,
-        only_copy: alone,
-        tolerated_losses: spared,
-        required_copies: needed,
-    }) = metadata.sync
+    if let Some(StoredSyncState { lost, only_copy, tolerated_losses, required_copies }) =
+        metadata.sync
     {
-        let sync_state = if alone { SYNC_ALONE } else { u32::from(lost) };
-        let _ = write!(text, ".sync-{sync_state}-{spared}-{needed}");
+        let sync_state = if only_copy { SYNC_ONLY_COPY } else { u32::from(lost) };
+        let _ = write!(text, ".sync-{sync_state}-{tolerated_losses}-{required_copies}");
     }
     let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
     let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
@@ -86,10 +165,11 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
         let mut numbers = find("sync")?.split('-').map(|text| text.parse::<u32>().ok());
         let mut next = || numbers.next().flatten();
         let sync_state = next()?;
-        let (lost, alone) = (![0, SYNC_ALONE].contains(&sync_state), sync_state == SYNC_ALONE);
+        let (lost, only_copy) =
+            (![0, SYNC_ONLY_COPY].contains(&sync_state), sync_state == SYNC_ONLY_COPY);
         Some(StoredSyncState {
             lost,
-            only_copy: alone,
+            only_copy,
             tolerated_losses: next()?,
             required_copies: next()?,
         })
@@ -101,12 +181,6 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
         StoredMetadata { epoch: epoch(find("epoch")?)?, copy, next_copy: next, sync: sync() };
     same_run.then_some(metadata)
 }
-
-/// The digits of a shortened id: five bits each.
-const ID_RADIX: u32 = 32;
-/// So many bytes of an id make [`ID_GROUP_DIGITS`] whole digits.
-const ID_GROUP_BYTES: usize = 5;
-const ID_GROUP_DIGITS: usize = 8;
 
 /// An id in 32 characters instead of 40.
 fn encode_base32_id(id: HexId) -> String {
@@ -127,86 +201,6 @@ fn decode_base32_id(text: &str) -> Option<HexId> {
         bytes.copy_from_slice(number.to_be_bytes().get(size_of::<u64>() - ID_GROUP_BYTES..)?);
     }
     is_valid.then_some(id)
-}
-
-/// The text in the Redis of this run. The outer `None`: no answer came.
-pub async fn read_metadata(
-    connection: &RedisConnection,
-    run_id: RunId,
-) -> Option<Option<StoredMetadata>> {
-    for setting in METADATA_SETTINGS {
-        if let Some(text) = try_get_setting(connection, setting).await? {
-            return Some(parse_metadata(&text, run_id));
-        }
-    }
-    Some(None)
-}
-
-async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Result<(), String>> {
-    let [setting, legacy_setting] = METADATA_SETTINGS;
-    match set_setting(connection, setting, text).await? {
-        Ok(()) => Some(Ok(())),
-        Err(_) => set_setting(connection, legacy_setting, text).await,
-    }
-}
-
-impl ConnectionTask {
-    /// Reads the text of a new run before anything else is reported of it. `false`: the keeper was stopped.
-    pub(crate) async fn read_metadata_once(&mut self, run_id: RunId) -> bool {
-        for _ in 0..MAX_READ_ATTEMPTS {
-            let Some(connection) =
-                self.connection.clone().filter(|_| self.metadata_read_run != Some(run_id))
-            else {
-                return true;
-            };
-            let query = async move { read_metadata(&connection, run_id).await };
-            match self.await_reply(query).await {
-                WaitResult::Done(Some(metadata)) => {
-                    self.metadata_read_run = Some(run_id);
-                    let is_local = matches!(self.target, TaskTarget::Local(_));
-                    self.send_input(Input::MetadataRead { run_id, metadata, is_local }).await;
-                }
-                WaitResult::Interrupted => {}
-                WaitResult::Done(None) | WaitResult::TimedOut => return true,
-                WaitResult::Stopped => return false,
-            }
-        }
-        true
-    }
-
-    /// Stores the wanted text in this run. If Redis refuses, this is not repeated: a restarted sidecar then knows no
-    /// terms, and copies are compared by offset.
-    pub(crate) async fn store_pending_metadata(&mut self) -> Result<(), WaitInterrupted> {
-        let Some(pending) =
-            self.pending_metadata.filter(|pending| self.run_id == Some(pending.run_id))
-        else {
-            return Ok(());
-        };
-        let refused = self.metadata_refused_run == Some(pending.run_id);
-        let Some(connection) = self.connection.clone().filter(|_| !refused) else { return Ok(()) };
-        let text = encode_metadata(pending.run_id, &pending.metadata);
-        let write = async move { write_metadata(&connection, &text).await };
-        let Some(result) = self.try_query(write).await?.flatten() else { return Ok(()) };
-        if let Err(reason) = result {
-            tracing::debug!(%reason, "this Redis does not keep the term of its copy");
-            if pending.metadata.sync.is_some() {
-                let redis = format!("The Redis at {}", self.connector.endpoint);
-                let parts: [&dyn std::fmt::Display; 3] = [&redis, &METADATA_SETTINGS[0], &reason];
-                self.registry.add_warning(Problem::new(Code::SettingRefused, &parts));
-            }
-            self.metadata_refused_run = Some(pending.run_id);
-        } else if pending.metadata.sync.is_some() && matches!(self.target, TaskTarget::Local(_)) {
-            let metadata = Some(pending.metadata);
-            self.send_input(Input::MetadataRead {
-                run_id: pending.run_id,
-                metadata,
-                is_local: true,
-            })
-            .await;
-        }
-        self.pending_metadata = None;
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Wanted settings of a Redis, which are repeated until its run has accepted them.
+//! Settings that the election asks for: `replica-serve-stale-data`, `min-replicas-to-write`, and
+//! `tls-replication` for the master that Redis follows. Each is repeated until Redis accepts it.
 
 use hive_election::{RedisAddr, RunId};
 use hive_status::problem::{Code, Problem};
@@ -6,107 +7,98 @@ use tokio::time::Instant;
 
 use super::checks::{SERVE_STALE_SETTING, TLS_REPLICATION_SETTING};
 use super::set_setting;
-use crate::connection_task::{ConnectionTask, ServeStaleState, TaskTarget};
-use crate::task_context::WaitInterrupted;
+use crate::task_context::{ServeStaleState, TaskContext, WaitInterrupted};
 use crate::timing::SETTINGS_CHECK_INTERVAL;
 
-/// Number of replicas that a master needs to accept writes.
 const MIN_REPLICAS_SETTING: &str = "min-replicas-to-write";
 
-/// This setting for one run of Redis.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingMinReplicas {
-    pub run_id: RunId,
-    pub replicas: u32,
+#[derive(Default)]
+pub(crate) struct PendingSettings {
+    /// The Redis process in which `tls-replication` is switched off, so that it can load data from
+    /// its sidecar.
+    pub plaintext_run: Option<RunId>,
+    /// The settings that Redis has refused, as `name value`, with the time of the refusal.
+    refused: Vec<(String, Instant)>,
 }
 
-impl ConnectionTask {
-    /// Applies the wanted settings on a Redis that has just answered.
-    pub(crate) async fn apply_pending_settings(&mut self) -> Result<(), WaitInterrupted> {
-        self.store_pending_metadata().await?;
-        let master = self.replication.and_then(|replication| replication.upstream);
-        self.set_tls_replication(master).await?;
-        self.apply_serve_stale().await?;
-        self.apply_min_replicas().await?;
-        self.rotate_credentials().await?;
-        self.sync_settings().await
-    }
-
-    async fn apply_serve_stale(&mut self) -> Result<(), WaitInterrupted> {
-        if matches!(&self.target, TaskTarget::Local(local) if local.serve_stale == ServeStaleState::Requested)
-            && self.try_set_setting(SERVE_STALE_SETTING, "yes".to_owned()).await?
-            && let TaskTarget::Local(local) = &mut self.target
+impl PendingSettings {
+    /// Applies the settings to a Redis that has just replied.
+    pub async fn apply(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
+        let master = context.replication.and_then(|replication| replication.upstream);
+        self.set_tls_replication(context, master).await?;
+        if context.serve_stale == ServeStaleState::Requested
+            && self.try_set(context, SERVE_STALE_SETTING, "yes").await?
         {
-            local.serve_stale = ServeStaleState::Enabled;
+            context.serve_stale = ServeStaleState::Enabled;
         }
-        Ok(())
+        self.set_min_replicas(context).await
     }
 
-    /// Lets the local Redis copy from this master. Where the others use TLS, the sidecar still sends a file without:
-    /// it may have no certificate for that, and both are on one machine.
-    pub(crate) async fn set_tls_replication(
+    /// Sets `tls-replication` so that the local Redis can sync from this master. The sidecar sends
+    /// files without TLS even in a hive with TLS: it may have no certificate for a server, and the
+    /// data does not leave the machine.
+    pub async fn set_tls_replication(
         &mut self,
+        context: &mut TaskContext,
         master: Option<RedisAddr>,
     ) -> Result<(), WaitInterrupted> {
-        let is_local = matches!(self.target, TaskTarget::Local(_));
-        let plaintext_run =
-            self.run_id.filter(|_| master.is_some_and(|addr| addr.ip == RedisAddr::LOADER_IP));
-        if !is_local || !self.connector.access.uses_tls() || plaintext_run == self.plaintext_run {
+        let is_sidecar = master.is_some_and(|addr| addr.ip == RedisAddr::LOADER_IP);
+        let plaintext_run = context.run_id.filter(|_| is_sidecar);
+        let uses_tls = context.connector.access.uses_tls();
+        if !context.is_local() || !uses_tls || plaintext_run == self.plaintext_run {
             return Ok(());
         }
         let value = if plaintext_run.is_some() { "no" } else { "yes" };
-        if self.try_set_setting(TLS_REPLICATION_SETTING, value.to_owned()).await? {
+        if self.try_set(context, TLS_REPLICATION_SETTING, value).await? {
             self.plaintext_run = plaintext_run;
         }
         Ok(())
     }
 
-    async fn apply_min_replicas(&mut self) -> Result<(), WaitInterrupted> {
-        let pending =
-            self.pending_min_replicas.filter(|pending| self.run_id == Some(pending.run_id));
-        // At the master of another node, a later leader may want another number by the time Redis accepts this one.
-        let try_once = matches!(self.target, TaskTarget::Watched(_));
-        if let Some(pending) = pending
-            && (self.try_set_setting(MIN_REPLICAS_SETTING, pending.replicas.to_string()).await?
-                || (try_once && self.is_setting_refused(MIN_REPLICAS_SETTING)))
-        {
-            self.pending_min_replicas = None;
+    async fn set_min_replicas(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
+        let pending = context.pending_min_replicas;
+        let Some((_, replicas)) = pending.filter(|(run_id, _)| context.run_id == Some(*run_id))
+        else {
+            return Ok(());
+        };
+        let accepted = self.try_set(context, MIN_REPLICAS_SETTING, &replicas.to_string()).await?;
+        let refused = self.refused.iter().any(|(it, _)| it.starts_with(MIN_REPLICAS_SETTING));
+        // After a refusal, the Redis of another node is not asked again: by the time it accepts the
+        // number, a later leader may want another number.
+        if accepted || (refused && !context.is_local()) {
+            context.pending_min_replicas = None;
         }
         Ok(())
     }
 
-    fn is_setting_refused(&self, name: &str) -> bool {
-        self.refused_settings.iter().any(|(setting, _)| setting.starts_with(name))
-    }
-
-    /// Returns whether Redis has accepted the setting. A refusal is reported, and the setting is tried again later: somebody
-    /// may grant the right.
-    async fn try_set_setting(
+    /// Returns whether Redis has accepted the setting. A refusal is reported, and the setting is
+    /// sent again after [`SETTINGS_CHECK_INTERVAL`], because an operator may grant the permission.
+    async fn try_set(
         &mut self,
-        name: &'static str,
-        value: String,
+        context: &mut TaskContext,
+        name: &str,
+        value: &str,
     ) -> Result<bool, WaitInterrupted> {
-        let Some(connection) = self.connection.clone() else { return Ok(false) };
+        let Some(connection) = context.connection.clone() else { return Ok(false) };
         let setting = format!("{name} {value}");
-        self.refused_settings
-            .retain(|(_, refused_at)| refused_at.elapsed() < SETTINGS_CHECK_INTERVAL);
-        if self.refused_settings.iter().any(|(refused_setting, _)| *refused_setting == setting) {
+        self.refused.retain(|(_, refused_at)| refused_at.elapsed() < SETTINGS_CHECK_INTERVAL);
+        if self.refused.iter().any(|(refused, _)| *refused == setting) {
             return Ok(false);
         }
-        let set = async move { set_setting(&connection, name, &value).await };
-        let Some(result) = self.try_query(set).await?.flatten() else { return Ok(false) };
-        let subject = format!("The Redis at {}", self.connector.endpoint);
-        let refused = result.err().map(|text| {
-            let parts: [&dyn std::fmt::Display; 3] = [&subject, &setting, &text];
-            Problem::new(Code::SettingRefused, &parts)
-        });
-        // An earlier refusal of another value is out of date.
+        let set = set_setting(&connection, name, value);
+        let Some(result) = context.try_query(set).await?.flatten() else { return Ok(false) };
+        let subject = format!("The Redis at {}", context.connector.endpoint);
+        let refused = result
+            .err()
+            .map(|text| Problem::new(Code::SettingRefused, &[&subject, &setting, &text]));
+        // A warning about an earlier value of this setting is out of date.
         let message_prefix = format!("{subject} refused CONFIG SET {name} ");
-        self.registry
+        context
+            .registry
             .remove_warnings(|it| it.starts_with(&message_prefix) && Some(it) != refused.as_ref());
         let Some(problem) = refused else { return Ok(true) };
-        self.registry.add_warning(problem);
-        self.refused_settings.push((setting, Instant::now()));
+        context.registry.add_warning(problem);
+        self.refused.push((setting, Instant::now()));
         Ok(false)
     }
 }

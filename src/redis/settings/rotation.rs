@@ -10,12 +10,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::checks::{MASTERAUTH_SET_MESSAGE, set_masterauth};
 use super::{get_setting, set_setting};
-use crate::client::{
-    ConnectError, Credentials, RedisConnection, RedisLogin, RedisReply, ServerKind,
-};
-use crate::connection_task::{ConnectionTask, TaskTarget};
-use crate::probe::InfoQueryResult;
-use crate::task_context::WaitInterrupted;
+use crate::client::{ConnectError, InfoQueryResult, RedisConnection, RedisLogin, RedisReply};
+use crate::task_context::{TaskContext, WaitInterrupted};
 use crate::timing::{
     CREDENTIAL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CREDENTIAL_TEST_TIMEOUT,
 };
@@ -59,6 +55,156 @@ impl CredentialRotation {
         self.reload_problem.clone().into_iter().chain(refused)
     }
 
+    /// Reports the credentials of the open connection.
+    pub fn report_login(&mut self, context: &TaskContext) {
+        let Some(connection) = context.connection.clone() else { return };
+        let login = connection.login();
+        let (current, login_key) =
+            (Arc::downgrade(&connection), (login.credentials.generation, login.password_index));
+        let reported = self.reported_login.as_ref();
+        if reported.is_some_and(|(reported_connection, generation, password_index)| {
+            reported_connection.ptr_eq(&current) && (*generation, *password_index) == login_key
+        }) {
+            return;
+        }
+        context.connector.access.record_accepted(
+            context.target.server_kind(),
+            &context.connector.endpoint,
+            &login,
+        );
+        self.reported_login = Some((current, login_key.0, login_key.1));
+    }
+
+    /// Continues with new credentials, on a Redis that has just answered.
+    pub async fn advance(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
+        if let Some(tested) = self.take_tested_login(context).await {
+            // Earlier complaints about the open connection no longer apply.
+            self.reported_login = None;
+            if let Some(connection) = context.connection.clone()
+                && is_newer_login(&tested, &connection.login())
+            {
+                context.try_query(connection.authenticate(&tested.credentials)).await?;
+            }
+        }
+        self.report_login(context);
+        let test_due = self.is_credential_test_due(context);
+        if (test_due || self.reload_problem.is_some()) && self.is_reload_due(context) {
+            self.reload_certificates(context).await?;
+        }
+        if test_due {
+            self.start_credential_test(context);
+        }
+        self.update_masterauth(context).await
+    }
+
+    fn is_credential_test_due(&self, context: &TaskContext) -> bool {
+        let newest = context.connector.access.newest().generation;
+        let Some(connection) = context.connection.as_ref().filter(|_| self.test.is_none()) else {
+            return false;
+        };
+        let is_due = |interval| is_retry_due(self.last_test, newest, interval);
+        let login = connection.login();
+        if login.credentials.generation != newest || login.used_fallback_password() {
+            return is_due(CREDENTIAL_RETRY_INTERVAL);
+        }
+        context.connector.access.needs_recheck(context.target.server_kind(), SystemTime::now())
+            && is_due(CREDENTIAL_CHECK_INTERVAL)
+    }
+
+    fn start_credential_test(&mut self, context: &TaskContext) {
+        let connector = context.connector.for_purpose("trial");
+        let credentials = connector.access.newest();
+        let generation = credentials.generation;
+        self.last_test = Some((generation, Instant::now()));
+        let task = tokio::spawn(async move {
+            let result =
+                timeout(CREDENTIAL_TEST_TIMEOUT, connector.connect_and_info_with(&credentials))
+                    .await;
+            result.unwrap_or(Err(ConnectError::Unreachable))
+        });
+        self.test = Some(CredentialTest { generation, task: AbortOnDropHandle::new(task) });
+    }
+
+    /// The credentials of a successful test.
+    async fn take_tested_login(&mut self, context: &TaskContext) -> Option<RedisLogin> {
+        let test = self.test.take_if(|test| test.task.is_finished())?;
+        let tested = test.generation;
+        match test.task.await.ok()? {
+            Ok((connection, RedisReply::Text(_))) => Some(connection.login()),
+            Err(ConnectError::Failed(
+                RedisReply::Denied(reason) | RedisReply::TlsRefused(reason),
+            ))
+            | Ok((_, RedisReply::Denied(reason) | RedisReply::TlsRefused(reason))) => {
+                let connection = context.connection.as_ref();
+                let in_use = connection
+                    .is_some_and(|connection| connection.login().credentials.generation == tested);
+                let endpoint = &context.connector.endpoint;
+                context.connector.access.record_refused(
+                    context.target.server_kind(),
+                    endpoint,
+                    &reason,
+                    in_use,
+                );
+                None
+            }
+            // The test has no result.
+            _ => None,
+        }
+    }
+
+    /// Whether to make the local Redis reload its certificates: once after each change of the
+    /// sidecar's own files, which change together with the files of Redis, and later at intervals.
+    fn is_reload_due(&self, context: &TaskContext) -> bool {
+        let access = &context.connector.access;
+        context.is_local()
+            && access.uses_tls()
+            && is_retry_due(self.last_reload, access.newest().generation, CREDENTIAL_CHECK_INTERVAL)
+    }
+
+    /// Makes Redis reload its certificates, because it does not watch its files.
+    async fn reload_certificates(
+        &mut self,
+        context: &mut TaskContext,
+    ) -> Result<(), WaitInterrupted> {
+        let Some(connection) = context.connection.clone() else { return Ok(()) };
+        let reload = async move {
+            let name = get_setting(&connection, CERTIFICATE_SETTING)
+                .await
+                .filter(|name| !name.is_empty())?;
+            set_setting(&connection, CERTIFICATE_SETTING, &name).await
+        };
+        let Some(result) = context.try_query(reload).await? else { return Ok(()) };
+        let generation = context.connector.access.newest().generation;
+        self.last_reload = Some((generation, Instant::now()));
+        if let Some(result) = result {
+            let to_problem = |text| Problem::new(Code::CertificatesUnread, &[&text]);
+            self.reload_problem = result.err().map(to_problem);
+        }
+        Ok(())
+    }
+
+    /// Sets a changed `masterauth` on the local Redis.
+    async fn update_masterauth(
+        &mut self,
+        context: &mut TaskContext,
+    ) -> Result<(), WaitInterrupted> {
+        let (generation, password) = context.connector.access.replication_password();
+        let Some(connection) = context.connection.clone().filter(|_| context.is_local()) else {
+            return Ok(());
+        };
+        let Some(password) = password.filter(|_| self.is_masterauth_due(generation)) else {
+            return Ok(());
+        };
+        let update = set_masterauth(&connection, &password);
+        if let Some(result) = context.try_query(update).await?.flatten() {
+            self.record_masterauth(generation, result.is_err());
+            if let Ok(true) = result {
+                context.registry.record_setting_change(MASTERAUTH_SET_MESSAGE.to_owned());
+            }
+        }
+        Ok(())
+    }
+
     fn record_masterauth(&mut self, generation: u64, refused: bool) {
         self.masterauth_generation = (!refused).then_some(generation);
         self.masterauth_refused = refused.then(|| (generation, Instant::now()));
@@ -70,175 +216,10 @@ impl CredentialRotation {
     }
 }
 
-impl ConnectionTask {
-    /// Reports the credentials of the open connection.
-    pub(crate) fn report_login(&mut self) {
-        let Some(connection) = self.connection.clone() else { return };
-        let login = connection.login();
-        let (current, login_key) =
-            (Arc::downgrade(&connection), (login.credentials.generation, login.password_index));
-        let reported = self.credential_rotation.reported_login.as_ref();
-        if reported.is_some_and(|(reported_connection, generation, password_index)| {
-            reported_connection.ptr_eq(&current) && (*generation, *password_index) == login_key
-        }) {
-            return;
-        }
-        self.connector.access.record_accepted(self.server_kind(), &self.connector.endpoint, &login);
-        self.credential_rotation.reported_login = Some((current, login_key.0, login_key.1));
-    }
-
-    /// Continues with new credentials, on a Redis that has just answered.
-    pub(crate) async fn rotate_credentials(&mut self) -> Result<(), WaitInterrupted> {
-        if let Some(tested) = self.take_tested_login().await {
-            // Earlier complaints about the open connection no longer apply.
-            self.credential_rotation.reported_login = None;
-            if self.is_newer_login(&tested) {
-                self.reauthenticate(tested.credentials).await?;
-            }
-        }
-        self.report_login();
-        let test_due = self.is_credential_test_due();
-        if (test_due || self.credential_rotation.reload_problem.is_some()) && self.is_reload_due() {
-            self.reload_certificates().await?;
-        }
-        if test_due {
-            self.start_credential_test();
-        }
-        self.update_masterauth().await
-    }
-
-    fn server_kind(&self) -> ServerKind {
-        match self.target {
-            TaskTarget::Local(_) => ServerKind::Local,
-            TaskTarget::Watched(_) => ServerKind::Watched,
-        }
-    }
-
-    fn is_credential_test_due(&self) -> bool {
-        let newest = self.connector.access.newest().generation;
-        let Some(connection) =
-            self.connection.as_ref().filter(|_| self.credential_rotation.test.is_none())
-        else {
-            return false;
-        };
-        let is_due = |interval| is_retry_due(self.credential_rotation.last_test, newest, interval);
-        let login = connection.login();
-        if login.credentials.generation != newest || login.used_fallback_password() {
-            return is_due(CREDENTIAL_RETRY_INTERVAL);
-        }
-        self.connector.access.needs_recheck(self.server_kind(), SystemTime::now())
-            && is_due(CREDENTIAL_CHECK_INTERVAL)
-    }
-
-    fn start_credential_test(&mut self) {
-        let mut connector = self.connector.clone();
-        connector.client_name = format!("{}-trial", connector.client_name);
-        let credentials = connector.access.newest();
-        let generation = credentials.generation;
-        self.credential_rotation.last_test = Some((generation, Instant::now()));
-        let task = tokio::spawn(async move {
-            let result =
-                timeout(CREDENTIAL_TEST_TIMEOUT, connector.connect_and_info_with(&credentials))
-                    .await;
-            result.unwrap_or(Err(ConnectError::Unreachable))
-        });
-        self.credential_rotation.test =
-            Some(CredentialTest { generation, task: AbortOnDropHandle::new(task) });
-    }
-
-    /// The credentials of a successful test.
-    async fn take_tested_login(&mut self) -> Option<RedisLogin> {
-        let test = self.credential_rotation.test.take_if(|test| test.task.is_finished())?;
-        let tested = test.generation;
-        match test.task.await.ok()? {
-            Ok((connection, RedisReply::Text(_))) => Some(connection.login()),
-            Err(ConnectError::Failed(
-                RedisReply::Denied(reason) | RedisReply::TlsRefused(reason),
-            ))
-            | Ok((_, RedisReply::Denied(reason) | RedisReply::TlsRefused(reason))) => {
-                let connection = self.connection.as_ref();
-                let in_use = connection
-                    .is_some_and(|connection| connection.login().credentials.generation == tested);
-                let endpoint = &self.connector.endpoint;
-                self.connector.access.record_refused(self.server_kind(), endpoint, &reason, in_use);
-                None
-            }
-            // The test has no result.
-            _ => None,
-        }
-    }
-
-    /// Whether these credentials are newer than the credentials of the open connection.
-    fn is_newer_login(&self, tested: &RedisLogin) -> bool {
-        self.connection.as_ref().is_some_and(|connection| {
-            let login = connection.login();
-            tested.credentials.generation != login.credentials.generation
-                || tested.password_index < login.password_index
-        })
-    }
-
-    /// Logs in again on the open connection.
-    async fn reauthenticate(
-        &mut self,
-        credentials: Arc<Credentials>,
-    ) -> Result<(), WaitInterrupted> {
-        let Some(connection) = self.connection.clone() else { return Ok(()) };
-        self.try_query(async move { connection.authenticate(&credentials).await }).await.map(|_| ())
-    }
-
-    /// Whether to make the local Redis reload its certificates: once after each change of the
-    /// sidecar's own files, which change together with the files of Redis, and later at intervals.
-    fn is_reload_due(&self) -> bool {
-        let access = &self.connector.access;
-        matches!(self.target, TaskTarget::Local(_))
-            && access.uses_tls()
-            && is_retry_due(
-                self.credential_rotation.last_reload,
-                access.newest().generation,
-                CREDENTIAL_CHECK_INTERVAL,
-            )
-    }
-
-    /// Makes Redis reload its certificates, because it does not watch its files.
-    async fn reload_certificates(&mut self) -> Result<(), WaitInterrupted> {
-        let Some(connection) = self.connection.clone() else { return Ok(()) };
-        let reload = async move {
-            let name = get_setting(&connection, CERTIFICATE_SETTING)
-                .await
-                .filter(|name| !name.is_empty())?;
-            set_setting(&connection, CERTIFICATE_SETTING, &name).await
-        };
-        let Some(result) = self.try_query(reload).await? else { return Ok(()) };
-        let generation = self.connector.access.newest().generation;
-        self.credential_rotation.last_reload = Some((generation, Instant::now()));
-        if let Some(result) = result {
-            let to_problem = |text| Problem::new(Code::CertificatesUnread, &[&text]);
-            self.credential_rotation.reload_problem = result.err().map(to_problem);
-        }
-        Ok(())
-    }
-
-    /// Sets a changed `masterauth` on the local Redis.
-    async fn update_masterauth(&mut self) -> Result<(), WaitInterrupted> {
-        let (generation, password) = self.connector.access.replication_password();
-        let (TaskTarget::Local(_), Some(connection)) = (&self.target, self.connection.clone())
-        else {
-            return Ok(());
-        };
-        let Some(password) =
-            password.filter(|_| self.credential_rotation.is_masterauth_due(generation))
-        else {
-            return Ok(());
-        };
-        let update = async move { set_masterauth(&connection, &password).await };
-        if let Some(result) = self.try_query(update).await?.flatten() {
-            self.credential_rotation.record_masterauth(generation, result.is_err());
-            if let Ok(true) = result {
-                self.registry.record_setting_change(MASTERAUTH_SET_MESSAGE.to_owned());
-            }
-        }
-        Ok(())
-    }
+/// Whether the tested login uses newer credentials or an earlier password than the current login.
+fn is_newer_login(tested: &RedisLogin, current: &RedisLogin) -> bool {
+    tested.credentials.generation != current.credentials.generation
+        || tested.password_index < current.password_index
 }
 
 /// Whether this was not done yet for the newest credentials, or not for this long.

@@ -18,366 +18,15 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{RedisConfigValues, read_settings, set_setting};
 use crate::client::{Connector, RedisConnection, RedisReply, sanitize_text};
-use crate::connection_task::{ConnectionTask, TaskTarget};
 use crate::info::RedisInfo;
-use crate::task_context::{WaitInterrupted, WaitResult};
+use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
 use crate::timing::{
     FINAL_SETTINGS_SYNC_TIMEOUT, SETTINGS_READ_INTERVAL, SETTINGS_SYNC_TIMEOUT,
     SUCCESSOR_COMPARE_INTERVAL, USERS_READ_INTERVAL,
 };
 
-/// Maximum number of names in a problem.
-const MAX_NAMES_IN_PROBLEM: usize = 10;
-
-/// The possible next masters, as the node sets them.
-pub(crate) type SharedSuccessors = Arc<Mutex<Vec<SuccessorId>>>;
-
-/// The state of the connection task of the local Redis.
-#[derive(Default)]
-pub(crate) struct SettingsSync {
-    pub successors: SharedSuccessors,
-    run_id: Option<RunId>,
-    tracker: SettingsTracker,
-    /// When the settings were last read.
-    settings_read_at: Option<Instant>,
-    /// When the users were last read.
-    users_read_at: Option<Instant>,
-    /// When the possible next masters were last compared.
-    compared_at: Option<Instant>,
-    tasks: BTreeMap<SuccessorId, AbortOnDropHandle<Option<SuccessorSyncResult>>>,
-    /// What the rights allow to ask about users. This is checked once for each run of Redis.
-    user_query: Option<UserQuery>,
-}
-
-/// What a possible next master accepted, and its values of settings that are not copied.
-struct SuccessorSyncResult {
-    applied: RedisConfigValues,
-    snapshot: Option<SettingsSnapshot>,
-}
-
-impl SettingsSync {
-    /// What a change of the master would change for clients.
-    pub fn problems(&self) -> impl Iterator<Item = Problem> {
-        let differences = self.tracker.differences();
-        let kinds =
-            [(Code::SettingsStay, &differences.settings), (Code::UsersDiffer, &differences.users)];
-        kinds.into_iter().filter(|(_, names)| !names.is_empty()).map(|(code, names)| {
-            let listed: Vec<&str> =
-                names.iter().take(MAX_NAMES_IN_PROBLEM).map(String::as_str).collect();
-            Problem::new(code, &[&sanitize_text(&listed.join(", "))])
-        })
-    }
-
-    /// The local Redis is a replica. If it becomes master again, it compares at once.
-    fn reset_for_replica(&mut self) {
-        self.tracker.clear_comparisons();
-        self.tasks.clear();
-        (self.users_read_at, self.compared_at) = (None, None);
-    }
-
-    fn is_due(last: Option<Instant>, interval: Duration) -> bool {
-        last.is_none_or(|last| last.elapsed() >= interval)
-    }
-
-    fn successors(&self) -> Vec<SuccessorId> {
-        lock(&self.successors).clone()
-    }
-
-    /// Processes the results of finished visits.
-    async fn collect_finished_tasks(&mut self) {
-        let finished = self.tasks.iter().filter(|(_, task)| task.is_finished());
-        for successor in finished.map(|(successor, _)| *successor).collect::<Vec<_>>() {
-            if let Some(task) = self.tasks.remove(&successor)
-                && let Ok(Some(result)) = task.await
-            {
-                record_sync_result(&mut self.tracker, successor, result);
-            }
-        }
-    }
-}
-
-fn record_sync_result(
-    tracker: &mut SettingsTracker,
-    successor: SuccessorId,
-    result: SuccessorSyncResult,
-) {
-    tracker.record_applied(successor, result.applied);
-    if let Some(snapshot) = result.snapshot {
-        tracker.record_successor(successor, snapshot);
-    }
-}
-
-impl ConnectionTask {
-    /// Reads and copies the settings of the local Redis, which has just answered.
-    pub(crate) async fn sync_settings(&mut self) -> Result<(), WaitInterrupted> {
-        let (TaskTarget::Local(_), Some(run_id), Some(replication)) =
-            (&self.target, self.run_id, self.replication)
-        else {
-            return Ok(());
-        };
-        self.settings_sync.collect_finished_tasks().await;
-        let is_master = replication.role == RedisRole::Master;
-        if !is_master {
-            self.settings_sync.reset_for_replica();
-        }
-        let Some(connection) = self.connection.clone().filter(|_| !replication.loading) else {
-            return Ok(());
-        };
-        if self.settings_sync.run_id != Some(run_id) {
-            return self.start_settings_sync(run_id, connection, replication.version).await;
-        }
-        if self.settings_sync.user_query.is_none() {
-            self.detect_user_query(connection.clone()).await?;
-        }
-        let allowed_query = self.settings_sync.user_query.unwrap_or(UserQuery::Nothing);
-        if !is_master
-            || !SettingsSync::is_due(self.settings_sync.settings_read_at, SETTINGS_READ_INTERVAL)
-        {
-            return Ok(());
-        }
-        let read_all = SettingsSync::is_due(self.settings_sync.users_read_at, USERS_READ_INTERVAL);
-        let user_query = if read_all { allowed_query } else { UserQuery::Nothing };
-        let names = if read_all { ALL_SETTINGS_PATTERNS } else { COPIED_SETTINGS };
-        let read =
-            async move { read_snapshot(&connection, replication.version, names, user_query).await };
-        let Some(snapshot) = self.try_query(read).await?.flatten() else { return Ok(()) };
-        self.settings_sync.settings_read_at = Some(Instant::now());
-        self.record_master_snapshot(snapshot, user_query);
-        if read_all {
-            self.settings_sync.users_read_at = Some(Instant::now());
-        }
-        let compare = read_all
-            && (self.settings_sync.tracker.needs_comparison()
-                || SettingsSync::is_due(
-                    self.settings_sync.compared_at,
-                    SUCCESSOR_COMPARE_INTERVAL,
-                ));
-        self.sync_successors(compare.then_some((allowed_query, replication.version)));
-        Ok(())
-    }
-
-    /// Remembers how another run of the local Redis was started, and gives it back what the one before had been given.
-    async fn start_settings_sync(
-        &mut self,
-        run_id: RunId,
-        connection: Arc<RedisConnection>,
-        version: Version,
-    ) -> Result<(), WaitInterrupted> {
-        // Soon, because what clients change before counts as configuration.
-        let task_connection = connection.clone();
-        let read = async move {
-            read_snapshot(&task_connection, version, ALL_SETTINGS_PATTERNS, UserQuery::Nothing)
-                .await
-        };
-        let Some(initial) = self.try_query(read).await?.flatten() else { return Ok(()) };
-        let lost = self.settings_sync.tracker.start_run(initial);
-        (self.settings_sync.run_id, self.settings_sync.user_query) = (Some(run_id), None);
-        if !lost.is_empty() {
-            let task_connection = connection.clone();
-            self.try_query(async move { apply_settings(&task_connection, lost).await }).await?;
-        }
-        self.detect_user_query(connection).await
-    }
-
-    /// A named user has only the documented rights, and Redis logs every refusal.
-    async fn detect_user_query(
-        &mut self,
-        connection: Arc<RedisConnection>,
-    ) -> Result<(), WaitInterrupted> {
-        let user_query = match self.connector.access.username() {
-            None | Some("default") => UserQuery::Rules,
-            Some(_) => UserQuery::Names,
-        };
-        let read = async move { read_users(&connection, user_query).await };
-        let users = self.try_query(read).await?.flatten();
-        self.settings_sync.user_query = users.map(|users| UserQuery::supported_by(&users));
-        Ok(())
-    }
-
-    fn record_master_snapshot(&mut self, snapshot: SettingsSnapshot, user_query: UserQuery) {
-        let snapshot = self
-            .settings_sync
-            .tracker
-            .merge_with_current(snapshot, user_query != UserQuery::Nothing);
-        self.settings_sync.tracker.observe(snapshot);
-    }
-
-    /// Gives every possible next master what it lacks, beside everything else. `compare`: also compares the rest with what this
-    /// version has.
-    fn sync_successors(&mut self, compare: Option<(UserQuery, Version)>) {
-        let successors = self.settings_sync.successors();
-        self.settings_sync.tracker.retain_successors(&successors);
-        self.settings_sync.tasks.retain(|successor, _| successors.contains(successor));
-        if compare.is_some() && !successors.is_empty() {
-            self.settings_sync.tracker.start_comparison();
-            self.settings_sync.compared_at = Some(Instant::now());
-        }
-        for successor in successors {
-            let pending = self.settings_sync.tracker.pending_for(successor);
-            if successor.1 == self.settings_sync.run_id.unwrap_or(successor.1)
-                || self.settings_sync.tasks.contains_key(&successor)
-                || (pending.is_empty() && compare.is_none())
-            {
-                continue;
-            }
-            let connector = self.connector_to(successor.0, "settings");
-            let task = timeout(
-                SETTINGS_SYNC_TIMEOUT,
-                sync_successor(connector, successor, pending, compare),
-            );
-            let task = tokio::spawn(async move { task.await.unwrap_or(None) });
-            self.settings_sync.tasks.insert(successor, AbortOnDropHandle::new(task));
-        }
-    }
-
-    /// A connection to another Redis of the hive, for a short question.
-    pub(crate) fn connector_to(&self, addr: RedisAddr, purpose: &str) -> Connector {
-        let client_name = format!("{}-{purpose}", self.connector.client_name);
-        let access = self.connector.access.clone();
-        Connector { endpoint: addr.into(), access, server: None, client_name }
-    }
-
-    /// The part that a switchover waits for. Clients are held, so their settings are final. The
-    /// rest continues in the background.
-    pub(crate) async fn sync_settings_for_switchover(
-        &mut self,
-        connection: Arc<RedisConnection>,
-    ) -> WaitResult<()> {
-        let (TaskTarget::Local(_), Some(replication)) = (&self.target, self.replication) else {
-            return WaitResult::Done(());
-        };
-        if self.settings_sync.run_id != Some(replication.run_id) {
-            return WaitResult::Done(());
-        }
-        let read = async move {
-            read_snapshot(&connection, replication.version, COPIED_SETTINGS, UserQuery::Nothing)
-                .await
-        };
-        match self.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT, read).await {
-            WaitResult::Done(Some(snapshot)) => {
-                self.record_master_snapshot(snapshot, UserQuery::Nothing)
-            }
-            WaitResult::Done(None) | WaitResult::TimedOut => return WaitResult::Done(()),
-            WaitResult::Interrupted => return WaitResult::Interrupted,
-            WaitResult::Stopped => return WaitResult::Stopped,
-        }
-        self.settings_sync.settings_read_at = Some(Instant::now());
-        let successors = self.settings_sync.successors().into_iter();
-        let pending = successors
-            .map(|successor| (successor, self.settings_sync.tracker.pending_for(successor)));
-        let pending: Vec<_> = pending
-            .filter(|(successor, it)| successor.1 != replication.run_id && !it.is_empty())
-            .collect();
-        if pending.is_empty() {
-            return WaitResult::Done(());
-        }
-        let tasks = pending.into_iter().map(|(successor, pending)| {
-            let connector = self.connector_to(successor.0, "settings");
-            tokio::spawn(timeout(FINAL_SETTINGS_SYNC_TIMEOUT, async move {
-                (successor, sync_successor(connector, successor, pending, None).await)
-            }))
-        });
-        let tasks: Vec<_> = tasks.collect();
-        let join_all = async {
-            let mut results = Vec::new();
-            for task in tasks {
-                if let Ok(Ok((successor, Some(result)))) = task.await {
-                    results.push((successor, result));
-                }
-            }
-            results
-        };
-        match self.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT * 2, join_all).await {
-            WaitResult::Done(results) => {
-                results.into_iter().for_each(|(successor, it)| {
-                    record_sync_result(&mut self.settings_sync.tracker, successor, it)
-                });
-                WaitResult::Done(())
-            }
-            WaitResult::TimedOut => WaitResult::Done(()),
-            WaitResult::Interrupted => WaitResult::Interrupted,
-            WaitResult::Stopped => WaitResult::Stopped,
-        }
-    }
-}
-
-/// Reads settings with these names, and what is asked about users. `None` without an answer.
-async fn read_snapshot(
-    connection: &RedisConnection,
-    version: Version,
-    names: &[&str],
-    user_query: UserQuery,
-) -> Option<SettingsSnapshot> {
-    // Without the right to read settings nothing is copied. The first contact has reported that.
-    let values = read_settings(connection, version, names).await?.unwrap_or_default().into_iter();
-    let values = values
-        .map(|(name, value)| {
-            let value = portable_value(&name, value);
-            (name, value)
-        })
-        .collect();
-    let users = read_users(connection, user_query).await?;
-    Some(SettingsSnapshot { values, users })
-}
-
-/// Changes these settings. Refused ones count as accepted, because the same server would refuse
-/// them again.
-async fn apply_settings(
-    connection: &RedisConnection,
-    values: RedisConfigValues,
-) -> Option<RedisConfigValues> {
-    for (name, value) in &values {
-        if let Err(reason) = set_setting(connection, name, value).await? {
-            tracing::warn!(
-                event = "setting_not_copied",
-                name,
-                value = sanitize_text(value),
-                reason,
-                "a possible next master refused a setting"
-            );
-        }
-    }
-    Some(values)
-}
-
-/// Sets the missing settings on a replica. `compare`: also reads its settings and users, to compare them with a master of this
-/// version. `None` if it could not be asked, has restarted, or is a master now.
-async fn sync_successor(
-    connector: Connector,
-    successor: SuccessorId,
-    pending: RedisConfigValues,
-    compare: Option<(UserQuery, Version)>,
-) -> Option<SuccessorSyncResult> {
-    let (connection, RedisReply::Text(text)) = connector.connect_and_info().await.ok()? else {
-        return None;
-    };
-    let replication = RedisInfo::parse(&text).ok()?.replication;
-    if replication.run_id != successor.1 || replication.role != RedisRole::Replica {
-        return None;
-    }
-    let names: Vec<&str> = pending.keys().map(String::as_str).collect();
-    if !names.is_empty() {
-        let names = names.join(", ");
-        tracing::info!(
-            event = "settings_copied", redis = %successor.0, names,
-            "copied settings to a possible next master"
-        );
-    }
-    let applied = apply_settings(&connection, pending).await?;
-    let Some((user_query, version)) = compare else {
-        return Some(SuccessorSyncResult { applied, snapshot: None });
-    };
-    // Another version writes the same rules in other words.
-    let same_version =
-        (replication.version.major, replication.version.minor) == (version.major, version.minor);
-    let user_query = if same_version { user_query } else { user_query.without_rules() };
-    let snapshot =
-        read_snapshot(&connection, replication.version, ALL_SETTINGS_PATTERNS, user_query).await?;
-    Some(SuccessorSyncResult { applied, snapshot: Some(snapshot) })
-}
-
 /// Settings that are copied. Unknown ones are skipped, because not every server has all of them.
-pub(super) const COPIED_SETTINGS: &[&str] = &[
+const COPIED_SETTINGS: &[&str] = &[
     // Applications wait for these events. Spring Session, for example, switches them on when it
     // starts.
     "notify-keyspace-events",
@@ -467,17 +116,329 @@ const IGNORED_PREFIXES: &[&str] = &[
 ];
 
 /// Patterns for `CONFIG GET` that match all settings but those of TLS and those with passwords.
-pub(super) const ALL_SETTINGS_PATTERNS: &[&str] =
+const ALL_SETTINGS_PATTERNS: &[&str] =
     &["[^mprt]*", "m[^a]*", "ma[^s]*", "p[^r]*", "pr[^i]*", "r[^e]*", "re[^q]*", "t[^l]*"];
 
+/// Maximum number of names in a problem.
+const MAX_NAMES_IN_PROBLEM: usize = 10;
+
+/// A Redis that may be the next master: its address and run id.
+type SuccessorId = (RedisAddr, RunId);
+
+/// The possible next masters, as the node sets them.
+pub(crate) type SharedSuccessors = Arc<Mutex<Vec<SuccessorId>>>;
+
+/// The state of the connection task of the local Redis.
+#[derive(Default)]
+pub(crate) struct SettingsSync {
+    successors: SharedSuccessors,
+    run_id: Option<RunId>,
+    tracker: SettingsTracker,
+    /// When the settings were last read.
+    settings_read_at: Option<Instant>,
+    /// When the users were last read.
+    users_read_at: Option<Instant>,
+    /// When the possible next masters were last compared.
+    compared_at: Option<Instant>,
+    tasks: BTreeMap<SuccessorId, AbortOnDropHandle<Option<SuccessorSyncResult>>>,
+    /// What the rights allow to ask about users. This is checked once for each run of Redis.
+    user_query: Option<UserQuery>,
+}
+
+/// What a possible next master accepted, and its values of settings that are not copied.
+struct SuccessorSyncResult {
+    applied: RedisConfigValues,
+    snapshot: Option<SettingsSnapshot>,
+}
+
+impl SettingsSync {
+    pub fn new(successors: SharedSuccessors) -> SettingsSync {
+        SettingsSync { successors, ..SettingsSync::default() }
+    }
+
+    /// What a change of the master would change for clients.
+    pub fn problems(&self) -> impl Iterator<Item = Problem> {
+        let differences = &self.tracker.differences;
+        let kinds =
+            [(Code::SettingsStay, &differences.settings), (Code::UsersDiffer, &differences.users)];
+        kinds.into_iter().filter(|(_, names)| !names.is_empty()).map(|(code, names)| {
+            let listed: Vec<&str> =
+                names.iter().take(MAX_NAMES_IN_PROBLEM).map(String::as_str).collect();
+            Problem::new(code, &[&sanitize_text(&listed.join(", "))])
+        })
+    }
+
+    /// Reads and copies the settings of the local Redis, which has just answered.
+    pub async fn advance(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
+        let (true, Some(run_id), Some(replication)) =
+            (context.is_local(), context.run_id, context.replication)
+        else {
+            return Ok(());
+        };
+        self.collect_finished_tasks().await;
+        let is_master = replication.role == RedisRole::Master;
+        if !is_master {
+            self.reset_for_replica();
+        }
+        let Some(connection) = context.connection.clone().filter(|_| !replication.loading) else {
+            return Ok(());
+        };
+        if self.run_id != Some(run_id) {
+            return self.start_run(context, run_id, &connection, replication.version).await;
+        }
+        if self.user_query.is_none() {
+            self.detect_user_query(context, &connection).await?;
+        }
+        let allowed_query = self.user_query.unwrap_or(UserQuery::Nothing);
+        if !is_master || !is_due(self.settings_read_at, SETTINGS_READ_INTERVAL) {
+            return Ok(());
+        }
+        let read_all = is_due(self.users_read_at, USERS_READ_INTERVAL);
+        let user_query = if read_all { allowed_query } else { UserQuery::Nothing };
+        let names = if read_all { ALL_SETTINGS_PATTERNS } else { COPIED_SETTINGS };
+        let read = read_snapshot(&connection, replication.version, names, user_query);
+        let Some(snapshot) = context.try_query(read).await?.flatten() else { return Ok(()) };
+        self.settings_read_at = Some(Instant::now());
+        self.tracker.observe_partial(snapshot, user_query != UserQuery::Nothing);
+        if read_all {
+            self.users_read_at = Some(Instant::now());
+        }
+        let compare = read_all
+            && (self.tracker.needs_comparison()
+                || is_due(self.compared_at, SUCCESSOR_COMPARE_INTERVAL));
+        self.sync_successors(context, compare.then_some((allowed_query, replication.version)));
+        Ok(())
+    }
+
+    /// Remembers how another run of the local Redis was started, and gives it back what the one before had been given.
+    async fn start_run(
+        &mut self,
+        context: &mut TaskContext,
+        run_id: RunId,
+        connection: &RedisConnection,
+        version: Version,
+    ) -> Result<(), WaitInterrupted> {
+        // Soon, because what clients change before counts as configuration.
+        let read = read_snapshot(connection, version, ALL_SETTINGS_PATTERNS, UserQuery::Nothing);
+        let Some(initial) = context.try_query(read).await?.flatten() else { return Ok(()) };
+        let lost = self.tracker.start_run(initial);
+        (self.run_id, self.user_query) = (Some(run_id), None);
+        if !lost.is_empty() {
+            context.try_query(apply_settings(connection, lost)).await?;
+        }
+        self.detect_user_query(context, connection).await
+    }
+
+    /// A named user has only the documented rights, and Redis logs every refusal.
+    async fn detect_user_query(
+        &mut self,
+        context: &mut TaskContext,
+        connection: &RedisConnection,
+    ) -> Result<(), WaitInterrupted> {
+        let user_query = match context.connector.access.username() {
+            None | Some("default") => UserQuery::Rules,
+            Some(_) => UserQuery::Names,
+        };
+        let read = read_users(connection, user_query);
+        let users = context.try_query(read).await?.flatten();
+        self.user_query = users.map(|users| UserQuery::supported_by(&users));
+        Ok(())
+    }
+
+    /// Gives every possible next master what it lacks, beside everything else. `compare`: also compares the rest with what this
+    /// version has.
+    fn sync_successors(&mut self, context: &TaskContext, compare: Option<(UserQuery, Version)>) {
+        let successors = lock(&self.successors).clone();
+        self.tracker.retain_successors(&successors);
+        self.tasks.retain(|successor, _| successors.contains(successor));
+        if compare.is_some() && !successors.is_empty() {
+            self.tracker.start_comparison();
+            self.compared_at = Some(Instant::now());
+        }
+        for successor in successors {
+            let pending = self.tracker.pending_for(successor);
+            if successor.1 == self.run_id.unwrap_or(successor.1)
+                || self.tasks.contains_key(&successor)
+                || (pending.is_empty() && compare.is_none())
+            {
+                continue;
+            }
+            let connector = context.connector_to(successor.0, "settings");
+            let task = timeout(
+                SETTINGS_SYNC_TIMEOUT,
+                sync_successor(connector, successor, pending, compare),
+            );
+            let task = tokio::spawn(async move { task.await.unwrap_or(None) });
+            self.tasks.insert(successor, AbortOnDropHandle::new(task));
+        }
+    }
+
+    /// The part that a switchover waits for. Clients are held, so their settings are final. The
+    /// rest continues in the background.
+    pub async fn sync_for_switchover(
+        &mut self,
+        context: &mut TaskContext,
+        connection: &RedisConnection,
+    ) -> WaitResult<()> {
+        let Some(replication) = context.replication.filter(|_| context.is_local()) else {
+            return WaitResult::Done(());
+        };
+        if self.run_id != Some(replication.run_id) {
+            return WaitResult::Done(());
+        }
+        let read =
+            read_snapshot(connection, replication.version, COPIED_SETTINGS, UserQuery::Nothing);
+        match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT, read).await {
+            WaitResult::Done(Some(snapshot)) => self.tracker.observe_partial(snapshot, false),
+            WaitResult::Done(None) | WaitResult::TimedOut => return WaitResult::Done(()),
+            WaitResult::Interrupted => return WaitResult::Interrupted,
+            WaitResult::Stopped => return WaitResult::Stopped,
+        }
+        self.settings_read_at = Some(Instant::now());
+        let successors = lock(&self.successors).clone().into_iter();
+        let pending = successors.map(|successor| (successor, self.tracker.pending_for(successor)));
+        let pending: Vec<_> = pending
+            .filter(|(successor, it)| successor.1 != replication.run_id && !it.is_empty())
+            .collect();
+        if pending.is_empty() {
+            return WaitResult::Done(());
+        }
+        let tasks = pending.into_iter().map(|(successor, pending)| {
+            let connector = context.connector_to(successor.0, "settings");
+            tokio::spawn(timeout(FINAL_SETTINGS_SYNC_TIMEOUT, async move {
+                (successor, sync_successor(connector, successor, pending, None).await)
+            }))
+        });
+        let tasks: Vec<_> = tasks.collect();
+        let join_all = async {
+            let mut results = Vec::new();
+            for task in tasks {
+                if let Ok(Ok((successor, Some(result)))) = task.await {
+                    results.push((successor, result));
+                }
+            }
+            results
+        };
+        match context.wait_during_order(FINAL_SETTINGS_SYNC_TIMEOUT * 2, join_all).await {
+            WaitResult::Done(results) => {
+                for (successor, result) in results {
+                    self.tracker.record_result(successor, result);
+                }
+                WaitResult::Done(())
+            }
+            WaitResult::TimedOut => WaitResult::Done(()),
+            WaitResult::Interrupted => WaitResult::Interrupted,
+            WaitResult::Stopped => WaitResult::Stopped,
+        }
+    }
+
+    /// The local Redis is a replica. If it becomes master again, it compares at once.
+    fn reset_for_replica(&mut self) {
+        self.tracker.clear_comparisons();
+        self.tasks.clear();
+        (self.users_read_at, self.compared_at) = (None, None);
+    }
+
+    /// Processes the results of finished visits.
+    async fn collect_finished_tasks(&mut self) {
+        let finished = self.tasks.iter().filter(|(_, task)| task.is_finished());
+        for successor in finished.map(|(successor, _)| *successor).collect::<Vec<_>>() {
+            if let Some(task) = self.tasks.remove(&successor)
+                && let Ok(Some(result)) = task.await
+            {
+                self.tracker.record_result(successor, result);
+            }
+        }
+    }
+}
+
+fn is_due(last: Option<Instant>, interval: Duration) -> bool {
+    last.is_none_or(|last| last.elapsed() >= interval)
+}
+
+/// Reads settings with these names, and what is asked about users. `None` without an answer.
+async fn read_snapshot(
+    connection: &RedisConnection,
+    version: Version,
+    names: &[&str],
+    user_query: UserQuery,
+) -> Option<SettingsSnapshot> {
+    // Without the right to read settings nothing is copied. The first contact has reported that.
+    let values = read_settings(connection, version, names).await?.unwrap_or_default().into_iter();
+    let values = values
+        .map(|(name, value)| {
+            let value = portable_value(&name, value);
+            (name, value)
+        })
+        .collect();
+    let users = read_users(connection, user_query).await?;
+    Some(SettingsSnapshot { values, users })
+}
+
+/// Changes these settings. Refused ones count as accepted, because the same server would refuse
+/// them again.
+async fn apply_settings(
+    connection: &RedisConnection,
+    values: RedisConfigValues,
+) -> Option<RedisConfigValues> {
+    for (name, value) in &values {
+        if let Err(reason) = set_setting(connection, name, value).await? {
+            tracing::warn!(
+                event = "setting_not_copied",
+                name,
+                value = sanitize_text(value),
+                reason,
+                "a possible next master refused a setting"
+            );
+        }
+    }
+    Some(values)
+}
+
+/// Sets the missing settings on a replica. `compare`: also reads its settings and users, to compare them with a master of this
+/// version. `None` if it could not be asked, has restarted, or is a master now.
+async fn sync_successor(
+    connector: Connector,
+    successor: SuccessorId,
+    pending: RedisConfigValues,
+    compare: Option<(UserQuery, Version)>,
+) -> Option<SuccessorSyncResult> {
+    let (connection, RedisReply::Text(text)) = connector.connect_and_info().await.ok()? else {
+        return None;
+    };
+    let replication = RedisInfo::parse(&text).ok()?.replication;
+    if replication.run_id != successor.1 || replication.role != RedisRole::Replica {
+        return None;
+    }
+    let names: Vec<&str> = pending.keys().map(String::as_str).collect();
+    if !names.is_empty() {
+        let names = names.join(", ");
+        tracing::info!(
+            event = "settings_copied", redis = %successor.0, names,
+            "copied settings to a possible next master"
+        );
+    }
+    let applied = apply_settings(&connection, pending).await?;
+    let Some((user_query, version)) = compare else {
+        return Some(SuccessorSyncResult { applied, snapshot: None });
+    };
+    // Another version writes the same rules in other words.
+    let same_version =
+        (replication.version.major, replication.version.minor) == (version.major, version.minor);
+    let user_query = if same_version { user_query } else { user_query.without_rules() };
+    let snapshot =
+        read_snapshot(&connection, replication.version, ALL_SETTINGS_PATTERNS, user_query).await?;
+    Some(SuccessorSyncResult { applied, snapshot: Some(snapshot) })
+}
+
 /// Whether a change of this setting is reported if the next master lacks it.
-pub(super) fn is_compared(name: &str) -> bool {
+fn is_compared(name: &str) -> bool {
     !COPIED_SETTINGS.contains(&name)
         && !IGNORED_PREFIXES.iter().any(|ignored| name.starts_with(ignored))
 }
 
 /// Leaves out the part of a value that belongs to one server.
-pub(super) fn portable_value(name: &str, value: String) -> String {
+fn portable_value(name: &str, value: String) -> String {
     if name != OUTPUT_BUFFER_SETTING {
         return value;
     }
@@ -486,27 +447,24 @@ pub(super) fn portable_value(name: &str, value: String) -> String {
     limits.flatten().copied().collect::<Vec<_>>().join(" ")
 }
 
-/// A Redis that may be the next master: its address and run id.
-pub(super) type SuccessorId = (RedisAddr, RunId);
-
 /// Settings and users of a Redis at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct SettingsSnapshot {
-    pub values: RedisConfigValues,
-    pub users: AclUsers,
+struct SettingsSnapshot {
+    values: RedisConfigValues,
+    users: AclUsers,
 }
 
 /// What is not copied, and differs between this Redis and a possible next master.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct SettingsDifferences {
+struct SettingsDifferences {
     /// Settings that were changed at run time here.
-    pub settings: BTreeSet<String>,
+    settings: BTreeSet<String>,
     /// Users, each with its difference.
-    pub users: BTreeSet<String>,
+    users: BTreeSet<String>,
 }
 
 #[derive(Default)]
-pub(super) struct SettingsTracker {
+struct SettingsTracker {
     /// The settings when this run was first seen, which are its configuration.
     initial: RedisConfigValues,
     /// The last known state.
@@ -525,7 +483,7 @@ pub(super) struct SettingsTracker {
 impl SettingsTracker {
     /// A new run of the local Redis. Returns the settings that the previous run had received and
     /// this one lacks.
-    pub fn start_run(&mut self, initial: SettingsSnapshot) -> RedisConfigValues {
+    fn start_run(&mut self, initial: SettingsSnapshot) -> RedisConfigValues {
         let lost = |(name, value): &(&String, &String)| {
             initial.values.get(*name).is_some_and(|initial_value| initial_value != *value)
         };
@@ -546,7 +504,7 @@ impl SettingsTracker {
     }
 
     /// The current state of this Redis, which is a master.
-    pub fn observe(&mut self, current: SettingsSnapshot) {
+    fn observe(&mut self, current: SettingsSnapshot) {
         for name in COPIED_SETTINGS {
             let Some(value) = current.values.get(*name) else { continue };
             if self.runtime_values.contains_key(*name) || self.initial.get(*name) != Some(value) {
@@ -559,22 +517,16 @@ impl SettingsTracker {
         }
     }
 
-    /// What was read now, completed by the last known state.
-    pub fn merge_with_current(
-        &self,
-        partial: SettingsSnapshot,
-        has_users: bool,
-    ) -> SettingsSnapshot {
+    /// Records a read of only some settings of the master, with or without its users.
+    fn observe_partial(&mut self, partial: SettingsSnapshot, has_users: bool) {
         let mut values = self.current.values.clone();
         values.extend(partial.values);
-        SettingsSnapshot {
-            values,
-            users: if has_users { partial.users } else { self.current.users.clone() },
-        }
+        let users = if has_users { partial.users } else { self.current.users.clone() };
+        self.observe(SettingsSnapshot { values, users });
     }
 
     /// The settings that this server still needs.
-    pub fn pending_for(&self, successor: SuccessorId) -> RedisConfigValues {
+    fn pending_for(&self, successor: SuccessorId) -> RedisConfigValues {
         let applied = self.applied.get(&successor);
         let is_pending = |(name, value): &(&String, &String)| {
             applied.and_then(|applied| applied.get(*name)) != Some(*value)
@@ -587,7 +539,7 @@ impl SettingsTracker {
     }
 
     /// Forgets servers that are no longer possible next masters.
-    pub fn retain_successors(&mut self, successors: &[SuccessorId]) {
+    fn retain_successors(&mut self, successors: &[SuccessorId]) {
         self.applied.retain(|successor, _| successors.contains(successor));
         let old_len = self.successor_snapshots.len();
         self.successor_snapshots.retain(|successor, _| successors.contains(successor));
@@ -597,39 +549,41 @@ impl SettingsTracker {
     }
 
     /// This Redis is a replica now: only the node of the master compares.
-    pub fn clear_comparisons(&mut self) {
+    fn clear_comparisons(&mut self) {
         self.successor_snapshots.clear();
         self.differences = SettingsDifferences::default();
     }
 
+    fn record_result(&mut self, successor: SuccessorId, result: SuccessorSyncResult) {
+        self.record_applied(successor, result.applied);
+        if let Some(snapshot) = result.snapshot {
+            self.record_successor(successor, snapshot);
+        }
+    }
+
     /// This server has accepted these settings, or refused them, which repeating would not change.
-    pub fn record_applied(&mut self, successor: SuccessorId, values: RedisConfigValues) {
+    fn record_applied(&mut self, successor: SuccessorId, values: RedisConfigValues) {
         self.applied.entry(successor).or_default().extend(values);
     }
 
     /// Whether the next comparison may have another result than the last one, as far as this Redis shows.
-    pub fn needs_comparison(&self) -> bool {
+    fn needs_comparison(&self) -> bool {
         self.current.users != self.compared_users
             || self.differences != SettingsDifferences::default()
             || self.uncopied_changes().next().is_some()
     }
 
     /// A comparison begins.
-    pub fn start_comparison(&mut self) {
+    fn start_comparison(&mut self) {
         self.compared_users = self.current.users.clone();
     }
 
     /// What this server has of the settings and users that are not copied.
-    pub fn record_successor(&mut self, successor: SuccessorId, snapshot: SettingsSnapshot) {
+    fn record_successor(&mut self, successor: SuccessorId, snapshot: SettingsSnapshot) {
         if self.successor_snapshots.get(&successor) != Some(&snapshot) {
             self.successor_snapshots.insert(successor, snapshot);
             self.update_differences();
         }
-    }
-
-    /// The result of all comparisons.
-    pub fn differences(&self) -> &SettingsDifferences {
-        &self.differences
     }
 
     /// The settings that were changed since the start of this run and are not copied.
@@ -655,11 +609,11 @@ impl SettingsTracker {
 
 /// The users by their names, with a hash of their rules and passwords; `None`: these are not known. Empty: the server does
 /// not list its users.
-pub(super) type AclUsers = BTreeMap<String, Option<u64>>;
+type AclUsers = BTreeMap<String, Option<u64>>;
 
 /// What is asked about users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum UserQuery {
+enum UserQuery {
     /// Nothing: the rights do not suffice, or the last answer is new enough.
     Nothing,
     /// Their names.
@@ -670,7 +624,7 @@ pub(super) enum UserQuery {
 
 impl UserQuery {
     /// What can be asked again, after this answer.
-    pub fn supported_by(users: &AclUsers) -> UserQuery {
+    fn supported_by(users: &AclUsers) -> UserQuery {
         match users.values().next() {
             None => UserQuery::Nothing,
             Some(None) => UserQuery::Names,
@@ -679,7 +633,7 @@ impl UserQuery {
     }
 
     /// The same without the rules.
-    pub fn without_rules(self) -> UserQuery {
+    fn without_rules(self) -> UserQuery {
         if self == UserQuery::Rules { UserQuery::Names } else { self }
     }
 }
@@ -719,7 +673,7 @@ fn parse_acl_line(line: &str) -> Option<(String, Option<u64>)> {
 }
 
 /// How the users of another server differ, as parts of a sentence. A server that does not list its users may have the same.
-pub(super) fn user_differences(local: &AclUsers, remote: &AclUsers) -> Vec<String> {
+fn user_differences(local: &AclUsers, remote: &AclUsers) -> Vec<String> {
     if local.is_empty() || remote.is_empty() {
         return Vec::new();
     }
@@ -820,7 +774,7 @@ mod tests {
         tracker.start_run(snapshot("", "100", &["default"]));
         tracker.observe(snapshot("", "200", &["default"]));
         let settings = |tracker: &SettingsTracker| {
-            tracker.differences().settings.iter().cloned().collect::<Vec<_>>()
+            tracker.differences.settings.iter().cloned().collect::<Vec<_>>()
         };
         tracker.record_successor(successor(1), snapshot("", "200", &["default"]));
         assert_eq!(settings(&tracker), [""; 0], "it was changed by hand");
@@ -835,11 +789,11 @@ mod tests {
         let mut tracker = SettingsTracker::default();
         tracker.start_run(snapshot("", "0", &["default", "bob"]));
         tracker.record_successor(successor(1), snapshot("", "0", &["default", "eve"]));
-        let users: Vec<_> = tracker.differences().users.iter().cloned().collect();
+        let users: Vec<_> = tracker.differences.users.iter().cloned().collect();
         assert_eq!(users, ["bob is missing there", "eve exists only there"]);
         tracker.retain_successors(&[]);
         assert_eq!(
-            *tracker.differences(),
+            tracker.differences,
             SettingsDifferences::default(),
             "it is no successor any more"
         );
@@ -854,9 +808,9 @@ mod tests {
         tracker.record_successor(successor(1), snapshot("", "100", &["default"]));
         assert!(tracker.needs_comparison());
         tracker.clear_comparisons();
-        assert_eq!(*tracker.differences(), SettingsDifferences::default());
+        assert_eq!(tracker.differences, SettingsDifferences::default());
         tracker.record_successor(successor(2), snapshot("", "100", &["default", "bob"]));
-        assert_eq!(tracker.differences().settings.len(), 1);
+        assert_eq!(tracker.differences.settings.len(), 1);
     }
 
     fn users(lines: &[&str]) -> AclUsers {
