@@ -1,4 +1,8 @@
-//! Clients that are connected to the local Redis itself, not through a proxy of the hive.
+//! The two uses of `CLIENT LIST`: closing the clients that are connected directly to the local
+//! Redis, and finding out whether the master's sidecar is alive (ELECTION 4.3).
+//!
+//! With ten thousand clients the reply has megabytes. So it is read in chunks, on a separate
+//! connection where it does not delay `INFO`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,18 +18,18 @@ use crate::client::{Connector, StreamingConnection, StreamingError, protocol_err
 use crate::config::CLIENT_NAME_PREFIX;
 use crate::timing::{REPLY_TIMEOUT, SIDECAR_CHECK_TIMEOUT};
 
-/// The names of all connections of a hive begin with this.
+/// The client names of all connections of redis-hive begin with this prefix.
 const HIVE_NAME_PREFIX: &str = "redis-hive";
-/// How much is read of a line in `CLIENT LIST`, in bytes. The fields that count are in the first 200, unless the name
-/// is long.
+/// How many bytes of a line of `CLIENT LIST` are kept. The needed fields are within the first 200,
+/// unless the client's name is long.
 const MAX_CLIENT_LINE_BYTES: usize = 1 << 10;
 
-/// Maximum number of simultaneous questions. Further ones are not asked.
+/// The maximum number of simultaneous sidecar checks. Further checks are skipped.
 const MAX_SIDECAR_CHECKS: usize = 8;
-/// Maximum size of `INFO server`.
+/// The maximum size of the reply to `INFO server`.
 const MAX_INFO_SERVER_BYTES: usize = 64 << 10;
 
-/// Lists and closes such connections.
+/// Lists the clients that are connected to the local Redis itself, so that they can be closed.
 #[derive(Clone)]
 pub struct DirectClients(pub(crate) Connector);
 
@@ -34,10 +38,9 @@ impl DirectClients {
     ///
     /// # Errors
     ///
-    /// Redis does not answer, is busy, or refuses the question.
+    /// Redis does not reply, is busy, or refuses the command.
     pub async fn list(&self) -> Result<DirectClientList, StreamingError> {
         let mut connection = StreamingConnection::open(&self.0, REPLY_TIMEOUT).await?;
-        // With ten thousand clients the answer has megabytes, so it is read piece by piece.
         let (mut clients, mut line) = (Vec::new(), Vec::new());
         let read_lines = |chunk: &[u8]| {
             for byte in chunk {
@@ -55,7 +58,8 @@ impl DirectClients {
     }
 }
 
-/// Connections to the local Redis. The sessions of this node's proxies may be among them.
+/// The clients of the local Redis at one moment. The connections of this node's proxy may be among
+/// them.
 pub struct DirectClientList {
     connection: StreamingConnection,
     clients: Vec<DirectClient>,
@@ -68,11 +72,13 @@ struct DirectClient {
 }
 
 impl DirectClientList {
-    /// Closes all but the ones from these addresses. Returns how many were closed.
+    /// Closes the listed clients, except for the clients with these addresses. Returns how many
+    /// were closed.
     ///
     /// # Errors
     ///
-    /// The same as for the list. Some may be closed.
+    /// Redis does not reply, is busy, or refuses the command. Some clients may have been closed
+    /// before.
     pub async fn close_except(
         mut self,
         exempt: &BTreeSet<SocketAddr>,
@@ -87,8 +93,8 @@ impl DirectClientList {
     }
 }
 
-/// Reads a line of `CLIENT LIST`. `None`: a replica, the master, a connection of a hive, or one through a Unix socket,
-/// whose client was not sent there by a Sentinel.
+/// Parses a line of `CLIENT LIST`. Returns `None` for a replica, the master and the connections of
+/// redis-hive, and for a client on a Unix socket, which no Sentinel has sent there.
 fn parse_client_line(line: &str) -> Option<DirectClient> {
     let field = |name: &str| {
         let mut fields = line.split(' ').filter_map(|field| field.split_once('='));
@@ -112,7 +118,8 @@ impl SidecarChecker {
         SidecarChecker { inputs, shutdown, in_flight: Arc::default() }
     }
 
-    /// Asks, unless the same question is already running: then its answer serves both.
+    /// Asks the master at `addr` whether the sidecar of `node` is connected to it. If the same
+    /// check is already running, its result serves both requests.
     pub fn start(&self, connector: Connector, addr: RedisAddr, node: NodeId) {
         {
             let mut in_flight = lock(&self.in_flight);
@@ -126,7 +133,7 @@ impl SidecarChecker {
             lock(&in_flight).remove(&(addr, node));
             match result {
                 Ok(Ok((run_id, has_sidecar))) => {
-                    // Without a receiver the node is stopping.
+                    // Sending only fails while the node is stopping.
                     let _ = inputs
                         .send(Input::SidecarChecked { addr, run_id, node, has_sidecar })
                         .await;
@@ -156,15 +163,15 @@ async fn query_has_sidecar(
     Ok((run_id, has_sidecar))
 }
 
-/// Searches for a text in data that arrives in pieces.
+/// Searches for a text in data that arrives in chunks.
 struct StreamSearch {
     needle: Vec<u8>,
-    /// The end of the searched data, because the text may begin there.
+    /// The end of the data so far, because a match may begin there and end in the next chunk.
     tail: Vec<u8>,
 }
 
 impl StreamSearch {
-    /// `text` must not be empty.
+    /// `needle` must not be empty.
     fn new(needle: String) -> StreamSearch {
         StreamSearch { needle: needle.into_bytes(), tail: Vec::new() }
     }
@@ -220,9 +227,9 @@ mod tests {
                 let mut search = StreamSearch::new(needle.to_owned());
                 list.as_bytes().chunks(size).any(|chunk| search.push_and_match(chunk))
             };
-            assert!(finds(" name=redis-hive-10.0.0.1:6390 "), "pieces of {size}");
-            assert!(!finds(" name=redis-hive-10.0.0.1:639 "), "pieces of {size}");
-            assert!(!finds(" name=redis-hive-0.0.0.1:6390 "), "pieces of {size}");
+            assert!(finds(" name=redis-hive-10.0.0.1:6390 "), "chunks of {size}");
+            assert!(!finds(" name=redis-hive-10.0.0.1:639 "), "chunks of {size}");
+            assert!(!finds(" name=redis-hive-0.0.0.1:6390 "), "chunks of {size}");
         }
     }
 }

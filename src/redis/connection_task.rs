@@ -768,12 +768,12 @@ mod tests {
     use crate::status::StatusRegistry;
     use crate::task_context::TaskCommand;
 
-    /// Answers the commands of one connection, and records their names.
+    /// Replies to the commands of one connection, and records their names.
     async fn mock_redis(listener: TcpListener, names: Arc<Mutex<Vec<String>>>) -> Option<()> {
         let (reader, mut writer) = listener.accept().await.ok()?.0.into_split();
         let mut lines = BufReader::new(reader).lines();
         loop {
-            // The name follows the number of words and its own length.
+            // The command name follows the number of arguments and the name's length.
             while !lines.next_line().await.ok()??.starts_with('*') {}
             lines.next_line().await.ok()?;
             let name = lines.next_line().await.ok()??;
@@ -787,7 +787,7 @@ mod tests {
         }
     }
 
-    /// The result of an order with this limit, and whether Redis received it.
+    /// Runs an order with this deadline. Returns its result, and whether Redis received it.
     async fn run_order(deadline: OrderDeadline) -> (Result<(), OrderError>, bool) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let addr = listener.local_addr().expect("its address");
@@ -812,7 +812,8 @@ mod tests {
         }
     }
 
-    /// A test cannot put the machine to sleep. It can make a limit that has aged only on the boot-time clock.
+    /// A test cannot put the machine to sleep, so it uses a deadline that has passed only on the
+    /// boot-time clock.
     #[tokio::test]
     async fn an_order_from_before_a_sleep_of_the_machine_is_not_sent() {
         let far_future = Instant::now() + Duration::from_secs(60);

@@ -1,9 +1,9 @@
-//! Reads what one `INFO` says.
+//! Parses the reply to `INFO`, and decides whether a node can use the Redis that sent it.
 //!
-//! [`REQUIRED_INFO_FIELDS`] are the fields that say which data a Redis holds. One of them that is missing or unreadable makes
-//! the whole answer an error, because an invented value would enter an election. Every other field may be
-//! missing, or have a value that cannot be (a negative time after a step of the clock, a size that underflowed):
-//! it is unknown then.
+//! The [`REQUIRED_INFO_FIELDS`] state which data a Redis holds. If one of them is missing or
+//! unreadable, the whole reply is an error, because an invented value would enter an election. Any
+//! other field counts as unknown if it is missing or has an impossible value, such as a negative
+//! time after a step of the clock or a size that underflowed.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -16,20 +16,22 @@ use thiserror::Error;
 
 use crate::client::{BusyReason, RedisReply, sanitize_text};
 
-/// The oldest version that is of use: `CLIENT PAUSE … WRITE`, `repl-diskless-load` and
-/// `rdb-del-sync-files` are all there.
+/// The oldest version that a hive can use. It has `CLIENT PAUSE … WRITE`, `repl-diskless-load` and
+/// `rdb-del-sync-files`.
 pub const MIN_REDIS_VERSION: Version = Version { major: 6, minor: 2, patch: 0 };
 
-/// The oldest version whose data can be imported: it has `REPLICAOF`, and settings that are named after replicas.
+/// The oldest version whose data can be imported: it has `REPLICAOF`, and settings that are named
+/// after replicas.
 pub const MIN_IMPORT_VERSION: Version = Version { major: 5, minor: 0, patch: 0 };
 
-/// Replicas that are read of one `INFO`.
+/// The maximum number of replicas that are read from one `INFO`.
 const MAX_ATTACHED_REPLICAS: usize = 64;
 
-/// Maximum memory of a process on a 64-bit machine.
+/// The maximum memory of a process on a 64-bit machine. A larger size in `INFO` has underflowed.
 const MAX_PLAUSIBLE_BYTES: u64 = 1 << 47;
 
-/// Number of answers. With a heartbeat of 200 ms they cover more than the second that Redis needs.
+/// The number of replies whose median is the size of the data. With a heartbeat of 200 ms they span
+/// more than the second after which Redis corrects a wrong size.
 const SIZE_SAMPLES: usize = 9;
 
 /// The fields without which a Redis cannot be used.
@@ -45,31 +47,29 @@ pub const REQUIRED_INFO_FIELDS: [&str; 9] = [
     "second_repl_offset",
 ];
 
-/// One `INFO`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisInfo {
-    /// What the election needs.
+    /// The part that is reported to the election.
     pub replication: ReplicationInfo,
     /// `cluster_enabled:1`
     pub cluster_enabled: bool,
-    /// `valkey_version` was stated.
+    /// The reply has the field `valkey_version`.
     pub valkey: bool,
-    /// `uptime_in_seconds`; `None` where it cannot be true, as after a step of the clock.
+    /// `uptime_in_seconds`; `None` if the value is impossible, as after a step of the clock.
     pub uptime: Option<Duration>,
-    /// Neither `rdb_last_bgsave_status` nor `aof_last_write_status` is `err`; where one is, a Redis with
-    /// persistence refuses writes with `-MISCONF`.
+    /// Neither `rdb_last_bgsave_status` nor `aof_last_write_status` is `err`. Otherwise a Redis
+    /// with persistence refuses writes with `-MISCONF`.
     pub saves_ok: bool,
     /// `rdb_changes_since_last_save`
     pub changes_since_save: u64,
-    /// Its memory.
     pub memory: MemoryInfo,
-    /// The part of it that connections of clients and replicas take, in bytes.
+    /// The memory that the connections of clients and replicas take, in bytes.
     pub buffer_bytes: u64,
     /// One more than the number of the last database with keys.
     pub databases: u32,
-    /// Its connections, where it states them.
+    /// `None` if the reply lacks these fields.
     pub clients: Option<ClientsInfo>,
-    /// The copies that it sent; `None` if the answer lacks the section `stats`.
+    /// `None` if the reply lacks the section `stats`.
     pub syncs: Option<SyncCounters>,
     /// `master_last_io_seconds_ago` of a replica whose link is up.
     pub master_silence: Option<Duration>,
@@ -77,20 +77,21 @@ pub struct RedisInfo {
     pub attached_replicas: Vec<AttachedReplica>,
 }
 
-/// The memory of a Redis, in bytes; 0 where it does not state a size.
+/// The memory of a Redis, in bytes. A size that the reply lacks is 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryInfo {
     /// `used_memory`
     pub used: u64,
-    /// The part of it that does not count towards `maxmemory` (`mem_not_counted_for_evict`): buffers of replicas.
+    /// `mem_not_counted_for_evict`: the buffers of replicas, which do not count towards
+    /// `maxmemory`.
     pub not_counted_for_evict: u64,
-    /// `used_memory_rss`: what the system has given it.
+    /// `used_memory_rss`: the memory that the operating system has given to Redis.
     pub rss: u64,
     /// `maxmemory`; 0: no limit.
     pub max: u64,
-    /// At this limit it deletes keys (`maxmemory_policy`). Otherwise it refuses writes.
+    /// At `maxmemory`, Redis deletes keys instead of refusing writes (`maxmemory_policy`).
     pub evicts: bool,
-    /// `total_system_memory`: of the machine, whatever limit the container has.
+    /// `total_system_memory`: the memory of the machine, regardless of a limit of the container.
     pub total_system: u64,
 }
 
@@ -103,7 +104,6 @@ impl MemoryInfo {
     }
 }
 
-/// The connections of a Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientsInfo {
     /// `connected_clients`, which leaves replicas out.
@@ -112,10 +112,10 @@ pub struct ClientsInfo {
     pub max: u64,
 }
 
-/// What a Redis has counted since its start.
+/// The syncs that a Redis has served since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncCounters {
-    /// `sync_full`: full copies sent to replicas.
+    /// `sync_full`: full syncs.
     pub full: u64,
     /// `sync_partial_ok`: replicas that continued from their offset.
     pub partial: u64,
@@ -126,23 +126,20 @@ pub struct SyncCounters {
 /// A replica as its master lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttachedReplica {
-    /// `ip:port`, as it calls itself.
+    /// `ip:port`, as the replica has announced it.
     pub name: String,
-    /// `state=online`: its copy was sent.
+    /// `state=online`: the master has sent the whole RDB file.
     pub online: bool,
-    /// The offset it acknowledged last; 0 until it has loaded its copy.
+    /// The offset that the replica acknowledged last; 0 until it has loaded the RDB file.
     pub ack_offset: u64,
-    /// `lag`: the time since it acknowledged anything, in whole seconds.
+    /// `lag`: the time since the replica's last acknowledgement, in whole seconds.
     pub ack_age: Option<Duration>,
 }
 
-/// Why an `INFO` could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InfoError {
-    /// The field is not there.
     #[error("INFO has no {0}")]
     Missing(&'static str),
-    /// The field is there and is not what it should be.
     #[error("INFO has an unreadable {0}")]
     Invalid(&'static str),
     /// The server is older than [`MIN_REDIS_VERSION`].
@@ -151,20 +148,20 @@ pub enum InfoError {
 }
 
 impl RedisInfo {
-    /// Reads the body of an `INFO` reply: `field:value` lines ended by CRLF in any order, `#` lines
+    /// Parses the body of an `INFO` reply: `field:value` lines in any order, with `#` headings
     /// between them.
     ///
-    /// The fields of [`ReplicationInfo`] name their sources. `upstream` is empty if the master's host is a
-    /// name instead of an IP address. `second_repl_offset:-1` becomes 0.
+    /// The fields of [`ReplicationInfo`] name their sources. `upstream` is empty if the master's
+    /// host is a name instead of an IP address. `second_repl_offset:-1` becomes 0.
     ///
     /// # Errors
     ///
-    /// [`InfoError`], naming the first of the [`REQUIRED_INFO_FIELDS`] fields that is missing or unreadable.
+    /// The server is too old, or one of the [`REQUIRED_INFO_FIELDS`] is missing or unreadable.
     pub fn parse(text: &str) -> Result<RedisInfo, InfoError> {
         RedisInfo::parse_with_min_version(MIN_REDIS_VERSION, text)
     }
 
-    /// As [`RedisInfo::parse`], for servers of this version and newer ones.
+    /// Like [`RedisInfo::parse`], with another oldest version.
     pub fn parse_with_min_version(
         min_version: Version,
         text: &str,
@@ -184,7 +181,7 @@ impl RedisInfo {
             _ => return Err(InfoError::Invalid("role")),
         };
         let is_replica = role == RedisRole::Replica;
-        // `async_loading` came with 7.0.
+        // `async_loading` is optional, because only Redis 7.0 and later have it.
         let loading = fields.flag("loading")? || fields.equals("async_loading", "1");
         let syncing = is_replica && fields.equals("master_sync_in_progress", "1");
         let memory = fields.memory();
@@ -222,7 +219,7 @@ impl RedisInfo {
             databases: fields.databases(),
             clients: fields.clients(),
             syncs: fields.syncs(),
-            // -1 while the link is down.
+            // Redis prints -1 while the link is down, which becomes `None`.
             master_silence: fields.seconds("master_last_io_seconds_ago"),
             attached_replicas: fields.attached_replicas(),
         })
@@ -235,10 +232,11 @@ impl RedisInfo {
     }
 }
 
-/// Why a Redis cannot be used: the problem, and the text after the address.
+/// Why a Redis cannot be used: the code of the problem, and the details for its message.
 pub(crate) type UnusableReason = (Code, String);
 
-/// What an answer to `INFO` means, with the reason if this Redis cannot be used.
+/// Turns the reply to `INFO` into the state for the election. Also returns the parsed `INFO` of a
+/// usable Redis, or the reason why the Redis cannot be used.
 pub fn classify_reply(
     reply: &RedisReply,
 ) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
@@ -280,8 +278,8 @@ fn busy_problem(reason: BusyReason) -> UnusableReason {
     }
 }
 
-/// The fields of an `INFO` as it lists them. Sorting its two hundred lines takes longer than comparing
-/// them with the forty names that are read.
+/// The fields of an `INFO`, unsorted. Sorting its two hundred lines would take longer than
+/// searching them for the forty names that are read.
 struct InfoFields<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> InfoFields<'a> {
@@ -298,7 +296,6 @@ impl<'a> InfoFields<'a> {
         self.0.iter().find(|(field, _)| *field == name).map(|(_, value)| value.trim_end())
     }
 
-    /// Whether the field has this value.
     fn equals(&self, name: &str, value: &str) -> bool {
         self.get(name) == Some(value)
     }
@@ -311,7 +308,7 @@ impl<'a> InfoFields<'a> {
         self.get(name)?.parse().ok()
     }
 
-    /// A number that is only shown.
+    /// For numbers on which no decision depends.
     fn number_or_zero(&self, name: &str) -> u64 {
         self.number(name).unwrap_or(0)
     }
@@ -336,15 +333,15 @@ impl<'a> InfoFields<'a> {
         }
     }
 
-    /// The size of the data. Redis subtracts the size of client buffers at the last check from its
-    /// current memory. While the buffers shrink, the result can be negative, which Redis prints as
-    /// about 2^64.
+    /// The size of the data, or 0 if it is impossible. Redis computes it as its current memory
+    /// minus the client buffers that it measured up to a second ago. While the buffers shrink, the
+    /// result can be negative, which Redis prints as about 2^64.
     fn dataset_bytes(&self, memory: &MemoryInfo) -> u64 {
         let bytes = self.bytes("used_memory_dataset");
         if memory.used > 0 && bytes > memory.used { 0 } else { bytes }
     }
 
-    /// A replication offset. Redis uses signed numbers.
+    /// A replication offset. Redis prints it as a signed number, so a larger value is invalid.
     fn offset(&self, name: &'static str) -> Result<u64, InfoError> {
         let offset = self.require(name)?.parse::<i64>().ok().and_then(|it| u64::try_from(it).ok());
         offset.ok_or(InfoError::Invalid(name))
@@ -362,8 +359,8 @@ impl<'a> InfoFields<'a> {
         HexId::parse(self.require(name)?).ok_or(InfoError::Invalid(name))
     }
 
-    /// Progress of a full copy. A replica that loads the received copy still reports that it syncs,
-    /// and then only the load progresses. So the sum grows as long as either does.
+    /// The progress of a full sync: the received bytes plus the loaded bytes. A replica still
+    /// reports a sync while it loads the received file, and the sum grows during both phases.
     fn loaded_bytes(&self, syncing: bool, loading: bool) -> u64 {
         let read = if syncing { self.number_or_zero("master_sync_read_bytes") } else { 0 };
         let loaded = if loading { self.number_or_zero("loading_loaded_bytes") } else { 0 };
@@ -375,8 +372,9 @@ impl<'a> InfoFields<'a> {
         Some(RedisAddr::new(ip, self.number("master_port")?))
     }
 
-    /// The lines `slaveN:ip=…,port=…,state=…,offset=…,lag=…`. Invalid lines are skipped, because no
-    /// decision depends on them. Port 0 is not a replica, but a connection that only reads a copy.
+    /// Parses the lines `slaveN:ip=…,port=…,state=…,offset=…,lag=…`. Invalid lines are skipped,
+    /// because no decision depends on them. A line with port 0 is not a replica, but a connection
+    /// that only receives an RDB file.
     fn attached_replicas(&self) -> Vec<AttachedReplica> {
         let parse_replica = |value: &str| {
             let part = |name: &str| {
@@ -407,7 +405,7 @@ impl<'a> InfoFields<'a> {
     }
 
     fn clients(&self) -> Option<ClientsInfo> {
-        // Redis counts both in 32 bits.
+        // Redis counts both numbers in 32 bits, so a larger value is invalid.
         let number = |name| self.number::<u32>(name).map(u64::from);
         let max = number("maxclients").filter(|max| *max > 0)?;
         Some(ClientsInfo { connected: number("connected_clients")?, max })
@@ -467,8 +465,8 @@ pub(crate) struct DatasetSizeFilter {
 }
 
 impl DatasetSizeFilter {
-    /// Replaces the size in the newest copy state by the median of the last ones. While Redis loads
-    /// a copy, its own value is used.
+    /// Replaces `dataset_bytes` by the median of the latest sizes. During a sync or a load the size
+    /// really changes fast, so the latest value is kept.
     pub fn smooth(&mut self, replication: &mut ReplicationInfo) {
         if self.run_id != Some(replication.run_id) || replication.loading || replication.syncing {
             self.run_id = Some(replication.run_id);
@@ -517,7 +515,7 @@ pub(crate) mod tests {
 
     #[test]
     fn reads_every_field_of_a_replicas_replication_info() {
-        let replication = RedisInfo::parse(REPLICA_INFO).expect("complete").replication;
+        let replication = RedisInfo::parse(REPLICA_INFO).expect("a valid INFO").replication;
         let expected = ReplicationInfo {
             run_id: HexId([0x11; 20]),
             version: Version { major: 7, minor: 0, patch: 15 },
@@ -555,7 +553,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// What real servers say: a master with a replica, and that replica.
+    /// The replies of real servers: a master with one replica, and that replica.
     const REAL_INFOS: [(&str, &str); 6] = [
         ("redis-6.2-master", include_str!("../../tests/corpus/info/redis-6-2-master")),
         ("redis-6.2-replica", include_str!("../../tests/corpus/info/redis-6-2-replica")),
@@ -565,13 +563,13 @@ pub(crate) mod tests {
         ("valkey-9.1-replica", include_str!("../../tests/corpus/info/valkey-9-1-replica")),
     ];
 
-    /// The fields of a text by name, without those that are needed.
+    /// The names of the fields of this `INFO` that are not required.
     fn optional_fields(text: &str) -> Vec<&str> {
         let names = text.lines().filter_map(|line| Some(line.split_once(':')?.0));
         names.filter(|name| !REQUIRED_INFO_FIELDS.contains(name)).collect()
     }
 
-    /// The text with this field replaced: gone, or with another value.
+    /// The text with another value for this field, or without the field if `value` is `None`.
     fn replace_field(text: &str, name: &str, value: Option<&str>) -> String {
         let line = |line: &str| match (line.split_once(':'), value) {
             (Some((key, _)), None) if key == name => String::new(),
@@ -581,7 +579,8 @@ pub(crate) mod tests {
         text.lines().map(line).collect()
     }
 
-    /// What may never come of a value that no Redis can have.
+    /// Asserts that invalid values in `text` change neither the identity of the data nor give
+    /// impossible sizes.
     fn assert_plausible(text: &str, real: &RedisInfo, context: &str) {
         let info = RedisInfo::parse(text).unwrap_or_else(|error| panic!("{context}: {error}"));
         let (it, real) = (&info.replication, &real.replication);
@@ -642,7 +641,7 @@ pub(crate) mod tests {
     #[test]
     fn an_uptime_is_unknown_after_the_clock_was_set_back() {
         let uptime = |value| {
-            RedisInfo::parse(&with_field("uptime_in_seconds", value)).expect("usable").uptime
+            RedisInfo::parse(&with_field("uptime_in_seconds", value)).expect("a valid INFO").uptime
         };
         assert_eq!(uptime("-3600"), None);
         assert_eq!(uptime("3600"), Some(Duration::from_secs(3600)));
@@ -653,7 +652,11 @@ pub(crate) mod tests {
         for line in ["db3:keys=x,expires=0", "db3:", "db3:keys=-1", "db3:keys=18446744073709551615"]
         {
             let text = format!("{}{line}\r\n", without_field("db"));
-            assert_eq!(RedisInfo::parse(&text).expect("usable").replication.keys, 1, "{line}");
+            assert_eq!(
+                RedisInfo::parse(&text).expect("a valid INFO").replication.keys,
+                1,
+                "{line}"
+            );
         }
     }
 
@@ -664,7 +667,7 @@ pub(crate) mod tests {
                slave1:ip=10.0.0.3,port=0,state=send_bulk,offset=0,lag=0\r\n\
                slave2:ip=10.0.0.4,port=6379,state=wait_bgsave,offset=0,lag=0\r\n\
                slave3:nonsense\r\n";
-        let attached = RedisInfo::parse(&text).expect("readable").attached_replicas;
+        let attached = RedisInfo::parse(&text).expect("a valid INFO").attached_replicas;
         let parsed: Vec<_> =
             attached.iter().map(|it| (it.name.as_str(), it.online, it.ack_offset)).collect();
         assert_eq!(parsed, [("10.0.0.2:6379", true, 17), ("10.0.0.4:6379", false, 0)]);
@@ -673,11 +676,11 @@ pub(crate) mod tests {
 
     #[test]
     fn sync_counters_are_parsed_if_present() {
-        assert_eq!(RedisInfo::parse(REPLICA_INFO).expect("readable").syncs, None);
+        assert_eq!(RedisInfo::parse(REPLICA_INFO).expect("a valid INFO").syncs, None);
         let counts = "sync_full:2\r\nsync_partial_ok:3\r\nsync_partial_err:4\r\n";
         let parse = |ago: &str| {
             let text = with_field("master_last_io_seconds_ago", ago) + counts;
-            RedisInfo::parse(&text).expect("readable")
+            RedisInfo::parse(&text).expect("a valid INFO")
         };
         assert_eq!(
             parse("5").syncs,
@@ -689,12 +692,12 @@ pub(crate) mod tests {
 
     #[test]
     fn client_counts_are_parsed_or_unknown() {
-        assert_eq!(RedisInfo::parse(REPLICA_INFO).expect("readable").clients, None);
+        assert_eq!(RedisInfo::parse(REPLICA_INFO).expect("a valid INFO").clients, None);
         let text = with_field("connected_clients", "12") + "maxclients:10000\r\n";
-        let clients = RedisInfo::parse(&text).expect("readable").clients;
+        let clients = RedisInfo::parse(&text).expect("a valid INFO").clients;
         assert_eq!(clients, Some(ClientsInfo { connected: 12, max: 10_000 }));
         let text = with_field("connected_clients", "many") + "maxclients:10000\r\n";
-        assert_eq!(RedisInfo::parse(&text).expect("readable").clients, None);
+        assert_eq!(RedisInfo::parse(&text).expect("a valid INFO").clients, None);
     }
 
     #[test]
@@ -713,13 +716,14 @@ pub(crate) mod tests {
 
     #[test]
     fn a_master_host_that_is_a_name_is_no_address() {
-        let info = RedisInfo::parse(&with_field("master_host", "redis-0.redis")).expect("readable");
+        let info =
+            RedisInfo::parse(&with_field("master_host", "redis-0.redis")).expect("a valid INFO");
         assert_eq!(info.replication.upstream, None);
     }
 
     #[test]
     fn valkey_version_takes_precedence_over_redis_version() {
-        let info = RedisInfo::parse(&with_field("valkey_version", "9.1.2")).expect("readable");
+        let info = RedisInfo::parse(&with_field("valkey_version", "9.1.2")).expect("a valid INFO");
         assert_eq!(info.replication.version, Version { major: 9, minor: 1, patch: 2 });
         assert!(info.valkey);
     }
@@ -735,20 +739,20 @@ pub(crate) mod tests {
     #[test]
     fn loading_progress_is_parsed() {
         let text = with_field("loading", "1") + "loading_loaded_bytes:77\r\n";
-        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        let replication = RedisInfo::parse(&text).expect("a valid INFO").replication;
         assert_eq!((replication.loading, replication.loaded_bytes), (true, 77));
         let text = with_field("async_loading", "1") + "loading_loaded_bytes:78\r\n";
-        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        let replication = RedisInfo::parse(&text).expect("a valid INFO").replication;
         assert_eq!((replication.loading, replication.loaded_bytes), (true, 78));
     }
 
     #[test]
     fn sync_progress_keeps_growing_while_the_copy_is_loaded() {
         let text = with_field("master_sync_in_progress", "1") + "master_sync_read_bytes:500\r\n";
-        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        let replication = RedisInfo::parse(&text).expect("a valid INFO").replication;
         assert_eq!((replication.syncing, replication.loaded_bytes), (true, 500));
         let text = text.replace("\r\nloading:0", "\r\nloading:1") + "loading_loaded_bytes:20\r\n";
-        let replication = RedisInfo::parse(&text).expect("readable").replication;
+        let replication = RedisInfo::parse(&text).expect("a valid INFO").replication;
         assert_eq!(
             (replication.syncing, replication.loading, replication.loaded_bytes),
             (true, true, 520)
@@ -756,7 +760,7 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        /// Several odd values at once, of any kind. A small number could be right.
+        /// Several invalid values at once. Small numbers are left out, because they could be right.
         #[test]
         fn a_redis_with_valid_required_fields_stays_usable(
             server in 0..REAL_INFOS.len(),
@@ -767,7 +771,8 @@ pub(crate) mod tests {
             let names = optional_fields(text);
             let mut text = text.to_owned();
             for (at, value) in &invalid {
-                // Both sizes at once may be anything that a machine can have.
+                // `used_memory` bounds the other sizes. Without it, they may be anything that a
+                // machine can have.
                 let field = at.get(&names);
                 if *field != "used_memory" {
                     text = replace_field(&text, field, Some(value));
@@ -786,7 +791,7 @@ pub(crate) mod tests {
 
     fn smoothed_sizes(reported: &[u64]) -> Vec<u64> {
         let text = include_str!("../../tests/corpus/info/redis-6-2-master");
-        let mut replication = RedisInfo::parse(text).expect("readable").replication;
+        let mut replication = RedisInfo::parse(text).expect("a valid INFO").replication;
         let mut filter = DatasetSizeFilter::default();
         let smooth = |reported: &u64| {
             replication.dataset_bytes = *reported;
@@ -796,7 +801,8 @@ pub(crate) mod tests {
         reported.iter().map(smooth).collect()
     }
 
-    /// As Redis 6.2 said it of 1 MB of data, in MiB, while clients read it in pipelines; 0 where it underflowed.
+    /// The sizes in MiB that Redis 6.2 reported for 1 MB of data while clients read in pipelines; 0
+    /// where the size underflowed.
     #[test]
     fn client_buffers_do_not_inflate_the_size() {
         let reported =
@@ -805,8 +811,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_set_that_grows_is_followed() {
-        assert_eq!(smoothed_sizes(&[150]), [150], "one answer is enough");
+    fn the_size_follows_growing_data() {
+        assert_eq!(smoothed_sizes(&[150]), [150], "one reply is enough");
         assert_eq!(smoothed_sizes(&[10; 9])[8], 10);
         let grown: Vec<u64> = [1; 9].into_iter().chain([150; 5]).collect();
         assert_eq!(smoothed_sizes(&grown).last(), Some(&150));

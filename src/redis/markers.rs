@@ -1,7 +1,10 @@
-//! Markers of `--sync-replicas` (ELECTION 8.3): messages that a master passes on in its stream, so that a
-//! node that reads one from its replica knows that all earlier writes are there.
+//! The markers of `--sync-replicas` (ELECTION 8.3). A marker is a Pub/Sub message that a node
+//! publishes on the master after the writes of its clients. The master passes it on in the
+//! replication stream, so a node that receives the marker from its own replica knows that the
+//! replica has all earlier writes.
 //!
-//! They go through channels of a shard where there are any: clients that subscribe to a pattern do not see them.
+//! Markers use sharded Pub/Sub where Redis has it, because clients that subscribe to a pattern do
+//! not see sharded messages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,19 +24,17 @@ use crate::info::classify_reply;
 use crate::status::StatusRegistry;
 use crate::timing::{MARKER_IDLE_TIMEOUT, MARKER_TIMEOUT, MAX_MARKER_AGE, RESUBSCRIBE_DELAY};
 
-/// The channel of the markers.
 pub const MARKER_CHANNEL: &str = "redis-hive:marker";
-/// How a marker begins.
 const MARKER_PREFIX: &str = "redis-hive-marker";
-/// Since this version there are channels of a shard.
+/// The first version with `SPUBLISH` and `SSUBSCRIBE`.
 const SHARDED_PUBSUB_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
-/// Opens connections to masters for markers.
+/// Opens the connections on which markers are published.
 #[derive(Clone)]
 pub struct MarkerPublisher(pub(crate) RedisSettings);
 
 impl MarkerPublisher {
-    /// A connection to this very run, if it is there and a master.
+    /// Returns `None` unless the Redis process with the run id of `master` replies and is a master.
     pub async fn connect(&self, master: &Master) -> Option<MarkerConnection> {
         let connector = self.0.connector(master.addr.into(), "marker-");
         let connect = async {
@@ -50,17 +51,17 @@ impl MarkerPublisher {
     }
 }
 
-/// A connection to one run of a master.
+/// A connection to one Redis process that was a master when the connection was opened.
 pub struct MarkerConnection {
     connection: Arc<RedisConnection>,
     command: &'static str,
 }
 
 impl MarkerConnection {
-    /// Sends a marker; `false`: the master did not take it.
+    /// Publishes a marker. Returns `false` if the master refused it or did not reply in time.
     pub async fn publish(&self, marker: &Marker) -> bool {
         let command = [self.command, MARKER_CHANNEL, &format_marker(marker)];
-        // The answer is a number. No other question on this connection has such an answer.
+        // Redis replies with the number of subscribers, and a number is parsed as `Unexpected`.
         matches!(
             timeout(MARKER_TIMEOUT, self.connection.query(&command)).await,
             Ok(RedisReply::Unexpected)
@@ -68,7 +69,8 @@ impl MarkerConnection {
     }
 }
 
-/// Reads the markers that the local Redis passes on, for ever.
+/// Subscribes to the markers at the local Redis and reports them to the election, until the node
+/// stops.
 pub(crate) async fn run_marker_reader(
     connector: Connector,
     registry: StatusRegistry,
@@ -102,9 +104,10 @@ async fn subscribe_to_markers(
     loop {
         let line = subscription.read_line().await?;
         let Some(marker) = parse_marker(&line) else { continue };
-        // This clock also runs while the machine sleeps.
+        // The boot-time clock also runs while the machine sleeps.
         let read_at = boot_time_us();
-        // The replication id is read after the marker, because the copy may have been replaced.
+        // A full sync may have replaced the data since the marker arrived. The replication id that
+        // is read after the marker shows the election which data the replica has now.
         let replid = match connection.query(&["INFO", "replication"]).await {
             RedisReply::Text(text) => parse_replid(&text),
             RedisReply::Busy(_) => None,
@@ -119,8 +122,9 @@ async fn subscribe_to_markers(
     }
 }
 
-/// Why the local Redis refuses the rights that `--sync-replicas` needs, with the command that grants them.
-/// `None` if it does not, or does not answer: then [`run_marker_reader`] reports it later.
+/// Tests at the start whether the local Redis allows the commands for markers. Returns the refusal,
+/// with the `ACL` command that grants the permissions. Returns `None` also if Redis does not reply:
+/// then the subscription reports a refusal later.
 pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
     let connector = settings.connector(settings.local.clone()?, "marker-");
     let attempt = timeout(MARKER_TIMEOUT, async {
@@ -138,7 +142,8 @@ pub async fn check_marker_rights(settings: &RedisSettings) -> Option<String> {
         .then(|| format!("{reason}. Run on every Redis: ACL SETUSER {acl_rules}"))
 }
 
-/// Sends this command, or the one without the first letter to Redis 6.2, which has no channels of a shard.
+/// Sends `SPUBLISH` or `SSUBSCRIBE`. Redis 6.2 has no sharded Pub/Sub, and gets the command again
+/// without the leading `S`.
 async fn query_sharded_or_plain(
     connection: &mut StreamingConnection,
     sharded: &[&str],

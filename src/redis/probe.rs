@@ -1,4 +1,6 @@
-//! Asks a Redis once for its state, and judges whether it can be used.
+//! Probes: short-lived connections that test a Redis. [`RedisProber`] reads the state of any Redis
+//! for the election. [`OwnAddressProber`] tests whether other nodes can use the local Redis, and
+//! finds the setting that keeps them out. `redis-hive check` runs the same tests once.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -21,12 +23,13 @@ use crate::settings::{metadata, read_settings};
 use crate::status::StatusRegistry;
 use crate::timing::{ACL_CHECK_INTERVAL, CREDENTIAL_CHECK_INTERVAL, DIAGNOSIS_TIMEOUT};
 
-/// Maximum number of simultaneous probes. Further ones wait, within their own time limit.
+/// The maximum number of simultaneous probes. Further probes wait, within their own time limit.
 const MAX_CONCURRENT_PROBES: usize = 64;
-/// Maximum number of addresses with a running probe. Further questions count as unanswered.
+/// The maximum number of addresses with a running or waiting probe. Further addresses are reported
+/// as silent.
 const MAX_PROBED_ADDRESSES: usize = 1024;
 
-/// With this setting a replica of a Valkey takes its copy over a second connection, with `SYNC`.
+/// With this setting of Valkey, a replica also needs `SYNC`, which it sends on a second connection.
 const DUAL_CHANNEL_SETTING: &str = "dual-channel-replication-enabled";
 
 pub(crate) struct RedisProber {
@@ -47,7 +50,8 @@ impl RedisProber {
         RedisProber { timeout, inputs, shutdown, permits, in_flight: Arc::default() }
     }
 
-    /// Probes this address. If a probe is already running, its answer serves both.
+    /// Probes this address. If a probe of the address is already running, its result serves both
+    /// requests.
     pub fn start(&self, connector: Connector, addr: RedisAddr) {
         let at_capacity = {
             let mut in_flight = lock(&self.in_flight);
@@ -76,15 +80,15 @@ impl RedisProber {
                     .send(Input::MetadataRead { run_id, metadata: Some(metadata), is_local: false })
                     .await;
             }
-            // Without a receiver the node is stopping.
+            // Sending only fails while the node is stopping.
             let _ = inputs.send(Input::ProbeResult { addr, state }).await;
         };
         tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(probe));
     }
 }
 
-/// What is at this address; of a master also its stored text, which shows the rank of its copy when its own node
-/// does not.
+/// Reads the state of a Redis, and also the stored metadata of a master. The metadata lets the
+/// election rank the master's data even if the master's own node is silent.
 async fn probe_with_metadata(
     connector: Connector,
     metadata_timeout: Duration,
@@ -103,7 +107,7 @@ async fn probe_with_metadata(
     (state, metadata.map(|metadata| (replication.run_id, metadata)))
 }
 
-/// The same for a Redis that could not be asked.
+/// Like [`classify_reply`], but also for a Redis that could not be reached.
 fn classify_result(
     result: &InfoQueryResult,
 ) -> (RedisState, Option<RedisInfo>, Option<UnusableReason>) {
@@ -163,7 +167,8 @@ impl OwnAddressProber {
         self.check_open_access_if_due(&external, addr, run_id).await;
     }
 
-    /// Tests the Redis that has just answered `INFO`, if a test is due. Returns the latest result.
+    /// Tests whether replicas may sync from the Redis that has just replied to `INFO`, if a test is
+    /// due. Returns the latest result.
     async fn check_rights_if_due(&self, result: &InfoQueryResult) -> Option<RightsCheck> {
         if let Ok((connection, reply @ RedisReply::Text(info))) = result
             && let (RedisState::Up(replication), ..) = classify_reply(reply)
@@ -208,7 +213,8 @@ impl OwnAddressProber {
     }
 }
 
-/// Asks the local Redis for its state as a node does, for `check`. Returns the connection too.
+/// Reads `INFO` from the local Redis as a node would, for `redis-hive check`. Also returns the
+/// connection.
 ///
 /// # Errors
 ///
@@ -238,12 +244,12 @@ pub async fn query_local_redis(
     }
 }
 
-/// Tests the local Redis once at the address that other nodes use, for `check`. Returns a problem if clients without a login can
-/// use it too.
+/// Tests the local Redis once at the address that other nodes use, for `redis-hive check`. Returns
+/// a warning if clients can use that Redis without a login.
 ///
 /// # Errors
 ///
-/// Why other nodes cannot use it.
+/// Why other nodes cannot use the local Redis.
 pub async fn check_own_address(
     access: &RedisAccess,
     local: Endpoint,
@@ -269,20 +275,21 @@ pub async fn check_own_address(
     Ok(open.then(|| Problem::new(Code::RedisOpen, &[&addr])))
 }
 
-/// Asks the local Redis for its state at the address that other nodes use.
+/// Reads `INFO` from the local Redis at the address that other nodes use.
 async fn query_own_address(external: &Connector, max_wait: Duration) -> InfoQueryResult {
     timeout(max_wait, external.connect_and_info()).await.unwrap_or(Err(ConnectError::Unreachable))
 }
 
-/// Judges the answer to [`query_own_address`], and searches the settings behind `local` for the reason of a refusal.
+/// Classifies the result of [`query_own_address`]. After a refusal, reads the settings over the
+/// `local` connector to find the reason.
 async fn diagnose_own_address(
     local: Connector,
     external: &Connector,
     result: InfoQueryResult,
 ) -> OwnAddressProbe {
     let (state, _, refusal) = classify_result(&result);
-    // If Redis only closes the connection, protected mode can be the reason: it sends an error and closes, possibly
-    // before it reads the question.
+    // A closed connection is diagnosed too, because protected mode can be the reason: Redis sends
+    // an error and closes the connection, possibly before it has read the command.
     if matches!(result, Err(ConnectError::Unreachable))
         || matches!(state, RedisState::Up(_) | RedisState::Busy)
     {
@@ -293,7 +300,8 @@ async fn diagnose_own_address(
     explain_refusal(&external.endpoint, state, refusal, settings.as_ref())
 }
 
-/// Whether clients without a login can read the data of a Redis at which the nodes log in. `None`: it did not say so.
+/// Whether clients can read data without a login, although the nodes have a password. Returns
+/// `None` if the reply shows neither.
 async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Option<bool> {
     if !external.access.has_password() {
         return Some(false);
@@ -315,25 +323,24 @@ async fn allows_anonymous_access(external: &Connector, max_wait: Duration) -> Op
     }
 }
 
-/// The result of a test.
 #[derive(Debug, PartialEq, Eq)]
 struct OwnAddressProbe {
     state: RedisState,
     problem: Option<Problem>,
 }
 
-/// The settings, read over loopback.
+/// The settings that can keep other machines out of a Redis.
 #[derive(Debug, Default)]
 struct NetworkSettings {
     bind: String,
     protected_mode: bool,
     acl_file: String,
-    /// Empty if Redis was started without a file.
+    /// The path of the configuration file; empty if Redis was started without one.
     config_file: String,
 }
 
 impl NetworkSettings {
-    /// `None`: Redis refuses new connections over loopback too.
+    /// Returns `None` if Redis refuses new connections over loopback too.
     async fn read(local: &Connector) -> Option<NetworkSettings> {
         let connection = local.connect().await.ok()?;
         let names = ["bind", "protected-mode", "aclfile"];
@@ -354,7 +361,8 @@ impl NetworkSettings {
         })
     }
 
-    /// A line of the configuration, with its file if that is known.
+    /// Describes a line of the configuration for a message, with the name of its file if there is
+    /// one.
     fn describe_line(&self, line: &str) -> String {
         match self.config_file.as_str() {
             "" => format!("its setting `{line}`"),
@@ -398,12 +406,12 @@ fn explain_refusal(
     }
 }
 
-/// The commands of a replica that this Redis refuses; `None` if an answer is missing. Close `link`
-/// afterwards.
+/// The commands of a replica that this Redis refuses to the user of the nodes. Returns `None` if a
+/// reply is missing. The caller must close the connection afterwards.
 ///
-/// `ACL DRYRUN` needs Redis 7.0 and a right of its own, so the commands are really sent, in one
-/// write. Redis checks the right first. Then it refuses to begin a copy, because the answer to the
-/// command before is not sent yet. That counts as an error in `INFO errorstats`.
+/// `ACL DRYRUN` needs Redis 7.0 and a permission of its own, so the commands are really sent, in
+/// one write. Redis checks the permission first. Then it refuses to start a sync, because the reply
+/// to the previous command is not sent yet. That refusal counts as an error in `INFO errorstats`.
 pub async fn refused_replication_commands(
     connection: &RedisConnection,
 ) -> Option<Vec<&'static str>> {
@@ -415,14 +423,14 @@ pub async fn refused_replication_commands(
     let replies = connection.query_all(&commands).await?;
     let refused = commands.iter().zip(&replies).filter(|(_, reply)| match reply {
         RedisReply::Denied(text) => text.starts_with("NOPERM"),
-        // `rename-command`
+        // The command was removed with `rename-command`.
         RedisReply::Error(text) => text.starts_with("ERR unknown command"),
         _ => false,
     });
     Some(refused.filter_map(|(command, _)| command.first().copied()).collect())
 }
 
-/// The problem of the Redis at this address, if it refuses any commands.
+/// The problem for the result of [`refused_replication_commands`], unless that result is empty.
 pub fn replication_rights_problem(
     addr: &dyn std::fmt::Display,
     refused: &[&str],
@@ -430,19 +438,19 @@ pub fn replication_rights_problem(
     (!refused.is_empty()).then(|| Problem::new(Code::CopyRights, &[addr, &refused.join(", ")]))
 }
 
-/// The result of a test.
+/// The result of the latest test whether replicas may sync from the local Redis.
 #[derive(Clone)]
 struct RightsCheck {
     run_id: RunId,
     refused: Vec<&'static str>,
     checked_at: Instant,
-    /// How many commands Redis had refused for a missing right, to any user.
+    /// How many commands Redis had refused with `NOPERM`, to any user, at the time of the test.
     noperm_count: u64,
 }
 
 impl RightsCheck {
-    /// Each test adds an error to the statistics of Redis. So a Redis that passed is rarely tested again, unless
-    /// it has refused a command since.
+    /// Each test adds an error to the statistics of Redis. So a Redis that passed is rarely tested
+    /// again, unless it has refused a command since.
     fn is_current(&self, run_id: RunId, noperm_count: u64, now: Instant) -> bool {
         let max_age = if noperm_count == self.noperm_count {
             ACL_CHECK_INTERVAL
@@ -453,7 +461,7 @@ impl RightsCheck {
     }
 }
 
-/// How many commands the Redis with this `INFO` has refused for a missing right.
+/// How many commands the Redis with this `INFO` has refused with `NOPERM`.
 fn parse_noperm_count(info: &str) -> u64 {
     let count = info.lines().find_map(|line| line.strip_prefix("errorstat_NOPERM:count="));
     count.and_then(|count| count.parse().ok()).unwrap_or(0)
@@ -499,7 +507,8 @@ mod tests {
         assert_problem(&bound, RedisState::Gone, Code::RedisBound, line);
         let protected_mode =
             NetworkSettings { protected_mode: true, config_file: String::new(), ..settings() };
-        // Whatever came before the connection was closed. No client gets in.
+        // Protected mode counts as `Gone`, whether or not its error was read before the connection
+        // closed.
         for state in [RedisState::Unusable, RedisState::Silent] {
             let result = explained(state, Some(&protected_mode));
             let line = "its setting `protected-mode yes`";
@@ -517,7 +526,7 @@ mod tests {
     #[test]
     fn failures_unrelated_to_a_setting_report_no_problem() {
         assert_eq!(explained(RedisState::Silent, Some(&settings())).problem, None);
-        assert_eq!(explained(RedisState::Gone, None).problem, None, "it is not there at all");
+        assert_eq!(explained(RedisState::Gone, None).problem, None, "Redis is not running");
     }
 
     #[test]

@@ -1,5 +1,9 @@
-//! Finds the reasons of full resyncs that never complete, and raises the settings that cause them,
-//! within limits.
+//! Deals with full syncs that start again and again and never complete, whether the local Redis is
+//! the master or the replica.
+//!
+//! [`ResyncTracker`] detects the failures from `INFO`, without I/O. [`ResyncSupervisor`] explains
+//! them, raises the settings that may cause them, and detaches a failing replica for a while,
+//! because every attempt costs the master a fork.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,20 +27,21 @@ const BACKLOG_SETTING: &str = "repl-backlog-size";
 const TIMEOUT_SETTING: &str = "repl-timeout";
 
 const MIB: u64 = 1 << 20;
-/// Minimum and maximum to which the output buffer of a replica is raised.
+/// The minimum and the maximum to which the output buffer limit of replicas is raised.
 const BUFFER_RANGE: (u64, u64) = (256 * MIB, 1024 * MIB);
-/// The same for the backlog.
+/// The minimum and the maximum to which the backlog is raised.
 const BACKLOG_RANGE: (u64, u64) = (16 * MIB, 256 * MIB);
-/// The same for `repl-timeout`, in seconds.
+/// The minimum and the maximum to which `repl-timeout` is raised, in seconds.
 const TIMEOUT_RANGE: (u64, u64) = (120, 600);
-/// After this many failed copies in a row, raised settings have not helped.
+/// After this many failed full syncs in a row, raised settings have not helped, and the replica is
+/// detached for a while.
 const ATTEMPTS_BEFORE_BACKOFF: u32 = 6;
 /// Before this version, resizing the backlog discards its content.
 const BACKLOG_RESIZE_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
-/// Maximum number of replicas that are followed.
+/// The maximum number of replicas whose full syncs are tracked.
 const MAX_TRACKED_REPLICAS: usize = 64;
-/// Number of failed attempts that are reported as a problem.
+/// The number of failures from which they are reported as a problem.
 const FAILURES_TO_REPORT: u32 = 2;
 
 /// The part of the connection task of the local Redis that deals with failing full syncs.
@@ -49,8 +54,8 @@ pub(crate) struct ResyncSupervisor {
 }
 
 impl ResyncSupervisor {
-    /// Detects full resyncs that never complete, explains them, and raises settings of the local
-    /// Redis if that helps.
+    /// Processes an `INFO` of the local Redis. If it shows a repeated failure, finds the reason and
+    /// takes measures.
     pub async fn check(&mut self, context: &mut TaskContext, info: &RedisInfo) {
         if !context.is_local() {
             return;
@@ -72,13 +77,14 @@ impl ResyncSupervisor {
             let restarted = |uptime: Duration| uptime + Duration::from_secs(1) < absence;
             self.tracker.record_restart(&name, remote.uptime.is_some_and(restarted));
         }
-        // One at a time, because raised settings apply to all replicas.
+        // Handle only the worst failure, because raised settings apply to all replicas.
         let (Some(failure), Some(connection)) =
             (failures.into_iter().max_by_key(|it| it.attempts), context.connection.clone())
         else {
             return;
         };
-        // Larger buffers do not help if the process of the replica ends, or if it cannot load the format.
+        // Larger buffers do not help if the replica's process dies, or if the replica cannot read
+        // the RDB format.
         if let Some(name) = failure.replica.as_ref().filter(|_| failure.restarted) {
             self.problem = Some(Problem::new(Code::CopyEnds, &[&format!("The replica {name}")]));
             return;
@@ -114,7 +120,7 @@ impl ResyncSupervisor {
         }
     }
 
-    /// Detaches a replica for a while, because the copy of its master fails again and again.
+    /// Detaches the local replica for this long, because its full syncs keep failing.
     async fn start_backoff(
         &mut self,
         context: &mut TaskContext,
@@ -129,18 +135,18 @@ impl ResyncSupervisor {
         let until = Instant::now() + duration;
         self.backoff =
             Some(ResyncBackoff { run_id: info.replication.run_id, master, until, duration });
-        // If the order gets lost, the next failure repeats it.
+        // If the command is lost, the next failure sends it again.
         context.await_reply(connection.query(&replicaof_command(RedisAddr::DETACHED))).await;
     }
 
-    /// Whether the local Redis may not follow this master yet.
+    /// Whether the local Redis has to wait before it follows this master again.
     pub fn is_backing_off_from(&self, master: RedisAddr) -> bool {
         self.backoff
             .is_some_and(|backoff| backoff.master == master && Instant::now() < backoff.until)
     }
 }
 
-/// A replica that waits before it copies from its master again: each attempt costs the master a fork.
+/// The time during which the local replica must not sync from this master again.
 #[derive(Clone, Copy, Debug)]
 struct ResyncBackoff {
     run_id: RunId,
@@ -150,14 +156,16 @@ struct ResyncBackoff {
 }
 
 impl ResyncBackoff {
-    /// Whether the replica has had no copy of that master since. `settled`: a link that is up has lasted.
+    /// Whether the same Redis process still has no complete sync from that master. A link that is
+    /// up only counts if it `is_stable`.
     fn still_applies(&self, replication: &ReplicationInfo, is_stable: bool) -> bool {
         let is_waiting = replication.is_detached() || replication.upstream == Some(self.master);
         self.run_id == replication.run_id && is_waiting && !(replication.link_up && is_stable)
     }
 }
 
-/// How long this Redis waits before its next attempt to copy from its master. `before`: its last pause.
+/// How long the local replica waits before its next full sync. Returns `None` if it does not wait,
+/// or if the local Redis is the master.
 fn next_backoff(failure: &ResyncFailure, last_backoff: Option<Duration>) -> Option<Duration> {
     match last_backoff {
         _ if failure.replica.is_some() => None,
@@ -179,34 +187,34 @@ async fn query_remote_info(
     }
 }
 
-/// The address of a replica as its master names it.
+/// Parses the name under which a master lists a replica.
 fn parse_replica_addr(name: &str) -> Option<RedisAddr> {
     let (ip, port) = name.rsplit_once(':')?;
     Some(RedisAddr::new(ip.parse().ok()?, port.parse().ok()?))
 }
 
-/// The settings that can end a copy.
+/// The current values of the settings that can abort a full sync.
 struct ResyncSettings {
     timeout: Option<u64>,
     buffer: Option<OutputBufferLimit>,
     backlog: Option<u64>,
 }
 
-/// A larger value of a setting.
 struct SettingChange {
     name: &'static str,
     value: String,
-    /// The name with the old and the new value.
+    /// The name with the old and the new value, for the log.
     description: String,
 }
 
-/// The reason, and the changes that were made.
+/// The explanation of a failure, and the descriptions of the settings that were raised.
 struct TuningResult {
     problem: Problem,
     changed: Vec<String>,
 }
 
-/// Explains a failure, and raises what may have caused it. `pause`: the next attempt waits that long.
+/// Explains a failure, and raises the settings that may have caused it. `delay` is the time until
+/// the next attempt, for the message.
 async fn tune_resync_settings(
     connection: &RedisConnection,
     info: &RedisInfo,
@@ -245,7 +253,8 @@ fn diagnose_resync(
     info: &RedisInfo,
     failure: &ResyncFailure,
 ) -> (Vec<String>, Vec<SettingChange>) {
-    // A replica that fails for a reason of its own must not take the memory that this server needs for its data.
+    // The replica may fail for a reason of its own, so the raised limits must leave this server the
+    // memory that it needs for its data.
     let MemoryInfo { used, max, .. } = info.memory;
     let half = |bytes: u64| if max > 0 { bytes / 2 } else { u64::MAX };
     let (mut causes, mut changes) = (Vec::new(), Vec::new());
@@ -256,14 +265,15 @@ fn diagnose_resync(
     if failure.replica.is_some() {
         if let Some(limit) = settings.buffer.filter(|it| it.hard > 0 || it.soft > 0) {
             causes.push(format!("{BUFFER_SETTING} replica ({limit}) is too small"));
-            // Output buffers do not count towards `maxmemory`, but take the memory that is left for copies.
+            // Output buffers do not count towards `maxmemory`, but they take the spare memory that
+            // a fork needs.
             changes.extend(raise_buffer_limit(limit, half(max)));
         }
         if let Some(backlog) = settings.backlog {
             causes.push(format!("{BACKLOG_SETTING} ({backlog}) is too small"));
             if failure.attempts > 2 && info.replication.version >= BACKLOG_RESIZE_SINCE {
                 let (min_backlog, max_backlog) = BACKLOG_RANGE;
-                // Counts towards `maxmemory` as soon as it is filled.
+                // The backlog counts towards `maxmemory` as soon as it is filled.
                 let range = (min_backlog, max_backlog.min(half(max.saturating_sub(used))));
                 changes.extend(raise_setting(BACKLOG_SETTING, backlog, range));
             }
@@ -288,7 +298,8 @@ async fn get_numeric_setting(connection: &RedisConnection, name: &str) -> Option
     get_setting(connection, name).await?.parse().ok()
 }
 
-/// Doubles a setting within these limits, of which the upper one counts more. It is never lowered.
+/// Doubles a setting within these limits, and never lowers it. If the limits contradict each other,
+/// `max` wins.
 fn raise_setting(name: &'static str, old: u64, (min, max): (u64, u64)) -> Option<SettingChange> {
     let new = old.saturating_mul(2).max(min).min(max);
     let description = format!("{name}: {old} -> {new}");
@@ -319,7 +330,7 @@ impl OutputBufferLimit {
         Some(OutputBufferLimit { hard: number(1)?, soft: number(2)?, soft_seconds: number(3)? })
     }
 
-    /// Doubles the sizes, to at most `room` bytes. They are never lowered.
+    /// Doubles the sizes, to at most `max_bytes`. The sizes are never lowered.
     fn raised(self, max_bytes: u64) -> OutputBufferLimit {
         let (min, max) = BUFFER_RANGE;
         let double = |old: u64| old.saturating_mul(2).clamp(min, max).min(max_bytes);
@@ -340,30 +351,31 @@ fn raise_buffer_limit(old: OutputBufferLimit, max_bytes: u64) -> Option<SettingC
     })
 }
 
-/// A repeated failed attempt.
+/// A full sync that has failed after earlier failures, or a link that stays down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ResyncFailure {
     /// The replica as its master names it; `None`: this Redis is the replica.
     replica: Option<String>,
-    /// Number of failed attempts; 0: the link is down and no attempt was seen, because the transfer
-    /// of a small copy takes less time than passes between two `INFO`s.
+    /// The number of failed attempts. 0 means that the link is down and no attempt was seen: a
+    /// small RDB file is transferred between two polls.
     attempts: u32,
-    /// How long nothing had arrived when the last one ended. A master does not see that: then this is the whole duration.
+    /// How long no data had arrived when the last attempt ended. A master cannot see that, and
+    /// gives the whole duration of the attempt.
     silence: Duration,
-    /// The replica is known to have ended after an earlier one, and was started again.
+    /// The replica's process has restarted after an earlier attempt.
     restarted: bool,
 }
 
-/// The attempts that have not succeeded permanently.
+/// Counts the failed full syncs of the local Redis, or of its replicas, until a link has lasted.
 #[derive(Default)]
 struct ResyncTracker {
     run_id: Option<RunId>,
-    /// This run had a copy.
+    /// This Redis process has been a master, or has had a link to its master.
     had_copy: bool,
-    /// How many runs in a row have ended before they had one.
+    /// How many Redis processes in a row have ended while they waited for a full sync.
     consecutive_crashes: u32,
     local: LocalReplicaTracker,
-    /// How many full copies it had begun to send, as a master.
+    /// `sync_full` in the previous `INFO` of the local Redis as a master.
     full_syncs: Option<u64>,
     replicas: BTreeMap<String, TrackedReplica>,
 }
@@ -399,26 +411,27 @@ impl ResyncTracker {
         }
     }
 
-    /// Whether the local Redis ends each time it receives a copy.
+    /// Whether the local Redis dies during every full sync, for example for lack of memory.
     fn is_crash_looping(&self) -> bool {
         self.consecutive_crashes >= FAILURES_TO_REPORT
     }
 
-    /// Whether the local Redis, as a replica, has had a link for long enough after its last copy.
+    /// Whether the link of the local replica has lasted long enough since its last full sync.
     fn is_stable(&self) -> bool {
         self.local.syncing.is_none()
             && self.local.up_since.is_none()
             && self.local.down_since.is_none()
     }
 
-    /// Whether there were several failures without a permanent success.
+    /// Whether full syncs have failed several times since the last link that lasted.
     fn has_repeated_failures(&self) -> bool {
         self.is_crash_looping()
             || self.local.failures >= FAILURES_TO_REPORT
             || self.replicas.values().any(|it| it.failures >= FAILURES_TO_REPORT)
     }
 
-    /// A replica that asks for a copy again after a failed attempt, with the time since then.
+    /// Returns once each replica that has reconnected after a failed attempt, with the length of
+    /// its absence.
     fn take_returned_replica(&mut self) -> Option<(String, Duration)> {
         self.replicas.iter_mut().find_map(|(name, replica)| {
             let absence = replica.returned_after.take()?;
@@ -426,14 +439,14 @@ impl ResyncTracker {
         })
     }
 
-    /// Whether this replica has ended since its last attempt, and was started again.
+    /// Records whether the process of this replica has restarted since its last attempt.
     fn record_restart(&mut self, name: &str, restarted: bool) {
         if let Some(replica) = self.replicas.get_mut(name) {
             replica.restarted = restarted;
         }
     }
 
-    /// `copies`: a full copy may have begun since the last `INFO`.
+    /// `new_full_sync` is `true` if a full sync may have begun since the last `INFO`.
     fn observe_replicas(
         &mut self,
         attached: &[AttachedReplica],
@@ -478,16 +491,17 @@ impl ResyncTracker {
 /// The state of a replica, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ReplicaSyncState {
-    /// The copy is being created or sent.
+    /// The master is creating or sending the RDB file.
     Transferring,
-    /// The copy was sent, and the replica has not confirmed it yet.
+    /// The RDB file was sent, and the replica has acknowledged nothing yet.
     Loading,
     /// The replica acknowledges the stream.
     Streaming,
 }
 
 impl AttachedReplica {
-    /// `syncs`: it may have got a full copy. One that continues its stream has acknowledged nothing either, for up to a second.
+    /// `syncs` is `true` if the replica may be in a full sync. An offset of 0 alone does not show
+    /// that: after a partial sync, a replica acknowledges nothing for up to a second too.
     fn sync_state(&self, syncs: bool) -> ReplicaSyncState {
         match (self.online, self.ack_offset) {
             (false, _) => ReplicaSyncState::Transferring,
@@ -501,9 +515,9 @@ impl AttachedReplica {
 struct TrackedReplica {
     failures: u32,
     phase: ReplicaPhase,
-    /// It has just returned after this time.
+    /// The replica has just reconnected, after an absence of this length.
     returned_after: Option<Duration>,
-    /// It has ended in the meantime.
+    /// The replica's process restarted during its last absence.
     restarted: bool,
 }
 
@@ -514,7 +528,8 @@ enum ReplicaPhase {
 }
 
 impl TrackedReplica {
-    /// Returns the duration of an attempt that has failed.
+    /// Takes the replica's state, or `None` if the master does not list it. If that shows a failed
+    /// attempt, returns the duration of the attempt.
     fn observe(&mut self, observed: Option<ReplicaSyncState>, now: Instant) -> Option<Duration> {
         let (failed, next) = match (&self.phase, observed) {
             (ReplicaPhase::Syncing { since, .. }, None) => {
@@ -534,7 +549,7 @@ impl TrackedReplica {
             (ReplicaPhase::Streaming { since }, Some(ReplicaSyncState::Streaming)) => {
                 (None, ReplicaPhase::Streaming { since: *since })
             }
-            // The link was up for a moment, and the replica needs a full copy again.
+            // The link was only up for a moment, and the replica needs a full sync again.
             (
                 ReplicaPhase::Streaming { since } | ReplicaPhase::Absent { since, counted: false },
                 Some(state),
@@ -569,19 +584,18 @@ impl TrackedReplica {
     }
 }
 
-/// This Redis as a replica.
+/// The full syncs of the local Redis while it is a replica.
 #[derive(Default)]
 struct LocalReplicaTracker {
     upstream: Option<RedisAddr>,
     failures: u32,
-    /// The progress of a copy, and since when it has been the same.
+    /// The progress of the running full sync, and since when it has not changed.
     syncing: Option<(Instant, SyncProgress)>,
     up_since: Option<Instant>,
-    /// Since when the link has been down, or was last reported as down.
+    /// When the link went down, or when that was last returned as a failure.
     down_since: Option<Instant>,
 }
 
-/// The progress of a copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SyncProgress {
     bytes: u64,
@@ -589,9 +603,9 @@ struct SyncProgress {
 }
 
 impl SyncProgress {
-    /// Whether this belongs to a new copy. After the load of a copy has ended, nothing more is read
-    /// for it. Valkey resets the number of received bytes when it loads, so the number may decrease
-    /// then.
+    /// Whether this progress belongs to another full sync than `previous`. Loading is the last
+    /// phase of a sync, so receiving after loading is a new sync. Valkey resets the number of bytes
+    /// when it starts to load, so the number may decrease at that point.
     fn is_new_sync(self, previous: SyncProgress) -> bool {
         match (previous.loading, self.loading) {
             (true, false) => true,
@@ -611,7 +625,7 @@ impl LocalReplicaTracker {
         let silence = match (self.syncing, it.syncing) {
             (None, true) => {
                 self.syncing = Some((now, progress));
-                // The link was up for a moment, and this Redis receives a full copy again.
+                // The link was only up for a moment, and Redis is in a full sync again.
                 self.up_since.take().map(|since| now - since)
             }
             (Some((since, previous)), true) => {
@@ -625,10 +639,10 @@ impl LocalReplicaTracker {
             }
             (None, false) => {
                 if it.link_up && self.failures > 0 {
-                    // The copy may have come between two answers.
+                    // The full sync may have happened between two polls.
                     self.up_since.get_or_insert(now);
                 } else if !it.link_up {
-                    // Only time with a link counts.
+                    // Only the time with a link counts towards forgetting the failures.
                     self.up_since = self.up_since.map(|_| now);
                 }
                 if self.up_since.is_some_and(|since| now - since >= RESYNC_STABLE_AFTER) {
@@ -650,13 +664,14 @@ impl LocalReplicaTracker {
         }
     }
 
-    /// It has a master, and no link to it.
+    /// Whether the local Redis has a master, but no link to it.
     fn waits_for_copy(&self) -> bool {
         self.syncing.is_some() || self.down_since.is_some()
     }
 
     fn check_link_down(&mut self, it: &ReplicationInfo, now: Instant) -> Option<ResyncFailure> {
-        // The sidecar, which passes on data of another server, waits for that one.
+        // During an import the sidecar is the master. It may be waiting for the old server, which
+        // is no failure of the local Redis.
         if it.link_up || it.syncing || it.is_detached() || it.is_loading_from_sidecar() {
             self.down_since = None;
             return None;
@@ -676,7 +691,7 @@ mod tests {
     #[test]
     fn buffers_are_raised_within_bounds_and_never_lowered() {
         let text = "normal 0 0 0 slave 1048576 1048576 1 pubsub 33554432 8388608 60";
-        let limit = OutputBufferLimit::parse(text).expect("it is there");
+        let limit = OutputBufferLimit::parse(text).expect("a limit for replicas");
         assert_eq!(limit.to_string(), "1048576 1048576 1");
         let raised = limit.raised(u64::MAX);
         assert_eq!(raised.to_string(), "268435456 268435456 60");
@@ -697,11 +712,11 @@ mod tests {
         ResyncFailure { replica, attempts, silence: Duration::from_secs(seconds), restarted: false }
     }
 
-    /// Redis disconnects a replica whose buffer is full after a minute too.
+    /// An attempt that lasts a minute may have hit the soft buffer limit as well as the timeout.
     #[test]
     fn a_long_attempt_raises_the_buffer_as_well_as_the_timeout() {
         let info = RedisInfo::parse(include_str!("../../tests/corpus/info/redis-8-2-master"));
-        let info = info.expect("a master");
+        let info = info.expect("a valid INFO");
         let buffer = Some(OutputBufferLimit { hard: 256 << 20, soft: 64 << 20, soft_seconds: 60 });
         let settings = ResyncSettings { timeout: Some(60), buffer, backlog: Some(1 << 20) };
         let names = |seconds| -> Vec<&str> {
@@ -720,7 +735,7 @@ mod tests {
         assert_eq!(
             next_backoff(&failure(true, ATTEMPTS_BEFORE_BACKOFF, 20), None),
             None,
-            "it is the master"
+            "a master does not back off"
         );
         let mut delay = None;
         for expected in [1, 2, 2] {
@@ -752,7 +767,7 @@ mod tests {
         assert!(progress(20, false).is_new_sync(progress(10, true)));
     }
 
-    /// `repl-timeout` limits the silence, not the duration.
+    /// `repl-timeout` limits the time without data, not the duration of a full sync.
     #[test]
     fn a_copy_that_breaks_off_while_data_arrives_was_not_silent() {
         let mut info = RedisInfo::parse(include_str!("../../tests/corpus/info/redis-8-2-master"));
@@ -765,14 +780,14 @@ mod tests {
             resync.observe(info, now).first().map(|it| (it.attempts, it.silence.as_secs()))
         };
         let progressing = [10, 20, 30, 5, 15, 25].map(|bytes| observe(true, bytes));
-        assert_eq!(progressing, [None; 6], "one failure is none");
+        assert_eq!(progressing, [None; 6], "a single failure is not reported");
         assert_eq!(observe(false, 0), Some((2, 30)));
         let stalled = [10, 10, 10].map(|bytes| observe(true, bytes));
         assert_eq!(stalled, [None; 3]);
         assert_eq!(observe(false, 0), Some((3, 90)));
     }
 
-    /// A small copy is complete before anybody looks again.
+    /// A small full sync completes between two polls.
     #[test]
     fn failures_are_forgotten_also_if_the_last_copy_was_never_seen() {
         let mut info = RedisInfo::parse(include_str!("../../tests/corpus/info/redis-8-2-master"));
@@ -838,7 +853,7 @@ mod tests {
             ]),
             (2, false)
         );
-        // A short break of the link that needs no copy is none.
+        // A short break of the link that needs no full sync is not a failure.
         assert_eq!(
             run_states(&[(1, streaming), (1, None), (1, streaming), (6, streaming)]),
             (0, true)

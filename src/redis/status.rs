@@ -1,4 +1,6 @@
-//! What is known of the local Redis besides its copy state.
+//! What is known of the local Redis apart from its replication state: version, problems, warnings
+//! and counters. The tasks of this crate write it through the [`StatusRegistry`], which also logs
+//! the changes. The node reads it for `/status` and the metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,57 +13,55 @@ use tokio::sync::watch;
 use crate::info::{ClientsInfo, MemoryInfo, RedisInfo, SyncCounters};
 use crate::timing::STARTUP_GRACE_PERIOD;
 
-/// Maximum number of sentences of one kind. The newest are kept.
+/// The maximum length of each list of warnings, changes or files. The newest entries are kept.
 const MAX_STATUS_ENTRIES: usize = 32;
 
-/// Facts about the local Redis, for `check`, `/status` and the log. Sentences never contain a secret, and their number and
-/// length are limited.
+/// The status of the local Redis. Its texts never contain a secret, and their number and length are
+/// limited.
+///
+/// The fields from `changes_since_save` to `master_client_counts` change with every poll, so their
+/// changes do not wake the receivers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalRedisStatus {
-    /// The run these facts are about; `None` before the first contact.
+    /// The Redis process that this status describes; `None` before the first contact.
     pub run_id: Option<RunId>,
-    /// Its version.
     pub version: Option<Version>,
-    /// It is a Valkey.
+    /// The server is Valkey, and `version` is a version of Valkey.
     pub valkey: bool,
-    /// Whether it was started detached.
     pub boot_fence: BootFenceState,
-    /// Settings that were changed, as `name: old -> new`.
+    /// The settings that the node has changed, as `name: old -> new`.
     pub changed_settings: Vec<String>,
-    /// Flags it was started without, as they would be written on its command line.
+    /// The flags that Redis should have been started with, as written on its command line.
     pub missing_flags: Vec<String>,
-    /// Problems found on the first contact after its start, and failures since then.
+    /// Problems that do not stop the node from using Redis: unusual settings, and refused commands.
     pub warnings: Vec<Problem>,
     /// Current problems: a wrong password, a Cluster node, an old version, no answer.
     pub problems: Vec<Problem>,
-    /// Why other nodes cannot use it, according to the latest test at the address that they use.
+    /// Why other nodes cannot use this Redis, according to the latest test at the address that they
+    /// use.
     pub unreachable_problem: Option<Problem>,
-    /// It saves its data to disk.
+    /// Redis saves its data to disk (`save` or `appendonly`).
     pub persistent: bool,
     /// `busy-reply-threshold` (`lua-time-limit` before 7.0).
     pub busy_threshold: Option<Duration>,
-    /// `rdb_changes_since_last_save` of the latest `INFO`. A change of this value alone does not
-    /// notify the watchers of these facts.
+    /// `rdb_changes_since_last_save`
     pub changes_since_save: u64,
-    /// The copies it sent, from the latest `INFO` with them; does not notify watchers.
+    /// The syncs that Redis has served, from the latest `INFO` that had these counters.
     pub syncs: Option<SyncCounters>,
-    /// On a replica: the time since its master sent anything. From the latest `INFO`; does not notify watchers.
+    /// On a replica, the time since its master last sent anything.
     pub master_silence: Option<Duration>,
-    /// Its memory, from the latest `INFO`; does not notify watchers.
     pub memory: MemoryInfo,
-    /// The names of its replicas (at most 64) and the time since each acknowledged data; does not
-    /// notify watchers.
+    /// The names of at most 64 replicas, each with the time since its last acknowledgement.
     pub replica_ack_ages: Vec<(String, Duration)>,
-    /// The connections of the local Redis, from the latest `INFO`; does not notify watchers.
     pub client_counts: Option<RedisClientCounts>,
-    /// The same of the watched master.
+    /// The connections of the watched master.
     pub master_client_counts: Option<RedisClientCounts>,
-    /// The latest files to which copies were saved before they were discarded.
+    /// The names of the latest files in `--rescue-dir` that this node has written.
     pub rescue_files: Vec<String>,
 }
 
 impl LocalRedisStatus {
-    /// Whether replicas lack a right to copy from it.
+    /// Whether this Redis denies replicas a command that they need for a sync.
     pub fn refuses_replicas(&self) -> bool {
         self.unreachable_problem.as_ref().is_some_and(|problem| problem.code == Code::CopyRights)
     }
@@ -70,32 +70,33 @@ impl LocalRedisStatus {
 /// The number of connections of a Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RedisClientCounts {
-    /// Identifies the Redis process.
     pub run_id: RunId,
-    /// The numbers from `INFO`.
     pub clients: ClientsInfo,
-    /// When it was asked: connections opened before are included.
+    /// When `INFO` was sent. The numbers include all connections that were opened before.
     pub queried_at: Instant,
 }
 
 /// Whether a Redis was started with the boot fence (`--replicaof 127.0.0.1 1`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BootFenceState {
-    /// It has run too long to show how it was started.
+    /// Redis has run for too long, or has received `REPLICAOF`, so its role does not show its
+    /// flags.
     #[default]
     Unknown,
-    /// It was detached soon after its start.
+    /// Redis was found detached soon after its start.
     Present,
-    /// It was found as a master soon after its start: a quick restart of a master wipes its replicas.
+    /// Redis was found as a master soon after its start. If such a master restarts quickly, its
+    /// replicas sync from it and lose their data.
     Missing,
 }
 
-/// The facts about the local Redis, and changes on other servers. All connection tasks share it.
+/// The writing side of [`LocalRedisStatus`]. All tasks share it.
 #[derive(Clone)]
 pub(crate) struct StatusRegistry {
     status: Arc<watch::Sender<LocalRedisStatus>>,
     started_at: Instant,
-    /// The current problems were logged without a warning.
+    /// The current problems were only logged as information, because Redis was still expected to
+    /// start.
     logged_as_startup: Arc<AtomicBool>,
 }
 
@@ -110,20 +111,20 @@ impl StatusRegistry {
         (registry, receiver)
     }
 
-    /// The next of the regular points in time. All connection tasks use the same ones, so that the
-    /// process wakes up once for all.
+    /// The next multiple of `interval` since the start. All connection tasks poll at these times,
+    /// so that the process wakes up once for all of them.
     pub fn next_tick_after(&self, time: Instant, interval: Duration) -> Instant {
         let elapsed = time.saturating_duration_since(self.started_at);
         let phase = elapsed.as_nanos() % interval.as_nanos().max(1);
         time + interval - Duration::from_nanos(phase as u64)
     }
 
-    /// Whether the local Redis saves its data to disk.
     pub fn is_persistent(&self) -> bool {
         self.status.borrow().persistent
     }
 
-    /// Sets the facts of a new run of Redis. Facts that do not depend on the run stay.
+    /// Replaces the status after the first contact with a new Redis process. The fields that do not
+    /// depend on the process keep their values.
     pub fn record_new_run(&self, mut status: LocalRedisStatus) {
         if let (Some(run_id), Some(version)) = (status.run_id, status.version) {
             tracing::info!(event = "redis_connected", %run_id, %version, "connected to Redis");
@@ -149,7 +150,7 @@ impl StatusRegistry {
         self.status.send_replace(status);
     }
 
-    /// Sets the counters of the newest `INFO`, without waking subscribers.
+    /// Sets the counters from the latest `INFO`, without waking the receivers.
     pub fn record_info(&self, info: &RedisInfo) {
         let ack_ages =
             info.attached_replicas.iter().filter_map(|it| Some((it.name.clone(), it.ack_age?)));
@@ -164,8 +165,8 @@ impl StatusRegistry {
         });
     }
 
-    /// Sets the newest client numbers of the local Redis or of the watched master, without waking
-    /// subscribers.
+    /// Sets the client counts of the local Redis or of the watched master, without waking the
+    /// receivers.
     pub fn set_client_counts(&self, client_counts: Option<RedisClientCounts>, is_local: bool) {
         self.status.send_if_modified(|status| {
             let slot =
@@ -175,7 +176,7 @@ impl StatusRegistry {
         });
     }
 
-    /// Sets why other nodes cannot use the local Redis.
+    /// Sets why other nodes cannot use the local Redis, and logs a new reason.
     pub fn set_unreachable_problem(&self, problem: Option<Problem>) {
         self.status.send_if_modified(|status| {
             let changed = status.unreachable_problem != problem;
@@ -229,7 +230,6 @@ impl StatusRegistry {
         });
     }
 
-    /// Removes the warnings that no longer hold.
     pub fn remove_warnings(&self, is_resolved: impl Fn(&Problem) -> bool) {
         self.status.send_if_modified(|status| {
             let old_len = status.warnings.len();
@@ -238,7 +238,8 @@ impl StatusRegistry {
         });
     }
 
-    /// The settings of the same run were checked again: `before` are the warnings of the check before.
+    /// Merges the result of a repeated check of the settings. `old_warnings` are the warnings of
+    /// the previous check; those that the new check lacks are removed.
     pub fn record_recheck(&self, old_warnings: &[Problem], current: LocalRedisStatus) {
         self.remove_warnings(|problem| {
             old_warnings.contains(problem) && !current.warnings.contains(problem)
@@ -248,14 +249,14 @@ impl StatusRegistry {
         self.status.send_modify(|status| {
             (status.persistent, status.busy_threshold) =
                 (current.persistent, current.busy_threshold);
-            // Flags that were missing at the start will be missing again.
+            // Keep the flags that the first check found missing. Their settings are corrected by
+            // now, but will be wrong again after a restart of Redis.
             for flag in &current.missing_flags {
                 push_unique(&mut status.missing_flags, flag);
             }
         });
     }
 
-    /// Adds and logs a changed setting.
     pub fn record_setting_change(&self, text: String) {
         tracing::info!(event = "redis_setting_changed", what = text, "changed a setting of Redis");
         self.status.send_modify(|status| {
@@ -263,7 +264,7 @@ impl StatusRegistry {
         });
     }
 
-    /// Adds and logs a saved copy.
+    /// Records a rescued copy, which also ends the warning about an earlier failed rescue.
     pub fn record_rescue(&self, file: String) {
         tracing::info!(event = "copy_saved", file, "saved the copy before it is discarded");
         self.status.send_modify(|status| {
@@ -273,7 +274,8 @@ impl StatusRegistry {
     }
 }
 
-/// Returns whether it was missing.
+/// Appends an entry unless the list has it, and drops the oldest entry of a full list. Returns
+/// whether the entry was added.
 fn push_unique<T: Clone + PartialEq>(entries: &mut Vec<T>, entry: &T) -> bool {
     if entries.contains(entry) {
         return false;
@@ -289,7 +291,8 @@ fn push_unique<T: Clone + PartialEq>(entries: &mut Vec<T>, entry: &T) -> bool {
 mod tests {
     use super::*;
 
-    /// The keeper of the watched master asks half as often: each of its beats is one of the other's.
+    /// The watched master is polled half as often, and each of its ticks is also a tick of the
+    /// local Redis.
     #[test]
     fn ticks_are_shared_and_at_most_one_interval_away() {
         let (registry, _status) = StatusRegistry::new();
@@ -310,6 +313,10 @@ mod tests {
             );
         }
         let exactly = registry.started_at + ms(200);
-        assert_eq!(registry.next_tick_after(exactly, ms(200)), exactly + ms(200), "never at once");
+        assert_eq!(
+            registry.next_tick_after(exactly, ms(200)),
+            exactly + ms(200),
+            "a tick is in the future"
+        );
     }
 }

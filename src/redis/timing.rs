@@ -1,4 +1,5 @@
-//! Every duration of this module that is no setting, by purpose. The test below holds how they relate.
+//! The timeouts and intervals of this crate that no flag sets. The tests below state how they
+//! depend on each other.
 
 use std::time::Duration;
 
@@ -6,106 +7,112 @@ pub use hive_election::MAX_LATENESS;
 
 // Connections
 
-/// A Redis that has not answered for this long is silent.
+/// A Redis that has not replied for this long is reported as silent, and its order fails.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How soon an order is repeated to a Redis that is busy or loading.
+/// How soon an order is sent again to a Redis that is busy or loading.
 pub const BUSY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// Shortest interval between questions to a replica that connects to its new master.
+/// The shortest interval between polls of a replica that is connecting to its new master.
 pub const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How soon an address is tried again that refused the credentials or is not a Redis.
+/// How soon a server that refused the credentials, or is not a usable Redis, is tried again.
 pub const UNUSABLE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an unanswered extra connection to a silent Redis is kept before another one is opened.
-/// The kernel queues connections to a stopped process, so there must be few.
+/// How long a spare connection to a silent Redis is kept before the next one is opened. The kernel
+/// queues the connections to a stopped process, so there must be few of them.
 pub const SPARE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time until the backlog exists.
+/// How long an order waits for Redis to create its replication backlog.
 pub const BACKLOG_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval between checks for the backlog.
+/// The interval between polls while an order waits for the replication backlog.
 pub const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How long the undoing of a promotion waits at a Redis that does not answer.
+/// How long a connection stays open for the command that undoes an abandoned promotion.
 pub const UNDO_PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
-/// A Redis that starts together with its sidecar may take this long before the log has a warning.
+/// Redis starts together with its sidecar, so its absence is not logged as a warning for this long.
 pub const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 // Probes
 
-/// Time limit of the search for the setting that keeps other nodes from the local Redis.
+/// The time limit of the search for the setting that keeps other nodes out of the local Redis.
 pub const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the master may take to report whether a node is connected to it.
+/// The time limit for `CLIENT LIST` on the master, which shows whether its sidecar is connected.
 pub const SIDECAR_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 // Settings and credentials
 
-/// A Redis that has run for less than this still shows how it was started.
+/// Up to this uptime, the role of a Redis is taken as a sign of the flags that it was started with.
 pub const MAX_BOOT_FENCE_UPTIME: Duration = Duration::from_secs(30);
-/// Interval between two checks of the settings that the node requires, while one of them is reported.
+/// How soon the settings are checked again while they cause a warning, and a refused setting is
+/// sent again.
 pub const SETTINGS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// A master that had no memory for writes is reported for this long. It may have some between two requests.
+/// How long a master is reported as full after it last was. Its memory use goes up and down between
+/// polls.
 pub const MEMORY_FULL_REPORT_PERIOD: Duration = Duration::from_secs(10);
-/// Interval between two reads of the master's settings.
+/// The interval at which the settings that are copied to successors are read from the master.
 pub const SETTINGS_READ_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between two reads of the users of the master. If they or the settings have changed, the possible next masters
-/// are compared.
+/// The interval at which the users and all settings are read from the master. If they have changed,
+/// the successors are compared with the master.
 pub const USERS_READ_INTERVAL: Duration = Duration::from_secs(10);
-/// They are compared at least this often, because their users and settings may change too.
+/// The successors are compared with the master at least this often, because their own users and
+/// settings may change too.
 pub const SUCCESSOR_COMPARE_INTERVAL: Duration = Duration::from_secs(60);
-/// Time limit for copying settings to one possible next master.
+/// The time limit for copying settings to one successor.
 pub const SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same when a switchover waits for it.
+/// The time limit for copying settings during a switchover, while clients are held.
 pub const FINAL_SETTINGS_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
-/// Time limit for a test of new credentials.
+/// The time limit for a test of new credentials on a separate connection.
 pub const CREDENTIAL_TEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before refused credentials are tested again, because the server may accept them later.
 pub const CREDENTIAL_RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// Interval for checking that the current credentials still work for a new connection, and for
-/// repeating what Redis refused.
+/// The interval for repeating a test of the credentials, the permissions or a `CONFIG SET` while
+/// Redis refuses something or a certificate is about to expire.
 pub const CREDENTIAL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval for checking that a Redis still refuses clients without a login, and still lets replicas copy. Redis counts
-/// each check as an error.
+/// The interval for testing that a Redis still refuses clients without a login, and still lets
+/// replicas sync. It is long because Redis counts each test as an error.
 pub const ACL_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 // Markers (`--sync-replicas`)
 
-/// How long a connection may take to be opened, and a master to take a marker.
+/// The time limit for opening a connection for markers, and for publishing one marker.
 pub const MARKER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A subscription to markers may be silent for this long, because there are none without writes.
+/// How long a subscription to markers may be silent. Without writes there are no markers.
 pub const MARKER_IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// Pause between two attempts to subscribe.
+/// The pause between two attempts to subscribe to markers.
 pub const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(100);
-/// A marker that was read longer ago is ignored, because the copy may have been replaced since.
+/// A marker is ignored if reading the replication id after it takes this long, because a full sync
+/// may have replaced the data meanwhile.
 pub const MAX_MARKER_AGE: Duration = Duration::from_millis(100);
 
-// Copies of the data
+// Full syncs and RDB files
 
-/// A copy without data for this long is cancelled.
+/// The transfer of an RDB file is cancelled if it makes no progress for this long.
 pub const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Redis closes a connection for a backup within this time after the last byte.
+/// How long the connection stays open after the last byte of an RDB file, so that Redis can close
+/// it.
 pub const COPY_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before a busy Redis is asked for a copy again.
+/// The pause before a busy Redis is asked for a full sync again.
 pub const COPY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the end of a large file may take: it is synchronized and read once more.
+/// The time limit for finishing a large file, which is flushed to disk and read once more.
 pub const FILE_FINISH_TIMEOUT: Duration = Duration::from_secs(600);
-/// Nothing is written to an unfinished file for this long: its node was killed. The clocks of this machine and of a file
-/// server may differ.
+/// An unfinished file that has not changed for this long was left by a killed node, and is deleted.
+/// The time is long because the clocks of this machine and of a file server may differ.
 pub const TEMP_FILE_MAX_IDLE: Duration = Duration::from_secs(3600);
-/// Interval at which such files are looked for.
+/// The interval at which abandoned unfinished files are looked for.
 pub const TEMP_FILE_CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
-/// Length of one pause of a master's writes. Detaching ends it. If this node dies, it ends after
-/// this time.
+/// The length of the `CLIENT PAUSE` while the data of a master is rescued. Detaching the master
+/// ends the pause earlier. If the sidecar dies, the writes continue after this time.
 pub const RESCUE_PAUSE_MS: u32 = 10_000;
-/// Interval at which this pause is renewed.
+/// The interval at which the pause is renewed while the rescue is running.
 pub const RESCUE_PAUSE_RENEW_INTERVAL: Duration = Duration::from_secs(2);
-/// After this time with a working link, earlier failures to resync are forgotten.
+/// When a replication link has worked for this long, earlier failed full syncs are forgotten.
 pub const RESYNC_STABLE_AFTER: Duration = Duration::from_secs(5);
-/// A link that is down for this long is a reason to ask the master for its version. The transfer of a
-/// small copy that cannot be loaded is seldom seen.
+/// When the link of the local replica has been down for this long, the version of its master is
+/// checked. A small RDB file that cannot be loaded fails too fast for a poll to see the full sync.
 pub const LINK_DOWN_TIMEOUT: Duration = Duration::from_secs(3);
-/// A replica that is missing for this long is forgotten.
+/// The master forgets the failed full syncs of a replica that has been absent for this long.
 pub const FORGET_REPLICA_AFTER: Duration = Duration::from_secs(60);
-/// How long a replica is detached if it cannot load the copy of its master. Each attempt empties
-/// it, and costs the master a fork.
+/// How long a replica stays detached if it cannot load the data of its master. Each attempt empties
+/// the replica and costs the master a fork.
 pub const MIN_RESYNC_BACKOFF: Duration = Duration::from_secs(60);
-/// The same for copies that fail for another reason: the pause begins with [`MIN_RESYNC_BACKOFF`] and doubles up to this. The master may
-/// have been repaired meanwhile.
+/// If full syncs fail for another reason than the RDB format, the pause doubles from
+/// [`MIN_RESYNC_BACKOFF`] up to this limit. The limit is low because the master may have been
+/// repaired meanwhile.
 pub const MAX_RESYNC_BACKOFF: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
@@ -121,7 +128,7 @@ mod tests {
         assert!(RESUBSCRIBE_DELAY < MARKER_TIMEOUT);
     }
 
-    /// A pause of writes ends by itself if this node dies, so it outlasts what happens under it.
+    /// The pause ends by itself in case the sidecar dies, so it must be renewed well before that.
     #[test]
     fn writes_stay_paused_until_the_copy_is_complete() {
         let rescue = Duration::from_millis(RESCUE_PAUSE_MS.into());

@@ -1,10 +1,10 @@
 //! The credentials for Redis servers: user, passwords and certificates, which are reloaded from
 //! their files at run time.
 //!
-//! Changes are applied in two steps. Every new connection first tries the **newest** credentials.
-//! The previous ones are kept for servers that do not accept the newest yet, until the local Redis
-//! and the watched master have accepted them. Then the previous ones are forgotten. If a file has
-//! several passwords, only the first one counts as new.
+//! Every new connection first tries the newest credentials. The previous credentials are kept for
+//! servers that do not accept the newest yet, and are forgotten once the local Redis and the
+//! watched master have both accepted the newest. If a file has several passwords, only the first
+//! one counts as the newest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -21,12 +21,10 @@ use tokio::time::Instant;
 use super::credentials::{AccessSettings, Credentials, PasswordSource, RedisLogin};
 use super::tls::{CertificateValidity, CredentialsError};
 
-/// Identifies a server in reports.
+/// One of the two servers that have to accept new credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServerKind {
-    /// The local Redis.
     Local,
-    /// The watched master.
     Watched,
 }
 
@@ -35,11 +33,11 @@ pub enum ServerKind {
 pub struct RedisAccess {
     settings: Arc<AccessSettings>,
     state: watch::Sender<AccessState>,
-    /// Reading the files stops when the last of these is dropped.
+    /// The task that reloads the files ends when the last of these receivers is dropped.
     _alive: watch::Receiver<AccessState>,
 }
 
-/// The values at one moment.
+/// The ages of the credentials and the expiry dates of the certificates, for the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CredentialMetrics {
     /// Time since the files last changed, or since the start; `None` without a password and without
@@ -56,7 +54,6 @@ pub struct CredentialMetrics {
 
 struct AccessState {
     newest: Arc<Credentials>,
-    /// Time of the last change.
     changed_at: Instant,
     /// When the files were last read successfully.
     read_at: Instant,
@@ -64,25 +61,24 @@ struct AccessState {
     previous: Option<Arc<Credentials>>,
     /// The servers that have to accept the newest credentials.
     required: BTreeSet<ServerKind>,
-    /// The servers that have accepted them.
+    /// The servers that have accepted the newest credentials.
     accepted_by: BTreeSet<ServerKind>,
-    /// The password that the master accepts, and the number of its changes.
+    /// The value for `masterauth`, which is the password that the master accepts, and a generation
+    /// that increases when it changes.
     replication_password: (u64, Option<SecretString>),
-    /// Errors of the last read. Files may be replaced one after the other, so an error counts only
-    /// if two consecutive reads find it.
+    /// The errors of the last read. Files may be replaced one after the other, so an error counts
+    /// only if two reads in a row find it.
     unconfirmed_errors: Option<Vec<CredentialsError>>,
     file_errors: Vec<CredentialsError>,
-    /// What servers refuse.
     refusals: BTreeMap<ServerKind, CredentialsRefusal>,
-    /// The certificates of the servers.
+    /// The address of each server, and the validity of the certificate that it presented.
     server_certificates: BTreeMap<ServerKind, (String, CertificateValidity)>,
 }
 
-/// Something that a server refuses.
 #[derive(PartialEq, Eq)]
 struct CredentialsRefusal {
     problem: Problem,
-    /// It concerns new credentials, and the previous ones are still used.
+    /// The server refuses new credentials, and the previous credentials are still in use.
     concerns_new: bool,
 }
 
@@ -91,7 +87,7 @@ impl RedisAccess {
     ///
     /// # Errors
     ///
-    /// All errors in the files.
+    /// Returns the errors of all files together.
     pub fn open(settings: AccessSettings) -> Result<RedisAccess, Vec<CredentialsError>> {
         let newest = Credentials::read(&settings)?;
         Ok(RedisAccess::new(settings, newest))
@@ -116,8 +112,9 @@ impl RedisAccess {
         RedisAccess { settings: Arc::new(settings), state, _alive }
     }
 
-    /// For a server outside of the hive, with credentials that never change: `ca` has the certificates that sign its own
-    /// (PEM), for TLS. If that server asks for a certificate, it is shown the present one of this node.
+    /// Fixed credentials for a server outside of the hive. With `ca`, the connection uses TLS and
+    /// trusts these PEM certificates. If the server asks for a client certificate, it gets the
+    /// current certificate of this node.
     pub fn for_external_server(
         &self,
         username: Option<String>,
@@ -128,7 +125,7 @@ impl RedisAccess {
         Ok(RedisAccess::new(AccessSettings::default(), credentials))
     }
 
-    /// Without TLS, and with credentials that never change.
+    /// A fixed user and password, without TLS.
     pub fn fixed(username: Option<String>, password: Option<SecretString>) -> RedisAccess {
         let password = password.map_or(PasswordSource::None, PasswordSource::Fixed);
         let settings = AccessSettings { username, password, tls: None };
@@ -136,22 +133,20 @@ impl RedisAccess {
         RedisAccess::open(settings).unwrap_or_else(|_| RedisAccess::none())
     }
 
-    /// Without a password and without TLS.
+    /// For servers that need neither a login nor TLS.
     pub fn none() -> RedisAccess {
         RedisAccess::fixed(None, None)
     }
 
-    /// Whether connections use TLS.
     pub fn uses_tls(&self) -> bool {
         self.settings.tls.is_some()
     }
 
-    /// Whether there is a password.
     pub fn has_password(&self) -> bool {
         !self.newest().passwords.is_empty()
     }
 
-    /// The ACL user; `None`: the default one.
+    /// The ACL user; `None` for the default user.
     pub(crate) fn username(&self) -> Option<&str> {
         self.settings.username.as_deref()
     }
@@ -161,7 +156,8 @@ impl RedisAccess {
         self.newest().passwords.clone()
     }
 
-    /// Whether this password is in use, or was until all servers accept the newest one.
+    /// Whether this password is among the newest or the previous credentials. The comparison takes
+    /// constant time.
     pub fn accepts(&self, password: &str) -> bool {
         let candidates = self.candidates();
         let passwords = candidates.iter().flat_map(|credentials| &credentials.passwords);
@@ -201,7 +197,6 @@ impl RedisAccess {
         problems
     }
 
-    /// The current values.
     pub fn metrics(&self) -> CredentialMetrics {
         let state = self.state.borrow();
         let tls = state.newest.tls.as_ref();
@@ -225,8 +220,7 @@ impl RedisAccess {
         }
     }
 
-    /// Number of changes of the files that are in use; `None` while a server has not accepted the
-    /// last one.
+    /// The generation of the newest credentials, or `None` while a server has not accepted them.
     pub fn accepted_generation(&self) -> Option<u64> {
         let state = self.state.borrow();
         let all_accepted =
@@ -243,8 +237,8 @@ impl RedisAccess {
             .map(|(_, validity)| validity.status(now).to_string())
     }
 
-    /// Starts to reload the files, and sets which servers have to accept new credentials. Requires
-    /// a tokio runtime.
+    /// Starts the task that reloads the files. With `has_local`, the local Redis has to accept new
+    /// credentials. Must be called within a tokio runtime.
     pub(crate) fn start_reloading(&self, has_local: bool) {
         self.set_required(ServerKind::Local, has_local);
         if !self.settings.has_files() {
@@ -279,7 +273,6 @@ impl RedisAccess {
         });
     }
 
-    /// The credentials for new connections.
     pub(crate) fn newest(&self) -> Arc<Credentials> {
         self.state.borrow().newest.clone()
     }
@@ -290,7 +283,8 @@ impl RedisAccess {
         [Some(&state.newest), state.previous.as_ref()].into_iter().flatten().cloned().collect()
     }
 
-    /// A server accepted these credentials.
+    /// Records that a server has accepted this login, which may complete a rotation or change the
+    /// password for replication.
     pub(crate) fn record_accepted(
         &self,
         server: ServerKind,
@@ -314,8 +308,10 @@ impl RedisAccess {
                 state.refusals.remove(&server);
                 state.drop_previous_if_accepted();
             }
-            // If `masterauth` appears during the handshake of a replica, that Redis waits for an
-            // answer in vain. So the local Redis decides until the master has answered.
+            // The master decides which password replicas use. But the first password is taken from
+            // the local Redis, so that it is set before Redis follows a master: if `masterauth`
+            // appears during the handshake of a replica, the replica waits for a reply that never
+            // comes.
             let is_authoritative = server == ServerKind::Watched
                 || !state.required.contains(&ServerKind::Watched)
                 || state.replication_password.1.is_none();
@@ -326,8 +322,8 @@ impl RedisAccess {
         });
     }
 
-    /// A server refused these credentials on a new connection. `in_use`: the existing connection
-    /// was opened with them.
+    /// Records that a server has refused the newest credentials on a new connection. `in_use` is
+    /// `true` if the existing connection was opened with the same credentials.
     pub(crate) fn record_refused(
         &self,
         server: ServerKind,
@@ -343,7 +339,6 @@ impl RedisAccess {
         self.state.send_if_modified(|state| state.record_refusal(server, refusal));
     }
 
-    /// A server presented this certificate.
     pub(crate) fn record_certificate(
         &self,
         server: ServerKind,
@@ -366,7 +361,7 @@ impl RedisAccess {
                 .is_some_and(|(_, validity)| validity.needs_warning(now))
     }
 
-    /// The password for replication, and a number that changes with it.
+    /// The value for `masterauth`, and a generation that increases when it changes.
     pub(crate) fn replication_password(&self) -> (u64, Option<SecretString>) {
         self.state.borrow().replication_password.clone()
     }
@@ -379,7 +374,8 @@ impl std::fmt::Debug for RedisAccess {
 }
 
 impl AccessState {
-    /// Records and logs a refusal. Returns whether it is new.
+    /// Records a refusal. If it differs from the last refusal of this server, logs it and returns
+    /// `true`.
     fn record_refusal(&mut self, server: ServerKind, refusal: CredentialsRefusal) -> bool {
         let changed = self.refusals.get(&server) != Some(&refusal);
         if changed {
@@ -407,7 +403,8 @@ impl AccessState {
         }
     }
 
-    /// Applies the result of a read, if it has changed. Broken files change nothing.
+    /// Applies the result of reading the files, and returns whether anything has changed. Broken
+    /// files leave the credentials as they are.
     fn apply_reload(
         &mut self,
         reloaded: Result<Option<Credentials>, Vec<CredentialsError>>,
@@ -421,8 +418,8 @@ impl AccessState {
                 reloaded.generation = self.newest.generation + 1;
                 self.changed_at = self.read_at;
                 let old = std::mem::replace(&mut self.newest, Arc::new(reloaded));
-                // The newest credentials may not have been accepted anywhere yet, so the older ones
-                // are kept.
+                // The replaced credentials may never have been accepted, for example after a typo.
+                // So older credentials that are still kept stay.
                 self.previous.get_or_insert(old);
                 self.accepted_by.clear();
                 self.refusals.clear();
@@ -465,7 +462,7 @@ mod tests {
             password: PasswordSource::Fixed(SecretString::from(password.to_owned())),
             ..AccessSettings::default()
         };
-        Credentials::read(&settings).expect("no files")
+        Credentials::read(&settings).expect("no file is read")
     }
 
     fn access(password: &str) -> RedisAccess {
@@ -503,11 +500,11 @@ mod tests {
         assert_eq!(passwords(&access), ["new", "old"]);
         assert!(access.accepts("new") && access.accepts("old") && !access.accepts("ol"));
         accept(&access, ServerKind::Local);
-        assert_eq!(passwords(&access), ["new", "old"], "the master has not taken it");
+        assert_eq!(passwords(&access), ["new", "old"], "the master has not accepted yet");
         accept(&access, ServerKind::Watched);
         assert_eq!(passwords(&access), ["new"]);
         assert!(!access.accepts("old"));
-        // Nobody else is left to wait for.
+        // When no master is watched any more, the local Redis alone completes the rotation.
         reload(&access, Ok(credentials("newer")));
         accept(&access, ServerKind::Local);
         access.set_required(ServerKind::Watched, false);
@@ -531,9 +528,9 @@ mod tests {
         both.passwords.push(SecretString::from("old".to_owned()));
         reload(&access, Ok(both));
         accept_password(&access, ServerKind::Local, 1);
-        assert_eq!(passwords(&access), ["new", "old"], "what was in use is kept");
+        assert_eq!(passwords(&access), ["new", "old"], "the old credentials are kept");
         assert_eq!(access.accepted_generation(), None);
-        assert_eq!(access.replication_password().1.expect("one").expose_secret(), "old");
+        assert_eq!(access.replication_password().1.expect("a password").expose_secret(), "old");
         let problems = access.problems(SystemTime::now());
         assert!(
             problems.len() == 1 && problems[0].contains("refuses the first password"),
@@ -541,7 +538,7 @@ mod tests {
         );
         accept_password(&access, ServerKind::Local, 0);
         assert_eq!(access.accepted_generation(), Some(1));
-        assert_eq!(access.replication_password().1.expect("one").expose_secret(), "new");
+        assert_eq!(access.replication_password().1.expect("a password").expose_secret(), "new");
         assert_eq!(access.problems(SystemTime::now()), [""; 0]);
     }
 
@@ -551,30 +548,32 @@ mod tests {
         access.set_required(ServerKind::Local, true);
         accept(&access, ServerKind::Local);
         let (first, password) = access.replication_password();
-        assert_eq!(password.expect("one").expose_secret(), "old");
+        assert_eq!(password.expect("a password").expose_secret(), "old");
         access.set_required(ServerKind::Watched, true);
         reload(&access, Ok(credentials("new")));
         accept(&access, ServerKind::Local);
-        assert_eq!(access.replication_password().0, first, "the master has not taken it");
+        assert_eq!(access.replication_password().0, first, "the master has not accepted yet");
         accept(&access, ServerKind::Watched);
         let (second, password) = access.replication_password();
         assert!(second > first);
-        assert_eq!(password.expect("one").expose_secret(), "new");
+        assert_eq!(password.expect("a password").expose_secret(), "new");
         accept(&access, ServerKind::Watched);
         assert_eq!(access.replication_password().0, second, "nothing has changed");
     }
 
-    /// Its Redis is told before it is pointed at anybody, also where a master is watched already.
+    /// The local Redis must get `masterauth` before it follows a master, even if a master is
+    /// already watched.
     #[test]
     fn a_starting_node_has_a_replication_password_before_the_master_answers() {
         let access = access("only");
         access.set_required(ServerKind::Local, true);
         access.set_required(ServerKind::Watched, true);
         accept(&access, ServerKind::Local);
-        assert_eq!(access.replication_password().1.expect("one").expose_secret(), "only");
+        assert_eq!(access.replication_password().1.expect("a password").expose_secret(), "only");
     }
 
-    /// Files that belong together are swapped one after the other: what is found once may be half of it.
+    /// Files that belong together are replaced one after the other, so a single read may find a
+    /// mismatch.
     #[test]
     fn broken_files_are_reported_when_they_stay_broken_and_change_nothing() {
         let access = access("old");
@@ -634,16 +633,17 @@ mod tests {
             ..AccessSettings::default()
         };
         std::fs::write(&path, "old\n").expect("a file");
-        let current = Credentials::read(&settings).expect("a good file");
-        assert!(Credentials::read_if_changed(&settings, &current).expect("a good file").is_none());
+        let current = Credentials::read(&settings).expect("a valid file");
+        assert!(Credentials::read_if_changed(&settings, &current).expect("a valid file").is_none());
         std::fs::write(&path, "new\nold\n").expect("a file");
         let read = Credentials::read_if_changed(&settings, &current)
-            .expect("a good file")
+            .expect("a valid file")
             .expect("a change");
         assert_eq!(read.passwords.len(), 2);
         std::fs::write(&path, "\n").expect("a file");
-        let errors =
-            Credentials::read_if_changed(&settings, &current).err().expect("nothing is in it");
+        let errors = Credentials::read_if_changed(&settings, &current)
+            .err()
+            .expect("an empty file is an error");
         assert_eq!(errors[0].flag, "--redis-password-file");
     }
 

@@ -1,4 +1,9 @@
-//! Opens connections and logs in.
+//! Connections to a Redis. A [`Connector`] opens the socket and logs in, a [`RedisConnection`]
+//! carries commands with short replies, and a [`StreamingConnection`] reads long replies in chunks.
+//!
+//! Fencing relies on these rules: a connection never reconnects, so all its commands reach the same
+//! Redis process. Its end is noticed at once, also while it is idle. And it is always closed by a
+//! reset (`SO_LINGER 0`), which discards the commands that have not arrived yet.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -26,28 +31,31 @@ use super::reply::{
 };
 use super::tls::explain_tls_error;
 
-/// Connect timeout. After it the address counts as silent.
+/// The time limit for resolving a name and opening the socket. After it, Redis counts as silent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The kernel aborts a connection whose data stays unacknowledged for this long.
+/// The kernel aborts a connection whose data stays unacknowledged for this long, so that an order
+/// cannot arrive after a partition has healed.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of addresses of a name that are tried.
+/// The maximum number of IP addresses that are tried for one host name.
 const MAX_RESOLVED_ADDRESSES: usize = 16;
 
-/// Maximum size of one read.
+/// The size of one read of a [`RedisConnection`].
 const READ_BUFFER_SIZE: usize = 4 << 10;
 
-/// The sections of `INFO` that most questions ask for. The others only have figures for people, and
+/// The sections of `INFO` that most polls ask for. The other sections only feed metrics, and
 /// `errorstats` can be long.
 const SHORT_INFO_COMMAND: [&str; 8] =
     ["INFO", "server", "clients", "memory", "persistence", "replication", "cluster", "keyspace"];
-/// The heading of the last of them.
+/// The heading of the last section of [`SHORT_INFO_COMMAND`], which shows that the reply is
+/// complete.
 const LAST_INFO_SECTION: &str = "# Keyspace";
-/// One of this many answers has all sections.
+/// One of this many polls asks for all sections of `INFO`.
 const FULL_INFO_EVERY: usize = 5;
 
-/// Maximum size of one read.
+/// The size of one read of a [`StreamingConnection`].
 const STREAM_BUFFER_SIZE: usize = 64 << 10;
-/// Maximum length of a line: an error, or the header of a longer answer.
+/// The maximum length of a line on a [`StreamingConnection`]: an error, or the header of a long
+/// reply.
 const MAX_LINE_BYTES: usize = 4 << 10;
 
 /// A byte stream, with or without TLS.
@@ -62,7 +70,6 @@ pub type RedisStream = Box<dyn AsyncReadWrite>;
 pub struct Endpoint {
     /// An IP address, or a name that is resolved for every connection.
     pub host: String,
-    /// The port.
     pub port: u16,
 }
 
@@ -82,10 +89,9 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Why a connection could not be opened.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConnectError {
-    /// Nothing listens there.
+    /// Nothing listens at the address, so the Redis process is gone.
     Refused,
     /// No answer, no route, or the name does not resolve.
     Unreachable,
@@ -96,14 +102,15 @@ pub enum ConnectError {
 /// The reply to `INFO` with the connection on which it came, or the reason why there is none.
 pub(crate) type InfoQueryResult = Result<(Arc<RedisConnection>, RedisReply), ConnectError>;
 
-/// Everything that is needed to open a connection.
+/// Opens connections to one Redis.
 #[derive(Clone, Debug)]
 pub struct Connector {
     pub endpoint: Endpoint,
     pub access: RedisAccess,
-    /// The server for reports about accepted credentials and certificates; `None`: no reports.
+    /// The server whose certificate is recorded in `access`, for warnings and metrics. With `None`,
+    /// the certificate is not recorded.
     pub server: Option<ServerKind>,
-    /// For `CLIENT SETNAME`.
+    /// The name that the connections have in `CLIENT LIST`.
     pub client_name: String,
 }
 
@@ -120,8 +127,8 @@ impl Connector {
             .await
     }
 
-    /// The same, and asks for `INFO`. The login and the question take one round trip together, because servers at other
-    /// sites are far away.
+    /// Connects, logs in and reads `INFO`. The login and `INFO` share one round trip, because
+    /// servers at other sites are far away.
     pub async fn connect_and_info(&self) -> InfoQueryResult {
         self.try_all_credentials(|credentials| async move {
             self.connect_and_info_with(&credentials).await
@@ -150,8 +157,8 @@ impl Connector {
         Err(first_refusal.unwrap_or(ConnectError::Unreachable))
     }
 
-    /// Opens a connection and logs in with these credentials. The TLS handshake has no timeout of its
-    /// own, like a command.
+    /// Opens a connection and logs in with these credentials. The caller sets the time limit for
+    /// the TLS handshake and the login.
     pub(crate) async fn connect_with(
         &self,
         credentials: &Arc<Credentials>,
@@ -162,7 +169,7 @@ impl Connector {
         Ok(connection)
     }
 
-    /// As [`Connector::connect_and_info`], with these credentials.
+    /// Like [`Connector::connect_and_info`], with only these credentials.
     pub(crate) async fn connect_and_info_with(
         &self,
         credentials: &Arc<Credentials>,
@@ -180,8 +187,8 @@ impl Connector {
         Ok((connection, reply))
     }
 
-    /// Logs in and names the connection, in one round trip. If the first password is refused, everything that was sent
-    /// behind it has to be sent again.
+    /// Logs in and names the connection, in one round trip. If Redis refuses the first password, it
+    /// also refuses the commands behind it, so they are sent again.
     async fn log_in(
         &self,
         connection: &RedisConnection,
@@ -201,8 +208,8 @@ impl Connector {
         };
         match reply {
             RedisReply::Denied(text) if !text.starts_with("NOAUTH") => Ok(()),
-            // No Redis answers this command with `-MASTERDOWN`. The proxy of a hive without a master
-            // does, and closes the connection.
+            // No Redis answers this command with `-MASTERDOWN`. The proxy of a hive without a
+            // master does, and closes the connection.
             fatal @ (RedisReply::Disconnected
             | RedisReply::Unexpected
             | RedisReply::TlsRefused(_)
@@ -211,12 +218,12 @@ impl Connector {
             | RedisReply::Busy(BusyReason::MaxClients | BusyReason::MasterDown)) => {
                 Err(ConnectError::Failed(fatal))
             }
-            // The name is only for people, so other errors are ignored.
+            // A connection works without a name, so other errors are ignored.
             _ => Ok(()),
         }
     }
 
-    /// Opens the byte stream of a connection.
+    /// Opens the socket, and performs the TLS handshake if these credentials use TLS.
     async fn open_stream(&self, credentials: &Credentials) -> Result<RedisStream, ConnectError> {
         let socket = self.open_socket().await?;
         let Some(tls) = &credentials.tls else { return Ok(Box::new(socket)) };
@@ -233,16 +240,15 @@ impl Connector {
         Ok(Box::new(stream))
     }
 
-    /// Opens the socket of a connection.
     async fn open_socket(&self) -> Result<TcpStream, ConnectError> {
         let stream = timeout(CONNECT_TIMEOUT, self.connect_tcp()).await;
         let stream = stream.unwrap_or(Err(ConnectError::Unreachable))?;
         // These calls only fail on a dead socket, which the next read detects.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
-        // Data that the other kernel does not acknowledge must not arrive later, when a partition
-        // heals: an old order could then decide between two masters. This does not affect a stopped
-        // Redis. Its kernel acknowledges the data, and Redis executes the order when it wakes.
+        // An old order that arrives when a partition heals could decide between two masters, so the
+        // kernel must give up unacknowledged data. This does not affect a stopped Redis: its kernel
+        // acknowledges the data, and Redis executes the order when it wakes up.
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
         Ok(stream)
     }
@@ -268,17 +274,18 @@ impl Connector {
 
 /// A request to the task of a connection.
 enum ConnectionRequest {
-    /// Send these commands, and pass on the answer to each.
+    /// Write these commands, and pass the reply to each command to its sender.
     Query(Zeroizing<Vec<u8>>, Vec<oneshot::Sender<RedisReply>>),
-    /// Hand over the connection. No answer is outstanding.
+    /// Give up the byte stream. No reply may be outstanding.
     TakeStream(oneshot::Sender<RedisStream>),
 }
 
-/// An open connection. It is closed when its last handle is dropped.
+/// An open connection that several tasks can use at once. It is closed when its last handle is
+/// dropped.
 pub struct RedisConnection {
     requests: mpsc::UnboundedSender<ConnectionRequest>,
     closed: CancellationToken,
-    /// The answer to all requests that have none when the connection has ended.
+    /// Why the connection has ended. Every command that is still waiting gets this reply.
     final_reply: Arc<OnceLock<RedisReply>>,
     login: Mutex<RedisLogin>,
     /// How often `INFO` was sent.
@@ -288,7 +295,7 @@ pub struct RedisConnection {
 }
 
 impl RedisConnection {
-    /// Nothing was sent on `stream` yet. `with` will be offered to the server.
+    /// Starts the task that owns `stream`. The caller logs in with `credentials` afterwards.
     fn new(stream: RedisStream, credentials: Arc<Credentials>) -> Arc<RedisConnection> {
         let (requests, request_rx) = mpsc::unbounded_channel();
         let (closed, final_reply) =
@@ -310,13 +317,14 @@ impl RedisConnection {
         })
     }
 
-    /// The offered credentials, and the accepted password.
+    /// The credentials with which the connection is logged in.
     pub fn login(&self) -> RedisLogin {
         lock(&self.login).clone()
     }
 
-    /// `AUTH`, with one password after the other; `None` if one was accepted or none is needed. If
-    /// all are refused, the connection keeps its previous login.
+    /// Sends `AUTH` with one password after the other. Returns `None` if a password was accepted or
+    /// there is none, and the failure otherwise. After a failure the connection keeps its previous
+    /// login.
     pub(crate) async fn authenticate(&self, credentials: &Arc<Credentials>) -> Option<RedisReply> {
         let mut refusal = None;
         for (password_index, password) in credentials.passwords.iter().enumerate() {
@@ -344,7 +352,7 @@ impl RedisConnection {
         *lock(&self.login) = RedisLogin { credentials: credentials.clone(), password_index };
     }
 
-    /// Sends a command and waits for its answer, without a timeout. Commands are sent in the order
+    /// Sends a command and waits for its reply, without a timeout. Commands are sent in the order
     /// in which these futures are first polled. Dropping a future does not cancel its command.
     pub async fn query<W: AsRef<[u8]>>(&self, command: &[W]) -> RedisReply {
         let (reply_tx, reply_rx) = oneshot::channel();
@@ -353,7 +361,8 @@ impl RedisConnection {
         reply_rx.await.unwrap_or_else(|_| final_reply())
     }
 
-    /// Sends several commands at once. `None` if an answer is missing.
+    /// Sends several commands in one write. Returns `None` if the connection ends before the last
+    /// reply.
     pub(crate) async fn query_all(&self, commands: &[Vec<&str>]) -> Option<Vec<RedisReply>> {
         let (mut bytes, mut senders, mut receivers) = (Vec::new(), Vec::new(), Vec::new());
         for command in commands {
@@ -371,11 +380,12 @@ impl RedisConnection {
     }
 
     fn send(&self, commands: Zeroizing<Vec<u8>>, senders: Vec<oneshot::Sender<RedisReply>>) {
-        // After the end of the connection this drops `told`, which the receivers notice.
+        // If the connection has ended, this drops the senders, which their receivers notice.
         let _ = self.requests.send(ConnectionRequest::Query(commands, senders));
     }
 
-    /// Sends `INFO`. If the server can leave sections out, most answers have only [`SHORT_INFO_COMMAND`].
+    /// Sends `INFO`. If the server accepts a list of sections, most calls ask only for the sections
+    /// that the election needs.
     pub async fn info(&self) -> RedisReply {
         let info_count = self.info_count.fetch_add(1, Ordering::Relaxed);
         if !info_count.is_multiple_of(FULL_INFO_EVERY)
@@ -390,7 +400,7 @@ impl RedisConnection {
             if complete {
                 return reply;
             }
-            // The server only claims to be a recent Redis.
+            // The server reports version 7 or later but does not accept a list of sections.
             self.supports_sections.store(false, Ordering::Relaxed);
         }
         let reply = self.query(&["INFO"]).await;
@@ -398,14 +408,15 @@ impl RedisConnection {
             (0, RedisReply::Text(text)) => {
                 self.supports_sections.store(supports_sections(text), Ordering::Relaxed);
             }
-            // It was sent before the login succeeded.
+            // This `INFO` was sent behind a refused password, so the next one counts as the first.
             (0, RedisReply::Denied(_)) => self.info_count.store(0, Ordering::Relaxed),
             _ => {}
         }
         reply
     }
 
-    /// Takes the byte stream out of a connection without outstanding answers; `None` if it has ended.
+    /// Takes the byte stream out of a connection without outstanding answers; `None` if it has
+    /// ended.
     async fn into_stream(self: Arc<RedisConnection>) -> Option<RedisStream> {
         let (stream_tx, stream) = oneshot::channel();
         self.requests.send(ConnectionRequest::TakeStream(stream_tx)).ok()?;
@@ -417,7 +428,6 @@ impl RedisConnection {
         self.closed.cancelled().await;
     }
 
-    /// Whether it has.
     pub fn is_closed(&self) -> bool {
         self.closed.is_cancelled()
     }
@@ -441,8 +451,8 @@ fn supports_sections(info: &str) -> bool {
     major.is_some_and(|major| major >= 7)
 }
 
-/// Sends commands and receives their answers until the connection ends. Then it sets `last`, before it
-/// drops the senders for missing answers.
+/// Writes commands and reads replies until the connection ends. Sets `final_reply` before it drops
+/// the senders of the missing replies, so that their receivers find the reason.
 async fn run_connection(
     mut stream: RedisStream,
     mut requests: mpsc::UnboundedReceiver<ConnectionRequest>,
@@ -455,7 +465,7 @@ async fn run_connection(
             request = requests.recv() => match request {
                 Some(ConnectionRequest::Query(commands, reply_tx)) => {
                     pending.extend(reply_tx);
-                    // If this fails, the next read has the reason.
+                    // If the write fails, the next read finds the reason.
                     if stream.write_all(&commands).await.is_ok() {
                         let _ = stream.flush().await;
                     }
@@ -470,7 +480,7 @@ async fn run_connection(
             read = stream.read(&mut buffer) => match read {
                 Ok(count @ 1..) => buffer.get(..count).unwrap_or_default(),
                 Ok(0) => break RedisReply::Disconnected,
-                // With TLS 1.3 a server refuses a certificate only after the handshake.
+                // With TLS 1.3, a server refuses a client certificate only after the handshake.
                 Err(error) => break match explain_tls_error(&error).filter(|_| !has_replied) {
                     Some(refusal) => RedisReply::TlsRefused(refusal),
                     None => RedisReply::Disconnected,
@@ -484,11 +494,12 @@ async fn run_connection(
                 DecodeResult::Reply(reply) => match pending.pop_front() {
                     Some(reply_tx) => {
                         has_replied = true;
-                        // The receiver is gone if the question was cancelled.
+                        // The receiver is gone if the caller has stopped waiting.
                         let _ = reply_tx.send(reply);
                     }
                     None if has_replied => break 'open RedisReply::Disconnected,
-                    // A server that refuses a connection sends the reason without a command.
+                    // A server that refuses a connection sends its reason without waiting for a
+                    // command.
                     None => break 'open reply,
                 },
             }
@@ -497,7 +508,7 @@ async fn run_connection(
     let _ = final_reply.set(reason);
 }
 
-/// Why nothing was read.
+/// Why a command on a [`StreamingConnection`] failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamingError {
     /// Redis is alive but busy: try again.
@@ -514,14 +525,15 @@ impl From<io::Error> for StreamingError {
     }
 }
 
-/// See the module.
+/// A connection whose replies are read in chunks, for RDB files, subscriptions and replies that are
+/// too long for memory.
 pub struct StreamingConnection {
     stream: BufReader<RedisStream>,
     idle_timeout: Duration,
 }
 
 impl StreamingConnection {
-    /// Connects and logs in. `patience` is the maximum time for that, and later the maximum time without
+    /// Connects and logs in. `idle_timeout` limits the time for that, and later the time without
     /// data.
     pub async fn open(
         connector: &Connector,
@@ -547,10 +559,10 @@ impl StreamingConnection {
         })
     }
 
-    /// Sends a command and reads the first line of its answer, without the line end.
+    /// Sends a command and reads the first line of its reply, without the line end.
     pub async fn query(&mut self, args: &[&str]) -> Result<String, StreamingError> {
         self.stream.get_mut().write_all(&hive_resp::encode_request(args)).await?;
-        // TLS has a buffer of its own.
+        // Without a flush, the command could stay in the buffer of TLS.
         self.stream.get_mut().flush().await?;
         let line = self.read_line().await?;
         match line.strip_prefix('-') {
@@ -566,14 +578,16 @@ impl StreamingConnection {
         }
     }
 
-    /// Requests a long string and returns its length. Its bytes and a line end follow.
+    /// Sends a command whose reply is a bulk string, and returns the string's length. Its bytes and
+    /// a line end follow.
     async fn query_bulk_len(&mut self, args: &[&str]) -> Result<usize, StreamingError> {
         let line = self.query(args).await?;
         let length = line.strip_prefix('$').and_then(|length| length.parse().ok());
         length.ok_or_else(protocol_error)
     }
 
-    /// Requests a long string and passes it on piece by piece, until `done` returns `true`. Returns whether it did.
+    /// Sends a command whose reply is a bulk string, and passes the string to `on_chunk` until that
+    /// returns `true`. Returns whether it did.
     pub(crate) async fn query_bulk_chunks(
         &mut self,
         args: &[&str],
@@ -592,7 +606,7 @@ impl StreamingConnection {
         Ok(false)
     }
 
-    /// Requests a string of at most `max` bytes.
+    /// Sends a command whose reply is a bulk string of at most `max` bytes.
     pub(crate) async fn query_text(
         &mut self,
         args: &[&str],
@@ -612,7 +626,8 @@ impl StreamingConnection {
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Reads a line that is not empty, because Redis sends empty lines while it prepares a copy.
+    /// Reads the next line that is not empty. Redis sends empty lines while it prepares a full
+    /// sync.
     pub(crate) async fn read_line(&mut self) -> Result<String, StreamingError> {
         let mut line = Vec::new();
         loop {
@@ -635,7 +650,8 @@ impl StreamingConnection {
         }
     }
 
-    /// The available bytes, at least one. They stay available until [`StreamingConnection::consume`].
+    /// The available bytes, at least one. They stay available until
+    /// [`StreamingConnection::consume`].
     pub async fn fill_buf(&mut self) -> Result<&[u8], StreamingError> {
         let idle_timeout = self.idle_timeout;
         match timeout(idle_timeout, self.stream.fill_buf()).await {
@@ -645,17 +661,16 @@ impl StreamingConnection {
         }
     }
 
-    /// The longest time without a byte from now on.
     pub(crate) fn set_idle_timeout(&mut self, idle_timeout: Duration) {
         self.idle_timeout = idle_timeout;
     }
 
-    /// The connection, with everything that was not consumed yet.
+    /// The byte stream, with the buffered bytes that were not consumed yet.
     pub fn into_stream(self) -> BufReader<RedisStream> {
         self.stream
     }
 
-    /// Consumes this many of the available bytes.
+    /// Marks this many bytes of [`StreamingConnection::fill_buf`] as read.
     pub fn consume(&mut self, count: usize) {
         self.stream.consume(count);
     }
@@ -670,7 +685,7 @@ fn unreachable_error() -> StreamingError {
     StreamingError::Failed("it cannot be reached".to_owned())
 }
 
-/// The answer is not one of Redis.
+/// The error for a reply that no Redis would send.
 pub fn protocol_error() -> StreamingError {
     StreamingError::Failed("this is not the answer of a Redis".to_owned())
 }
@@ -682,10 +697,10 @@ mod tests {
 
     use super::*;
 
-    /// Over a network the error arrives after the first command was sent.
+    /// Over a network, the error arrives only after the first command was sent.
     #[tokio::test]
     async fn the_refusal_of_a_hive_without_a_master_is_the_result() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("an address").port();
         let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port };
         let client_name = "test".to_owned();
@@ -695,18 +710,18 @@ mod tests {
         let (mut client, _) = listener.accept().await.expect("a client");
         client.read_u8().await.expect("a command");
         client.write_all(b"-MASTERDOWN no master\r\n").await.expect("an error");
-        client.shutdown().await.expect("the end");
+        client.shutdown().await.expect("a closed socket");
         let stale = ConnectError::Failed(RedisReply::Busy(BusyReason::MasterDown));
-        assert_eq!(refused.await.expect("it ends"), Err(stale));
+        assert_eq!(refused.await.expect("the task does not panic"), Err(stale));
     }
 
-    /// The first contact with a server that follows this script: when it has received the text on the left, it sends the one
-    /// on the right.
+    /// Connects to a mock server. For each pair of the script, the mock waits until it has received
+    /// the first text, and then sends the second.
     async fn connect_to_mock(
         password: &str,
         script: &[(&str, &str)],
     ) -> Result<RedisReply, ConnectError> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("an address").port();
         let endpoint = Endpoint { host: "127.0.0.1".to_owned(), port };
         let password = (!password.is_empty()).then(|| password.to_owned().into());
@@ -720,17 +735,19 @@ mod tests {
                 while !received.ends_with(format!("{expected}\r\n").as_bytes()) {
                     client.read_buf(&mut received).await.expect("commands");
                 }
-                client.write_all(replies.as_bytes()).await.expect("answers");
+                client.write_all(replies.as_bytes()).await.expect("written replies");
             }
             std::future::pending::<()>().await
         };
-        let client_task = async { connector.connect_and_info().await.map(|(_, info)| info) };
         let client_task = async {
-            tokio::select! { result = client_task => result, () = serve => unreachable!("it never ends") }
+            tokio::select! {
+                result = connector.connect_and_info() => result.map(|(_, info)| info),
+                () = serve => unreachable!("the mock never ends"),
+            }
         };
         timeout(Duration::from_secs(10), client_task)
             .await
-            .expect("no answer is waited for in vain")
+            .expect("the client waits only for replies that the mock sends")
     }
 
     #[tokio::test]
@@ -743,7 +760,7 @@ mod tests {
         let loading =
             connect_to_mock("new", &script("+OK\r\n+OK\r\n-LOADING Redis is loading\r\n")).await;
         assert_eq!(loading, Ok(RedisReply::Busy(BusyReason::Loading)));
-        // Nothing else is waited for.
+        // A refusal is returned without waiting for the replies to the commands behind it.
         assert_eq!(
             connect_to_mock("new", &script("-WRONGPASS no\r\n")).await,
             denied("WRONGPASS no")

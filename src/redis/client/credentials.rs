@@ -1,4 +1,5 @@
-//! The credentials of one read.
+//! Reads the credentials for Redis from their files or from the environment: passwords, and the PEM
+//! files for TLS.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,9 +15,9 @@ const PASSWORD_FILE_FLAG: &str = "--redis-password-file";
 /// Maximum size of a PEM file. The certificates of a private CA are smaller.
 const MAX_PEM_BYTES: usize = 256 << 10;
 
-/// Larger files are refused.
+/// The maximum size of a password file.
 const MAX_PASSWORD_FILE_BYTES: usize = 4096;
-/// The maximum number of passwords.
+/// The maximum number of passwords in one file or variable. A connection may try all of them.
 const MAX_PASSWORDS: usize = 4;
 
 /// Where the credentials come from.
@@ -36,20 +37,18 @@ impl AccessSettings {
     }
 }
 
-/// The source of the password.
 #[derive(Clone, Debug, Default)]
 pub enum PasswordSource {
-    /// There is none.
     #[default]
     None,
     /// `HIVE_REDIS_PASSWORD`: it never changes, and is parsed like a file.
     Fixed(SecretString),
-    /// `--redis-password-file`: one password a line. The first is used, the others if Redis refuses
-    /// it.
+    /// `--redis-password-file`, with one password on each line. The first is used, and the others
+    /// are tried if Redis refuses it.
     File(PathBuf),
 }
 
-/// The files of TLS, all PEM.
+/// The PEM files for TLS, and the name that the servers' certificates must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// `--redis-ca`
@@ -62,18 +61,19 @@ pub struct TlsFiles {
 
 /// The content of all files at one time.
 pub struct Credentials {
-    /// Number of this read.
+    /// Increases with every change of the files.
     pub generation: u64,
     pub username: Option<String>,
-    /// The first is used, the others if Redis refuses it.
+    /// The first password is used, and the others are tried if Redis refuses it.
     pub passwords: Vec<SecretString>,
     pub(crate) tls: Option<RedisTls>,
-    /// The raw content, to detect changes.
+    /// The bytes of the files, to detect changes.
     raw: RawCredentials,
 }
 
 impl Credentials {
-    /// For a server outside of the hive: its password, and for TLS the certificates that sign its own (PEM).
+    /// Credentials for a server outside of the hive, with the client certificate of `self`. With
+    /// `ca`, they use TLS and trust these PEM certificates.
     pub fn for_external_server(
         &self,
         username: Option<String>,
@@ -81,7 +81,7 @@ impl Credentials {
         ca: Option<&[u8]>,
     ) -> Result<Credentials, String> {
         let pair = self.raw.tls.as_ref().and_then(RawTls::pem_pair);
-        // The file is on the machine of the command line, which sends only its content.
+        // The file is on the machine where the command was run, so its path is not known here.
         let ca =
             ca.map(|bytes| PemFile { flag: "--redis-ca", path: Path::new("the CA file"), bytes });
         let tls = ca.map(|ca| RedisTls::new(&TlsMaterial { ca, pair, server_name: None }));
@@ -93,7 +93,7 @@ impl Credentials {
         Ok(Credentials { generation: 0, username, passwords, tls, raw })
     }
 
-    /// The same without a user and a password.
+    /// The same TLS settings, without a user and a password.
     pub fn without_login(&self) -> Credentials {
         let raw = RawCredentials { passwords: None, tls: None };
         Credentials {
@@ -105,7 +105,6 @@ impl Credentials {
         }
     }
 
-    /// Reads all files.
     pub fn read(settings: &AccessSettings) -> Result<Credentials, Vec<CredentialsError>> {
         let (raw, errors) = RawCredentials::read(settings);
         Credentials::parse(settings, raw, errors)
@@ -123,7 +122,7 @@ impl Credentials {
         Credentials::parse(settings, raw, errors).map(Some)
     }
 
-    /// Parses the content. `errors` has the files that could not be read.
+    /// Parses the files. `errors` has the errors of the files that could not be read.
     fn parse(
         settings: &AccessSettings,
         raw: RawCredentials,
@@ -163,14 +162,12 @@ impl Credentials {
 /// The credentials with which a connection was opened.
 #[derive(Clone)]
 pub struct RedisLogin {
-    /// All offered credentials.
     pub credentials: Arc<Credentials>,
-    /// Index of the accepted password, from 0; `None`: none was needed yet.
+    /// The index of the accepted password; `None` if there is no password or no login yet.
     pub password_index: Option<usize>,
 }
 
 impl RedisLogin {
-    /// The accepted password.
     pub fn password(&self) -> Option<&SecretString> {
         self.credentials.passwords.get(self.password_index?)
     }
@@ -181,14 +178,12 @@ impl RedisLogin {
     }
 }
 
-/// The content of the files.
 #[derive(PartialEq)]
 struct RawCredentials {
     passwords: Option<SecretBytes>,
     tls: Option<RawTls>,
 }
 
-/// The content of the TLS files.
 #[derive(PartialEq)]
 struct RawTls {
     files: TlsFiles,
@@ -239,20 +234,23 @@ impl RawTls {
     }
 }
 
-/// What was read.
+/// The passwords in a file or a variable, one on each line.
+///
+/// As in Redis, the whole line is the password, including a `#` and spaces at its ends. A line that
+/// looks like a mistake causes a warning. `start-redis.sh` reads its file by the same rules.
 pub struct PasswordList {
-    /// Never empty. The others are tried if the first is refused.
+    /// Never empty. The first password is used, and the others are tried if Redis refuses it.
     pub passwords: Vec<SecretString>,
     /// Warnings about probable mistakes, without any part of a password.
     pub warnings: Vec<String>,
 }
 
 impl PasswordList {
-    /// Reads a file.
+    /// Reads a password file.
     ///
     /// # Errors
     ///
-    /// The end of a sentence about the file, without any of its content.
+    /// The reason, which names the file and never quotes its content.
     pub fn read(path: &Path) -> Result<PasswordList, String> {
         let bytes =
             read_small_file(path, MAX_PASSWORD_FILE_BYTES).map_err(|error| error.to_string())?;
@@ -266,18 +264,19 @@ impl PasswordList {
         let source = TextSource::Variable("HIVE_REDIS_PASSWORD");
         let mut parsed = PasswordList::parse(&source, text.as_bytes())
             .unwrap_or_else(|_| PasswordList { passwords: Vec::new(), warnings: Vec::new() });
-        // Redis may have been started with the same variable, including its line end.
+        // Redis may have been started with the unparsed variable, including a line end, so that
+        // value is tried too.
         if parsed.passwords.iter().all(|password| password.expose_secret() != text) {
             parsed.passwords.push(value.clone());
         }
         parsed
     }
 
-    /// Reads the content of a file.
+    /// Parses the content of a password file.
     ///
     /// # Errors
     ///
-    /// As [`PasswordList::read`].
+    /// The reason, which names the source and never quotes its content.
     pub fn parse(source: &TextSource, bytes: &[u8]) -> Result<PasswordList, String> {
         let text = DecodedText::decode(bytes).map_err(|reason| format!("{source}: {reason}"))?;
         let Some((_, first)) = text.numbered_lines().next().filter(|(_, line)| !line.is_empty())
@@ -301,7 +300,8 @@ impl PasswordList {
             warnings.extend(
                 line_warning(line).map(|warning| format!("line {number} of {source} {warning}")),
             );
-            // Only the first line may consist of spaces: elsewhere that is a mistake, not a password.
+            // Only the first line may consist of spaces: elsewhere that is a mistake, not a
+            // password.
             if number == 1 || !is_whitespace_only(line) {
                 passwords.push(SecretString::from(line));
             }
@@ -309,7 +309,8 @@ impl PasswordList {
         if passwords.len() > MAX_PASSWORDS {
             return Err(format!("{source} holds more than {MAX_PASSWORDS} passwords"));
         }
-        // Redis may have been started with the password that earlier versions read.
+        // Earlier versions of redis-hive read a byte-order mark or a lone CR as a part of the
+        // password. Redis may still have that password, so it is tried last.
         let legacy = match text.encoding {
             TextEncoding::Utf8WithBom => Some(format!("{BYTE_ORDER_MARK}{first}")),
             TextEncoding::Utf8 => text.content.lines().next().map(str::to_owned),
@@ -352,7 +353,7 @@ mod tests {
         PasswordList::parse(&TextSource::file(Path::new("/etc/pw")), bytes)
     }
 
-    /// Also that a file and a variable mean the same.
+    /// Also checks that a file and a variable with the same text give the same passwords.
     #[test]
     fn passwords_are_parsed_as_in_released_versions() {
         for (text, expected, warning) in [
@@ -387,7 +388,7 @@ mod tests {
             assert_eq!(exposed(&from_variable)[..expected.len()], *expected, "{text:?}");
             assert!(
                 exposed(&from_variable).contains(&text),
-                "what was sent before is still tried: {text:?}"
+                "the unparsed variable is tried too: {text:?}"
             );
         }
         let utf16: Vec<u8> = "\u{feff}abc\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -404,7 +405,7 @@ mod tests {
             (b"abc\n\xe9\n", "/etc/pw: line 2 is no text: save it as UTF-8"),
             (b"a\nb\nc\nd\ne", "/etc/pw holds more than 4 passwords"),
         ] {
-            let reason = parse_file(bytes).err().expect("no passwords");
+            let reason = parse_file(bytes).err().expect("an error");
             assert!(reason.starts_with(expected), "{reason}");
         }
         let invalid = SecretString::from("\nabc");

@@ -1,7 +1,8 @@
 //! Connections to Redis servers, and the credentials for them.
 //!
-//! A [`Connector`] opens a [`RedisConnection`], for short questions, or a [`StreamingConnection`], for answers that are too long for
-//! memory. [`RedisAccess`] has the passwords and certificates.
+//! A [`Connector`] opens a [`RedisConnection`] for commands with short replies, or a
+//! [`StreamingConnection`] for replies that are too long for memory. [`RedisAccess`] has the
+//! passwords and certificates.
 
 mod access;
 mod connection;
@@ -16,7 +17,7 @@ pub use connection::{
     ConnectError, Connector, Endpoint, RedisConnection, RedisStream, StreamingConnection,
     StreamingError, protocol_error, replicaof_command,
 };
-pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
 pub(crate) use credentials::RedisLogin;
+pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
 pub use reply::{BusyReason, RedisReply, sanitize_text};
 pub use tls::{CredentialsError, NO_TLS_MESSAGE};

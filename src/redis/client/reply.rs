@@ -1,56 +1,57 @@
-//! The meaning of replies.
+//! Decodes the replies of a Redis within a memory limit, and classifies its errors by what the
+//! caller can do about them.
 
 use hive_resp::{Replies, Reply};
 use redis::Value;
 
-/// Maximum size of an answer in memory. `INFO` has about 8 KiB. A server that sends more is not Redis,
-/// unless it is one long string.
+/// The maximum size of a reply in memory; `INFO` has about 8 KiB. A longer bulk string is
+/// truncated, and any other longer reply does not come from a Redis.
 const MAX_REPLY_BYTES: usize = 1 << 20;
-/// How much is kept of the beginning and of the end of such a string. `INFO` may have any length, because
-/// `errorstats` has no limit, but the replication state is at its beginning and the number of keys at its
-/// end.
+/// How much is kept of the beginning and of the end of a truncated string. `INFO` can have any
+/// length, because `errorstats` has no limit. Its replication state is before that section, and the
+/// number of keys after it.
 const TRUNCATED_EDGE_BYTES: usize = MAX_REPLY_BYTES / 4;
-/// Errors that never contain the arguments of the command.
+/// The codes of the errors about credentials and permissions. They never quote the arguments of the
+/// command, so they are safe to show.
 const DENIED_CODES: [&str; 3] = ["NOAUTH", "WRONGPASS", "NOPERM"];
 
-/// The answer to a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RedisReply {
     /// A string: `OK`, or the body of `INFO`.
     Text(String),
-    /// A list of strings, from `CONFIG GET`.
+    /// A list of strings, as from `CONFIG GET`.
     List(Vec<String>),
     /// Redis is alive, but cannot execute the command now: try again.
     Busy(BusyReason),
-    /// Protected mode: it accepts connections only from its own machine or pod.
+    /// Redis is in protected mode, and accepts connections only from its own machine or pod.
     ProtectedMode,
-    /// The credentials were refused, or a right is missing (`NOAUTH`, `WRONGPASS`, `NOPERM`).
+    /// The credentials were refused, or a permission is missing (`NOAUTH`, `WRONGPASS`, `NOPERM`).
     Denied(String),
     /// This node or Redis refused the TLS connection, with the reason.
     TlsRefused(String),
     /// Any other error of Redis.
     Error(String),
-    /// Another reply of Redis, such as a number, or something that is no reply.
+    /// Any other reply, such as a number, or bytes that are not a reply.
     Unexpected,
-    /// The connection ended before the answer.
+    /// The connection ended before the reply.
     Disconnected,
 }
 
-/// Why a living Redis cannot execute a command.
+/// Why a running Redis cannot execute a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusyReason {
     /// `-BUSY`
     Script,
     /// `-LOADING`
     Loading,
-    /// It has as many connections as `maxclients` allows.
+    /// Redis has as many connections as `maxclients` allows.
     MaxClients,
-    /// `-MASTERDOWN`: its data is stale, and it may not serve stale data.
+    /// `-MASTERDOWN`: a replica has no link to its master, and may not serve stale data.
     MasterDown,
 }
 
 impl RedisReply {
-    /// Reads a complete reply.
+    /// Parses the bytes of one complete reply.
     fn parse(reply: &[u8]) -> RedisReply {
         redis::parse_redis_value(reply).map_or(RedisReply::Unexpected, RedisReply::from_value)
     }
@@ -78,7 +79,6 @@ impl RedisReply {
         }
     }
 
-    /// The meaning of an error of Redis.
     fn from_error(error: &str) -> RedisReply {
         let text = sanitize_text(error);
         match error_code(error) {
@@ -93,7 +93,6 @@ impl RedisReply {
     }
 }
 
-/// The first word of an error.
 fn error_code(error: &str) -> &str {
     error.split(' ').next().unwrap_or_default()
 }
@@ -119,25 +118,25 @@ pub(super) fn redact_auth_error(error: String) -> String {
         .to_owned()
 }
 
-/// The answer that is being received.
+/// Collects the bytes of the reply that is being received.
 #[derive(Default)]
 pub(super) struct ReplyDecoder {
     scanner: Replies,
-    /// Its bytes. If it is one long string, the middle is left out.
+    /// The bytes so far. The middle of a string longer than [`MAX_REPLY_BYTES`] is left out.
     bytes: Vec<u8>,
     is_truncated: bool,
 }
 
 pub(super) enum DecodeResult {
     Reply(RedisReply),
-    /// The answer is incomplete, and all input was processed.
+    /// All input was consumed, and the reply is not complete yet.
     Incomplete,
-    /// This is not an answer of Redis.
+    /// The input is not a reply of Redis, or the reply is too long.
     Invalid,
 }
 
 impl ReplyDecoder {
-    /// Processes input up to the end of an answer, and removes it from `input`.
+    /// Consumes `input` up to the end of the current reply.
     pub fn decode(&mut self, input: &mut &[u8]) -> DecodeResult {
         match self.scanner.next(input) {
             Reply::Complete { end, .. } => {
@@ -168,7 +167,7 @@ impl ReplyDecoder {
     }
 }
 
-/// Corrects the length at the beginning of a string that was shortened.
+/// Corrects the length in the header of a truncated bulk string.
 fn fix_bulk_length(string: &mut Vec<u8>) {
     let body_start = string.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let length = string.len().saturating_sub(body_start + 2);
@@ -223,7 +222,7 @@ mod tests {
         }
     }
 
-    /// The answers in this input, given in pieces of this size.
+    /// Decodes this input in chunks of this size.
     fn decode_replies(mut input: &[u8], size: usize) -> Vec<RedisReply> {
         let (mut decoder, mut replies) = (ReplyDecoder::default(), Vec::new());
         while !input.is_empty() {
@@ -254,7 +253,7 @@ mod tests {
             RedisReply::Unexpected,
         ];
         for size in 1..=input.len() {
-            assert_eq!(decode_replies(input, size), expected, "pieces of {size}");
+            assert_eq!(decode_replies(input, size), expected, "chunks of {size}");
         }
     }
 
@@ -266,7 +265,7 @@ mod tests {
             for size in [4 << 10, input.len()] {
                 let replies = decode_replies(input.as_bytes(), size);
                 let [RedisReply::Text(truncated), next] = &replies[..] else {
-                    panic!("{length}: two answers")
+                    panic!("{length}: expected two replies")
                 };
                 assert!(truncated.starts_with("beginx") && truncated.ends_with("xend"));
                 assert!(truncated.len() >= TRUNCATED_EDGE_BYTES * 2 - 100);

@@ -1,8 +1,9 @@
-//! TLS to Redis: trusted certificates and the client certificate.
+//! TLS to Redis: the client configuration, PEM files, the expiry dates of certificates, and
+//! explanations of failed handshakes.
 //!
-//! Only certificates in `--redis-ca`, and certificates signed by them, are trusted, and never the CA
-//! store of the system, because a hive uses a private CA. Sessions are not resumed, so that every
-//! connection checks the currently valid certificates.
+//! Only the certificates in `--redis-ca`, and certificates signed by them, are trusted. The CA
+//! store of the system is not, because a hive uses a private CA. Sessions are not resumed, so that
+//! every connection checks the current certificates.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,14 +38,14 @@ const SECONDS_PER_DAY: u64 = 86_400;
 const TAG_SEQUENCE: u8 = 0x30;
 const TAG_UTC_TIME: u8 = 0x17;
 const TAG_GENERALIZED_TIME: u8 = 0x18;
-/// The tag of the version, which is missing in version 1.
+/// The DER tag of the version field, which a certificate of X.509 version 1 lacks.
 const TAG_VERSION: u8 = 0xa0;
 
-/// What is seen where the answer to a TLS handshake is plain text. The sidecars of a hive answer so without a master,
-/// because they have no certificate.
+/// The start of the explanation when a server answers a TLS handshake in plain text. The proxy of a
+/// hive without a master does that, because it has no certificate.
 pub const NO_TLS_MESSAGE: &str = "it does not speak TLS on this port";
 
-/// The TLS files.
+/// The content of the TLS files, before it is parsed.
 pub(super) struct TlsMaterial<'a> {
     /// `--redis-ca`: one or more certificates.
     pub ca: PemFile<'a>,
@@ -54,7 +55,7 @@ pub(super) struct TlsMaterial<'a> {
     pub server_name: Option<&'a str>,
 }
 
-/// An error in a file: its flag, and the reason without any content.
+/// An error in a password or TLS file. It never quotes the content of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CredentialsError {
     /// The flag, with its dashes.
@@ -81,7 +82,7 @@ pub(crate) struct RedisTls {
 }
 
 impl RedisTls {
-    /// Parses the files.
+    /// Parses the files and builds the client configuration.
     ///
     /// # Errors
     ///
@@ -118,8 +119,7 @@ impl RedisTls {
     ///
     /// # Errors
     ///
-    /// An error of the socket, or one that contains a [`rustls::Error`], which [`explain_tls_error`]
-    /// explains.
+    /// An error of the socket, or a TLS error, which [`explain_tls_error`] explains.
     pub async fn handshake(
         &self,
         host: &str,
@@ -142,7 +142,8 @@ fn parse_server_name(name: &str) -> Result<ServerName<'static>, CredentialsError
     })
 }
 
-/// What the file of the CA trusts, and the validity of its certificate that expires last.
+/// Builds the verifier from `--redis-ca`. Also returns the validity of the certificate that expires
+/// last.
 fn load_verifier(
     file: &PemFile<'_>,
 ) -> Result<(RedisCertVerifier, Option<CertificateValidity>), CredentialsError> {
@@ -160,8 +161,8 @@ fn load_verifier(
     Ok((RedisCertVerifier { pinned, webpki }, longest_validity))
 }
 
-/// The client certificate with its key, which is stored only once: [`ClientConfig`] would keep a copy. Passes the errors
-/// of both files to `keep`.
+/// Loads the client certificate and its key, and passes the errors of both files to `record_error`.
+/// The key is parsed here, because [`ClientConfig`] would keep a copy of its bytes.
 fn load_client_certificate(
     chain: &PemFile<'_>,
     key: &PemFile<'_>,
@@ -175,7 +176,7 @@ fn load_client_certificate(
     let client_cert =
         CertifiedKey::new(certificates.ok()?.into_iter().map(|(_, der)| der).collect(), signer);
     record_error(match client_cert.keys_match() {
-        // For some kinds of keys this cannot be checked.
+        // For some kinds of keys, rustls cannot check whether they match the certificate.
         Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => {
             return Some(client_cert);
         }
@@ -197,8 +198,8 @@ fn client_config(
 ) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
-        // rustls calls a custom verifier dangerous. Ours only handles certificates that are listed
-        // themselves, and leaves all others to rustls.
+        // rustls calls every custom verifier dangerous. This verifier only decides about the
+        // certificates that are themselves in `--redis-ca`, and leaves all others to rustls.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match client_cert {
@@ -211,7 +212,11 @@ fn client_config(
     Ok(config)
 }
 
-/// The content of `--redis-ca`, as a verifier for rustls.
+/// Trusts a certificate that a CA in `--redis-ca` has signed for the server's name, or that is
+/// itself in that file.
+///
+/// The second way is for a single self-signed certificate. The server's possession of its key is
+/// proof enough, so its names and its CA flag are not checked.
 #[derive(Debug)]
 struct RedisCertVerifier {
     pinned: Vec<CertificateDer<'static>>,
@@ -268,7 +273,8 @@ impl ServerCertVerifier for RedisCertVerifier {
     }
 }
 
-/// A PEM file.
+/// A PEM file, in whichever encoding an editor has saved it. Errors name the file and the line, and
+/// never quote the content.
 #[derive(Clone, Copy)]
 pub(super) struct PemFile<'a> {
     pub flag: &'static str,
@@ -277,7 +283,7 @@ pub(super) struct PemFile<'a> {
 }
 
 impl PemFile<'_> {
-    /// An error that concerns the whole file. `what` follows its name.
+    /// An error that concerns the whole file. `message` follows the file's path.
     fn error(&self, message: &str) -> CredentialsError {
         CredentialsError::new(self.flag, format!("{} {message}", self.path.display()))
     }
@@ -288,13 +294,13 @@ impl PemFile<'_> {
         CredentialsError::new(self.flag, format!("the {kind} in line {line} of {path} {message}"))
     }
 
-    /// All certificates, each with its line: at least one.
+    /// All certificates, each with the number of its first line. A file without any is an error.
     fn certificates(&self) -> Result<Vec<(usize, CertificateDer<'static>)>, CredentialsError> {
         let mut certificates = Vec::new();
         for PemBlock { line, text } in self.blocks() {
             match CertificateDer::from_pem_slice(text.as_bytes()) {
                 Ok(certificate) => certificates.push((line, certificate)),
-                // A file may hold the key too.
+                // The block is not a certificate: one file may hold the key too.
                 Err(pem::Error::NoItemsFound) => {}
                 Err(_) => return Err(self.error_at(line, "certificate", BROKEN_PEM_MESSAGE)),
             }
@@ -305,7 +311,7 @@ impl PemFile<'_> {
         Ok(certificates)
     }
 
-    /// The first private key.
+    /// Returns the first private key in the file.
     fn private_key(&self) -> Result<Zeroizing<PrivateKeyDer<'static>>, CredentialsError> {
         for PemBlock { line, text } in self.blocks() {
             if text.lines().take(2).any(|header| header.contains("ENCRYPTED")) {
@@ -328,11 +334,12 @@ impl PemFile<'_> {
         )
     }
 
-    /// The blocks without indentation and byte-order marks: files that were joined have a mark in the middle.
+    /// The blocks, without indentation and byte-order marks. Concatenated files can have a mark in
+    /// the middle.
     fn blocks(&self) -> Vec<PemBlock> {
         let content = match DecodedText::decode(self.bytes) {
             Ok(text) => text.content,
-            // Comments outside of the blocks may have any encoding.
+            // The text between the blocks may have any encoding, so invalid bytes are no error.
             Err(_) => Zeroizing::new(String::from_utf8_lossy(self.bytes).into_owned()),
         };
         let is_padding = |c: char| c.is_whitespace() || c == BYTE_ORDER_MARK;
@@ -342,7 +349,7 @@ impl PemFile<'_> {
         let groups = numbered_lines.chunk_by(|_, (_, next)| !next.starts_with(PEM_BEGIN));
         let block = |group: &[(usize, &str)]| {
             let (line, _) = group.first().filter(|(_, first)| first.starts_with(PEM_BEGIN))?;
-            // A buffer that does not grow leaves no copies in memory.
+            // Reserve the exact size: a buffer that grows would leave copies of the key in memory.
             let size = group.iter().map(|(_, text)| text.len() + 1).sum();
             let mut text = Zeroizing::new(String::with_capacity(size));
             text.extend(group.iter().flat_map(|(_, text)| [*text, "\n"]));
@@ -361,33 +368,33 @@ struct PemBlock {
 /// The validity period of a certificate, in seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CertificateValidity {
-    /// Last second (`notAfter`). It is the first field, so that the certificate that expires
-    /// earlier sorts first.
+    /// The last valid second. It is the first field, so that the certificate that expires earlier
+    /// sorts first.
     pub not_after: u64,
-    /// First second (`notBefore`).
+    /// The first valid second.
     pub not_before: u64,
 }
 
-/// The state of a certificate at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateStatus {
-    /// It becomes valid in this many seconds.
+    /// The certificate becomes valid in this many seconds.
     NotYetValid(u64),
-    /// It expires in this many seconds.
+    /// The certificate expires in this many seconds.
     Valid(u64),
-    /// It expired this many seconds ago.
+    /// The certificate expired this many seconds ago.
     Expired(u64),
 }
 
 impl CertificateValidity {
-    /// Parses the dates of a DER certificate; `None` if that is not possible.
+    /// Parses only the two dates of a DER certificate, without verifying it. Returns `None` if it
+    /// is malformed.
     pub fn parse(der: &[u8]) -> Option<CertificateValidity> {
         let (certificate, _) = expect_der_element(der, TAG_SEQUENCE)?;
         let (mut fields, _) = expect_der_element(certificate, TAG_SEQUENCE)?;
         if fields.first() == Some(&TAG_VERSION) {
             fields = expect_der_element(fields, TAG_VERSION)?.1;
         }
-        // Serial number, signature algorithm, issuer.
+        // Skip the serial number, the signature algorithm and the issuer.
         for _ in 0..3 {
             fields = skip_der_element(fields)?;
         }
@@ -397,7 +404,6 @@ impl CertificateValidity {
         Some(CertificateValidity { not_after, not_before })
     }
 
-    /// The state at this time.
     pub fn status(&self, now: SystemTime) -> CertificateStatus {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         if now < self.not_before {
@@ -409,9 +415,12 @@ impl CertificateValidity {
         }
     }
 
-    /// Whether to report it.
+    /// Whether the certificate is not valid, or expires within [`EXPIRY_WARNING_PERIOD`].
     pub fn needs_warning(&self, now: SystemTime) -> bool {
-        !matches!(self.status(now), CertificateStatus::Valid(remaining) if remaining > EXPIRY_WARNING_PERIOD.as_secs())
+        match self.status(now) {
+            CertificateStatus::Valid(remaining) => remaining <= EXPIRY_WARNING_PERIOD.as_secs(),
+            CertificateStatus::NotYetValid(_) | CertificateStatus::Expired(_) => true,
+        }
     }
 }
 
@@ -429,7 +438,7 @@ impl fmt::Display for CertificateStatus {
     }
 }
 
-/// Seconds, formatted in a suitable unit.
+/// Formats seconds as seconds, minutes, hours or days.
 struct HumanSeconds(u64);
 
 impl fmt::Display for HumanSeconds {
@@ -443,7 +452,8 @@ impl fmt::Display for HumanSeconds {
     }
 }
 
-/// The content of the first element, which must have this tag, and the rest.
+/// Returns the content of the first DER element, which must have this tag, and the bytes after the
+/// element.
 fn expect_der_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (actual_tag, content, rest) = parse_der_element(der)?;
     (actual_tag == tag).then_some((content, rest))
@@ -453,7 +463,7 @@ fn skip_der_element(der: &[u8]) -> Option<&[u8]> {
     Some(parse_der_element(der)?.2)
 }
 
-/// Tag, content and rest.
+/// Returns the tag and the content of the first DER element, and the bytes after the element.
 fn parse_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&tag, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
@@ -470,7 +480,8 @@ fn parse_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, content, rest))
 }
 
-/// `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` as seconds since the Unix epoch, and the rest.
+/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` into seconds since the Unix epoch. Also returns the
+/// bytes after the element.
 fn parse_der_time(der: &[u8]) -> Option<(u64, &[u8])> {
     let (tag, text, rest) = parse_der_element(der)?;
     let text = std::str::from_utf8(text).ok()?;
@@ -488,7 +499,8 @@ fn parse_der_time(der: &[u8]) -> Option<(u64, &[u8])> {
     Some((seconds, rest))
 }
 
-/// The explanation of an error of a TLS connection; `None` if it is not a TLS error.
+/// Explains why a TLS connection to a Redis failed and how to fix it. Returns `None` if the error
+/// is not a TLS error.
 pub(super) fn explain_tls_error(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     let refusal = |description: &str, advice: &str| Some(format!("{description}: {advice}"));
@@ -498,7 +510,7 @@ pub(super) fn explain_tls_error(error: &io::Error) -> Option<String> {
             "it demands a certificate of its clients",
             "give --redis-cert and --redis-key, signed by a CA in the tls-ca-cert-file of Redis",
         ),
-        // With TLS 1.2 a missing client certificate causes the same alert.
+        // With TLS 1.2, a missing client certificate causes one of these alerts too.
         Error::AlertReceived(
             alert @ (AlertDescription::UnknownCA
             | AlertDescription::BadCertificate
@@ -646,12 +658,12 @@ mod tests {
 
     fn parse_time(text: &str) -> Option<u64> {
         let tag = if text.len() == 13 { TAG_UTC_TIME } else { TAG_GENERALIZED_TIME };
-        let mut der = vec![tag, u8::try_from(text.len()).expect("short")];
+        let mut der = vec![tag, u8::try_from(text.len()).expect("a length of one byte")];
         der.extend_from_slice(text.as_bytes());
         parse_der_time(&der).map(|(at, _)| at)
     }
 
-    /// Checked with `date -u -d @SECONDS`.
+    /// The expected values were checked with `date -u -d @SECONDS`.
     #[test]
     fn dates_are_seconds() {
         assert_eq!(parse_time("700101000000Z"), Some(0));
@@ -677,7 +689,7 @@ mod tests {
         let expected = CertificateValidity { not_before: 1_709_164_800, not_after: 2_840_140_800 };
         assert_eq!(CertificateValidity::parse(der), Some(expected));
         for length in 0..der.len().min(200) {
-            // Cut anywhere it is no certificate, and nothing panics.
+            // A truncated certificate is refused, without a panic.
             assert_eq!(CertificateValidity::parse(&der[..length]), None);
         }
         for at in 0..200 {

@@ -1,4 +1,5 @@
-//! A file that gets its name when it is complete, and is deleted otherwise.
+//! Files that are either complete or absent: they are written under a temporary name, renamed when
+//! they are complete, and deleted otherwise.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
@@ -13,10 +14,10 @@ use super::format::{RdbValidator, validate_rdb};
 
 /// Suffix of unfinished files.
 pub const TEMP_SUFFIX: &str = ".part";
-/// After this many bytes the disk is synchronized, so that the end does not take long.
+/// The file is flushed to disk after this many bytes, so that the final flush does not take long.
 const SYNC_INTERVAL_BYTES: u64 = 32 << 20;
-/// It is synchronized at least this often: a file server shows other nodes that the file is being written, or they would
-/// delete it as abandoned.
+/// The file is flushed or touched at least this often. Only then does a file server show other
+/// nodes that the file is in use; they would delete it as abandoned otherwise.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An RDB file under a temporary name. Dropping it deletes the file.
@@ -27,7 +28,7 @@ pub struct RdbWriter {
 }
 
 impl RdbWriter {
-    /// Creates a file with this beginning of its name, which only its owner can read.
+    /// Creates a file that only its owner can read, and whose path begins with `prefix`.
     ///
     /// # Errors
     ///
@@ -36,7 +37,7 @@ impl RdbWriter {
         Ok(RdbWriter { temp: TempFile::create(prefix)?, validator: RdbValidator::default() })
     }
 
-    /// Adds bytes. Blocks.
+    /// Checks and appends bytes. Blocks.
     ///
     /// # Errors
     ///
@@ -46,13 +47,12 @@ impl RdbWriter {
         self.temp.write(&validated)
     }
 
-    /// Number of bytes that were written.
     pub fn length(&self) -> u64 {
         self.validator.length()
     }
 
-    /// Checks the data, reads the file once more from the disk, and gives it its name. Returns its
-    /// length. Blocks.
+    /// Checks the data, reads the file once more from the disk, and renames it. Returns its length.
+    /// Blocks.
     ///
     /// # Errors
     ///
@@ -72,21 +72,22 @@ pub(super) struct TempFile {
     path: PathBuf,
     file: File,
     length: u64,
-    /// Length and time of the last synchronization.
+    /// The length of the file and the time at the last flush.
     last_sync: (u64, Instant),
     persisted: bool,
 }
 
 impl TempFile {
-    /// Creates a file with this beginning of its name, which only its owner can read. A number makes the name unique in this
-    /// process: a cancelled writer may end, and delete its file, after the next one has begun.
+    /// Creates a file that only its owner can read, and whose path begins with `prefix`. A number
+    /// makes the name unique in this process, because a cancelled writer may delete its file after
+    /// the next writer has begun.
     pub fn create(prefix: PathBuf) -> io::Result<TempFile> {
         static NEXT_ID: AtomicU32 = AtomicU32::new(0);
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let mut path = prefix.into_os_string();
         path.push(format!(".{id}{TEMP_SUFFIX}"));
         let path = PathBuf::from(path);
-        // An earlier process may have left one.
+        // An earlier process may have left a file of this name.
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -95,25 +96,27 @@ impl TempFile {
         Ok(TempFile { path, file, length: 0, last_sync: (0, Instant::now()), persisted: false })
     }
 
-    /// Adds bytes. After [`io::ErrorKind::StorageFull`] the same bytes can be written again. Blocks.
+    /// Adds bytes. After [`io::ErrorKind::StorageFull`] the same bytes can be written again.
+    /// Blocks.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all_at(bytes, self.length)?;
         self.length += bytes.len() as u64;
         let (length, synced_at) = self.last_sync;
         if self.length - length >= SYNC_INTERVAL_BYTES || synced_at.elapsed() >= TOUCH_INTERVAL {
-            // A failed synchronization may have lost earlier bytes too.
+            // A failed flush may have lost earlier bytes too, so it must not look like a full disk,
+            // after which the caller may write again.
             self.file.sync_data().map_err(io::Error::other)?;
             self.last_sync = (self.length, Instant::now());
         }
         Ok(())
     }
 
-    /// Gives the file its name, when its data is on the disk. Blocks.
+    /// Flushes the file to disk, and then renames it. Blocks.
     pub fn persist(mut self, name: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, name)?;
         self.persisted = true;
-        // The name is only durable when the directory is synchronized.
+        // The new name only survives a crash once the directory is flushed too.
         let dir = name.parent().filter(|dir| !dir.as_os_str().is_empty());
         sync_directory(dir.unwrap_or(Path::new(".")))
     }
@@ -127,8 +130,8 @@ impl Drop for TempFile {
     }
 }
 
-/// Some network file systems cannot synchronize a directory. A complete file must not count as failed there, or the oldest ones
-/// would never be deleted.
+/// Some network file systems cannot flush a directory. A complete file must not count as failed
+/// there, or the oldest files would never be deleted.
 fn sync_directory(dir: &Path) -> io::Result<()> {
     match File::open(dir)?.sync_all() {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
@@ -136,7 +139,8 @@ fn sync_directory(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Reads an unfinished file, and shows other nodes that somebody works with it.
+/// Reads an unfinished file and updates its modification time, so that other nodes do not delete it
+/// as abandoned.
 struct TouchingReader {
     file: File,
     touched_at: Option<Instant>,
@@ -152,10 +156,12 @@ impl Read for TouchingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.touched_at.is_none_or(|touched_at| touched_at.elapsed() >= TOUCH_INTERVAL) {
             self.touched_at = Some(Instant::now());
-            // The clock of the file system, which may be the one of a file server.
+            // `UTIME_NOW` uses the clock of the file system, which may be the clock of a file
+            // server.
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let now = Timestamps { last_access: now, last_modification: now };
-            // If a file system refuses it, only large files are in danger.
+            // If the file system refuses this, only a file that takes very long to read can be
+            // taken for abandoned.
             let _ = futimens(&self.file, &now);
         }
         self.file.read(buffer)
@@ -192,7 +198,7 @@ mod tests {
         sync_directory(Path::new("/proc")).expect("no error");
     }
 
-    /// A slow disk delays the end of a cancelled backup.
+    /// On a slow disk, a cancelled backup can end after the next backup has begun.
     #[test]
     fn a_cancelled_writer_does_not_touch_the_file_of_the_next_one() {
         let dir = tempdir().expect("a temporary directory");

@@ -1,4 +1,5 @@
-//! Checks that bytes are a whole RDB file: beginning, version, end and checksum.
+//! The parts of the RDB format that a node needs: checking that a file is whole, reading its
+//! header, and knowing which server can load which version of the format.
 
 use std::io::{self, Read};
 
@@ -6,40 +7,37 @@ use hive_election::Version;
 
 use crate::info::RedisInfo;
 
-/// `REDIS0011`, or `VALKEY080` of Valkey 9.
+/// The length of the magic bytes and the version: `REDIS0011`, or `VALKEY080` since Valkey 9.
 const HEADER_LEN: usize = 9;
 /// Files have a checksum since this version. Redis 6.2, the oldest that a hive uses, writes 9.
 const MIN_RDB_VERSION: u32 = 5;
-/// The length of the checksum at the end.
 const CHECKSUM_LEN: usize = 8;
-/// The byte before the checksum.
+/// The opcode that ends the data. Only the checksum follows it.
 const OPCODE_EOF: u8 = 0xff;
 /// The size of one read from a file.
 const CHECK_CHUNK_SIZE: usize = 256 << 10;
 
-/// The opcode before a name and a value.
+/// The opcode of an auxiliary field, which is a name and a value.
 const OPCODE_AUX: u8 = 0xfa;
-/// The server writes its facts first, in far fewer bytes than this.
+/// How many bytes are searched for auxiliary fields. A server writes them first, in far fewer
+/// bytes.
 pub const MAX_METADATA_BYTES: usize = 1 << 10;
 
-/// The newest format in this table. An unknown version may have a newer one.
+/// The newest format in [`max_rdb_version`]. A server that is not listed there may have a newer
+/// one.
 const NEWEST_RDB_VERSION: u32 = 14;
 
 const CRC64_POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-/// Why bytes are not an RDB file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RdbError {
-    /// It does not begin like one.
     #[error("it is not an RDB file")]
     NotRdb,
-    /// Its version has no checksum.
+    /// Files of this version have no checksum.
     #[error("its RDB version {0} is too old")]
     TooOld(u32),
-    /// The mark before the checksum is missing.
     #[error("its end is missing")]
     Truncated,
-    /// The checksum does not match the data.
     #[error("its checksum does not match its data")]
     ChecksumMismatch,
 }
@@ -50,24 +48,25 @@ impl From<RdbError> for io::Error {
     }
 }
 
-/// Checks a file while it passes through.
+/// Checks the header, the end and the checksum of a file that arrives in chunks.
 #[derive(Debug, Default)]
 pub struct RdbValidator {
     header: Vec<u8>,
     /// The last bytes, which may be the checksum.
     tail: Vec<u8>,
     crc: u64,
-    /// The last byte before `held`.
+    /// The last byte before `tail`.
     last_byte: u8,
     length: u64,
 }
 
 impl RdbValidator {
-    /// Takes the next bytes, and returns the ones that can be forwarded.
+    /// Takes the next bytes, and returns the bytes that can be forwarded. The last eight are held
+    /// back, because they may be the checksum.
     ///
     /// # Errors
     ///
-    /// It does not begin like an RDB file.
+    /// The bytes do not begin like an RDB file.
     pub fn push(&mut self, chunk: &[u8]) -> Result<Vec<u8>, RdbError> {
         if self.header.len() < HEADER_LEN {
             self.header.extend(chunk.iter().take(HEADER_LEN - self.header.len()));
@@ -89,7 +88,7 @@ impl RdbValidator {
     ///
     /// # Errors
     ///
-    /// Why this is not a whole RDB file.
+    /// The bytes are not a whole RDB file.
     pub fn finish(self) -> Result<[u8; CHECKSUM_LEN], RdbError> {
         if self.header.len() < HEADER_LEN {
             return Err(RdbError::NotRdb);
@@ -105,7 +104,7 @@ impl RdbValidator {
         Ok(self.crc.to_le_bytes())
     }
 
-    /// Number of bytes that were read.
+    /// The number of bytes that were pushed.
     pub fn length(&self) -> u64 {
         self.length
     }
@@ -136,9 +135,9 @@ pub fn validate_rdb(mut file: impl Read) -> io::Result<u64> {
 /// The version of the format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RdbVersion {
-    /// `REDIS0011`, which Valkey reads up to this version too.
+    /// A header like `REDIS0011`. Valkey reads such files up to version 11.
     Redis(u32),
-    /// `VALKEY080`, which only Valkey reads.
+    /// A header like `VALKEY080`. Only Valkey reads such files.
     Valkey(u32),
 }
 
@@ -160,12 +159,12 @@ fn parse_rdb_version(input: &[u8]) -> Result<(RdbVersion, &[u8]), RdbError> {
     }
 }
 
-/// The facts of a file.
+/// What the header of an RDB file states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RdbMetadata {
-    /// The version of its format.
     pub version: RdbVersion,
-    /// `used_memory` of the server that wrote it, in bytes; `None`: another program wrote it.
+    /// `used_memory` of the server that wrote the file, in bytes; `None` if another program wrote
+    /// it.
     pub used_memory: Option<u64>,
 }
 
@@ -174,7 +173,7 @@ impl RdbMetadata {
     ///
     /// # Errors
     ///
-    /// It does not begin like an RDB file.
+    /// The bytes do not begin like an RDB file.
     pub fn parse(input: &[u8]) -> Result<RdbMetadata, RdbError> {
         let (version, mut rest) = parse_rdb_version(input)?;
         let mut used_memory = None;
@@ -191,7 +190,7 @@ impl RdbMetadata {
     }
 }
 
-/// A string or a number as the format writes it.
+/// A value in the string encoding of RDB, which stores small numbers in binary.
 #[derive(Clone, Copy)]
 struct RdbString<'a> {
     /// The bytes are a little-endian number.
@@ -199,7 +198,8 @@ struct RdbString<'a> {
     bytes: &'a [u8],
 }
 
-/// `None`: it is longer than `from`, or compressed, which no fact is.
+/// Returns the first string and the bytes after it. Returns `None` if the string is cut off, or is
+/// compressed, which no auxiliary field is.
 fn parse_rdb_string(input: &[u8]) -> Option<(RdbString<'_>, &[u8])> {
     let (&first, rest) = input.split_first()?;
     let (is_integer, length, rest) = match first >> 6 {
@@ -217,7 +217,7 @@ fn parse_rdb_string(input: &[u8]) -> Option<(RdbString<'_>, &[u8])> {
 
 fn parse_rdb_integer(value: RdbString<'_>) -> Option<u64> {
     if value.is_integer {
-        // Numbers are signed, and memory above 2 GiB is written as text.
+        // The number is signed, but never negative: a size above 2 GiB is written as text.
         let mut padded = [0; 8];
         padded.get_mut(..value.bytes.len())?.copy_from_slice(value.bytes);
         return Some(u64::from_le_bytes(padded));
@@ -225,7 +225,8 @@ fn parse_rdb_integer(value: RdbString<'_>) -> Option<u64> {
     std::str::from_utf8(value.bytes).ok()?.parse().ok()
 }
 
-/// The highest format version that a server writes and reads; `None`: this version is too new to be known here.
+/// The highest format version that a server writes and reads; `None`: this version is too new to be
+/// known here.
 fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
     Some(match (valkey, version.major, version.minor) {
         // Valkey writes this format for replicas that do not announce a newer one, and reads no
@@ -241,7 +242,8 @@ fn max_rdb_version(version: Version, valkey: bool) -> Option<u32> {
     })
 }
 
-/// Whether this server can read a file. An unknown version is believed to.
+/// Whether this server can read a file of this format. A server that is too new to be known here is
+/// assumed to.
 pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
     match file {
         RdbVersion::Redis(version) => {
@@ -252,7 +254,9 @@ pub fn can_read_file(server: Version, valkey: bool, file: RdbVersion) -> bool {
     }
 }
 
-/// Whether `replica` can load the copies of `master`, as far as it is known.
+/// Whether `replica` can load the RDB files of `master`, as far as it is known. An older server
+/// refuses the format of a newer one, discards its own data, and asks for a full sync again at
+/// once.
 pub fn can_load_from(replica: &RedisInfo, master: &RedisInfo) -> bool {
     is_rdb_compatible(rdb_version_of(replica), rdb_version_of(master))
 }
@@ -265,19 +269,19 @@ fn is_rdb_compatible(replica: Option<u32>, master: Option<u32>) -> bool {
     master.unwrap_or(NEWEST_RDB_VERSION) <= replica.unwrap_or(u32::MAX)
 }
 
-/// Whether the format is the likely reason if `replica` fails to load the copies of `master`: that one is newer, and its format
-/// is not known here.
+/// Whether the format is the likely reason if full syncs from `master` to `replica` fail: the
+/// master is newer, and its format is not known here.
 pub(crate) fn may_be_too_old(replica: &RedisInfo, master: &RedisInfo) -> bool {
     rdb_version_of(master).is_none() && replica.replication.version < master.replication.version
 }
 
-/// Product and version of the server.
+/// The product and the version of a server, such as `Redis 7.2.4`.
 pub fn server_label(info: &RedisInfo) -> String {
     let product = if info.valkey { "Valkey" } else { "Redis" };
     format!("{product} {}", info.replication.version)
 }
 
-/// Eight bytes are processed at once, each with a table of its own.
+/// The checksum takes eight bytes in each step, with one table for each of them (slicing-by-8).
 static CRC64_TABLES: [[u64; 256]; 8] = build_crc64_tables();
 
 const fn build_crc64_tables() -> [[u64; 256]; 8] {
@@ -306,7 +310,8 @@ const fn build_crc64_tables() -> [[u64; 256]; 8] {
     tables
 }
 
-/// Continues the checksum `crc` with these bytes. The first value is 0.
+/// Continues the checksum `crc` with these bytes, starting from 0. RDB files use CRC-64 with the
+/// Jones polynomial, reflected.
 fn update_crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (blocks, rest) = bytes.as_chunks::<8>();
     for block in blocks {
@@ -326,7 +331,7 @@ mod tests {
 
     use super::*;
 
-    /// A file with this content, and a checksum if `sum`.
+    /// An RDB file with this content. Without `checksum`, its checksum is 0.
     fn rdb_file(header: &str, content: &[u8], checksum: bool) -> Vec<u8> {
         let mut file = [header.as_bytes(), content, &[OPCODE_EOF]].concat();
         let checksum = if checksum { update_crc64(0, &file) } else { 0 };
@@ -441,7 +446,8 @@ mod tests {
         assert_eq!(RdbMetadata::parse(b"GIF89a...").map(|_| ()), Err(RdbError::NotRdb));
     }
 
-    /// As real servers did it: master, replica, and whether the copy was loaded.
+    /// The results of real servers: master, replica, and whether the replica loaded the master's
+    /// file.
     #[test]
     fn an_older_server_does_not_load_the_copy_of_a_newer_one() {
         let server = |valkey: bool, major, minor| {
@@ -469,14 +475,14 @@ mod tests {
         assert!(
             is_rdb_compatible(unknown, unknown) && is_rdb_compatible(unknown, server(redis, 8, 8))
         );
-        assert!(is_rdb_compatible(server(redis, 8, 8), unknown), "its format may be the same");
+        assert!(is_rdb_compatible(server(redis, 8, 8), unknown), "the format may be the same");
         assert!(
             !is_rdb_compatible(server(redis, 8, 6), unknown)
                 && !is_rdb_compatible(server(valkey, 9, 1), unknown)
         );
     }
 
-    /// The check value of this CRC, which Redis tests too.
+    /// The standard check value of this CRC, which the tests of Redis use too.
     #[test]
     fn the_checksum_is_that_of_redis() {
         assert_eq!(update_crc64(0, b"123456789"), 0xe9c6_d914_c4b8_d9ca);

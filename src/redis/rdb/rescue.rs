@@ -1,6 +1,6 @@
-//! `RedisOrder::Rescue`: saves the copy before it is discarded. In the meantime the connection task
-//! still accepts commands and reports the state of Redis. Afterwards Redis is detached, whether the
-//! save succeeded or not.
+//! Rescued copies: RDB files that a node saves in `--rescue-dir` before a Redis discards its data,
+//! after a split brain, a restore or an import. Several nodes may share the directory. The names of
+//! the files must stay readable for later versions.
 
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -26,7 +26,7 @@ use crate::timing::{
 const RESCUE_PREFIX: &str = "redis-hive_";
 const RESCUE_SUFFIX: &str = ".rdb";
 
-/// Where diverged copies are saved.
+/// `--rescue-dir` and `--rescue-max-bytes`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rescue {
     /// A directory that this process can write to.
@@ -98,13 +98,13 @@ impl RescueTask {
         }
     }
 
-    /// Whether the time limit of the order is suspended: during the save, and for one more check.
+    /// Whether the deadline of the order has to be extended: during the save, and once more
+    /// afterwards, so that Redis can still be detached.
     pub fn poll_extends_deadline(&mut self) -> bool {
         let is_finished = !self.is_running();
         !std::mem::replace(&mut self.was_finished, is_finished)
     }
 
-    /// Whether more data may arrive.
     pub fn is_running(&self) -> bool {
         !self.finished.is_cancelled()
     }
@@ -133,28 +133,30 @@ impl RescueTask {
     }
 }
 
-/// Where the room for a copy comes from.
+/// How a new copy gets its space within `--rescue-max-bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SpacePolicy {
-    /// The oldest copies are deleted when this one is complete, or when the disk is full.
+    /// The oldest copies are deleted when the new copy is complete, or when the disk is full.
     EvictOldest,
-    /// Nothing is deleted, also not for the copy that the master saves afterwards. If that is not possible, there is no copy.
+    /// No copy is deleted, neither for the new copy nor for the copy that the master saves
+    /// afterwards. Without space for both, the save fails.
     FreeSpaceOnly,
 }
 
-/// The directory of one node.
+/// `--rescue-dir`, as one node uses it.
 #[derive(Clone, Debug)]
 pub(crate) struct RescueDirectory {
     config: Rescue,
-    /// The node as it appears in file names.
+    /// The node's IP address, as it appears in the names of finished files.
     node: String,
-    /// The same with its port, for unfinished files: two hives on one machine can share the directory.
+    /// The node's address with its port, for the names of unfinished files: two hives on one
+    /// machine can share the directory.
     temp_name: String,
 }
 
 impl RescueDirectory {
     pub fn new(config: Rescue, node_name: &str) -> RescueDirectory {
-        // The port is not useful in the name, which must not contain `:` or `_`.
+        // The name of a finished file has no port, and its fields must not contain `:` or `_`.
         let ip = node_name.rsplit_once(':').map_or(node_name, |(ip, _)| ip);
         let sanitize = |name: &str| -> String {
             let sanitize = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c } else { '-' };
@@ -163,8 +165,8 @@ impl RescueDirectory {
         RescueDirectory { config, node: sanitize(ip), temp_name: sanitize(node_name) }
     }
 
-    /// Deletes what killed nodes have left, for as long as this node runs: new pods have new addresses, so a node cannot
-    /// rely on the next one with its address.
+    /// Periodically deletes the unfinished files of all killed nodes. A new pod has a new address,
+    /// so a killed node may have no successor that would recognize the files as its own.
     pub async fn run_cleanup(self) {
         let mut at_startup = true;
         loop {
@@ -175,7 +177,8 @@ impl RescueDirectory {
         }
     }
 
-    /// Deletes abandoned unfinished files. A node that `starts` saves nothing yet, so all of its own are. Blocks.
+    /// Deletes abandoned unfinished files. At its start a node is not saving anything yet, so all
+    /// of its own unfinished files are abandoned. Blocks.
     fn remove_abandoned(&self, at_startup: bool) {
         let own_prefix = format!("{RESCUE_PREFIX}{}.", self.temp_name);
         let Ok(entries) = fs::read_dir(&self.config.dir) else { return };
@@ -187,14 +190,14 @@ impl RescueDirectory {
             let abandoned =
                 idle >= TEMP_FILE_MAX_IDLE || (at_startup && name.starts_with(&own_prefix));
             if abandoned && name.starts_with(RESCUE_PREFIX) && name.ends_with(TEMP_SUFFIX) {
-                // Another node may do the same.
+                // Another node may have deleted the file already.
                 let _ = fs::remove_file(entry.path());
             }
         }
     }
 
-    /// Writes a copy until its end, and then gives the file its name. Without an end, or after an
-    /// error, the file is deleted. Blocks.
+    /// Writes a copy, and returns the name of its file. After an error, or without `RdbChunk::End`,
+    /// the file is deleted. Blocks.
     fn write(
         &self,
         header: FullSyncHeader,
@@ -210,7 +213,6 @@ impl RescueDirectory {
         Ok(name)
     }
 
-    /// The path of a file in the directory.
     fn path(&self, name: &str) -> PathBuf {
         self.config.dir.join(name)
     }
@@ -268,10 +270,11 @@ impl RescueDirectory {
         )
     }
 
-    /// Deletes the oldest copies until the others and `coming` bytes are within the limit. Returns whether it deleted one.
+    /// Deletes the oldest copies until the remaining copies and `incoming` bytes are within the
+    /// limit. Returns whether it deleted any.
     ///
-    /// `newest`: the copy that was just saved. Only older ones are deleted: of two nodes that save at the same time, each would
-    /// delete the copy of the other one.
+    /// `newest` is the copy that was just saved. Only older copies are deleted: otherwise two nodes
+    /// that save at the same time would delete each other's copy.
     fn evict_oldest(&self, incoming: u64, newest: Option<&str>) -> bool {
         let saved = self.list().unwrap_or_default();
         let mut total = incoming + saved.iter().map(|it| it.bytes).sum::<u64>();
@@ -286,9 +289,9 @@ impl RescueDirectory {
                     event = "saved_copy_removed", file = %path.display(),
                     "removed an old saved copy"
                 ),
-                // Another node, which saves a copy too, has made room.
+                // Another node that is saving a copy too has deleted the file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // It is tried again after the next copy.
+                // Deleting the file is tried again after the next copy.
                 Err(_) => continue,
             }
             total -= old.bytes;
@@ -315,7 +318,7 @@ impl RescueDirectory {
                 });
             }
         }
-        // All nodes see the same order, also of copies with the same time.
+        // Sort by time and then by name, so that all nodes see the same order.
         saved.sort();
         Ok(saved)
     }
@@ -368,7 +371,8 @@ mod tests {
 
     use super::*;
 
-    /// A directory with files of these lengths, whose last change was so long ago.
+    /// A directory with these files, each given by its name, its length and the time since its last
+    /// change.
     fn dir_with_files(files: &[(&str, usize, Duration)]) -> TempDir {
         let dir = tempdir().expect("a temporary directory");
         for (name, bytes, age) in files {
@@ -403,12 +407,12 @@ mod tests {
             let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
             let writer =
                 thread::spawn(move || rescue_dir.write(header, SpacePolicy::EvictOldest, receiver));
-            chunks.blocking_send(RdbChunk::Bytes(vec![0])).expect("it writes");
+            chunks.blocking_send(RdbChunk::Bytes(vec![0])).expect("the writer runs");
             (chunks, writer)
         };
         let both = [start_writer("10.0.0.1:6390"), start_writer("10.0.0.2:6390")];
         let saved = both.map(|(chunks, writer)| {
-            // An error ends the writer, which is what counts.
+            // Sending fails if the writer has ended with an error, which `join` shows.
             let _ = chunks.blocking_send(RdbChunk::Bytes(vec![0; 400]));
             let _ = chunks.blocking_send(RdbChunk::End);
             writer.join().expect("no panic").expect("saved")
@@ -419,14 +423,14 @@ mod tests {
     /// Saves a copy of this size.
     fn save(dir: &TempDir, policy: SpacePolicy, bytes: usize) -> Result<String, String> {
         let (chunks, receiver) = mpsc::channel(3);
-        // The limit is also exceeded in the middle of a copy.
+        // Two chunks, so that the limit can be exceeded in the middle of a copy.
         for chunk in
             [RdbChunk::Bytes(vec![0; bytes / 2]), RdbChunk::Bytes(vec![0; bytes - bytes / 2])]
         {
-            chunks.try_send(chunk).expect("room");
+            chunks.try_send(chunk).expect("space in the channel");
         }
-        chunks.try_send(RdbChunk::End).expect("room");
-        // Copies of one second have different names.
+        chunks.try_send(RdbChunk::End).expect("space in the channel");
+        // The offset gives copies that are saved within one second different names.
         let header = FullSyncHeader { replid: HexId([7; 20]), offset: bytes as u64 };
         rescue_dir(dir, "10.0.0.1:6390").write(header, policy, receiver)
     }
@@ -447,7 +451,7 @@ mod tests {
                 .is_err_and(|reason| reason.contains("larger"))
         );
         let (chunks, receiver) = mpsc::channel(1);
-        chunks.try_send(RdbChunk::Bytes(vec![0; 900])).expect("room");
+        chunks.try_send(RdbChunk::Bytes(vec![0; 900])).expect("space in the channel");
         drop(chunks);
         let header = FullSyncHeader { replid: HexId([7; 20]), offset: 42 };
         let cancelled =
@@ -458,11 +462,13 @@ mod tests {
         assert_eq!(file_names(&dir), [saved, file_of_day(2)]);
     }
 
-    /// The master saves its copy soon, which must not delete another one either.
+    /// The master saves its copy right afterwards, and must not have to delete an older copy
+    /// either.
     #[test]
     fn a_manual_rescue_needs_free_space_for_two_copies() {
         let dir = dir_with_files(&[(&file_of_day(1), 400, Duration::ZERO)]);
-        let refused = save(&dir, SpacePolicy::FreeSpaceOnly, 301).expect_err("no room");
+        let refused =
+            save(&dir, SpacePolicy::FreeSpaceOnly, 301).expect_err("no space for two copies");
         assert!(refused.contains("beside the 400 bytes of saved copies"), "{refused}");
         assert_eq!(file_names(&dir), [file_of_day(1)]);
         let own = save(&dir, SpacePolicy::FreeSpaceOnly, 300).expect("saved");

@@ -1,4 +1,5 @@
-//! Receives a full copy from a Redis, like a replica, and passes it on in pieces.
+//! Receives an RDB file from a Redis by asking for a full sync like a replica, and passes the file
+//! on in chunks.
 
 use std::time::Duration;
 
@@ -11,48 +12,46 @@ use super::format::{RdbError, RdbValidator};
 use crate::client::{Connector, StreamingConnection, StreamingError, protocol_error};
 use crate::timing::{COPY_CLOSE_TIMEOUT, COPY_RETRY_INTERVAL, COPY_STALL_TIMEOUT};
 
-/// Number of pieces in the queue between socket and disk.
+/// The number of chunks that can wait between the socket and the disk.
 const CHUNK_QUEUE_LEN: usize = 4;
-/// Length of the marker that ends a copy of unknown length.
+/// The length of the random mark that ends a transfer of unknown length.
 const EOF_MARK_LEN: usize = 40;
 
-/// Facts about a copy that are known before its first byte.
+/// The position in the replication stream at which Redis took the snapshot, from `+FULLRESYNC`.
 #[derive(Clone, Copy, Debug)]
 pub struct FullSyncHeader {
-    /// The id of its replication stream.
     pub replid: ReplId,
-    /// Its replication offset.
     pub offset: u64,
 }
 
-/// A part of a copy on its way.
+/// A part of an RDB file that is passed through a channel.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RdbChunk {
-    /// The next bytes.
     Bytes(Vec<u8>),
-    /// The copy is complete. If the channel closes without this, the copy is not usable.
+    /// The file is complete. If the channel closes without this, the file must be discarded.
     End,
 }
 
-/// How a copy ends.
+/// How the end of the RDB file is found in the stream.
 enum RdbFraming {
-    /// After this many bytes.
+    /// The file has this many bytes.
     Length(u64),
-    /// With this marker, which does not belong to the copy.
+    /// This mark follows the file, and is not a part of it.
     EofMark(Vec<u8>),
 }
 
-/// A copy that begins.
+/// A full sync whose first byte of data is the next byte on the connection.
 struct RdbTransfer {
     connection: StreamingConnection,
     header: FullSyncHeader,
     framing: RdbFraming,
-    /// Redis closes the connection after the copy.
+    /// Redis closes the connection after the file, instead of sending later writes.
     server_closes: bool,
 }
 
-/// Receives a copy of this Redis, as long as data arrives. `write` gets it in a thread that may
-/// block, and has `last` for the time after the last byte. Returns its result, or an error.
+/// Receives an RDB file from this Redis, for as long as data keeps arriving. `write` gets the
+/// chunks in a thread that may block, and has `finish_timeout` after the last byte. Returns the
+/// result of `write`, or why the transfer failed.
 pub async fn receive_rdb<T: Send + 'static>(
     connector: Connector,
     finish_timeout: Duration,
@@ -76,14 +75,14 @@ pub async fn receive_rdb<T: Send + 'static>(
             if server_closes {
                 tokio::spawn(timeout(COPY_CLOSE_TIMEOUT, drain_until_closed(connection)));
             } else {
-                // Redis would soon count it as a replica.
+                // Redis would soon count this connection as a replica.
                 drop(connection);
             }
             join_writer(writer, finish_timeout).await
         }
         Err(TransferError::Connection(error)) => {
             drop(connection);
-            // Without an end marker the writer deletes the file.
+            // The writer gets no `RdbChunk::End`, so it deletes its file. Wait for that.
             let _ = join_writer(writer, COPY_STALL_TIMEOUT).await;
             Err(describe_transfer_error(error))
         }
@@ -120,13 +119,14 @@ fn describe_transfer_error(error: StreamingError) -> String {
     }
 }
 
-/// Requests a full copy, and reads everything before its first byte.
+/// Asks for a full sync, and reads everything before the first byte of the RDB file.
 async fn request_full_sync(connector: &Connector) -> Result<RdbTransfer, StreamingError> {
     let mut connection = StreamingConnection::open(connector, COPY_STALL_TIMEOUT).await?;
     // Without `capa eof` Redis would first write a file. No port is announced, so that this
     // connection does not count as a replica.
     connection.query(&["REPLCONF", "capa", "eof", "capa", "psync2"]).await?;
-    // Then Redis keeps no later writes for this connection. Version 6.2 does not know it.
+    // With `rdb-only`, Redis buffers no later writes for this connection. Redis 6.2 refuses the
+    // option.
     let server_closes = match connection.query(&["REPLCONF", "rdb-only", "1"]).await {
         Ok(_) => true,
         Err(StreamingError::Refused(_)) => false,
@@ -154,7 +154,7 @@ async fn request_full_sync(connector: &Connector) -> Result<RdbTransfer, Streami
     Ok(RdbTransfer { connection, header, framing, server_closes })
 }
 
-/// The side that stopped.
+/// The side of a transfer that has failed.
 enum TransferError {
     Connection(StreamingError),
     Writer,
@@ -177,7 +177,7 @@ async fn forward_rdb(
             }
         }
         RdbFraming::EofMark(eof_mark) => {
-            // The last bytes are held back, because they may be the marker.
+            // The last bytes are held back, because they may be the mark.
             let mut tail = Vec::new();
             while tail != eof_mark {
                 let chunk = connection.fill_buf().await.map_err(TransferError::Connection)?;
@@ -211,25 +211,23 @@ async fn send_chunk(sender: &mpsc::Sender<RdbChunk>, chunk: RdbChunk) -> Result<
     }
 }
 
-/// Why a copy was not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardRdbError {
-    /// It is not a whole RDB file.
     #[error("{0}")]
     Damaged(#[from] RdbError),
-    /// The sender has left.
+    /// The sender closed the channel before the end of the file.
     #[error("the copy was not complete")]
     Incomplete,
-    /// The receiver has left.
     #[error("the client has left")]
     ReceiverClosed,
 }
 
-/// Checks a copy while it passes on to `to`. Blocks.
+/// Passes an RDB file on to `sender`, and checks it on the way. `RdbChunk::End` is only sent for a
+/// whole file. Blocks.
 ///
 /// # Errors
 ///
-/// As the end of a sentence.
+/// The file is damaged or incomplete, or the receiver is gone.
 pub fn forward_validated(
     mut chunks: mpsc::Receiver<RdbChunk>,
     sender: &mpsc::Sender<RdbChunk>,

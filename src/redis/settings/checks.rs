@@ -1,5 +1,5 @@
-//! Checks the settings of a Redis on the first contact after its start: corrects what can be
-//! corrected at run time, and lists the flags that are missing.
+//! Checks the settings of the local Redis at the first contact after its start. Corrects the
+//! settings that can be changed at run time, and lists the flags that its command line lacks.
 
 use std::time::Duration;
 
@@ -26,17 +26,19 @@ pub const REQUIRED_SETTINGS: [(&str, &str); 6] = [
     ("rdb-del-sync-files", "yes"),
 ];
 
-/// Whether replicas dial their master over TLS.
+/// Whether a replica connects to its master over TLS.
 pub(super) const TLS_REPLICATION_SETTING: &str = "tls-replication";
 
-/// `replica-serve-stale-data`, which is `no` at the start and `yes` once the copy was current.
+/// This setting is `no` when Redis starts, so that clients cannot read an empty replica. It becomes
+/// `yes` once the replica has been in sync.
 pub(super) const SERVE_STALE_SETTING: &str = "replica-serve-stale-data";
 
-/// Persistence, with the values that turn it off.
+/// The settings of persistence, with the values that turn it off.
 const PERSISTENCE_OFF: [(&str, &str); 2] = [("save", ""), ("appendonly", "no")];
-/// The setting after which a script makes Redis answer `-BUSY`, in milliseconds, and its name before 7.0.
+/// The time in milliseconds after which a running script makes Redis reply `-BUSY`, and the
+/// setting's name before 7.0.
 const BUSY_THRESHOLD_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
-/// Settings that are judged and not corrected.
+/// Settings that may cause a warning, but are not corrected.
 pub const INSPECTED_SETTINGS: [&str; 5] = [
     SERVE_STALE_SETTING,
     PERSISTENCE_OFF[0].0,
@@ -45,24 +47,23 @@ pub const INSPECTED_SETTINGS: [&str; 5] = [
     BUSY_THRESHOLD_SETTINGS[1],
 ];
 
-/// Before this version a fenced Redis that refuses stale data still answers `PING`. A replica that
-/// connects to it then sends `PSYNC`, receives `-MASTERDOWN` and discards its own backlog, after
-/// which its copy looks like an empty one. For these versions the setting is `yes` from the first
-/// contact.
+/// Before this version, a detached Redis that refuses stale data still answers `PING`. A replica
+/// that connects to that Redis then sends `PSYNC`, receives `-MASTERDOWN` and discards its own
+/// backlog, after which its data ranks as empty. So on these versions `replica-serve-stale-data` is
+/// `yes` from the first contact.
 const NO_STALE_PING_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
-/// The text about a changed password, which contains neither the old nor the new one.
+/// The log text for a changed `masterauth`. It must contain neither the old nor the new password.
 pub(super) const MASTERAUTH_SET_MESSAGE: &str = "masterauth: set";
 
-/// The result of the first contact.
 pub(crate) struct SettingsCheckResult {
     pub status: LocalRedisStatus,
-    /// It refused the password that replicas use for their master.
+    /// Redis refused `CONFIG SET masterauth`, so it cannot log in to a master.
     pub masterauth_refused: bool,
 }
 
-/// Compares the settings with the required ones and corrects the ones with another value. Returns `None` if
-/// the connection broke or Redis became busy; the caller then tries again.
+/// Compares the settings with the required ones and corrects the ones with another value. Returns
+/// `None` if the connection broke or Redis became busy; the caller then tries again.
 pub(crate) async fn check_settings(
     connection: &RedisConnection,
     access: &RedisAccess,
@@ -80,7 +81,7 @@ pub(crate) async fn check_settings(
         memory: info.memory,
         ..LocalRedisStatus::default()
     };
-    // An earlier sidecar may have promoted it, so its role does not show how it was started.
+    // If an earlier sidecar has promoted this Redis, its role does not show how it was started.
     if status.boot_fence == BootFenceState::Missing && has_received_replicaof(connection).await? {
         status.boot_fence = BootFenceState::Unknown;
     }
@@ -93,7 +94,8 @@ pub(crate) async fn check_settings(
     }
     if access.uses_tls() {
         if info.replication.is_loading_from_sidecar() {
-            // An earlier sidecar switched it off, and not the command line of Redis.
+            // An earlier sidecar switched TLS off to send a file. Switch it on before the check, so
+            // that it is not reported as a missing flag.
             let _ = set_setting(connection, TLS_REPLICATION_SETTING, "yes").await?;
         }
         required.push((TLS_REPLICATION_SETTING, "yes"));
@@ -165,7 +167,7 @@ impl LastSettingsCheck {
     }
 }
 
-/// Adds what is not corrected.
+/// Adds the warnings and missing flags for the [`INSPECTED_SETTINGS`].
 fn record_setting_warnings(
     status: &mut LocalRedisStatus,
     values: &RedisConfigValues,
@@ -210,7 +212,8 @@ async fn has_received_replicaof(connection: &RedisConnection) -> Option<bool> {
     }
 }
 
-/// Sets a setting that differs.
+/// Sets a required setting if its value differs, and records the change or the refusal. Returns
+/// `None` if Redis does not reply.
 async fn correct_setting(
     connection: &RedisConnection,
     status: &mut LocalRedisStatus,
@@ -241,7 +244,8 @@ async fn correct_setting(
     Some(())
 }
 
-/// Redis refused the value. Its error could quote the arguments, so it is not repeated.
+/// Redis refused `CONFIG SET masterauth`. Its error is dropped, because it could quote the
+/// password.
 pub(super) struct MasterauthRefused;
 
 /// Sets `masterauth` if it differs, and returns whether it did. `None` if Redis did not answer.
@@ -259,7 +263,8 @@ pub(super) async fn set_masterauth(
     Some(result.map(|()| true).map_err(|_| MasterauthRefused))
 }
 
-/// Settings that are the operator's choice and unusual, each with the flag to change.
+/// Warnings about settings that are risky in a hive but the operator's choice, each with the name
+/// of the setting or flag to change.
 pub fn setting_warnings(
     values: &RedisConfigValues,
     redis_timeout: Duration,

@@ -1,5 +1,9 @@
-//! What the election keeps in a Redis: a text in a setting that has no effect outside of a Redis Cluster. It stays
-//! through `FLUSHALL` and changes of the role, and is gone with the process.
+//! Stores the election's metadata (epoch, terms, lineage) in a Redis, so that a restarted sidecar
+//! finds it again.
+//!
+//! The metadata is a text in a setting that has no effect outside of a Redis Cluster. It survives
+//! `FLUSHALL` and changes of the role, and it is lost together with the data when Redis ends. Newer
+//! sidecars must be able to read the text of older ones.
 
 use std::fmt::Write as _;
 
@@ -12,19 +16,21 @@ use super::{set_setting, try_get_setting};
 use crate::client::RedisConnection;
 use crate::task_context::{TaskContext, WaitInterrupted, WaitResult};
 
-/// The second one is for Redis 6.2, which lacks the first. Newer servers limit its length.
+/// The settings that can hold the text. Redis 6.2 lacks the first, and newer servers limit the
+/// length of the second.
 const METADATA_SETTINGS: [&str; 2] = ["cluster-announce-hostname", "cluster-announce-ip"];
 const METADATA_FORMAT: &str = "redis-hive-1";
-/// The most characters of a host name.
+/// The maximum length of a host name. Redis refuses a longer text.
 const MAX_METADATA_LEN: usize = 255;
-/// The first number after `sync`: the copy counts, and no other one does. 0: it counts; 1: it does not.
+/// The first number after `sync` in the text is 1 for `lost`, this value for `only_copy`, and 0
+/// otherwise.
 const SYNC_ONLY_COPY: u32 = 2;
-/// How often the question is put again when something else comes in between.
+/// How often reading the metadata is attempted if commands for the task keep interrupting it.
 const MAX_READ_ATTEMPTS: u32 = 8;
 
-/// The digits of a shortened id: five bits each.
+/// A lineage is written in base 32, because the text has no room for 40 more hex digits.
 const ID_RADIX: u32 = 32;
-/// So many bytes of an id make [`ID_GROUP_DIGITS`] whole digits.
+/// This many bytes give exactly [`ID_GROUP_DIGITS`] digits in base 32.
 const ID_GROUP_BYTES: usize = 5;
 const ID_GROUP_DIGITS: usize = 8;
 
@@ -38,8 +44,8 @@ pub(crate) struct MetadataStore {
 }
 
 impl MetadataStore {
-    /// Reads and reports the metadata of a new Redis process. The election needs the metadata before
-    /// the first state of that process. Returns `false` if the task has to end.
+    /// Reads and reports the metadata of a new Redis process. The election needs the metadata
+    /// before the first state of that process. Returns `false` if the task has to end.
     pub async fn read_once(&mut self, context: &mut TaskContext, run_id: RunId) -> bool {
         for _ in 0..MAX_READ_ATTEMPTS {
             let is_due = self.read_run != Some(run_id);
@@ -92,7 +98,8 @@ impl MetadataStore {
     }
 }
 
-/// The text in the Redis of this run. The outer `None`: no answer came.
+/// Reads the metadata of the Redis process with this run id. Returns `Some(None)` if it has none,
+/// and `None` if Redis does not reply.
 pub(crate) async fn read_metadata(
     connection: &RedisConnection,
     run_id: RunId,
@@ -113,8 +120,9 @@ async fn write_metadata(connection: &RedisConnection, text: &str) -> Option<Resu
     }
 }
 
-/// `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas` also `.sync-0-1-1`. A host name
-/// has letters, digits, dots and hyphens. Readers ignore what they do not know.
+/// Writes `redis-hive-1.run-ID.epoch-7.copy-ID-6.next-ID-7.root-LINEAGE`, with `--sync-replicas`
+/// also `.sync-0-1-1`. The text must be a valid host name: letters, digits, dots and hyphens.
+/// Readers ignore fields that they do not know.
 fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     let mut text = format!("{METADATA_FORMAT}.run-{run_id}.epoch-{}", metadata.epoch);
     for (name, copy) in [("copy", metadata.copy), ("next", metadata.next_copy)] {
@@ -130,7 +138,8 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     }
     let lineage = |copy: Option<StoredCopy>| copy.and_then(|copy| copy.lineage);
     let (current, next) = (lineage(metadata.copy), lineage(metadata.next_copy));
-    // Nearly always both are the same. If there is room for one only, the present copy is about to be replaced.
+    // The two lineages are nearly always the same. If they differ and only one fits, the next
+    // lineage wins, because the current data is about to be replaced.
     let lineages = [("onto", next.filter(|_| next != current)), ("root", current)];
     for (name, lineage) in lineages.into_iter().filter_map(|(name, lineage)| Some((name, lineage?)))
     {
@@ -143,7 +152,8 @@ fn encode_metadata(run_id: RunId, metadata: &StoredMetadata) -> String {
     text
 }
 
-/// `None`: not such a text, or one of another run, because `CONFIG REWRITE` saves it with the other settings.
+/// Returns `None` for any other text, and for the metadata of another Redis process:
+/// `CONFIG REWRITE` saves the text with the other settings, so it can outlive the data.
 fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     let mut parts = text.split('.');
     if parts.next() != Some(METADATA_FORMAT) {
@@ -182,7 +192,7 @@ fn parse_metadata(text: &str, run_id: RunId) -> Option<StoredMetadata> {
     same_run.then_some(metadata)
 }
 
-/// An id in 32 characters instead of 40.
+/// Writes an id in 32 characters instead of 40.
 fn encode_base32_id(id: HexId) -> String {
     let digits = id.0.chunks_exact(ID_GROUP_BYTES).flat_map(|bytes| {
         let number = bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
@@ -265,7 +275,7 @@ mod tests {
         }
     }
 
-    /// A sidecar of an older version wrote it.
+    /// Older sidecars write no lineage.
     #[test]
     fn a_text_without_a_lineage_is_read() {
         let text = format!("redis-hive-1.run-{}.epoch-7.copy-{}-6", id(1), id(2));
@@ -276,7 +286,7 @@ mod tests {
         }
     }
 
-    /// Servers refuse a longer one.
+    /// Redis refuses a text that is not a valid host name.
     #[test]
     fn the_longest_text_fits_a_host_name() {
         let max_epoch = Epoch(u64::MAX);

@@ -1,4 +1,5 @@
-//! Settings of Redis servers: checks, corrections, and what has to survive a change of the master.
+//! The settings of a Redis. This file reads and writes them with `CONFIG`. The modules are the
+//! parts of a connection task that check, correct, store and copy settings.
 
 pub(crate) mod checks;
 pub(crate) mod metadata;
@@ -12,14 +13,14 @@ use hive_election::Version;
 
 use crate::client::{RedisConnection, RedisReply};
 
-/// Values by the names of their settings.
+/// The values of settings, by name.
 pub type RedisConfigValues = BTreeMap<String, String>;
 
 /// Before this version, `CONFIG GET` takes one name.
 const MULTI_CONFIG_GET_SINCE: Version = Version { major: 7, minor: 0, patch: 0 };
 
-/// Reads these settings. The result lacks names that the server does not know. `Err` has the error of a Redis that
-/// refuses the question, and `None` means that there was no answer.
+/// Reads these settings. The result lacks the names that the server does not know. Returns `Err`
+/// with the error if Redis refuses the command, and `None` if Redis does not reply.
 pub async fn read_settings(
     connection: &RedisConnection,
     version: Version,
@@ -49,7 +50,8 @@ pub(crate) async fn get_setting(connection: &RedisConnection, name: &str) -> Opt
     try_get_setting(connection, name).await.flatten()
 }
 
-/// The same; the outer `None`: no answer came.
+/// The value of one setting. Returns `Some(None)` if Redis lacks or hides the setting, and `None`
+/// if Redis does not reply.
 pub(crate) async fn try_get_setting(
     connection: &RedisConnection,
     name: &str,

@@ -1,5 +1,6 @@
-//! Applies new passwords and certificates: tests them on a separate connection, then logs in again
-//! on the open one, which is never closed for this.
+//! Applies new passwords and certificates to a Redis. They are tested on a separate connection
+//! first. Then the connection task logs in again on its open connection. That connection is never
+//! closed for this, so wrong credentials cannot cut the node off from its Redis.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
@@ -16,24 +17,26 @@ use crate::timing::{
     CREDENTIAL_CHECK_INTERVAL, CREDENTIAL_RETRY_INTERVAL, CREDENTIAL_TEST_TIMEOUT,
 };
 
-/// Setting this makes Redis reload all its certificates, even if the value is the same.
+/// `CONFIG SET` of this setting makes Redis reload all its certificates, even if the value stays
+/// the same.
 const CERTIFICATE_SETTING: &str = "tls-cert-file";
 
-/// The running test, and the last results.
+/// The part of a connection task that applies new credentials. A `u64` in its fields is a
+/// generation, which increases with every change of the credentials.
 #[derive(Default)]
 pub(crate) struct CredentialRotation {
     test: Option<CredentialTest>,
-    /// The last tested credentials, and the time of the test.
+    /// The generation that was tested last, and the time of the test.
     last_test: Option<(u64, Instant)>,
-    /// The credentials with which the local Redis last reloaded its certificates, and the time.
+    /// The generation for which the local Redis last reloaded its certificates, and the time.
     last_reload: Option<(u64, Instant)>,
-    /// Why this run of Redis could not reload them, until it succeeds.
+    /// Why this Redis process could not reload its certificates.
     reload_problem: Option<Problem>,
-    /// The last reported connection, with its credentials and its password.
+    /// The login that was last reported as accepted: connection, generation and password index.
     reported_login: Option<(Weak<RedisConnection>, u64, Option<usize>)>,
-    /// Number of the `masterauth` that the local Redis has.
+    /// The generation of the `masterauth` that the local Redis has.
     masterauth_generation: Option<u64>,
-    /// Number of the `masterauth` that it refused, and the time.
+    /// The generation of the `masterauth` that the local Redis refused, and the time.
     masterauth_refused: Option<(u64, Instant)>,
 }
 
@@ -43,19 +46,19 @@ struct CredentialTest {
 }
 
 impl CredentialRotation {
-    /// A new run of the local Redis: it has just read its files, and has received its `masterauth`.
+    /// Starts again for a new Redis process, which has just read its certificates and has accepted
+    /// or `refused` this generation of `masterauth`.
     pub fn start_run(&mut self, generation: u64, refused: bool) {
         self.reload_problem = None;
         self.record_masterauth(generation, refused);
     }
 
-    /// The current problems.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         let refused = self.masterauth_refused.map(|_| Problem::new(Code::MasterAuth, &[]));
         self.reload_problem.clone().into_iter().chain(refused)
     }
 
-    /// Reports the credentials of the open connection.
+    /// Records that Redis has accepted the credentials of the open connection, once for each login.
     pub fn report_login(&mut self, context: &TaskContext) {
         let Some(connection) = context.connection.clone() else { return };
         let login = connection.login();
@@ -75,10 +78,10 @@ impl CredentialRotation {
         self.reported_login = Some((current, login_key.0, login_key.1));
     }
 
-    /// Continues with new credentials, on a Redis that has just answered.
+    /// Takes the next step of a rotation, on a Redis that has just replied.
     pub async fn advance(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
         if let Some(tested) = self.take_tested_login(context).await {
-            // Earlier complaints about the open connection no longer apply.
+            // Report the login again, which clears an earlier refusal.
             self.reported_login = None;
             if let Some(connection) = context.connection.clone()
                 && is_newer_login(&tested, &connection.login())
@@ -125,7 +128,8 @@ impl CredentialRotation {
         self.test = Some(CredentialTest { generation, task: AbortOnDropHandle::new(task) });
     }
 
-    /// The credentials of a successful test.
+    /// Takes the result of a finished test. Returns the login if it succeeded, and records a
+    /// refusal.
     async fn take_tested_login(&mut self, context: &TaskContext) -> Option<RedisLogin> {
         let test = self.test.take_if(|test| test.task.is_finished())?;
         let tested = test.generation;
@@ -147,7 +151,7 @@ impl CredentialRotation {
                 );
                 None
             }
-            // The test has no result.
+            // Redis was busy or did not reply, which says nothing about the credentials.
             _ => None,
         }
     }
@@ -222,7 +226,7 @@ fn is_newer_login(tested: &RedisLogin, current: &RedisLogin) -> bool {
         || tested.password_index < current.password_index
 }
 
-/// Whether this was not done yet for the newest credentials, or not for this long.
+/// Whether the last attempt was for an older generation, or at least `interval` ago.
 fn is_retry_due(last_attempt: Option<(u64, Instant)>, newest: u64, interval: Duration) -> bool {
     last_attempt.is_none_or(|(generation, at)| generation != newest || at.elapsed() >= interval)
 }
@@ -239,7 +243,7 @@ mod tests {
         assert_eq!(rotation.problems().collect::<Vec<_>>(), [Problem::new(Code::MasterAuth, &[])]);
         assert!(
             !rotation.is_masterauth_due(1) && rotation.is_masterauth_due(2),
-            "a new one at once"
+            "a new password is set at once"
         );
         rotation.masterauth_refused =
             Instant::now().checked_sub(CREDENTIAL_CHECK_INTERVAL).map(|refused_at| (1, refused_at));

@@ -1,9 +1,15 @@
-//! Copies settings that clients change at run time on the master to every Redis that may be the
-//! next master.
+//! Copies the settings that clients change on the master at run time to its successors, the
+//! replicas that may become the next master. Otherwise a failover would silently undo the changes.
 //!
-//! The sidecar of the master reads the settings every second, and once more when writes are paused
-//! for a switchover. Differences to the values at the start were made at run time. They are copied
-//! at once, so that they are not lost if the master dies. Users and the settings that belong to one server are only compared.
+//! The master's sidecar reads the settings every second, and once more when the writes are paused
+//! for a switchover. A value that differs from its value at the start was changed at run time, and
+//! is copied at once. There are three kinds of settings:
+//!
+//! - [`COPIED_SETTINGS`] are copied. Clients rely on them, and they mean the same on every server.
+//! - Settings with [`IGNORED_PREFIXES`] are left alone. Replication and persistence are set by
+//!   redis-hive or the operator, and ports, addresses and TLS belong to the pod.
+//! - All other settings, and the ACL users, are only compared, and a difference is reported.
+//!   Copying users could restore access that was removed on purpose.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -25,7 +31,7 @@ use crate::timing::{
     SUCCESSOR_COMPARE_INTERVAL, USERS_READ_INTERVAL,
 };
 
-/// Settings that are copied. Unknown ones are skipped, because not every server has all of them.
+/// The settings that are copied. Not every server has all of them, so unknown names are skipped.
 const COPIED_SETTINGS: &[&str] = &[
     // Applications wait for these events. Spring Session, for example, switches them on when it
     // starts.
@@ -36,7 +42,7 @@ const COPIED_SETTINGS: &[&str] = &[
     "maxmemory-eviction-tenacity",
     "lfu-log-factor",
     "lfu-decay-time",
-    // For finding slow commands.
+    // Operators use these settings to find slow commands.
     "slowlog-log-slower-than",
     "slowlog-max-len",
     "latency-monitor-threshold",
@@ -54,7 +60,8 @@ const COPIED_SETTINGS: &[&str] = &[
     OUTPUT_BUFFER_SETTING,
     "maxmemory-clients",
     "tracking-table-max-keys",
-    // How values are stored and deleted, by the names before 7.0, which later servers also accept.
+    // How values are stored and deleted. These are the names before 7.0, which later servers also
+    // accept.
     "hash-max-ziplist-entries",
     "hash-max-ziplist-value",
     "list-max-ziplist-size",
@@ -74,12 +81,13 @@ const COPIED_SETTINGS: &[&str] = &[
     "lazyfree-lazy-user-flush",
 ];
 
-/// The limits of clients, subscribers and replicas. Only the first two are copied: the node itself raises the last one.
+/// This setting has limits for clients, subscribers and replicas. The limit for replicas is not
+/// copied, because the node raises it when full syncs fail.
 const OUTPUT_BUFFER_SETTING: &str = "client-output-buffer-limit";
 
-/// The beginnings of the names of settings that are ignored.
+/// The prefixes of the settings that are neither copied nor compared.
 const IGNORED_PREFIXES: &[&str] = &[
-    // Replication and Redis Cluster, whose settings the node uses for a text of its own.
+    // Replication, and Redis Cluster, in whose settings the node stores its metadata.
     "cluster-",
     "dual-channel-",
     "import-mode",
@@ -106,7 +114,7 @@ const IGNORED_PREFIXES: &[&str] = &[
     "requirepass",
     "tls-",
     "unixsocket",
-    // Other names of settings in this file.
+    // Aliases, which would report a setting twice or report a copied setting.
     "commandlog-execution-",
     "commandlog-slow-",
     "hash-max-listpack-",
@@ -119,33 +127,32 @@ const IGNORED_PREFIXES: &[&str] = &[
 const ALL_SETTINGS_PATTERNS: &[&str] =
     &["[^mprt]*", "m[^a]*", "ma[^s]*", "p[^r]*", "pr[^i]*", "r[^e]*", "re[^q]*", "t[^l]*"];
 
-/// Maximum number of names in a problem.
+/// The maximum number of settings or users that the message of a problem lists.
 const MAX_NAMES_IN_PROBLEM: usize = 10;
 
-/// A Redis that may be the next master: its address and run id.
+/// The address and the run id of a successor.
 type SuccessorId = (RedisAddr, RunId);
 
-/// The possible next masters, as the node sets them.
+/// The successors of the local Redis. The controller sets them, and the connection task reads them.
 pub(crate) type SharedSuccessors = Arc<Mutex<Vec<SuccessorId>>>;
 
-/// The state of the connection task of the local Redis.
+/// The part of the connection task of the local Redis that copies and compares settings.
 #[derive(Default)]
 pub(crate) struct SettingsSync {
     successors: SharedSuccessors,
     run_id: Option<RunId>,
     tracker: SettingsTracker,
-    /// When the settings were last read.
     settings_read_at: Option<Instant>,
-    /// When the users were last read.
     users_read_at: Option<Instant>,
-    /// When the possible next masters were last compared.
+    /// When the successors were last compared with the master.
     compared_at: Option<Instant>,
     tasks: BTreeMap<SuccessorId, AbortOnDropHandle<Option<SuccessorSyncResult>>>,
-    /// What the rights allow to ask about users. This is checked once for each run of Redis.
+    /// How much the node's user may read about ACL users. It is tested once for each Redis process.
     user_query: Option<UserQuery>,
 }
 
-/// What a possible next master accepted, and its values of settings that are not copied.
+/// The settings that were sent to a successor, and its settings and users if they were to be
+/// compared.
 struct SuccessorSyncResult {
     applied: RedisConfigValues,
     snapshot: Option<SettingsSnapshot>,
@@ -156,7 +163,7 @@ impl SettingsSync {
         SettingsSync { successors, ..SettingsSync::default() }
     }
 
-    /// What a change of the master would change for clients.
+    /// The settings and users that clients would lose in a failover.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         let differences = &self.tracker.differences;
         let kinds =
@@ -168,7 +175,8 @@ impl SettingsSync {
         })
     }
 
-    /// Reads and copies the settings of the local Redis, which has just answered.
+    /// Reads the settings of the local Redis, which has just replied, and starts to copy changed
+    /// settings in the background.
     pub async fn advance(&mut self, context: &mut TaskContext) -> Result<(), WaitInterrupted> {
         let (true, Some(run_id), Some(replication)) =
             (context.is_local(), context.run_id, context.replication)
@@ -210,7 +218,8 @@ impl SettingsSync {
         Ok(())
     }
 
-    /// Remembers how another run of the local Redis was started, and gives it back what the one before had been given.
+    /// Records the initial settings of a new Redis process, and restores the run-time changes that
+    /// the previous process had.
     async fn start_run(
         &mut self,
         context: &mut TaskContext,
@@ -218,7 +227,8 @@ impl SettingsSync {
         connection: &RedisConnection,
         version: Version,
     ) -> Result<(), WaitInterrupted> {
-        // Soon, because what clients change before counts as configuration.
+        // Read them at once: a change that a client makes before this read counts as configuration,
+        // and is not copied.
         let read = read_snapshot(connection, version, ALL_SETTINGS_PATTERNS, UserQuery::Nothing);
         let Some(initial) = context.try_query(read).await?.flatten() else { return Ok(()) };
         let lost = self.tracker.start_run(initial);
@@ -229,7 +239,8 @@ impl SettingsSync {
         self.detect_user_query(context, connection).await
     }
 
-    /// A named user has only the documented rights, and Redis logs every refusal.
+    /// Finds out how much may be read about ACL users. A named user is not expected to have
+    /// `ACL LIST`, and Redis logs every refusal, so only the default user tries it.
     async fn detect_user_query(
         &mut self,
         context: &mut TaskContext,
@@ -245,8 +256,8 @@ impl SettingsSync {
         Ok(())
     }
 
-    /// Gives every possible next master what it lacks, beside everything else. `compare`: also compares the rest with what this
-    /// version has.
+    /// Starts a task for each successor that lacks a setting. With `compare`, every successor gets
+    /// a task that also reads its users and settings; the version is the master's.
     fn sync_successors(&mut self, context: &TaskContext, compare: Option<(UserQuery, Version)>) {
         let successors = lock(&self.successors).clone();
         self.tracker.retain_successors(&successors);
@@ -273,8 +284,8 @@ impl SettingsSync {
         }
     }
 
-    /// The part that a switchover waits for. Clients are held, so their settings are final. The
-    /// rest continues in the background.
+    /// Copies the last changes before a switchover continues. Clients are held at this point, so
+    /// the settings cannot change any more.
     pub async fn sync_for_switchover(
         &mut self,
         context: &mut TaskContext,
@@ -332,14 +343,14 @@ impl SettingsSync {
         }
     }
 
-    /// The local Redis is a replica. If it becomes master again, it compares at once.
+    /// Stops comparing, because the local Redis is a replica. If it becomes the master again, the
+    /// next comparison is due at once.
     fn reset_for_replica(&mut self) {
         self.tracker.clear_comparisons();
         self.tasks.clear();
         (self.users_read_at, self.compared_at) = (None, None);
     }
 
-    /// Processes the results of finished visits.
     async fn collect_finished_tasks(&mut self) {
         let finished = self.tasks.iter().filter(|(_, task)| task.is_finished());
         for successor in finished.map(|(successor, _)| *successor).collect::<Vec<_>>() {
@@ -356,14 +367,16 @@ fn is_due(last: Option<Instant>, interval: Duration) -> bool {
     last.is_none_or(|last| last.elapsed() >= interval)
 }
 
-/// Reads settings with these names, and what is asked about users. `None` without an answer.
+/// Reads the settings with these names, and the users as far as `user_query` says. Returns `None`
+/// if Redis does not reply.
 async fn read_snapshot(
     connection: &RedisConnection,
     version: Version,
     names: &[&str],
     user_query: UserQuery,
 ) -> Option<SettingsSnapshot> {
-    // Without the right to read settings nothing is copied. The first contact has reported that.
+    // Without the permission for `CONFIG GET` nothing is copied. The check of the settings has
+    // reported that already.
     let values = read_settings(connection, version, names).await?.unwrap_or_default().into_iter();
     let values = values
         .map(|(name, value)| {
@@ -375,8 +388,8 @@ async fn read_snapshot(
     Some(SettingsSnapshot { values, users })
 }
 
-/// Changes these settings. Refused ones count as accepted, because the same server would refuse
-/// them again.
+/// Sets these values, and returns them if Redis replied. A refused value counts as applied, because
+/// the same server would refuse it again.
 async fn apply_settings(
     connection: &RedisConnection,
     values: RedisConfigValues,
@@ -395,8 +408,9 @@ async fn apply_settings(
     Some(values)
 }
 
-/// Sets the missing settings on a replica. `compare`: also reads its settings and users, to compare them with a master of this
-/// version. `None` if it could not be asked, has restarted, or is a master now.
+/// Sets the `pending` settings on a successor. With `compare`, also reads its settings and users
+/// for a comparison with a master of that version. Returns `None` if the successor does not reply,
+/// has restarted, or is a master.
 async fn sync_successor(
     connector: Connector,
     successor: SuccessorId,
@@ -422,7 +436,7 @@ async fn sync_successor(
     let Some((user_query, version)) = compare else {
         return Some(SuccessorSyncResult { applied, snapshot: None });
     };
-    // Another version writes the same rules in other words.
+    // Another version of Redis prints the same ACL rules differently, so only names are compared.
     let same_version =
         (replication.version.major, replication.version.minor) == (version.major, version.minor);
     let user_query = if same_version { user_query } else { user_query.without_rules() };
@@ -431,13 +445,13 @@ async fn sync_successor(
     Some(SuccessorSyncResult { applied, snapshot: Some(snapshot) })
 }
 
-/// Whether a change of this setting is reported if the next master lacks it.
+/// Whether a change of this setting is reported if a successor lacks it.
 fn is_compared(name: &str) -> bool {
     !COPIED_SETTINGS.contains(&name)
         && !IGNORED_PREFIXES.iter().any(|ignored| name.starts_with(ignored))
 }
 
-/// Leaves out the part of a value that belongs to one server.
+/// Removes the limit for replicas from `client-output-buffer-limit`. Other values stay as they are.
 fn portable_value(name: &str, value: String) -> String {
     if name != OUTPUT_BUFFER_SETTING {
         return value;
@@ -454,35 +468,35 @@ struct SettingsSnapshot {
     users: AclUsers,
 }
 
-/// What is not copied, and differs between this Redis and a possible next master.
+/// The settings and users that are not copied, and differ between the master and a successor.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct SettingsDifferences {
-    /// Settings that were changed at run time here.
+    /// The names of settings that were changed on the master at run time.
     settings: BTreeSet<String>,
-    /// Users, each with its difference.
+    /// A description of each ACL user that differs.
     users: BTreeSet<String>,
 }
 
 #[derive(Default)]
 struct SettingsTracker {
-    /// The settings when this run was first seen, which are its configuration.
+    /// The settings when this Redis process was first seen, which count as its configuration.
     initial: RedisConfigValues,
-    /// The last known state.
     current: SettingsSnapshot,
-    /// Values that were changed at run time, even if they were changed back.
+    /// The current values of the copied settings that were changed at run time. A setting that was
+    /// changed back stays here, because the successors have to change it back too.
     runtime_values: RedisConfigValues,
-    /// What the possible next masters have accepted.
+    /// The values that were sent to each successor.
     applied: BTreeMap<SuccessorId, RedisConfigValues>,
-    /// Their settings and users at the last comparison.
+    /// The settings and users of each successor at the last comparison.
     successor_snapshots: BTreeMap<SuccessorId, SettingsSnapshot>,
-    /// The users of this Redis at the last comparison.
+    /// The users of the master at the last comparison.
     compared_users: AclUsers,
     differences: SettingsDifferences,
 }
 
 impl SettingsTracker {
-    /// A new run of the local Redis. Returns the settings that the previous run had received and
-    /// this one lacks.
+    /// Starts again for a new Redis process. Returns the run-time changes of the previous process
+    /// that the new one lacks.
     fn start_run(&mut self, initial: SettingsSnapshot) -> RedisConfigValues {
         let lost = |(name, value): &(&String, &String)| {
             initial.values.get(*name).is_some_and(|initial_value| initial_value != *value)
@@ -503,7 +517,7 @@ impl SettingsTracker {
         lost
     }
 
-    /// The current state of this Redis, which is a master.
+    /// Records the current settings and users of the master.
     fn observe(&mut self, current: SettingsSnapshot) {
         for name in COPIED_SETTINGS {
             let Some(value) = current.values.get(*name) else { continue };
@@ -525,7 +539,7 @@ impl SettingsTracker {
         self.observe(SettingsSnapshot { values, users });
     }
 
-    /// The settings that this server still needs.
+    /// The changed settings that this successor still lacks.
     fn pending_for(&self, successor: SuccessorId) -> RedisConfigValues {
         let applied = self.applied.get(&successor);
         let is_pending = |(name, value): &(&String, &String)| {
@@ -538,7 +552,7 @@ impl SettingsTracker {
             .collect()
     }
 
-    /// Forgets servers that are no longer possible next masters.
+    /// Forgets the servers that are no longer successors.
     fn retain_successors(&mut self, successors: &[SuccessorId]) {
         self.applied.retain(|successor, _| successors.contains(successor));
         let old_len = self.successor_snapshots.len();
@@ -548,7 +562,7 @@ impl SettingsTracker {
         }
     }
 
-    /// This Redis is a replica now: only the node of the master compares.
+    /// Forgets all differences, because only the node of the master reports them.
     fn clear_comparisons(&mut self) {
         self.successor_snapshots.clear();
         self.differences = SettingsDifferences::default();
@@ -561,24 +575,24 @@ impl SettingsTracker {
         }
     }
 
-    /// This server has accepted these settings, or refused them, which repeating would not change.
+    /// Records that these values need not be sent to this successor again.
     fn record_applied(&mut self, successor: SuccessorId, values: RedisConfigValues) {
         self.applied.entry(successor).or_default().extend(values);
     }
 
-    /// Whether the next comparison may have another result than the last one, as far as this Redis shows.
+    /// Whether to compare before the regular interval has passed: users or compared settings have
+    /// changed on the master, or a reported difference may have been fixed.
     fn needs_comparison(&self) -> bool {
         self.current.users != self.compared_users
             || self.differences != SettingsDifferences::default()
             || self.uncopied_changes().next().is_some()
     }
 
-    /// A comparison begins.
     fn start_comparison(&mut self) {
         self.compared_users = self.current.users.clone();
     }
 
-    /// What this server has of the settings and users that are not copied.
+    /// Records the settings and users of a successor.
     fn record_successor(&mut self, successor: SuccessorId, snapshot: SettingsSnapshot) {
         if self.successor_snapshots.get(&successor) != Some(&snapshot) {
             self.successor_snapshots.insert(successor, snapshot);
@@ -586,7 +600,7 @@ impl SettingsTracker {
         }
     }
 
-    /// The settings that were changed since the start of this run and are not copied.
+    /// The settings that were changed since the start of Redis, and are compared instead of copied.
     fn uncopied_changes(&self) -> impl Iterator<Item = (&String, &String)> {
         let compared = self.current.values.iter().filter(|(name, _)| is_compared(name));
         compared.filter(|(name, value)| self.initial.get(*name) != Some(*value))
@@ -607,23 +621,24 @@ impl SettingsTracker {
     }
 }
 
-/// The users by their names, with a hash of their rules and passwords; `None`: these are not known. Empty: the server does
-/// not list its users.
+/// The ACL users by name, each with a hash of its rules, or `None` if the rules were not read. Only
+/// a hash is kept, because the rules contain the hashes of passwords. The map is empty if the
+/// server does not list its users.
 type AclUsers = BTreeMap<String, Option<u64>>;
 
-/// What is asked about users.
+/// How much is read about ACL users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UserQuery {
-    /// Nothing: the rights do not suffice, or the last answer is new enough.
+    /// The permissions do not suffice, or the last result is recent enough.
     Nothing,
-    /// Their names.
+    /// `ACL USERS`
     Names,
-    /// Also their rules.
+    /// `ACL LIST`
     Rules,
 }
 
 impl UserQuery {
-    /// What can be asked again, after this answer.
+    /// The most that a server allows, judging by the users that it has returned.
     fn supported_by(users: &AclUsers) -> UserQuery {
         match users.values().next() {
             None => UserQuery::Nothing,
@@ -632,13 +647,13 @@ impl UserQuery {
         }
     }
 
-    /// The same without the rules.
     fn without_rules(self) -> UserQuery {
         if self == UserQuery::Rules { UserQuery::Names } else { self }
     }
 }
 
-/// Asks for the users. Returns less if the rights do not suffice, and `None` without an answer.
+/// Reads the ACL users, with less detail if the permissions do not suffice. Returns `None` if Redis
+/// does not reply.
 async fn read_users(connection: &RedisConnection, query: UserQuery) -> Option<AclUsers> {
     if query == UserQuery::Rules {
         match connection.query(&["ACL", "LIST"]).await {
@@ -663,7 +678,8 @@ async fn read_users(connection: &RedisConnection, query: UserQuery) -> Option<Ac
 fn parse_acl_line(line: &str) -> Option<(String, Option<u64>)> {
     let mut tokens = line.split(' ').skip(1);
     let name = tokens.next()?.to_owned();
-    // The order of passwords has no meaning, and depends on the order in which they were set.
+    // Redis lists passwords in the order in which they were set, which must not count as a
+    // difference.
     let (mut passwords, rules): (Vec<&str>, Vec<&str>) =
         tokens.partition(|token| token.starts_with('#'));
     passwords.sort_unstable();
@@ -672,7 +688,8 @@ fn parse_acl_line(line: &str) -> Option<(String, Option<u64>)> {
     Some((name, Some(hasher.finish())))
 }
 
-/// How the users of another server differ, as parts of a sentence. A server that does not list its users may have the same.
+/// Describes how the users of another server differ, as parts of a sentence. If either server does
+/// not list its users, no difference is reported.
 fn user_differences(local: &AclUsers, remote: &AclUsers) -> Vec<String> {
     if local.is_empty() || remote.is_empty() {
         return Vec::new();
@@ -752,7 +769,7 @@ mod tests {
         assert_eq!(
             tracker.pending_for(successor(2)),
             events_value("Egx"),
-            "another run begins anew"
+            "a restarted successor lacks the change"
         );
         tracker.observe(snapshot("", "0", &[]));
         assert_eq!(tracker.pending_for(successor(1)), events_value(""));
@@ -777,11 +794,11 @@ mod tests {
             tracker.differences.settings.iter().cloned().collect::<Vec<_>>()
         };
         tracker.record_successor(successor(1), snapshot("", "200", &["default"]));
-        assert_eq!(settings(&tracker), [""; 0], "it was changed by hand");
+        assert_eq!(settings(&tracker), [""; 0], "the successor has the same value");
         tracker.record_successor(successor(1), snapshot("", "100", &["default"]));
         assert_eq!(settings(&tracker), ["maxmemory"]);
         tracker.observe(snapshot("", "100", &["default"]));
-        assert_eq!(settings(&tracker), [""; 0], "it was changed back");
+        assert_eq!(settings(&tracker), [""; 0], "the master has its old value again");
     }
 
     #[test]
@@ -795,11 +812,11 @@ mod tests {
         assert_eq!(
             tracker.differences,
             SettingsDifferences::default(),
-            "it is no successor any more"
+            "the server is no longer a successor"
         );
     }
 
-    /// A master that was replaced has no say any more, and begins anew when it returns.
+    /// A former master reports nothing, and compares afresh when it is the master again.
     #[test]
     fn a_replica_reports_no_differences() {
         let mut tracker = SettingsTracker::default();
@@ -833,6 +850,10 @@ mod tests {
             user_differences(&local, &names),
             ["bob is missing there", "eve exists only there"]
         );
-        assert_eq!(user_differences(&local, &AclUsers::new()), [""; 0], "it may have the same");
+        assert_eq!(
+            user_differences(&local, &AclUsers::new()),
+            [""; 0],
+            "unlisted users may be equal"
+        );
     }
 }
