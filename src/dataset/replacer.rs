@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hive_election::{AdminRequest, AdminResult};
-use hive_redis::{LocalRedisStatus, RedisSettings, Rescuer};
+use hive_redis::rdb::Rescuer;
+use hive_redis::{LocalRedisStatus, RedisSettings};
 use hive_status::admin::{AdminCall, AdminError, AdminReply, Requester};
 use hive_status::journal::{Journal, Transition};
 use hive_status::{RedisStatus, ReportedRedisRole, Status, timestamp_now};

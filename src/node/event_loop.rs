@@ -368,7 +368,7 @@ impl Node {
         self.proxy.set_successors(successors);
         self.proxy.set_has_legacy_node(view.ranks_by_offset);
         let snapshot = self.snapshot(view, redis_status);
-        let (peers, credentials) = (self.peers.counters(), self.redis.access().metrics());
+        let (peers, credentials) = (self.peers.counters(), self.redis.settings().access.metrics());
         self.metrics.publish(&snapshot, self.journal.counters(), peers, credentials);
         let (status, own_problems) = self.status_builder.build(snapshot);
         self.history.record(&status, now);
@@ -381,7 +381,7 @@ impl Node {
         NodeSnapshot {
             view: ElectionStatus { route: self.standby.effective_route(view.route), ..view },
             redis,
-            access_problems: self.redis.access().problems(SystemTime::now()),
+            access_problems: self.redis.settings().access.problems(SystemTime::now()),
             write_counters: self.proxy.counters(),
             reads: reads.map(|reads| (reads.proxy.counters(), reads.is_local())),
             dns: self.discovery.service_states(),

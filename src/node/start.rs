@@ -148,7 +148,7 @@ impl Node {
         let direct_clients = redis.direct_clients().filter(|_| config.announces_master());
         let direct_clients =
             direct_clients.map(|clients| DirectClientCloser::new(clients, readers, local_redis));
-        let access = redis.access().clone();
+        let access = redis.settings().access.clone();
         let on_applied = route_callback(&applied_routes_tx, ClientEndpoint::AppProxies);
         let route_publisher =
             RoutePublisher::new(name.clone(), clock_origin, config.timing.peer_timeout, on_applied);

@@ -226,10 +226,6 @@ impl RedisController {
         &self.settings
     }
 
-    pub fn access(&self) -> &crate::client::RedisAccess {
-        &self.settings.access
-    }
-
     pub fn status(&self) -> watch::Receiver<LocalRedisStatus> {
         self.status.clone()
     }

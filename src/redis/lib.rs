@@ -1,4 +1,4 @@
-//! Everything that a node says to Redis servers: it controls the local Redis, watches the master,
+//! The side of a node that faces Redis servers. It controls the local Redis, watches the master,
 //! and probes the other servers. The election makes the decisions, and this crate executes them.
 //!
 //! A node calls the [`RedisController`], which passes orders on to a connection task. There is one
@@ -31,7 +31,7 @@ mod resync;
 mod settings;
 mod status;
 mod task_context;
-pub mod timing;
+mod timing;
 
 pub use client_list::DirectClients;
 pub use config::{CHECK_CLIENT_NAME, CLIENT_NAME_PREFIX, RedisSettings};
@@ -44,7 +44,7 @@ pub use markers::{MARKER_CHANNEL, MarkerConnection, MarkerPublisher, check_marke
 pub use probe::{
     check_own_address, query_local_redis, refused_replication_commands, replication_rights_problem,
 };
-pub use rdb::{FullSyncHeader, Rescue, Rescuer, receive_rdb};
 pub use settings::checks::{INSPECTED_SETTINGS, REQUIRED_SETTINGS, setting_warnings};
 pub use settings::{RedisConfigValues, read_settings};
 pub use status::{BootFenceState, LocalRedisStatus, RedisClientCounts};
+pub use timing::{FILE_FINISH_TIMEOUT, MIN_RESYNC_BACKOFF};

@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-pub use hive_election::MAX_LATENESS;
-
 // Connections
 
 /// A Redis that has not replied for this long is reported as silent, and its order fails.

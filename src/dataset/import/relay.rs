@@ -7,11 +7,10 @@
 use std::time::Duration;
 
 use hive_election::{HexId, ReplId};
-use hive_redis::RedisInfo;
 use hive_redis::client::{
     Connector, RedisStream, StreamingConnection, StreamingError, protocol_error,
 };
-use hive_redis::timing::MIN_RESYNC_BACKOFF;
+use hive_redis::{MIN_RESYNC_BACKOFF, RedisInfo};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, split};
 use tokio::net::TcpStream;
 use tokio::sync::watch;

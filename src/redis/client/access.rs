@@ -138,7 +138,7 @@ impl RedisAccess {
         RedisAccess::fixed(None, None)
     }
 
-    pub fn uses_tls(&self) -> bool {
+    pub(crate) fn uses_tls(&self) -> bool {
         self.settings.tls.is_some()
     }
 

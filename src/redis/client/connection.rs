@@ -652,7 +652,7 @@ impl StreamingConnection {
 
     /// The available bytes, at least one. They stay available until
     /// [`StreamingConnection::consume`].
-    pub async fn fill_buf(&mut self) -> Result<&[u8], StreamingError> {
+    pub(crate) async fn fill_buf(&mut self) -> Result<&[u8], StreamingError> {
         let idle_timeout = self.idle_timeout;
         match timeout(idle_timeout, self.stream.fill_buf()).await {
             Ok(Ok([])) => Err(StreamingError::Failed("Redis closed the connection".to_owned())),
@@ -671,7 +671,7 @@ impl StreamingConnection {
     }
 
     /// Marks this many bytes of [`StreamingConnection::fill_buf`] as read.
-    pub fn consume(&mut self, count: usize) {
+    pub(crate) fn consume(&mut self, count: usize) {
         self.stream.consume(count);
     }
 }

@@ -19,5 +19,6 @@ pub use connection::{
 };
 pub(crate) use credentials::RedisLogin;
 pub use credentials::{AccessSettings, PasswordList, PasswordSource, TlsFiles};
-pub use reply::{BusyReason, RedisReply, sanitize_text};
+pub(crate) use reply::sanitize_text;
+pub use reply::{BusyReason, RedisReply};
 pub use tls::{CredentialsError, NO_TLS_MESSAGE};

@@ -98,7 +98,7 @@ fn error_code(error: &str) -> &str {
 }
 
 /// Shortens a text from Redis for messages: 200 characters, without control characters.
-pub fn sanitize_text(text: &str) -> String {
+pub(crate) fn sanitize_text(text: &str) -> String {
     text.chars().take(200).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 

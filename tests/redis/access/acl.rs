@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use hive_election::{Input, NodeId, OrderError, RedisOrder, RedisState, Target};
 use hive_redis::client::RedisAccess;
-use hive_redis::{RedisSettings, Rescue, check_marker_rights};
+use hive_redis::rdb::Rescue;
+use hive_redis::{RedisSettings, check_marker_rights};
 use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::secret_mount::SecretMount;

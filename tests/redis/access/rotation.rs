@@ -69,7 +69,14 @@ fn tls_access(mount: &SecretMount) -> RedisAccess {
 }
 
 fn access_problems(driver: &RedisDriverHarness) -> Vec<String> {
-    driver.redis.access().problems(SystemTime::now()).into_iter().map(String::from).collect()
+    driver
+        .redis
+        .settings()
+        .access
+        .problems(SystemTime::now())
+        .into_iter()
+        .map(String::from)
+        .collect()
 }
 
 /// The file comes before the servers accept what is in it, then one server, then the master: the old
@@ -97,7 +104,7 @@ async fn a_password_is_changed_in_two_steps_without_a_cut_connection() {
         reported.iter().all(|it| it.contains("WRONGPASS") && !it.contains("new-password")),
         "{reported:?}"
     );
-    assert!(driver.redis.access().metrics().refused);
+    assert!(driver.redis.settings().access.metrics().refused);
     // What is opened meanwhile is opened with the old one.
     driver.wait_reachable(own.addr).await;
 
@@ -107,7 +114,7 @@ async fn a_password_is_changed_in_two_steps_without_a_cut_connection() {
     assert_eq!(masterauth(&own), "old-password", "the master would refuse the new one");
     add_password(&master, "new-password");
     wait::until_async("both take it", async || access_problems(&driver).is_empty()).await;
-    assert!(!driver.redis.access().metrics().refused);
+    assert!(!driver.redis.settings().access.metrics().refused);
     wait::until_async("replicas use it", async || masterauth(&own) == "new-password").await;
 
     [&own, &master].into_iter().for_each(|server| remove_password(server, "old-password"));
@@ -203,12 +210,12 @@ async fn a_broken_file_changes_nothing_and_is_reported() {
     })
     .await;
     // It is told when it was found broken twice.
-    let broken = driver.redis.access().metrics();
+    let broken = driver.redis.settings().access.metrics();
     assert!(broken.since_read >= Some(RELOAD_INTERVAL), "{broken:?}");
     driver.wait_reachable(server.addr).await;
     file.swap(&[("password", "old-password\n")]);
     wait::until_async("it is mended", async || access_problems(&driver).is_empty()).await;
-    let after_repair = driver.redis.access().metrics();
+    let after_repair = driver.redis.settings().access.metrics();
     assert!(
         after_repair.since_read < broken.since_read
             && after_repair.since_change > broken.since_change,
@@ -295,7 +302,7 @@ async fn certificates_are_changed_without_a_cut_connection() {
     ];
     for (number, step) in (1..).zip(steps) {
         mount.swap(&step);
-        let is_stable = || driver.redis.access().accepted_generation();
+        let is_stable = || driver.redis.settings().access.accepted_generation();
         wait::until_async("the change is in use", async || is_stable() == Some(number)).await;
         assert_eq!(access_problems(&driver), [""; 0]);
     }

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use hive_election::{RedisOrder, RedisRole, RedisState, Target};
+use hive_redis::RedisSettings;
 use hive_redis::client::{AccessSettings, RedisAccess, TlsFiles};
-use hive_redis::{RedisSettings, Rescue};
+use hive_redis::rdb::Rescue;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, SERVER_NAME, cert_file_contents,
 };
@@ -96,7 +97,7 @@ async fn orders_copies_and_replication_go_over_tls() {
     let redis_status = driver.expect_status("a saved copy", |it| !it.rescue_files.is_empty()).await;
     let saved = std::fs::read(rescue_dir.path(&redis_status.rescue_files[0])).expect("the file");
     assert!(saved.starts_with(b"REDIS"));
-    assert_eq!(driver.redis.access().problems(std::time::SystemTime::now()), [""; 0]);
+    assert_eq!(driver.redis.settings().access.problems(std::time::SystemTime::now()), [""; 0]);
 }
 
 #[tokio::test]
@@ -276,13 +277,13 @@ async fn expiring_certificates_are_reported() {
     let server = fixture.start_server(&binary);
     let mut driver = start_driver(&server, tls_access(&fixture.mount, true, Some(SERVER_NAME)));
     driver.expect_up("the server", |_| true).await;
-    let problems = driver.redis.access().problems(std::time::SystemTime::now());
+    let problems = driver.redis.settings().access.problems(std::time::SystemTime::now());
     let own = problems
         .iter()
         .any(|it| it.starts_with("The certificate in --redis-cert expires in 5 days"));
     let names_server = problems.iter().any(|it| it.contains(&format!("Redis at {}", server.addr)));
     assert!(own && names_server && problems.len() == 2, "{problems:?}");
-    let ages = driver.redis.access().metrics();
+    let ages = driver.redis.settings().access.metrics();
     let expires_at =
         |owner| ages.certificate_expiries.iter().find(|(it, _)| *it == owner).map(|(_, at)| *at);
     let in_days = |days: u64| {

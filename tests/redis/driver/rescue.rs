@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 
 use hive_election::{OrderError, RedisOrder, RedisRole, RedisState, RunId, Target};
-use hive_redis::{RedisSettings, Rescue};
+use hive_redis::RedisSettings;
+use hive_redis::rdb::Rescue;
 use hive_test_support::redis_driver::{RedisDriverHarness, driver_settings};
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::{redis_server, wait};
