@@ -2,13 +2,14 @@
 //! node. `benches/README.md` says how to run it and how to read it.
 
 #[path = "../failover/client.rs"]
-#[allow(dead_code)]
 mod client;
 #[path = "../support/figures.rs"]
 #[allow(dead_code)]
 mod figures;
+use client::writer_options;
 use hive_test_support::chaos::network;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::{Writer, wait_for_writes};
 use hive_test_support::{process, wait};
 #[path = "../proxy/load.rs"]
 #[allow(dead_code)]
@@ -27,7 +28,6 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Parser;
-use client::WriterClient;
 use figures::{Budget, Metric};
 use hive_test_support::chaos::hive::{ChaosHive, HiveSettings};
 use hive_test_support::dns::SERVICE;
@@ -114,25 +114,20 @@ fn measure_round(hive: &mut ChaosHive, proxy: SocketAddr) -> Result<[f64; 2], St
     let node = |host: u8| SocketAddr::from((network::node_ip(host), PROXY_PORT));
     let mut others = hive.hosts();
     others.retain(|host| *host != before.master);
-    let nodes = std::iter::once(before.master).chain(others).map(node).collect();
-    let mut clients =
-        [WriterClient::start("proxy", vec![proxy]), WriterClient::start("service", nodes)];
-    wait_for_writes(&clients)?;
+    let nodes: Vec<_> = std::iter::once(before.master).chain(others).map(node).collect();
+    let clients = [
+        Writer::spawn("proxy", writer_options(&[proxy])),
+        Writer::spawn("service", writer_options(&nodes)),
+    ];
+    wait_for_writes(&clients, WRITES_PER_PHASE);
     let fault_at = Instant::now();
     let vanish = |net: &mut network::NetworkFaults| net.down.extend([before.master]);
     hive.network.update(vanish).map_err(|e| e.to_string())?;
-    wait_for_writes(&clients)?;
-    let outages = clients.each_mut().map(|client| client.stop().outage(fault_at).1);
+    wait_for_writes(&clients, WRITES_PER_PHASE);
+    let outages = clients.map(|client| client.stop().outage_after(fault_at).1);
     // It comes back as another pod would: empty.
     hive.kill(before.master, NodePart::Both).map_err(|e| e.to_string())?;
     hive.network.update(network::NetworkFaults::heal).map_err(|e| e.to_string())?;
     hive.restart(before.master, NodePart::Both).map_err(|e| e.to_string())?;
     Ok(outages.map(|outage| outage.as_secs_f64() * 1e3))
-}
-
-fn wait_for_writes(clients: &[WriterClient]) -> Result<(), String> {
-    clients.iter().try_for_each(|client| {
-        let target = client.acked_count() + WRITES_PER_PHASE;
-        wait::try_within("writes go on", TIMEOUT, || client.acked_count() >= target)
-    })
 }

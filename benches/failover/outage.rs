@@ -4,16 +4,17 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use hive_test_support::clients::missing_keys_at;
 use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::keys::missing_keys_at;
 use hive_test_support::wait;
+use hive_test_support::writer::{WriteHistory, Writer, wait_for_writes};
 use redis_hive::cli::dev::nodes::NodePart;
 
-use crate::client::{WriteHistory, WriterClient};
+use crate::client::writer_options;
 use crate::faults::Fault;
 
 /// Writes that a client has done before the fault, and after it.
-const WRITES_PER_PHASE: u64 = 100;
+pub const WRITES_PER_PHASE: u64 = 100;
 /// All nodes of the hive.
 pub const HOSTS: [u8; 3] = [1, 2, 3];
 
@@ -48,16 +49,16 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
     let mut others: Vec<u8> = HOSTS.into_iter().filter(|other| *other != host).collect();
     others.rotate_left(number % 2);
     let proxies: Vec<_> = others.iter().map(|other| hive.write_addr(*other)).collect();
-    let mut clients = vec![WriterClient::start("others", proxies[..1].to_vec())];
+    let mut clients = vec![Writer::spawn("others", writer_options(&proxies[..1]))];
     if fault.own_client_budget.is_some() {
-        clients.push(WriterClient::start("own", vec![hive.write_addr(host), proxies[1]]));
+        clients.push(Writer::spawn("own", writer_options(&[hive.write_addr(host), proxies[1]])));
     }
-    wait_for_writes(&clients);
+    wait_for_writes(&clients, WRITES_PER_PHASE);
 
     let (fault_at, wall) = (Instant::now(), SystemTime::now());
     fault.inject(hive, host);
     let injection_time = fault_at.elapsed();
-    wait_for_writes(&clients);
+    wait_for_writes(&clients, WRITES_PER_PHASE);
     let after = wait::until("the others agree on another leader", || {
         hive.agreement(&others)
             .filter(|agreed| agreed.epoch > before.epoch && agreed.leader != host)
@@ -69,14 +70,10 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
             !node.is_running(NodePart::Sidecar)
         });
     }
-    wait_for_writes(&clients);
+    wait_for_writes(&clients, WRITES_PER_PHASE);
 
-    let history: Vec<WriteHistory> = clients.iter_mut().map(WriterClient::stop).collect();
-    let keys: Vec<String> = clients
-        .iter()
-        .zip(&history)
-        .flat_map(|(client, history)| history.acked.iter().map(|(_, number)| client.key(*number)))
-        .collect();
+    let history: Vec<WriteHistory> = clients.into_iter().map(Writer::stop).collect();
+    let keys: Vec<String> = history.iter().flat_map(|history| history.acked.clone()).collect();
     let lost = missing_keys_at(hive, proxies[0], &keys).len();
     let mut summary =
         format!("{}: node {host} led, struck in {injection_time:?}\n", fault.description);
@@ -84,7 +81,7 @@ pub fn measure_outage(hive: &mut TestHive, fault: &Fault, number: usize) -> Outa
     for (name, history) in ["others", "own"].iter().zip(&history) {
         describe_outage(&mut summary, name, history, fault_at, wall);
     }
-    let mut outages = history.iter().map(|history| history.outage(fault_at).1);
+    let mut outages = history.iter().map(|history| history.outage_after(fault_at).1);
     let round = OutageResult {
         other_client_outage: outages.next().unwrap_or_default(),
         own_client_outage: outages.next(),
@@ -125,15 +122,6 @@ fn flush_all(hive: &TestHive, agreed: Agreement) {
     });
 }
 
-/// Waits until every client has done some more writes.
-pub fn wait_for_writes(clients: &[WriterClient]) {
-    let targets: Vec<u64> =
-        clients.iter().map(|client| client.acked_count() + WRITES_PER_PHASE).collect();
-    wait::until("every client writes", || {
-        clients.iter().zip(&targets).all(|(client, target)| client.acked_count() >= *target)
-    });
-}
-
 fn describe_outage(
     summary: &mut String,
     name: &str,
@@ -145,7 +133,7 @@ fn describe_outage(
         let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
         if time >= fault_at { ms(time - fault_at) } else { -ms(fault_at - time) }
     };
-    let (start, length) = history.outage(fault_at);
+    let (start, length) = history.outage_after(fault_at);
     let end = wall + (start + length).saturating_duration_since(fault_at);
     let _ = writeln!(
         summary,
@@ -154,8 +142,8 @@ fn describe_outage(
         since(start + length),
         format_time_of_day(end)
     );
-    for (time, error) in history.errors.iter().take(20) {
-        let _ = writeln!(summary, "  {:9.1} ms: {error}", since(*time));
+    for error in history.errors.iter().take(20) {
+        let _ = writeln!(summary, "  {:9.1} ms: {}", since(error.at), error.text);
     }
 }
 

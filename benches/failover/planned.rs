@@ -5,15 +5,16 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant, SystemTime};
 
-use hive_test_support::clients::missing_keys_at;
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::missing_keys_at;
+use hive_test_support::writer::{WriterGroup, WriterOptions, longest_gap};
 use redis_hive::cli::dev::nodes::HTTP_PORT;
 
-use crate::client::{DEFAULT_PACING, Pacing, WriteHistory, WriterClient, longest_gap};
+use crate::client::{RECONNECT_DELAY, writer_options};
 use crate::faults::SWITCHOVER_BUDGET;
 use crate::figures::{Budget, Metric};
 use crate::outage::{
-    HOSTS, RoundLogs, format_time_of_day, log_lengths, reset_hive, wait_for_writes,
+    HOSTS, RoundLogs, WRITES_PER_PHASE, format_time_of_day, log_lengths, reset_hive,
     wait_until_healthy,
 };
 
@@ -59,36 +60,38 @@ pub fn measure_switchover(
     let before = reset_hive(hive);
     let (logs, full_syncs_before) = (log_lengths(hive), count_full_syncs(hive));
     let target_host = HOSTS[number % HOSTS.len()];
-    let mut writers: Vec<WriterClient> =
-        (0..WRITERS).map(|id| start_writer(hive, id, reconnect)).collect();
-    wait_for_writes(&writers);
+    let options = WriterOptions {
+        reconnect_delay: reconnect,
+        write_interval: WRITE_INTERVAL,
+        ..writer_options(&HOSTS.map(|host| hive.write_addr(host)))
+    };
+    let writers = WriterGroup::spawn("w", &options, WRITERS);
+    writers.wait_for(WRITES_PER_PHASE);
     std::thread::sleep(BASELINE_DURATION);
 
     let (requested_at, wall) = (Instant::now(), SystemTime::now());
     let to = SocketAddr::from((hive.ip(target_host), HTTP_PORT));
     let response = request_switchover(to).unwrap_or_else(|error| error.to_string());
     let answered_at = Instant::now();
-    wait_for_writes(&writers);
+    writers.wait_for(WRITES_PER_PHASE);
     let after = wait_until_healthy(hive);
-    let history: Vec<WriteHistory> = writers.iter_mut().map(WriterClient::stop).collect();
-    let numbers = writers.iter().zip(&history);
-    let keys: Vec<String> = numbers
-        .flat_map(|(writer, history)| history.acked.iter().map(|(_, n)| writer.key(*n)))
-        .collect();
+    let history = writers.stop_each();
+    let keys: Vec<String> = history.iter().flat_map(|history| history.acked.clone()).collect();
     let lost_writes = missing_keys_at(hive, hive.write_addr(target_host), &keys).len();
 
     let gaps = |from: Instant, until: Instant| {
         let each =
-            history.iter().map(move |history| longest_gap(history.ack_times(), from, Some(until)));
+            history.iter().map(move |history| longest_gap(&history.ack_times, from, Some(until)));
         each.collect::<Vec<(Instant, Duration)>>()
     };
     let pauses = gaps(requested_at, answered_at);
     let longest = |gaps: &[(Instant, Duration)]| {
         gaps.iter().map(|(_, length)| *length).max().unwrap_or_default()
     };
-    let mut all: Vec<Instant> = history.iter().flat_map(WriteHistory::ack_times).collect();
+    let mut all: Vec<Instant> =
+        history.iter().flat_map(|history| history.ack_times.clone()).collect();
     all.sort_unstable();
-    let total_pause = longest_gap(all.into_iter(), requested_at, Some(answered_at));
+    let total_pause = longest_gap(&all, requested_at, Some(answered_at));
     let request_time = answered_at - requested_at;
     let mut summary = format!(
         "planned change from node {} to node {}, node {target_host} asked at {}, answered after {request_time:?}: \
@@ -123,17 +126,6 @@ pub fn measure_switchover(
         full_syncs: count_full_syncs(hive) - full_syncs_before,
         logs: RoundLogs::new(summary, logs),
     }
-}
-
-/// One that begins at the proxy of one node, and after an error goes on to the next.
-fn start_writer(hive: &TestHive, id: usize, reconnect: Duration) -> WriterClient {
-    let mut addrs: Vec<SocketAddr> = HOSTS.into_iter().map(|host| hive.write_addr(host)).collect();
-    addrs.rotate_left(id % HOSTS.len());
-    WriterClient::start_with_pacing(
-        &format!("w{id}"),
-        addrs,
-        Pacing { reconnect_delay: reconnect, write_interval: WRITE_INTERVAL },
-    )
 }
 
 /// How many whole copies all of them have given away.
@@ -180,10 +172,8 @@ pub struct SwitchoverMetrics {
 }
 
 /// How the writers of a round reconnect, and how that is called.
-pub const RECONNECT_MODES: [(&str, Duration); 2] = [
-    ("reconnecting after 10 ms", DEFAULT_PACING.reconnect_delay),
-    ("reconnecting at once", Duration::ZERO),
-];
+pub const RECONNECT_MODES: [(&str, Duration); 2] =
+    [("reconnecting after 10 ms", RECONNECT_DELAY), ("reconnecting at once", Duration::ZERO)];
 
 impl SwitchoverMetrics {
     pub fn new() -> SwitchoverMetrics {

@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use hive_test_support::hive::{HiveOptions, TestHive};
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
-use crate::client::WriterClient;
+use crate::client::writer_options;
 use crate::usage::{cpu_seconds, resident_mib};
 
 /// How long an idle hive is watched for one sample.
@@ -20,14 +21,13 @@ pub fn measure_first_write(options: &dyn Fn(&mut HiveOptions)) -> (Duration, Dur
     (1..=3).for_each(|host| hive.dns().list(hive.ip(host)));
     let started = Instant::now();
     (1..=3).for_each(|host| hive.start(host).expect("start a node"));
-    let mut clients: Vec<WriterClient> = (1..=3)
-        .map(|host| WriterClient::start(&format!("c{host}"), vec![hive.write_addr(host)]))
+    let clients: Vec<Writer> = (1..=3)
+        .map(|host| Writer::spawn(&format!("c{host}"), writer_options(&[hive.write_addr(host)])))
         .collect();
-    wait::until("every proxy takes writes", || {
-        clients.iter().all(|client| client.acked_count() > 0)
-    });
-    let first_acks = clients.iter_mut().filter_map(|client| client.stop().acked.first().copied());
-    let delays: Vec<Duration> = first_acks.map(|(at, _)| at - started).collect();
+    wait::until("every proxy takes writes", || clients.iter().all(|client| client.acked() > 0));
+    let first_acks =
+        clients.into_iter().filter_map(|client| client.stop().ack_times.first().copied());
+    let delays: Vec<Duration> = first_acks.map(|at| at - started).collect();
     let reduce_by =
         |choose: fn(Duration, Duration) -> Duration| delays.iter().copied().reduce(choose);
     (reduce_by(Duration::min).unwrap_or_default(), reduce_by(Duration::max).unwrap_or_default())

@@ -4,10 +4,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_test_support::chaos::hive::connect;
 use hive_test_support::chaos::network;
 use hive_test_support::chaos::network::Ports;
 use hive_test_support::chaos::workload::LoadConfig;
+use hive_test_support::client::connect_with_timeout;
 use hive_test_support::wait;
 use redis::{Connection, RedisResult};
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
@@ -84,7 +84,7 @@ fn old_master_returns_with_more_bytes(chaos: &mut ChaosRun) -> StepResult {
 fn write_while_isolated(master: u8) -> usize {
     let value = vec![b'v'; 1 << 20];
     let addr = SocketAddr::from((network::monitor_ip(master), PROXY_PORT));
-    let Ok(mut connection) = connect(addr, Duration::from_secs(1)) else { return 0 };
+    let Ok(mut connection) = connect_with_timeout(addr, Duration::from_secs(1)) else { return 0 };
     let mut write = |number: &usize| {
         let key = format!("alone:{number}");
         redis::cmd("SET").arg(key).arg(&value[..]).exec(&mut connection).is_ok()

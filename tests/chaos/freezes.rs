@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::chaos::hive::{Agreement, connect};
+use hive_test_support::chaos::hive::Agreement;
 use hive_test_support::chaos::network;
+use hive_test_support::client::connect_with_timeout;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 
 use crate::step::{
@@ -138,7 +139,7 @@ fn block_with_script(host: u8, seconds: u64) -> StepResult {
     const BUSY_SCRIPT: &str = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i end return 1";
     const CALIBRATION_ITERATIONS: u64 = 20_000_000;
     let addr = std::net::SocketAddr::from((network::monitor_ip(host), REDIS_PORT));
-    let open = || connect(addr, Duration::from_secs(60)).map_err(|e| e.to_string());
+    let open = || connect_with_timeout(addr, Duration::from_secs(60)).map_err(|e| e.to_string());
     let mut connection = open()?;
     let mut run = |iterations: u64| {
         let start = Instant::now();

@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hive_test_support::chaos::history::{AckedWrite, FaultRecord, Observations, now_us};
-use hive_test_support::chaos::hive::{Agreement, ChaosHive, HiveSettings, connect};
+use hive_test_support::chaos::hive::{Agreement, ChaosHive, HiveSettings};
 use hive_test_support::chaos::monitor::{CANARY_KEY, ResourceUsage};
 use hive_test_support::chaos::registers::REGISTERS;
 use hive_test_support::chaos::workload::{LoadConfig, Workload};
 use hive_test_support::chaos::{history, network, registers};
+use hive_test_support::client::connect_with_timeout;
 use hive_test_support::rng::Rng;
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::{NodePart, PROXY_PORT};
@@ -367,7 +368,7 @@ impl ChaosRun {
         let registers = &self.load.history.registers;
         let addr = SocketAddr::from((network::monitor_ip(master), PROXY_PORT));
         let read = || -> redis::RedisResult<()> {
-            let mut connection = connect(addr, Duration::from_secs(3))?;
+            let mut connection = connect_with_timeout(addr, Duration::from_secs(3))?;
             for register in 0..REGISTERS {
                 let request = registers.start(register, None);
                 registers

@@ -9,13 +9,13 @@ use std::thread::JoinHandle;
 use hive_test_support::certificates::{
     CertFiles, CertificateAuthority, Identity, cert_file_contents,
 };
-use hive_test_support::clients::{
-    WriterGroup, assert_all_have_keys, assert_has_keys, connect, put_with_retry, write_keys,
-};
+use hive_test_support::client::connect;
 use hive_test_support::hive::{Agreement, TestHive, redis_server};
+use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, put_with_retry, write_keys};
 use hive_test_support::secret_mount::SecretMount;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::WriterGroup;
 use redis::{ClientTlsConfig, RedisResult, TlsCertificates};
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use serde_json::Value;
@@ -223,7 +223,7 @@ fn block_clients(hive: &TestHive, master: u8) -> Vec<BlockedClient> {
     let clients = (1..=3).flat_map(|host| commands.map(|command| (host, command)));
     let block = |(host, command): (u8, &str)| {
         let mut client =
-            hive.login().connect_with_timeout(hive.write_addr(host), 6 * TIMEOUT).expect("connect");
+            hive.login().with_timeout(6 * TIMEOUT).connect(hive.write_addr(host)).expect("connect");
         let mut request = redis::Cmd::new();
         request.arg(command.split(' ').collect::<Vec<_>>());
         std::thread::spawn(move || request.query(&mut client))

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, missing_keys_at, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{missing_keys_at, write_keys};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use serde_json::Value;
 

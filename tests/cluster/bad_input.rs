@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, missing_keys_at, put};
 use hive_test_support::hive::{TestHive, http_code};
+use hive_test_support::keys::{missing_keys_at, put};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::{LocalHive, NodePart, PROXY_PORT, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -150,7 +151,7 @@ fn assert_bad_redis_reported(expected: &str, bad: impl FnOnce(&LocalHive, Ipv4Ad
     wait::until("its proxy reaches the master", || put(&hive, proxy_addr, "through:4", "yes").ok());
     hive.assert_stable_as(before);
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
     assert_eq!(missing_keys_at(&hive, hive.write_addr(2), &written.acked), [""; 0]);
     // And a failover does not care.
     hive.kill(before.leader, NodePart::Both).expect("kill");

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{
-    Auth, Writer, assert_all_have_keys, assert_has_keys, get, missing_keys_at, put, put_with_retry,
-    write_keys,
-};
+use hive_test_support::client::Auth;
 use hive_test_support::hive::{MAX_OUTAGE, TestHive, http_code};
+use hive_test_support::keys::{
+    assert_all_have_keys, assert_has_keys, get, missing_keys_at, put, put_with_retry, write_keys,
+};
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Every proxy takes a write that every Redis then has, and probes say what is true.
@@ -120,7 +121,7 @@ fn all_followers_lost_then_back() {
     }
     assert!(hive.wait_until_stable().is_unchanged_from(before));
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
     assert_has_keys(&hive, before.leader, &[1, 2, 3], &keys);
     assert_has_keys(&hive, before.leader, &[1, 2, 3], &written.acked);
 }
@@ -177,7 +178,7 @@ fn every_node_serves_writes_while_a_master_exists() {
     let mut keys = Vec::new();
     for writer in writers {
         let written = writer.stop();
-        assert_eq!(written.errors, 0, "{:?}", written.first_error);
+        written.assert_no_errors();
         assert!(written.longest_outage < MAX_OUTAGE, "{:?}", written.longest_outage);
         keys.extend(written.acked);
     }

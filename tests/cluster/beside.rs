@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hive_app_proxy::route_protocol::{ROUTE_PATH, ROUTE_PROTOCOL};
-use hive_test_support::clients::{Writer, WriterGroup, assert_all_have_keys, get, put};
 use hive_test_support::dns::SERVICE;
 use hive_test_support::hive::{HiveOptions, TestHive, choose_pool_mode, http_code};
+use hive_test_support::keys::{assert_all_have_keys, get, put};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::{Writer, WriterGroup};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 use redis_hive::cli::dev::process::ChildProcess;
 
@@ -83,7 +84,11 @@ fn writes_go_on_when_nodes_are_killed_or_vanish() {
         let after = hive.wait_until_stable();
         assert_ne!(after.master, before.master);
         let written = writer.stop();
-        println!("vanishes {vanishes}: {:?}, {} errors", written.longest_outage, written.errors);
+        println!(
+            "vanishes {vanishes}: {:?}, {} errors",
+            written.longest_outage,
+            written.errors.len()
+        );
         assert!(written.longest_outage < limit, "{:?}", written.longest_outage);
         hive.kill(before.master, NodePart::Both).expect("kill what is frozen");
         hive.restart(before.master, NodePart::Both).expect("revive");
@@ -104,10 +109,10 @@ fn a_switchover_is_not_noticed() {
         writers.iter().for_each(|writer| writer.wait_for(50));
         let all: Vec<_> = writers.into_iter().map(Writer::stop).collect();
         for written in &all {
-            println!("{:?} {:?}", written.longest_outage, written.first_error);
+            println!("{:?} {:?}", written.longest_outage, written.first_error());
             assert_all_have_keys(&mut hive, before.leader, &written.acked);
         }
-        all.iter().all(|written| written.errors == 0)
+        all.iter().all(|written| written.errors.is_empty())
     });
 }
 
@@ -161,9 +166,9 @@ fn a_rollout_is_not_noticed() {
         }
         let after = hive.wait_until_stable();
         let written = writer.stop();
-        println!("{:?} {:?}", written.longest_outage, written.first_error);
+        println!("{:?} {:?}", written.longest_outage, written.first_error());
         assert_all_have_keys(&mut hive, after.leader, &written.acked);
-        written.errors == 0
+        written.errors.is_empty()
     });
 }
 
@@ -207,7 +212,7 @@ fn a_sidecar_that_dies_costs_nothing() {
         assert_eq!(hive.wait_until_stable().master, before.master);
     }
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
 }
 
 /// With a quorum a node that is cut off serves nobody; a proxy beside an application must not either.
@@ -220,7 +225,7 @@ fn without_a_lease_clients_wait() {
     let app_proxy = AppProxyProcess::start(&hive, &["--hold-timeout", "1s"]);
     let writer = Writer::start(&hive, "leased", &[app_proxy.addr]);
     writer.wait_for(2_000);
-    assert_eq!(writer.stop().errors, 0, "the lease is renewed in time");
+    assert_eq!(writer.stop().errors.len(), 0, "the lease is renewed in time");
     // The master's Redis lives, and nobody may lead.
     for host in 1..=3 {
         hive.freeze(host, NodePart::Sidecar).expect("freeze");
@@ -398,7 +403,7 @@ fn many_proxies_delay_no_failover() {
         done.store(true, Ordering::Relaxed);
         writer.stop()
     });
-    println!("{:?}, {} errors", written.longest_outage, written.errors);
+    println!("{:?}, {} errors", written.longest_outage, written.errors.len());
     assert!(written.longest_outage < MAX_OUTAGE_AFTER_POWER_LOSS, "{:?}", written.longest_outage);
     assert_ne!(hive.wait_until_stable().master, before.master);
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hive_test_support::clients::{Auth, assert_has_keys, connect, get, put, write_keys};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{SILENT_LOAD_REASON, TestHive};
+use hive_test_support::keys::{assert_has_keys, get, put, write_keys};
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 

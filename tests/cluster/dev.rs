@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Auth, connect};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{TestHive, redis_server};
 use hive_test_support::ports::free_ports;
 use hive_test_support::process::exe;

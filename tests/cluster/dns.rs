@@ -3,11 +3,12 @@
 use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_all_have_keys, write_keys};
 use hive_test_support::dns::DnsFault;
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::health::wait_for_cause;
@@ -37,7 +38,7 @@ fn dns_fails_for_a_minute_with_no_effect() {
     hive.assert_stable_as(before);
     for writer in writers {
         let written = writer.stop();
-        assert_eq!(written.errors, 0, "{:?}", written.first_error);
+        written.assert_no_errors();
     }
     assert_eq!(hive.full_sync_counts(&[1, 2, 3]), full_syncs, "a Redis was copied again");
     hive.kill(before.leader, NodePart::Both).expect("kill");

@@ -1,15 +1,13 @@
 //! Processes that hang and wake up again.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
+use hive_test_support::client::ClientConfig;
 use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::{Reconnect, Writer, WriterGroup, WriterOptions};
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive hangs while its Redis lives: it is replaced, the master stays, and when it
@@ -28,15 +26,14 @@ fn a_hung_leader_sidecar_is_replaced() {
     assert_eq!(after.master, before.master, "a living master stays master");
     writer.wait_for(100);
 
-    let one_shot = OneShotWriter::start(vec![hive.write_addr(old)], "woken");
-    one_shot.wait_for_tries(2);
+    let one_shot = start_one_shot_writers(hive.write_addr(old), "woken");
     hive.thaw(old, NodePart::Sidecar).expect("thaw");
     assert_steps_down_after_thaw(&hive, before);
     hive.wait_until_stable();
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
     let mut keys = written.acked;
-    keys.extend(one_shot.stop());
+    keys.extend(one_shot.stop().0);
     assert_has_keys(&hive, other, &[1, 2, 3], &keys);
 }
 
@@ -56,15 +53,13 @@ fn a_hung_leader_is_replaced_and_wakes_fenced() {
     assert_has_keys(&hive, other, &[after.master], &keys);
 
     // Clients that the old pair accepts when it wakes.
-    let via_proxy = OneShotWriter::start(vec![hive.write_addr(old)], "through");
-    let direct = OneShotWriter::start(vec![hive.redis_addr(old)], "past");
-    via_proxy.wait_for_tries(2);
-    direct.wait_for_tries(2);
+    let via_proxy = start_one_shot_writers(hive.write_addr(old), "through");
+    let direct = start_one_shot_writers(hive.redis_addr(old), "past");
     hive.thaw(old, NodePart::Both).expect("thaw");
     assert_steps_down_after_thaw(&hive, before);
     let recovered = hive.wait_until_stable();
     assert_eq!(recovered.master, after.master, "who wakes takes nothing over");
-    let (via_proxy, direct) = (via_proxy.stop(), direct.stop());
+    let (via_proxy, direct) = (via_proxy.stop().0, direct.stop().0);
     assert_eq!(direct, [""; 0], "the old Redis took writes after it woke");
     assert_eq!(
         missing_keys_at(&hive, hive.write_addr(other), &via_proxy),
@@ -123,7 +118,7 @@ fn assert_follower_freeze_is_harmless(hive: &mut TestHive, part: NodePart) {
         hive.still_agrees(&[1, 2, 3], before)
     });
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
     assert_eq!(hive.info_counter(before.master, "sync_full"), full_syncs);
     assert_has_keys(hive, frozen, &[1, 2, 3], &written.acked);
 }
@@ -141,64 +136,19 @@ fn assert_steps_down_after_thaw(hive: &TestHive, before: Agreement) {
     wait::holds_for("it stays humble", Duration::from_secs(2), || leads_as_before() != Some(true));
 }
 
-/// Connects anew for every write and sends it in one go, without waiting for anything first.
-struct OneShotWriter {
-    stop: Arc<AtomicBool>,
-    tries: Arc<AtomicU64>,
-    threads: Vec<JoinHandle<Vec<String>>>,
-}
-
-impl OneShotWriter {
-    fn start(addrs: Vec<SocketAddr>, prefix: &str) -> Self {
-        let (stop, tries) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let threads = (0..2)
-            .map(|id| {
-                let (stop, tries) = (Arc::clone(&stop), Arc::clone(&tries));
-                let (addrs, prefix) = (addrs.clone(), format!("{prefix}:{id}"));
-                std::thread::spawn(move || {
-                    let mut acked = Vec::new();
-                    for number in 0.. {
-                        if stop.load(Ordering::Relaxed) {
-                            break;
-                        }
-                        tries.fetch_add(1, Ordering::Relaxed);
-                        let key = format!("{prefix}:{number}");
-                        if write_once(addrs[number % addrs.len()], &key).unwrap_or(false) {
-                            acked.push(key);
-                        }
-                        std::thread::sleep(Duration::from_millis(1));
-                    }
-                    acked
-                })
-            })
-            .collect();
-        Self { stop, tries, threads }
-    }
-
-    #[track_caller]
-    fn wait_for_tries(&self, tries: u64) {
-        wait::until("clients knock", || self.tries.load(Ordering::Relaxed) >= tries);
-    }
-
-    /// The keys that were acknowledged.
-    fn stop(mut self) -> Vec<String> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.threads.drain(..).flat_map(|t| t.join().expect("knocker")).collect()
-    }
-}
-
-impl Drop for OneShotWriter {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-fn write_once(addr: SocketAddr, key: &str) -> std::io::Result<bool> {
-    let timeout = Duration::from_secs(5);
-    let mut stream = TcpStream::connect_timeout(&addr, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.write_all(format!("SET {key} 1\r\n").as_bytes())?;
-    let mut reply = [0_u8; 64];
-    let len = stream.read(&mut reply)?;
-    Ok(reply[..len].starts_with(b"+OK"))
+/// Starts two clients that connect anew for every write and send it without waiting for anything
+/// first, so that a frozen process finds writes in its sockets when it wakes.
+fn start_one_shot_writers(addr: SocketAddr, name: &str) -> WriterGroup {
+    let client = ClientConfig { skip_handshake: true, ..ClientConfig::default() }
+        .with_timeout(Duration::from_secs(5));
+    let options = WriterOptions {
+        client,
+        reconnect: Reconnect::ForEveryWrite,
+        ..WriterOptions::new(&[addr])
+    };
+    let writers = WriterGroup::spawn(name, &options, 2);
+    wait::until("both clients try to write", || {
+        writers.0.iter().all(|writer| writer.attempts() > 0)
+    });
+    writers
 }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use hive_test_support::clients::{WriterGroup, assert_has_keys, put, write_keys};
 use hive_test_support::hive::{MAX_OUTAGE, TestHive};
+use hive_test_support::keys::{assert_has_keys, put, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The leader's hive dies and stays away: its regent moves the master to a living pair, as a
@@ -130,8 +131,8 @@ fn a_woken_leader_serves_nothing_stale() {
     let other = hive.follower(before);
     put(&hive, hive.write_addr(old), "value", "old").expect("put");
     // Some are connected, and some connect while it sleeps. All wait until it wakes.
-    let (login, addr) = (hive.login(), hive.write_addr(old));
-    let connect = move || login.connect_with_timeout(addr, 3 * TIMEOUT);
+    let (login, addr) = (hive.login().with_timeout(3 * TIMEOUT), hive.write_addr(old));
+    let connect = move || login.connect(addr);
     let sessions: Vec<_> = (0..4).map(|_| connect().expect("connect")).collect();
     hive.freeze(old, NodePart::Both).expect("freeze");
     // On a busy machine a process runs on for a moment after the signal. By now it has stopped.

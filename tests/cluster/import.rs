@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use hive_test_support::certificates::{CertificateAuthority, cert_file_contents};
-use hive_test_support::clients::{
-    Auth, Writer, assert_has_keys, connect, missing_keys_at, write_keys,
-};
+use hive_test_support::client::{Auth, connect};
+use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::redis_server::binary;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};
 use redis_hive::cli::dev::process::ChildProcess;
 

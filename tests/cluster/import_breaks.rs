@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at};
 use hive_test_support::hive::SILENT_LOAD_REASON;
+use hive_test_support::keys::{assert_has_keys, missing_keys_at};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::old_server::{

@@ -1,8 +1,9 @@
 //! Importing from a Redis that is older than those of a hive may be: Redis 6.0.
 
-use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
+use hive_test_support::keys::{assert_has_keys, write_keys};
 use hive_test_support::redis_server::binary;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::import::{run_importer_crash_in_cutover, run_source_revokes_permission};

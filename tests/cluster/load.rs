@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_has_keys};
 use hive_test_support::hive::{MAX_OUTAGE, TestHive};
+use hive_test_support::keys::assert_has_keys;
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// The hive is back before its regent moves the master, which it does after two seconds.
@@ -52,7 +53,12 @@ fn the_leaders_sidecar_dies_under_load() {
     let mut keys = Vec::new();
     for writer in undisturbed {
         let written = writer.stop();
-        assert_eq!(written.errors, 0, "a client of another hive: {:?}", written.first_error);
+        assert_eq!(
+            written.errors.len(),
+            0,
+            "a client of another hive: {:?}",
+            written.first_error()
+        );
         keys.extend(written.acked);
     }
     let moved = moved.stop();

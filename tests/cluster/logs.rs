@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use hive_test_support::clients::{Auth, connect, write_keys};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{Agreement, TestHive, password_auth};
+use hive_test_support::keys::write_keys;
 use hive_test_support::{log_events, wait};
 use redis_hive::cli::dev::nodes::NodePart;
 use serde_json::{Map, Value};

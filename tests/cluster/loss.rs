@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
 use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::keys::{assert_has_keys, write_keys};
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,7 +87,7 @@ fn run_loss(role: Victim, part: NodePart, termination: Termination) {
     }
 
     let written = writer.stop();
-    assert_expected_change(role, (before, after), written.errors);
+    assert_expected_change(role, (before, after), written.errors.len());
     assert!(
         written.longest_outage < MAX_FAILOVER_OUTAGE,
         "no write for {:?}",
@@ -102,7 +103,7 @@ fn run_loss(role: Victim, part: NodePart, termination: Termination) {
 
 /// What must and must not have changed.
 #[track_caller]
-fn assert_expected_change(role: Victim, (before, after): (Agreement, Agreement), errors: u64) {
+fn assert_expected_change(role: Victim, (before, after): (Agreement, Agreement), errors: usize) {
     match role {
         Victim::Follower => {
             assert!(after.is_unchanged_from(before), "a lost follower changes nothing: {after:?}");

@@ -1,9 +1,10 @@
 //! `--members`: the list comes to a running hive, and then names count instead of addresses.
 
-use hive_test_support::clients::{WriterGroup, assert_has_keys, put_with_retry};
 use hive_test_support::hive::{QUORUM_TIMEOUT, TestHive};
+use hive_test_support::keys::{assert_has_keys, put_with_retry};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
+use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use hive_test_support::clients::{Auth, connect};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::TestHive;
 use hive_test_support::wait;
 use redis::Connection;

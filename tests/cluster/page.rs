@@ -1,49 +1,10 @@
 //! The page of a real hive in a real browser.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
-use std::time::Duration;
-
 use hive_test_support::browser::Browser;
-use hive_test_support::clients::ClientConfig;
 use hive_test_support::hive::{Agreement, TestHive};
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
-
-/// Writes until it is dropped, as well as it can.
-struct BestEffortWriter(Arc<AtomicBool>, Option<JoinHandle<()>>);
-
-impl BestEffortWriter {
-    fn start_writing(login: ClientConfig, addr: SocketAddr) -> BestEffortWriter {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let writing = std::thread::spawn(move || {
-            let mut connection = None;
-            while !stopped.load(Ordering::Relaxed) {
-                if connection.is_none() {
-                    connection = login.connect(addr).ok();
-                }
-                let set = connection.as_mut().map(|connection| {
-                    redis::cmd("SET").arg("key").arg("x".repeat(500)).exec(connection)
-                });
-                if !matches!(set, Some(Ok(()))) {
-                    connection = None;
-                }
-                std::thread::sleep(Duration::from_millis(10));
-            }
-        });
-        BestEffortWriter(stop, Some(writing))
-    }
-}
-
-impl Drop for BestEffortWriter {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-        let _ = self.1.take().map(JoinHandle::join);
-    }
-}
 
 fn page_url(hive: &TestHive, host: u8) -> String {
     format!("http://{}:{HTTP_PORT}/", hive.ip(host))
@@ -87,7 +48,7 @@ fn the_page_shows_a_failover_and_the_death_of_its_own_sidecar() {
     let Some(mut hive) = TestHive::with_nodes(3) else { return };
     let before = hive.wait_until_stable();
     let own = hive.follower(before);
-    let writer = BestEffortWriter::start_writing(hive.login(), hive.write_addr(own));
+    let writer = Writer::start_slow(&hive, "load", &[hive.write_addr(own)]);
     browser.set_screen(1200, 900, "light");
     browser.open(&page_url(&hive, own));
     browser.wait_until("document.querySelectorAll('#nodes tr').length === 3");

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_has_keys, put_with_retry, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, put_with_retry, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -101,7 +102,7 @@ fn pause_mode_outlives_restarts() {
         for writer in undisturbed {
             writer.wait_for(20);
             let written = writer.stop();
-            assert_eq!(written.errors, 0, "{:?}", written.first_error);
+            written.assert_no_errors();
             keys.extend(written.acked);
         }
     }

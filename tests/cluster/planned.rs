@@ -4,11 +4,10 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use hive_test_support::clients::{
-    Writer, WriterGroup, assert_has_keys, put, put_with_retry, write_keys,
-};
 use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::keys::{assert_has_keys, put, put_with_retry, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::{Writer, WriterGroup};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 
 use super::asks::{post, post_to, run_cli};
@@ -136,7 +135,7 @@ fn switchover_is_refused_with_the_reason() {
     assert!(output.text.contains("is stopping"), "{output:?}");
     assert_eq!(hive.status(before.leader).map(|s| s["epoch"] == before.epoch), Some(true));
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
 }
 
 /// One of two nodes is told to stop. While its last client leaves, the other node dies: the first one stays, accepts clients
@@ -187,7 +186,9 @@ fn switchover_to_a_hung_redis_is_undone() {
     let written = writer.stop();
     println!(
         "undone with {} errors, pause {:?}: {}",
-        written.errors, written.longest_outage, output.text
+        written.errors.len(),
+        written.longest_outage,
+        output.text
     );
     assert_has_keys(&hive, follower, &[1, 2, 3], &written.acked);
     assert_has_keys(&hive, follower, &[1, 2, 3], &keys);

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_has_keys, put, put_with_retry};
 use hive_test_support::hive::{QUORUM_TIMEOUT, TestHive};
+use hive_test_support::keys::{assert_has_keys, put, put_with_retry};
 use hive_test_support::wait;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::{run_cli, switch_over};
@@ -162,7 +163,7 @@ fn no_write_is_refused_when_the_only_replica_wakes() {
     hive.thaw(follower, NodePart::Both).expect("thaw");
     wait_for_min_replicas(&hive, before.master, "1");
     writer.wait_for(100);
-    assert_eq!(writer.stop().errors_by_kind.get("NOREPLICAS"), None, "writes were refused");
+    assert_eq!(writer.stop().errors_by_kind().get("NOREPLICAS"), None, "writes were refused");
 }
 
 /// A new master refuses writes until a replica is connected. Clients wait for that instead.
@@ -191,8 +192,8 @@ fn a_new_master_refuses_no_write() {
     for writer in writers {
         writer.wait_for(100);
         let written = writer.stop();
-        println!("{} errors, longest pause {:?}", written.errors, written.longest_outage);
-        assert_eq!(written.errors_by_kind.get("NOREPLICAS"), None, "writes were refused");
+        println!("{} errors, longest pause {:?}", written.errors.len(), written.longest_outage);
+        assert_eq!(written.errors_by_kind().get("NOREPLICAS"), None, "writes were refused");
     }
 }
 

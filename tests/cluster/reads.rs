@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{put, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{put, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis::{Connection, RedisResult};

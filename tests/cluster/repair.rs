@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, WriterGroup, assert_has_keys, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::{Writer, WriterGroup};
 
 /// A follower's Redis is pointed elsewhere by hand, and is made a master.
 #[test]
@@ -23,7 +24,7 @@ fn a_follower_is_pointed_elsewhere_by_hand() {
         writer.wait_for(20);
     }
     let written = writer.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
     assert_has_keys(&hive, follower, &[1, 2, 3], &keys);
     assert_has_keys(&hive, follower, &[1, 2, 3], &written.acked);
 }

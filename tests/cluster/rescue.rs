@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use hive_test_support::clients::{assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::dns::DnsFault;
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::wait;
 use redis_hive::cli::dev::nodes::NodePart;
 

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::hive::{Agreement, SILENT_LOAD_REASON, TestHive};
+use hive_test_support::keys::{assert_has_keys, missing_keys_at, write_keys};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 const RESTORE_SECRET: &str = "a-secret-for-restores";

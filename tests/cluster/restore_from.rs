@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use hive_test_support::clients::{assert_has_keys, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 use redis_hive::cli::dev::nodes::{NodePart, REDIS_PORT};

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, WriterGroup, assert_has_keys, put, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, put, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::{Writer, WriterGroup};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::basics::assert_hive_works;
@@ -215,7 +216,7 @@ fn scaling_up_and_down_loses_nothing() {
     hive.assert_stable_as(before);
     assert_hive_works(&mut hive);
     let written = undisturbed.stop();
-    assert_eq!(written.errors, 0, "{:?}", written.first_error);
+    written.assert_no_errors();
     assert_has_keys(&hive, 5, &[1, 2, 3, 4, 5], &written.acked);
     for host in 1..=4 {
         delete_pod(&mut hive, host);

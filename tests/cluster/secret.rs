@@ -4,9 +4,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hive_test_support::clients::{WriterGroup, assert_all_have_keys, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_all_have_keys, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::WriterGroup;
 
 use super::basics::{assert_failover_works, assert_secret_not_leaked};
 use super::health::wait_for_cause;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hive_test_support::certificates::{CertFiles, CertificateAuthority, cert_file_contents};
-use hive_test_support::clients::{assert_has_keys, write_keys};
+use hive_test_support::keys::{assert_has_keys, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hive_test_support::clients::{Auth, connect};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{Agreement, IDLE_SESSION_AGE, TestHive, password_auth};
 use hive_test_support::secret_mount::SecretMount;
 use hive_test_support::wait;

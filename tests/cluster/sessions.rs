@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use hive_test_support::clients::{Auth, connect};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{IDLE_SESSION_AGE, TestHive};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;

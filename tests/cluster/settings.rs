@@ -1,7 +1,7 @@
 //! What clients set at run time on the master is at the next one before that takes clients.
 
-use hive_test_support::clients::put_with_retry;
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::put_with_retry;
 use hive_test_support::wait;
 use redis::RedisResult;
 use redis_hive::cli::dev::nodes::NodePart;

@@ -4,10 +4,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use hive_test_support::clients::{Writer, assert_has_keys, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, write_keys};
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::Writer;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::health::{wait_for_cause, wait_until_healthy};

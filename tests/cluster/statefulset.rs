@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use hive_test_support::clients::{WriterGroup, assert_has_keys, write_keys};
 use hive_test_support::hive::TestHive;
+use hive_test_support::keys::{assert_has_keys, write_keys};
 use hive_test_support::prerequisites::write_script;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
 
 /// Sends its arguments to the test and prints what the test answers.

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use hive_status::problem::{Code, ProblemInfo};
-use hive_test_support::clients::write_keys;
 use hive_test_support::hive::{Agreement, TestHive};
+use hive_test_support::keys::write_keys;
 use hive_test_support::{http, metrics, prerequisites, promql, wait};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, NodePart};
 

@@ -4,8 +4,9 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use hive_test_support::clients::{Writer, assert_all_have_keys, missing_keys_at, write_keys};
 use hive_test_support::hive::{Agreement, TestHive, http_code};
+use hive_test_support::keys::{assert_all_have_keys, missing_keys_at, write_keys};
+use hive_test_support::writer::Writer;
 use hive_test_support::{process, wait};
 use redis_hive::cli::dev::nodes::{HTTP_PORT, PEER_PORT, PROXY_PORT, READ_PORT};
 
@@ -31,7 +32,7 @@ fn assert_undisturbed(
     for writer in writers {
         writer.wait_for(20);
         let written = writer.stop();
-        assert_eq!(written.errors, 0, "{:?}", written.first_error);
+        written.assert_no_errors();
         keys.extend(written.acked);
     }
     assert_eq!(missing_keys_at(hive, hive.write_addr(1), &keys), [""; 0]);

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use hive_test_support::clients::{
-    Writer, WriterStats, assert_has_keys, get, missing_keys_at, put_with_retry, write_keys,
-};
 use hive_test_support::hive::{Agreement, QUORUM_TIMEOUT, TestHive};
+use hive_test_support::keys::{assert_has_keys, get, missing_keys_at, put_with_retry, write_keys};
 use hive_test_support::wait;
+use hive_test_support::writer::{WriteHistory, Writer};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::switch_over;
@@ -209,18 +208,18 @@ fn switch_over_while_replies_wait(mode: &str) {
         before = switch_over(&mut hive, before);
     }
     all().for_each(|writer| writer.wait_for(20));
-    let written: Vec<WriterStats> = writers.into_iter().map(Writer::stop).collect();
+    let written: Vec<WriteHistory> = writers.into_iter().map(Writer::stop).collect();
     let others = others.map(Writer::stop);
     let acked = written.iter().chain(&others).flat_map(|it| it.acked.clone());
     let acked: Vec<String> = acked.collect();
-    let first: Vec<&String> = written.iter().filter_map(|it| it.first_error.as_ref()).collect();
-    let errors: u64 = written.iter().map(|it| it.errors).sum();
+    let first: Vec<&str> = written.iter().filter_map(|it| it.first_error()).collect();
+    let errors: usize = written.iter().map(|it| it.errors.len()).sum();
     let pause = written.iter().map(|it| it.longest_outage).max();
     println!("{mode}: {} writes, {errors} errors, worst pause {pause:?}", acked.len());
     // On a busy machine, a switchover does not wait for every node, and never for a proxy beside an application.
     assert!(errors < 9, "{errors} in 3 switchovers of 6 clients: {first:?}");
-    let errors: u64 = others.iter().map(|it| it.errors).sum();
-    assert!(errors <= 3, "{errors} in 3 switchovers: {:?}", others[0].first_error);
+    let errors: usize = others.iter().map(|it| it.errors.len()).sum();
+    assert!(errors <= 3, "{errors} in 3 switchovers: {:?}", others[0].first_error());
     assert_has_keys(&hive, before.leader, &[1, 2, 3], &acked);
 }
 

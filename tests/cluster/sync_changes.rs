@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hive_test_support::clients::{Writer, assert_has_keys};
 use hive_test_support::hive::{Agreement, QUORUM_TIMEOUT, TestHive};
+use hive_test_support::keys::assert_has_keys;
 use hive_test_support::wait;
+use hive_test_support::writer::{WriteCommand, Writer, WriterOptions};
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;
@@ -53,10 +54,11 @@ impl SyncRollout {
         let hosts = (host..).step_by(10).take(SYNC_REPLICAS_STEPS.len());
         let addrs: Vec<_> = hosts.map(|host| self.hive.write_addr(host)).collect();
         let keys = format!("through{host}");
-        [
-            Writer::start(&self.hive, &keys, &addrs),
-            Writer::start_counter(&self.hive, "counter", &addrs),
-        ]
+        let counter = WriterOptions {
+            command: WriteCommand::Incr,
+            ..WriterOptions::for_hive(&self.hive, &addrs)
+        };
+        [Writer::start(&self.hive, &keys, &addrs), Writer::start_with("counter", counter)]
     }
 
     fn wait_until_stable(&mut self) -> Agreement {
@@ -168,11 +170,11 @@ fn the_number_of_copies_changes_under_writes() {
     let (mut keys, mut results, mut errors) = (Vec::new(), Vec::new(), BTreeMap::new());
     for [writer, counter] in std::mem::take(&mut rollout.writers) {
         let (written, counted) = (writer.stop(), counter.stop());
-        keys.extend(written.acked);
-        results.extend(counted.acked);
-        for (kind, count) in written.errors_by_kind.into_iter().chain(counted.errors_by_kind) {
+        for (kind, count) in written.errors_by_kind().into_iter().chain(counted.errors_by_kind()) {
             *errors.entry(kind).or_insert(0) += count;
         }
+        keys.extend(written.acked);
+        results.extend(counted.acked);
     }
     println!("{} writes, {} results of INCR, errors {errors:?}", keys.len(), results.len());
     let after = rollout.wait_until_stable();

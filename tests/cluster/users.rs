@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use hive_test_support::clients::{Auth, connect};
+use hive_test_support::client::{Auth, connect};
 use hive_test_support::hive::{IDLE_SESSION_AGE, TestHive};
 use hive_test_support::wait;
 use redis::Connection;

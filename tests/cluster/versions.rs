@@ -6,10 +6,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hive_test_support::clients::{WriterGroup, assert_all_have_keys, assert_has_keys, write_keys};
 use hive_test_support::hive::{HiveOptions, TestHive};
+use hive_test_support::keys::{assert_all_have_keys, assert_has_keys, write_keys};
 use hive_test_support::process::exe;
 use hive_test_support::wait;
+use hive_test_support::writer::WriterGroup;
 use redis_hive::cli::dev::nodes::NodePart;
 
 use super::asks::run_cli;

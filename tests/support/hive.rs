@@ -18,7 +18,7 @@ use redis_hive::cli::dev::nodes::{
 use redis_hive::cli::dev::process::ChildProcess;
 use serde_json::Value;
 
-use crate::clients::{Auth, ClientConfig};
+use crate::client::{Auth, ClientConfig};
 use crate::dns::{SERVICE, ServiceDns};
 use crate::process::exe;
 use crate::wait::TIMEOUT;
@@ -130,7 +130,12 @@ impl TestHive {
         let mut local = LocalHive::new(nodes).expect("prepare a hive");
         let login = auth.sidecar_args(local.dir());
         local.options_mut().sidecar_args.extend(login);
-        Self { local, dns, login: ClientConfig { auth, tls: None }, _permit: permit }
+        Self {
+            local,
+            dns,
+            login: ClientConfig { auth, ..ClientConfig::default() },
+            _permit: permit,
+        }
     }
 
     /// Another hive for the same test, without nodes. It takes no turn: tests would wait for each other.

@@ -3,7 +3,7 @@
 pub mod browser;
 pub mod certificates;
 pub mod chaos;
-pub mod clients;
+pub mod client;
 pub mod dns;
 pub mod fuzz_targets;
 pub mod hive;
@@ -24,6 +24,7 @@ pub mod rng;
 pub mod secret_mount;
 pub mod settings;
 pub mod wait;
+pub mod writer;
 
 use std::path::Path;
 

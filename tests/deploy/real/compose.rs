@@ -4,13 +4,14 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 
+use hive_test_support::keys::missing_keys;
 use hive_test_support::markdown::code_blocks;
 use hive_test_support::prerequisites::{find_tool, repo_root, run_command, run_for_stdout};
 use hive_test_support::redis_server::send;
 use hive_test_support::wait;
 use serde_json::Value;
 
-use super::clients::{WriterPool, connect, missing_keys};
+use super::clients::{application_client, start_applications, stop_applications};
 use super::engine::{self, ContainerEngine};
 use super::images;
 use super::site::Endpoints;
@@ -109,25 +110,24 @@ fn compose_starts_three_nodes_that_fail_over() {
     let others: Vec<u16> = (1..=3).filter(|node| *node != lost).collect();
     let password = compose.secret("redis-password");
     let at = |port: u16| (std::net::Ipv4Addr::LOCALHOST, port).into();
-    let mut first = connect(at(7000 + others[0]), &password).expect("a connection");
+    let client = application_client(&password);
+    let mut first = client.connect(at(7000 + others[0])).expect("a connection");
     send(&mut first, &["SET", "before", "1"]).expect("it is written");
     let copies = send(&mut first, &["WAIT", "2", "5000"]).expect("an answer");
     assert_eq!(redis::from_redis_value::<u8>(copies).expect("a number"), 2);
 
     let service = Endpoints::default();
     service.add(std::net::Ipv4Addr::LOCALHOST);
-    let clients = WriterPool::start(2, "compose", &service, 7000 + others[0], &password);
-    clients.wait_for_writes(50);
+    let clients = start_applications(2, "compose", &service, 7000 + others[0], &password);
+    clients.wait_for(50);
     compose.kill(lost);
     assert_ne!(compose.wait_for_leader(&others), lost);
-    clients.wait_for_writes(50);
-    let history = clients.stop();
-    println!("{} writes, the longest took {:?}", history.acked.len(), history.longest_write);
-    assert_eq!(history.failed, Vec::<String>::new());
-    let expected_keys = ["before".to_owned(), history.acked.last().expect("a write").key.clone()];
+    clients.wait_for(50);
+    let last = stop_applications("the leader was killed", clients).pop().expect("a client");
+    let expected_keys = ["before".to_owned(), last.acked.last().expect("a write").clone()];
     for node in &others {
         for port in [7000 + *node, 7100 + *node] {
-            assert_eq!(missing_keys(at(port), &password, &expected_keys), [""; 0], "port {port}");
+            assert_eq!(missing_keys(&client, at(port), &expected_keys), [""; 0], "port {port}");
         }
     }
     // The lost node comes back by an upgrade, and the others follow: all copies are replaced.
@@ -140,11 +140,7 @@ fn compose_starts_three_nodes_that_fail_over() {
         let image =
             ["inspect", "--format", "{{.ImageName}}", &format!("redis-hive_redis-{node}_1")];
         assert_eq!(engine.podman(&image), NEXT_REDIS_IMAGE, "node {node}");
-        assert_eq!(
-            missing_keys(at(7000 + node), &password, &expected_keys),
-            [""; 0],
-            "node {node}"
-        );
+        assert_eq!(missing_keys(&client, at(7000 + node), &expected_keys), [""; 0], "node {node}");
     }
     compose.run(NEXT_REDIS_IMAGE, &["down"]);
     assert_eq!(engine.podman(&["ps", "--all", "--quiet"]), "");

@@ -5,13 +5,15 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hive_test_support::keys::{missing_keys, write_replicated};
 use hive_test_support::prerequisites::repo_root;
 use hive_test_support::wait;
 use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::WriterGroup;
 use serde_json::Value;
 
 use super::super::render::{self, parse_yaml, workloads};
-use super::clients::{WriteHistory, WriterPool, connect, missing_keys};
+use super::clients::{application_client, start_applications, stop_applications};
 use super::engine::{self, ContainerEngine};
 use super::images;
 use super::pod::{Pod, PodTemplate, confinement};
@@ -71,10 +73,10 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    fn start_writers(&self, prefix: &str) -> WriterPool {
+    fn start_writers(&self, prefix: &str) -> WriterGroup {
         let port = self.template.port("tcp-write");
-        let clients = WriterPool::start(CLIENTS, prefix, &self.site.ready, port, &self.password);
-        clients.wait_for_writes(100);
+        let clients = start_applications(CLIENTS, prefix, &self.site.ready, port, &self.password);
+        clients.wait_for(100);
         clients
     }
 
@@ -84,20 +86,10 @@ impl<'a> Cluster<'a> {
 
     /// Writes keys, and waits until all replicas have them.
     fn write_keys(&self, count: usize) -> Vec<String> {
-        let keys: Vec<String> = (0..count).map(|number| format!("kept:{number}")).collect();
         let addr = self.site.ready.pick(0, self.template.port("tcp-write")).expect("a pod");
-        let mut connection = connect(addr, &self.password).expect("a connection");
-        let mut pipe = redis::pipe();
-        for key in &keys {
-            pipe.cmd("SET").arg(key).arg(key).ignore();
-        }
-        pipe.exec(&mut connection).expect("they are written");
-        let replicas = self.pods.len() - 1;
-        wait::until("all replicas have them", || {
-            let wait = redis::cmd("WAIT").arg(replicas).arg(100).query::<usize>(&mut connection);
-            wait.is_ok_and(|replica_count| replica_count == replicas)
-        });
-        keys
+        let mut connection =
+            application_client(&self.password).connect(addr).expect("a connection");
+        write_replicated(&mut connection, "kept", count, self.pods.len() - 1)
     }
 
     /// Fails unless every pod has all the keys.
@@ -105,7 +97,8 @@ impl<'a> Cluster<'a> {
         assert!(!keys.is_empty());
         for pod in &self.pods {
             wait::until(&format!("{} has all {} keys", pod.ip, keys.len()), || {
-                missing_keys(self.redis_addr(pod), &self.password, keys).is_empty()
+                missing_keys(&application_client(&self.password), self.redis_addr(pod), keys)
+                    .is_empty()
             });
         }
     }
@@ -118,27 +111,25 @@ impl<'a> Cluster<'a> {
         lost.remove();
         let end = Instant::now();
         self.site.unpublish(lost.ip);
-        clients.wait_for_writes(200);
+        clients.wait_for(200);
         let next = self.wait_for_leader();
         assert_ne!(self.pods[next].ip, lost.ip);
         let new = self.start_pod();
         self.add_when_ready(new);
-        clients.wait_for_writes(200);
-        let history = stop_and_report("the leader's pod was removed", clients);
+        clients.wait_for(200);
+        let histories = stop_applications("the leader's pod was removed", clients);
         self.wait_for_leader();
 
-        let keys: Vec<String> = history.acked.iter().map(|acked| acked.key.clone()).collect();
+        let keys: Vec<String> =
+            histories.iter().flat_map(|history| history.acked.clone()).collect();
         let master = self.redis_addr(&self.pods[self.wait_for_leader()]);
-        let lost_keys = missing_keys(master, &self.password, &keys);
+        let lost_keys = missing_keys(&application_client(&self.password), master, &keys);
         println!("{} of {} acknowledged writes went with it", lost_keys.len(), keys.len());
-        for acked in history.acked.iter().filter(|acked| lost_keys.contains(&acked.key)) {
-            let in_time = acked.at + LOSS_WINDOW >= started && acked.at <= end;
-            assert!(
-                in_time,
-                "{} was lost, {:?} before",
-                acked.key,
-                started.checked_duration_since(acked.at)
-            );
+        let acks =
+            histories.iter().flat_map(|history| history.acked.iter().zip(&history.ack_times));
+        for (key, &at) in acks.filter(|(key, _)| lost_keys.contains(key)) {
+            let in_time = at + LOSS_WINDOW >= started && at <= end;
+            assert!(in_time, "{key} was lost, {:?} before", started.checked_duration_since(at));
         }
         let surviving_keys: Vec<String> =
             keys.into_iter().filter(|key| !lost_keys.contains(key)).collect();
@@ -151,7 +142,7 @@ impl<'a> Cluster<'a> {
         let clients = self.start_writers("rollout");
         for _ in 0..self.pods.len() {
             self.replace(0);
-            clients.wait_for_writes(100);
+            clients.wait_for(100);
         }
         self.assert_no_write_lost("all pods were replaced", clients);
     }
@@ -160,7 +151,7 @@ impl<'a> Cluster<'a> {
     fn replace_the_leader(&mut self) {
         let clients = self.start_writers("leader");
         self.replace(self.wait_for_leader());
-        clients.wait_for_writes(100);
+        clients.wait_for(100);
         self.assert_no_write_lost("the leader's pod was replaced", clients);
     }
 
@@ -180,9 +171,9 @@ impl<'a> Cluster<'a> {
         self.wait_for_leader();
     }
 
-    fn assert_no_write_lost(&self, description: &str, clients: WriterPool) {
-        let history = stop_and_report(description, clients);
-        let keys: Vec<String> = history.acked.into_iter().map(|acked| acked.key).collect();
+    fn assert_no_write_lost(&self, description: &str, clients: WriterGroup) {
+        let histories = stop_applications(description, clients);
+        let keys: Vec<String> = histories.into_iter().flat_map(|history| history.acked).collect();
         self.assert_keys_present(&keys);
     }
 
@@ -206,19 +197,6 @@ impl<'a> Cluster<'a> {
             }
         }
     }
-}
-
-/// What the clients saw, none of whose users heard of it.
-fn stop_and_report(description: &str, clients: WriterPool) -> WriteHistory {
-    let history = clients.stop();
-    println!(
-        "{description}: {} writes, {} retries, the longest write took {:?}",
-        history.acked.len(),
-        history.retries,
-        history.longest_write
-    );
-    assert_eq!(history.failed, Vec::<String>::new(), "{description}");
-    history
 }
 
 #[test]

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use hive_test_support::client::ClientConfig;
 use hive_test_support::redis_server::{RedisServer, send};
 use hive_test_support::wait;
+use hive_test_support::wait::TIMEOUT;
+use hive_test_support::writer::{Reconnect, Writer, WriterGroup, WriterOptions};
 
 use super::master_with_keys;
 
@@ -20,50 +20,17 @@ const DETACH: [&str; 3] = ["REPLICAOF", "127.0.0.1", "1"];
 /// Clients that write at once.
 const WRITERS: usize = 5;
 
-/// What one writer was told.
-struct WriterOutcome {
-    acknowledged: Vec<String>,
-    /// The word of the error that ended it.
-    error: Option<String>,
-}
-
-/// Clients that write unique keys until one gets an error or all are told to stop.
-struct Writers {
-    stop: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<WriterOutcome>>,
-}
-
-impl Writers {
-    fn start(server: &RedisServer) -> Writers {
-        let stop = Arc::new(AtomicBool::new(false));
-        let threads = (0..WRITERS).map(|writer| {
-            let (stop, mut client) = (stop.clone(), server.client());
-            std::thread::spawn(move || {
-                let mut outcome = WriterOutcome { acknowledged: Vec::new(), error: None };
-                for number in 0.. {
-                    let key = format!("w{writer}-{number}");
-                    match send(&mut client, &["SET", &key, "value"]) {
-                        Ok(_) => outcome.acknowledged.push(key),
-                        Err(error) => {
-                            outcome.error = Some(error.code().unwrap_or_default().to_owned());
-                            break;
-                        }
-                    }
-                    if stop.load(Ordering::Relaxed) {
-                        break;
-                    }
-                }
-                outcome
-            })
-        });
-        let threads = threads.collect();
-        Writers { stop, threads }
-    }
-
-    fn stop(self) -> Vec<WriterOutcome> {
-        self.stop.store(true, Ordering::Relaxed);
-        self.threads.into_iter().map(|it| it.join().expect("a writer ended")).collect()
-    }
+/// Starts clients that write as fast as they can, each until its first error.
+fn start_writers(server: &RedisServer) -> WriterGroup {
+    let options = WriterOptions {
+        client: ClientConfig::default().with_timeout(TIMEOUT),
+        reconnect: Reconnect::Never,
+        write_interval: Duration::ZERO,
+        ..WriterOptions::new(&[(server.addr.ip, server.addr.port).into()])
+    };
+    let writers = WriterGroup::spawn("w", &options, WRITERS);
+    writers.wait_for(1);
+    writers
 }
 
 /// A master with two replicas that have all it has, and which tells them often that it lives.
@@ -155,7 +122,7 @@ pub fn a_planned_change_loses_nothing_and_every_resync_is_partial(binary: &Path)
     let servers = master_and_two_replicas(binary);
     let [a, b, c] = &servers;
     let before = full_syncs(&servers);
-    let writers = Writers::start(a);
+    let writers = start_writers(a);
     await_writes(a, key_count(a) + 200);
 
     pause_and_demote(a, b, "60000");
@@ -170,11 +137,15 @@ pub fn a_planned_change_loses_nothing_and_every_resync_is_partial(binary: &Path)
     a.query(&["CLIENT", "UNPAUSE"]);
     a.wait_for_sync_with(b);
 
-    let outcomes = writers.stop();
-    for outcomes in &outcomes {
-        assert_eq!(outcomes.error.as_deref(), Some("READONLY"), "who waited there is told so");
+    let outcomes = writers.stop_each();
+    for outcome in &outcomes {
+        assert_eq!(
+            outcome.errors_by_kind().get("READONLY"),
+            Some(&1),
+            "who waited there is told so"
+        );
     }
-    let keys: BTreeSet<&String> = outcomes.iter().flat_map(|it| &it.acknowledged).collect();
+    let keys: BTreeSet<&String> = outcomes.iter().flat_map(|it| &it.acked).collect();
     assert!(keys.len() > 200);
     for server in [a, b, c] {
         let mut client = server.client();
@@ -191,7 +162,7 @@ pub fn the_way_back_from_a_demotion_costs_nobody_anything(binary: &Path) {
     let servers = master_and_two_replicas(binary);
     let [a, b, c] = &servers;
     let before = full_syncs(&servers);
-    let writers = Writers::start(a);
+    let writers = start_writers(a);
     await_writes(a, key_count(a) + 200);
 
     pause_and_demote(a, b, "60000");
@@ -199,8 +170,8 @@ pub fn the_way_back_from_a_demotion_costs_nobody_anything(binary: &Path) {
     a.query(&["CLIENT", "UNPAUSE"]);
 
     await_writes(a, key_count(a) + 200);
-    let outcomes = writers.stop();
-    assert!(outcomes.iter().all(|it| it.error.is_none()), "nobody got an error");
+    let outcomes = writers.stop_each();
+    assert!(outcomes.iter().all(|it| it.errors.is_empty()), "nobody got an error");
     for replica in [b, c] {
         wait::until("the link is up again", || replica.replication_info().link_up);
         replica.wait_for_sync_with(a);
@@ -212,18 +183,13 @@ pub fn the_way_back_from_a_demotion_costs_nobody_anything(binary: &Path) {
 /// A pause that nobody ends: its end is the end of the wait.
 pub fn a_pause_ends_by_itself_and_waiting_writers_learn_of_the_demotion(binary: &Path) {
     let [a, b, _c] = master_and_two_replicas(binary);
-    let writers = Writers::start(&a);
+    let writers = start_writers(&a);
     await_writes(&a, key_count(&a) + 200);
     pause_and_demote(&a, &b, "1500");
-    assert!(
-        !writers.threads.iter().any(JoinHandle::is_finished),
-        "the demotion alone tells nobody"
-    );
-    wait::until("every writer has its error", || {
-        writers.threads.iter().all(JoinHandle::is_finished)
-    });
-    for outcome in writers.stop() {
-        assert_eq!(outcome.error.as_deref(), Some("READONLY"));
+    assert!(!writers.0.iter().any(Writer::has_ended), "the demotion alone tells nobody");
+    wait::until("every writer has its error", || writers.0.iter().all(Writer::has_ended));
+    for outcome in writers.stop_each() {
+        assert_eq!(outcome.errors_by_kind().get("READONLY"), Some(&1));
     }
 }
 

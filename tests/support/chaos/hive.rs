@@ -15,6 +15,7 @@ use super::monitor::Monitor;
 use super::network;
 use super::network::VirtualNetwork;
 use super::workload::WriteService;
+use crate::client::connect_with_timeout;
 use crate::dns::{SERVICE, ServiceDns};
 use crate::process::exe;
 use crate::{http, wait};
@@ -355,7 +356,7 @@ impl ChaosHive {
         let addr = SocketAddr::from((network::monitor_ip(host), PROXY_PORT));
         let timeout = Duration::from_millis(700);
         let write = || -> redis::RedisResult<()> {
-            let mut connection = connect(addr, timeout)?;
+            let mut connection = connect_with_timeout(addr, timeout)?;
             redis::cmd("SET").arg("probe").arg(1).exec(&mut connection)
         };
         write().map_err(|e| format!("no write through {host}: {e}"))
@@ -363,7 +364,10 @@ impl ChaosHive {
 
     /// A connection to a node's Redis, past its sidecar and past all faults.
     pub fn redis(&self, host: u8) -> redis::RedisResult<redis::Connection> {
-        connect(SocketAddr::from((network::monitor_ip(host), REDIS_PORT)), Duration::from_secs(3))
+        connect_with_timeout(
+            SocketAddr::from((network::monitor_ip(host), REDIS_PORT)),
+            Duration::from_secs(3),
+        )
     }
 
     /// Runs a command of redis-hive beside a sidecar; what it says if it fails.
@@ -421,15 +425,6 @@ impl ChaosHive {
             };
         })
     }
-}
-
-/// Connects; nothing on it takes longer than `wait`.
-pub fn connect(addr: SocketAddr, timeout: Duration) -> redis::RedisResult<redis::Connection> {
-    let client = redis::Client::open(format!("redis://{addr}/"))?;
-    let connection = client.get_connection_with_timeout(timeout)?;
-    connection.set_read_timeout(Some(timeout))?;
-    connection.set_write_timeout(Some(timeout))?;
-    Ok(connection)
 }
 
 /// Starts a pod's Redis: empty.

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use redis_hive::cli::dev::nodes::REDIS_PORT;
 
 use super::history::now_us;
-use super::hive::connect;
 use super::network;
 use super::network::NetworkFaults;
+use crate::client::connect_with_timeout;
 
 /// The key that every complete copy has from the start.
 pub const CANARY_KEY: &str = "canary";
@@ -187,7 +187,7 @@ fn probe_redis_loop(host: u8, state: &Mutex<MonitorState>, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         std::thread::sleep(PROBE_INTERVAL);
         if connection.is_none() {
-            connection = connect(addr, Duration::from_millis(400)).ok();
+            connection = connect_with_timeout(addr, Duration::from_millis(400)).ok();
         }
         let Some(open) = connection.as_mut() else { continue };
         let mut pipe = redis::pipe();

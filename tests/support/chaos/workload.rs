@@ -11,9 +11,9 @@ use redis::{Connection, RedisResult, Value};
 use redis_hive::cli::dev::nodes::PROXY_PORT;
 
 use super::history::{AckedWrite, ClientHistory, CounterRegression, now_us};
-use super::hive::connect;
 use super::registers::REGISTERS;
 use super::{network, registers};
+use crate::client::connect_with_timeout;
 use crate::rng::Rng;
 
 /// A client that has no answer after this long gives its connection up.
@@ -180,8 +180,10 @@ impl LoadClient {
             Some(open) => open,
             None => {
                 let via = self.service.pick(self.endpoint_index)?;
-                match connect(SocketAddr::from((network::node_ip(via), PROXY_PORT)), CLIENT_TIMEOUT)
-                {
+                match connect_with_timeout(
+                    SocketAddr::from((network::node_ip(via), PROXY_PORT)),
+                    CLIENT_TIMEOUT,
+                ) {
                     Ok(connection) => (via, connection),
                     Err(error) => return self.handle_error(via, &error),
                 }
