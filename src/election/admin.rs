@@ -37,7 +37,7 @@ struct PendingSwitchover {
 impl Election {
     /// Processes requests, and reports their results.
     pub(crate) fn handle_admin_requests(&mut self) {
-        for (token, request) in self.inbox.take_admin_requests() {
+        for (token, request) in core::mem::take(&mut self.inbox.admin_requests) {
             match request {
                 AdminRequest::Pause { duration: Some(_) } | AdminRequest::Resume
                     if self.pause.is_handed_over() =>
@@ -58,15 +58,20 @@ impl Election {
                 AdminRequest::EndRestore => self.handle_end_restore(token),
                 AdminRequest::Switchover { to } => {
                     if let Err((result, message)) = self.request_switchover(token, to) {
-                        self.actions.push(Action::AdminResponse { token, result, message });
+                        self.respond(token, result, message);
                     }
                 }
             }
         }
-        for (from, request) in self.inbox.take_switchover_requests() {
+        for (from, request) in core::mem::take(&mut self.inbox.switchover_requests) {
             self.handle_switchover_request(from, request);
         }
         self.send_switchover_results();
+    }
+
+    /// Answers the request that came with this token.
+    pub(crate) fn respond(&mut self, token: u64, result: AdminResult, message: impl Into<String>) {
+        self.actions.push(Action::AdminResponse { token, result, message: message.into() });
     }
 
     fn request_switchover(
@@ -75,7 +80,7 @@ impl Election {
         to: Option<IpAddr>,
     ) -> Result<(), (AdminResult, String)> {
         let conflict = |message: &str| (AdminResult::Conflict, String::from(message));
-        if self.is_paused() {
+        if self.pause.is_on() {
             return Err(conflict("failovers are paused: run `redis-hive resume` first"));
         }
         let leadership = self.leadership().ok_or_else(|| conflict("there is no leader now"))?;
@@ -146,7 +151,9 @@ impl Election {
     ) {
         match initiator {
             SwitchoverInitiator::Automatic | SwitchoverInitiator::BetterReach => {}
-            SwitchoverInitiator::Admin => self.record_switchover_result(result, &reason),
+            SwitchoverInitiator::Admin => {
+                self.pending_switchovers.record_result(self.settings.me, None, result, &reason)
+            }
             SwitchoverInitiator::Peer(node, epoch) => {
                 let response = SwitchoverResponse { epoch, result, reason };
                 self.send(node, Message::SwitchoverResponse(response));
@@ -154,16 +161,11 @@ impl Election {
         }
     }
 
-    /// Reports the result of the switchover that people requested from this node.
-    pub(crate) fn record_switchover_result(&mut self, result: AdminResult, reason: &str) {
-        self.pending_switchovers.record_result(self.settings.me, None, result, reason);
-    }
-
     fn send_switchover_results(&mut self) {
         for (token, result, message) in
             self.pending_switchovers.take_results(self.leadership(), self.now())
         {
-            self.actions.push(Action::AdminResponse { token, result, message });
+            self.respond(token, result, message);
         }
     }
 }

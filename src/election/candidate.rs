@@ -20,7 +20,7 @@ use crate::frame::{
     TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
 };
-use crate::ranking::{Rank, compare_ranks, copy_state};
+use crate::ranking::{CandidateRank, compare_ranks, copy_state};
 use crate::role::{Role, TransitionReason};
 use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_RETRY_DELAY};
 use crate::{
@@ -35,18 +35,18 @@ const MAX_VETOES: usize = 256;
 /// A node without a leader.
 #[derive(Debug)]
 pub(crate) struct CandidateState {
-    election_timestamp: WallTime,
-    started_at: Time,
+    pub(crate) election_timestamp: WallTime,
+    pub(crate) started_at: Time,
     first_seq: u64,
-    successor: Option<NodeId>,
-    wants_reply: bool,
-    probes_done: bool,
+    pub(crate) successor: Option<NodeId>,
+    pub(crate) wants_reply: bool,
+    pub(crate) probes_done: bool,
     better_candidate: Option<(NodeId, Time)>,
     /// With the frame number that each node has to hear first.
     excluded: BTreeMap<NodeId, u64>,
     retry_at: Option<Time>,
     vetoes: Vec<Veto>,
-    candidacy: Option<Candidacy>,
+    pub(crate) candidacy: Option<Candidacy>,
 }
 
 /// A peer that refused a vote because it has this leader.
@@ -107,16 +107,16 @@ impl Election {
         let now = self.now();
         // A leader that steps down has said why.
         if transition != TransitionReason::SteppedDown {
-            self.report(EventKind::LeaderLost { cause }, self.epochs.highest(), reason);
+            self.report(EventKind::LeaderLost { cause }, self.epochs.highest, reason);
         }
         let (first_seq, successor) = (self.heartbeats.next_seq(), self.named_successor());
         let planned = successor.is_some() || transition == TransitionReason::PromotionOrdered;
         self.report_phase(if planned { Phase::Handover } else { Phase::Campaign });
-        let candidate = CandidateState::new(self.clock.wall(), now, first_seq, successor);
+        let candidate = CandidateState::new(self.clock.wall, now, first_seq, successor);
         let role = Role::Candidate(Box::new(candidate));
         self.role.transition(role, transition, now);
-        self.heartbeats.set_wait_reason(WaitReason::default());
-        self.heartbeats.request_send();
+        self.event_log.wait_reason = WaitReason::default();
+        self.heartbeats.send_requested = true;
     }
 
     /// One turn of a candidate.
@@ -125,7 +125,7 @@ impl Election {
             self.withdraw_vote_request(None);
             return self.restart_after_suspend();
         }
-        if gap >= self.settings.election_timeout && self.own_vote_request().is_some() {
+        if gap >= self.settings.election_timeout && self.role.candidacy().is_some() {
             let reason = String::from("this node was suspended while it requested votes");
             self.abandon_candidacy(reason, None);
         }
@@ -136,11 +136,11 @@ impl Election {
         let now = self.now();
         self.advance_campaign_probes(now);
         let Some(candidate) = self.role.candidate() else { return };
-        if candidate.candidacy().is_some() {
+        if candidate.candidacy.is_some() {
             return self.advance_candidacy();
         }
-        let backing_off = candidate.retry_at().is_some_and(|retry| now < retry);
-        if self.role.vote().is_some() || backing_off || !candidate.probes_done() {
+        let backing_off = candidate.retry_at.is_some_and(|retry| now < retry);
+        if self.role.vote.is_some() || backing_off || !candidate.probes_done {
             return;
         }
         // A leader that is heard but may not be followed yet still counts as a leader. So does one
@@ -159,8 +159,8 @@ impl Election {
 
     /// 2.10: if another run answers at the master's address, clients must not be sent there.
     fn hold_if_master_replaced(&mut self) {
-        let last = self.role.last_leadership().map(|last| last.master);
-        let gone = self.remote_copies.watched().is_some_and(|watched| {
+        let last = self.role.last_leadership.map(|last| last.master);
+        let gone = self.watch.current.is_some_and(|watched| {
             watched.gone && last.is_some_and(|last| last.run_id == watched.master.run_id)
         });
         if gone {
@@ -171,23 +171,23 @@ impl Election {
     /// 4.3: keeps asking the Redis servers in question; the first round is waited for.
     fn advance_campaign_probes(&mut self, now: Time) {
         let Some(candidate) = self.role.candidate() else { return };
-        let started_at = candidate.started_at();
+        let started_at = candidate.started_at;
         // During a switchover there is no need to look for a master, and the nodes are busy.
         if self.awaited_successor(now).is_none() && self.transfer_vote().is_none() {
             self.probe_for_campaign(started_at);
         }
         let timeout = self.settings.election_timeout;
-        let self_probed = self.reachability.probed || !self.local.is_responsive();
+        let self_probed = self.reachability.probed || !self.local.responsive;
         let ready = (self.campaign_probes_done(started_at) && self_probed)
             || now.since(started_at) >= timeout;
         let late = self.heartbeats.is_silent_for(self.settings.heartbeat_interval, now);
         if let Some(candidate) = self.role.candidate_mut() {
             if ready {
-                candidate.set_probes_done();
+                candidate.probes_done = true;
             }
             // 4.2: asked again at the latest after a heartbeat.
-            let unheard = self.heartbeats.seq() < candidate.first_seq();
-            candidate.set_wants_reply(self.heartbeats.last_sent().is_none() || late || unheard);
+            let unheard = self.heartbeats.seq < candidate.first_seq;
+            candidate.wants_reply = self.heartbeats.last_sent.is_none() || late || unheard;
         }
     }
 
@@ -222,7 +222,7 @@ impl Election {
 
     /// The successor in a switchover, for which this node holds its clients.
     fn named_successor(&self) -> Option<NodeId> {
-        let last = self.role.last_leadership()?;
+        let last = self.role.last_leadership?;
         if !self.is_holding_for(&last) {
             return None;
         }
@@ -234,7 +234,7 @@ impl Election {
     /// that reports the order itself.
     pub(crate) fn awaited_successor(&self, now: Time) -> Option<NodeId> {
         let candidate = self.role.candidate()?;
-        if now.since(candidate.started_at()) >= self.settings.vote_timeout() {
+        if now.since(candidate.started_at) >= self.settings.vote_timeout() {
             return None;
         }
         let announced = self.peers.reachable(now).find(|(node, _, heartbeat)| {
@@ -242,12 +242,11 @@ impl Election {
                 heartbeat.voted_for.is_some_and(|voted_for| voted_for.candidate == *node);
             votes_for_itself && heartbeat.role == NodeRole::Candidate
         });
-        let successor = candidate.successor().or(announced.map(|(node, _, _)| node))?;
+        let successor = candidate.successor.or(announced.map(|(node, _, _)| node))?;
         if successor == self.settings.me {
             // The message about the resignation may arrive first, through another node; the order
             // follows. A node that is stopping ignores it.
-            return (self.local.is_responsive() && !self.shutdown.is_requested())
-                .then_some(successor);
+            return (self.local.responsive && !self.shutdown.requested).then_some(successor);
         }
         let heartbeat = self.peers.heartbeat(successor, now);
         // The order was lost if its vote is for another node.
@@ -265,18 +264,18 @@ impl Election {
     /// 4.4: every reachable peer has answered, or had its time and is left out.
     fn await_peer_replies(&mut self, now: Time) -> bool {
         let Some(candidate) = self.role.candidate() else { return false };
-        let late = now.since(candidate.started_at()) >= self.settings.election_timeout;
+        let late = now.since(candidate.started_at) >= self.settings.election_timeout;
         let missing = self.peers.reachable(now).filter(|(node, peer, heartbeat)| {
             // A node that has just reported that it has no leader, or that it has not heard the
             // leader for as long, needs no further question.
             let recent =
-                peer.heartbeat_at + self.settings.heartbeat_interval * 2 >= candidate.started_at();
-            let has_no_leader = Election::is_leaderless(heartbeat)
+                peer.heartbeat_at + self.settings.heartbeat_interval * 2 >= candidate.started_at;
+            let has_no_leader = heartbeat.is_leaderless()
                 || self.leadership_heard_by(peer, heartbeat, now).is_none();
             let answered = self
                 .peers
                 .acked_seq(heartbeat)
-                .is_some_and(|acked_seq| acked_seq >= candidate.first_seq())
+                .is_some_and(|acked_seq| acked_seq >= candidate.first_seq)
                 || (recent && has_no_leader);
             !answered && !candidate.is_excluded(*node)
         });
@@ -296,7 +295,7 @@ impl Election {
 
     /// 4.4: these are not asked and not waited for until they answer again.
     pub(crate) fn exclude_peers(&mut self, nodes: Vec<NodeId>) {
-        let seq = self.heartbeats.seq();
+        let seq = self.heartbeats.seq;
         if let Some(candidate) = self.role.candidate_mut() {
             nodes.into_iter().for_each(|node| candidate.exclude(node, seq));
         }
@@ -318,7 +317,7 @@ impl Election {
     }
 
     /// The first of the nodes that rank before this one and are not excluded.
-    fn best_candidate_above(&self, own: &Rank) -> Option<Rank> {
+    fn best_candidate_above(&self, own: &CandidateRank) -> Option<CandidateRank> {
         let candidate = self.role.candidate()?;
         let ranking = self.ranking();
         let others = self.peer_ranks().filter(|other| !candidate.is_excluded(other.node));
@@ -328,13 +327,13 @@ impl Election {
         above.max_by(|a, b| compare_ranks(&ranking, a, b, &self.settings.ablation))
     }
 
-    fn defer_to_candidate(&mut self, best: Rank, now: Time) {
+    fn defer_to_candidate(&mut self, best: CandidateRank, now: Time) {
         let timeout = self.deferral_timeout(&best, now);
         // 8: while an older leader may have a lease, no node can lead, whatever its rank. It may have been this one.
         let lease_pending =
             self.vote_blocked_until(self.settings.me).is_some() || self.holds_lease();
         let Some(candidate) = self.role.candidate_mut() else { return };
-        match candidate.better_candidate() {
+        match candidate.better_candidate {
             // As long as its load moves the wait has not begun.
             Some((node, since)) if node == best.node && timeout.is_some() && !lease_pending => {
                 if timeout.is_some_and(|timeout| now.since(since) >= timeout) {
@@ -351,7 +350,7 @@ impl Election {
     }
 
     /// How long a better candidate is waited for; `None`: as long as its load moves (2.2).
-    fn deferral_timeout(&self, best: &Rank, now: Time) -> Option<Duration> {
+    fn deferral_timeout(&self, best: &CandidateRank, now: Time) -> Option<Duration> {
         let loading = best.copy.is_some_and(|copy| copy.state == CopyState::Loading);
         if loading && self.peers.is_load_progressing(best.node, now, LOAD_STALL_TIMEOUT) {
             return None;
@@ -371,7 +370,7 @@ impl Election {
 
     /// The frame number that has to be heard for an answer to be one to this campaign.
     pub(crate) fn campaign_first_seq(&self) -> u64 {
-        self.role.candidate().map_or(0, |candidate| candidate.first_seq())
+        self.role.candidate().map_or(0, |candidate| candidate.first_seq)
     }
 
     /// When a candidate has something to do next.
@@ -379,12 +378,12 @@ impl Election {
         let candidate = self.role.candidate()?;
         let now = self.now();
         let timeout = self.settings.election_timeout;
-        let requested_at = candidate.candidacy().map(|candidacy| candidacy.started_at);
-        let better = candidate.better_candidate().map(|(_, since)| since + timeout * 2);
+        let requested_at = candidate.candidacy.as_ref().map(|candidacy| candidacy.started_at);
+        let better = candidate.better_candidate.map(|(_, since)| since + timeout * 2);
         let times = [
-            Some(candidate.started_at() + timeout),
-            Some(candidate.started_at() + timeout * 2),
-            candidate.retry_at(),
+            Some(candidate.started_at + timeout),
+            Some(candidate.started_at + timeout * 2),
+            candidate.retry_at,
             better,
             better.map(|at| at + self.settings.peer_timeout),
             requested_at.map(|at| at + timeout),
@@ -423,7 +422,7 @@ impl Election {
             return Err(WaitKind::LocalNode
                 .with_text("the local Redis could not be promoted in the last attempt"));
         }
-        let Some(copy) = self.local.copy().filter(|_| self.local.is_responsive()) else {
+        let Some(copy) = self.local.responsive_copy() else {
             return Err(WaitKind::LocalNode
                 .with_text("the local Redis does not answer, and no other node can lead"));
         };
@@ -448,7 +447,7 @@ impl Election {
         let reachable = self.peers.reachable(now).map(|(node, _, _)| node);
         let voters: BTreeSet<NodeId> =
             reachable.filter(|node| !candidate.is_excluded(*node)).collect();
-        let (election_timestamp, copy) = (candidate.election_timestamp(), self.local.copy());
+        let (election_timestamp, copy) = (candidate.election_timestamp, self.local.copy());
         let request = VoteRequest {
             epoch,
             election_timestamp,
@@ -457,8 +456,8 @@ impl Election {
             ranks_by_term,
             term: None,
         };
-        let sent_at = self.clock.boot();
-        candidate.start_candidacy(Candidacy::new(request, voters.clone(), now, sent_at));
+        let sent_at = self.clock.boot;
+        candidate.candidacy = Some(Candidacy::new(request, voters.clone(), now, sent_at));
         self.epochs.join(epoch);
         self.sync.set_lost_until(epoch);
         let description = match surviving {
@@ -505,14 +504,14 @@ impl Election {
         }
         let implausible = matches!(refusal.reason, VoteRefusalReason::StaleEpoch(epoch) if !self.epochs.is_plausible(epoch));
         if let Some(candidate) = self.role.candidate_mut()
-            && let Some(candidacy) = candidate.candidacy_mut()
+            && let Some(candidacy) = candidate.candidacy.as_mut()
             && candidacy.request.epoch == refusal.epoch
             && candidacy.voters.contains(&from)
         {
             if implausible {
                 // This node would refuse every possible epoch, so the others decide.
                 candidacy.voters.remove(&from);
-                candidate.exclude(from, self.heartbeats.seq());
+                candidate.exclude(from, self.heartbeats.seq);
                 return;
             }
             candidacy.refusal = Some((from, refusal.reason));
@@ -532,7 +531,7 @@ impl Election {
 
     /// Takes the running claim back, if there is one.
     pub(crate) fn withdraw_vote_request(&mut self, better_candidate: Option<NodeId>) {
-        let ended = self.role.candidate_mut().and_then(CandidateState::take_candidacy);
+        let ended = self.role.candidate_mut().and_then(|candidate| candidate.candidacy.take());
         let Some(candidacy) = ended else { return };
         if candidacy.may_have_fenced() {
             self.actions.push(Action::LiftFence);
@@ -548,7 +547,7 @@ impl Election {
 
     /// Takes the claim back for a reason, and tries again a little later.
     pub(crate) fn abandon_candidacy(&mut self, reason: String, better_candidate: Option<NodeId>) {
-        let epoch = self.epochs.joined();
+        let epoch = self.epochs.joined;
         self.withdraw_vote_request(better_candidate);
         self.report(EventKind::VoteRequestWithdrawn, epoch, reason);
         self.report_phase(Phase::Campaign);
@@ -560,7 +559,7 @@ impl Election {
         };
         let now = self.now();
         if let Some(candidate) = self.role.candidate_mut() {
-            candidate.set_retry_at(now + backoff);
+            candidate.retry_at = Some(now + backoff);
             candidate.wait_for(better_candidate, now);
         }
     }
@@ -571,15 +570,6 @@ impl Election {
             _ => None,
         };
         self.abandon_candidacy(format!("{from} {reason}"), best);
-    }
-
-    fn expire_candidacy(&mut self) {
-        self.abandon_candidacy(String::from("the election took too long"), None);
-    }
-
-    /// The current vote request of this node.
-    pub(crate) fn own_vote_request(&self) -> Option<VoteRequest> {
-        self.role.candidacy().map(|candidacy| candidacy.request)
     }
 
     // --- From the votes to the new master ---
@@ -593,7 +583,7 @@ impl Election {
             }
             // Every step is taken only while the claim is younger than two election timeouts.
             if self.now().since(candidacy.started_at) >= self.settings.vote_timeout() {
-                return self.expire_candidacy();
+                return self.abandon_candidacy(String::from("the election took too long"), None);
             }
             let before = candidacy.step.clone();
             match before.clone() {
@@ -607,7 +597,7 @@ impl Election {
                 CandidacyStep::Probing(since) => self.probe_and_promote(since),
                 CandidacyStep::Promoted(info) => return self.lead_with_promoted_master(info),
                 CandidacyStep::Failed(reason) => {
-                    self.orders.record_promotion_failure(self.now());
+                    self.orders.promotion_failed_at = Some(self.now());
                     return self.abandon_candidacy(reason, None);
                 }
                 CandidacyStep::ClosingRoute
@@ -660,7 +650,7 @@ impl Election {
             return self.abandon_candidacy(reason, None);
         }
         // 8.3: its own vote counts once its Redis has stored it.
-        if self.sync.is_enabled() && !self.has_stored_epoch(self.epochs.joined()) {
+        if self.sync.enabled && !self.has_stored_epoch(self.epochs.joined) {
             return;
         }
         if let Some(reason) = self.vote_shortage_reason() {
@@ -668,7 +658,7 @@ impl Election {
         }
         match surviving {
             Some(surviving) => {
-                let epoch = self.epochs.joined();
+                let epoch = self.epochs.joined;
                 self.lead_with_surviving_master(epoch, surviving.master);
             }
             None => self.close_route_and_fence(),
@@ -685,12 +675,12 @@ impl Election {
     }
 
     fn fence_old_master(&mut self) {
-        let Some(watched) = self.remote_copies.watched() else { return };
+        let Some(watched) = self.watch.current else { return };
         let now = self.now();
         let addr = watched.master.addr;
         let silent = watched.silent_since.is_some()
             || self.probes.fresh(addr, now).is_some_and(|a| a.state == RedisState::Silent);
-        let complete = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
+        let complete = self.local.copy().is_some_and(|copy| copy.is_complete());
         // 2.8: an empty winner sets no fence.
         if silent && !watched.gone && complete && addr != self.settings.redis {
             self.actions.push(Action::Fence { master: watched.master, to: RedisAddr::DETACHED });
@@ -712,7 +702,7 @@ impl Election {
     /// b. If a frozen copy ranks above the local one by data, its node should lead.
     fn compare_frozen_copies(&mut self) {
         let frozen =
-            self.local.copy().filter(|copy| copy.info.is_detached() && self.local.is_responsive());
+            self.local.copy().filter(|copy| copy.info.is_detached() && self.local.responsive);
         let Some(own) = frozen else {
             return self.set_candidacy_step(CandidacyStep::Failed(String::from(
                 "the local Redis cannot be detached",
@@ -738,7 +728,7 @@ impl Election {
         let copies = candidacy.votes.iter().filter_map(|(node, copy)| Some((*node, (*copy)?)));
         let better = copies
             .filter(|(_, copy)| ranking.compare(copy, own) == Ordering::Greater)
-            .filter(|(node, _)| self.sync.is_enabled() || !failed(*node));
+            .filter(|(node, _)| self.sync.enabled || !failed(*node));
         better.max_by(|(_, a), (_, b)| ranking.compare(a, b)).map(|(node, _)| node)
     }
 
@@ -803,7 +793,7 @@ impl Election {
 
     /// d. Followers attach, routes open.
     fn lead_with_promoted_master(&mut self, info: ReplicationInfo) {
-        let epoch = self.epochs.joined();
+        let epoch = self.epochs.joined;
         if self.local.is_lineage_uncertain()
             || self.local.copy().is_some_and(|copy| copy.lineage.is_none())
         {
@@ -833,7 +823,7 @@ impl Election {
             return;
         }
         if master.addr == self.settings.redis {
-            self.orders.mark_writes_paused();
+            self.orders.writes_paused = true;
             return;
         }
         let (id, order) = (self.orders.next_id(), RedisOrder::ResumeWrites);
@@ -847,8 +837,8 @@ impl Election {
 
     fn finish_candidacy(&mut self, epoch: Epoch, master: Master, description: &str) {
         let Some(candidate) = self.role.candidate_mut() else { return };
-        let election_timestamp = candidate.election_timestamp();
-        let Some(candidacy) = candidate.take_candidacy() else { return };
+        let election_timestamp = candidate.election_timestamp;
+        let Some(candidacy) = candidate.candidacy.take() else { return };
         // An order carries the rest of the old lease.
         if let Some(sent_at) = candidacy.sent_at {
             self.start_lease_from_votes(sent_at);
@@ -866,19 +856,15 @@ impl Election {
             let reason = format!("ordered to lead by {}", transfer.previous.leader);
             self.become_candidate(TransitionReason::PromotionOrdered, Cause::Planned, reason);
         }
-        self.event_log.record_own_transfer();
+        self.event_log.cause = Some(Cause::Planned);
         self.report_phase(Phase::Promote);
         self.withdraw_vote_request(None);
-        self.role.clear_vote();
+        self.role.vote = None;
         self.epochs.join(transfer.epoch);
-        let election_timestamp = self.clock.wall();
+        let election_timestamp = self.clock.wall;
         if let Some(candidate) = self.role.candidate_mut() {
-            candidate.start_candidacy(Candidacy::from_transfer(
-                &transfer,
-                frozen,
-                election_timestamp,
-                now,
-            ));
+            candidate.candidacy =
+                Some(Candidacy::from_transfer(&transfer, frozen, election_timestamp, now));
         }
         self.send_local_order(RedisOrder::Promote { was_empty: false });
     }
@@ -914,51 +900,6 @@ impl CandidateState {
         }
     }
 
-    /// Its election timestamp: fixed until it has a leader again.
-    pub(crate) fn election_timestamp(&self) -> WallTime {
-        self.election_timestamp
-    }
-
-    /// When that was, in its own time.
-    pub(crate) fn started_at(&self) -> Time {
-        self.started_at
-    }
-
-    /// The first frame of the campaign. A node that has heard it answers with its next frame.
-    pub(crate) fn first_seq(&self) -> u64 {
-        self.first_seq
-    }
-
-    /// The successor that the last leader named.
-    pub(crate) fn successor(&self) -> Option<NodeId> {
-        self.successor
-    }
-
-    /// Whether the next state message asks for an answer.
-    pub(crate) fn wants_reply(&self) -> bool {
-        self.wants_reply
-    }
-
-    /// The next state message asks for an answer, or does not.
-    pub(crate) fn set_wants_reply(&mut self, wants_reply: bool) {
-        self.wants_reply = wants_reply;
-    }
-
-    /// Whether the answers of Redis servers are in (4.3), or were waited for long enough.
-    pub(crate) fn probes_done(&self) -> bool {
-        self.probes_done
-    }
-
-    /// They are.
-    pub(crate) fn set_probes_done(&mut self) {
-        self.probes_done = true;
-    }
-
-    /// The better candidate that this one waits for, and since when.
-    pub(crate) fn better_candidate(&self) -> Option<(NodeId, Time)> {
-        self.better_candidate
-    }
-
     /// Waits for a better candidate from now on, or for none.
     pub(crate) fn wait_for(&mut self, better: Option<NodeId>, now: Time) {
         self.better_candidate = better.map(|node| (node, now));
@@ -986,16 +927,6 @@ impl CandidateState {
         self.excluded.retain(|node, seq| acked.get(node).is_none_or(|acked| *acked <= *seq));
     }
 
-    /// When it may ask for votes again.
-    pub(crate) fn retry_at(&self) -> Option<Time> {
-        self.retry_at
-    }
-
-    /// It does not ask for votes before this time.
-    pub(crate) fn set_retry_at(&mut self, time: Time) {
-        self.retry_at = Some(time);
-    }
-
     /// A peer refused a vote because it has a leader.
     pub(crate) fn add_veto(&mut self, veto: Veto) {
         if !self.vetoes.contains(&veto) && self.vetoes.len() < MAX_VETOES {
@@ -1007,26 +938,6 @@ impl CandidateState {
     pub(crate) fn is_vetoed(&mut self, is_valid: impl Fn(&Veto) -> bool) -> bool {
         self.vetoes.retain(is_valid);
         self.vetoes.iter().any(|veto| !self.excluded.contains_key(&veto.peer))
-    }
-
-    /// The vote request that is out.
-    pub(crate) fn candidacy(&self) -> Option<&Candidacy> {
-        self.candidacy.as_ref()
-    }
-
-    /// The same, to change it.
-    pub(crate) fn candidacy_mut(&mut self) -> Option<&mut Candidacy> {
-        self.candidacy.as_mut()
-    }
-
-    /// Asks for votes.
-    pub(crate) fn start_candidacy(&mut self, candidacy: Candidacy) {
-        self.candidacy = Some(candidacy);
-    }
-
-    /// The vote request ends, won or taken back.
-    pub(crate) fn take_candidacy(&mut self) -> Option<Candidacy> {
-        self.candidacy.take()
     }
 }
 
@@ -1126,8 +1037,8 @@ mod tests {
         let mut candidate = candidate();
         candidate.wait_for(Some(NODE_2), Time(1));
         candidate.record_vote_request(NODE_1, Time(2));
-        assert_eq!(candidate.better_candidate(), Some((NODE_2, Time(1))));
+        assert_eq!(candidate.better_candidate, Some((NODE_2, Time(1))));
         candidate.record_vote_request(NODE_2, Time(3));
-        assert_eq!(candidate.better_candidate(), Some((NODE_2, Time(3))));
+        assert_eq!(candidate.better_candidate, Some((NODE_2, Time(3))));
     }
 }

@@ -6,8 +6,9 @@
 
 use core::cmp::Ordering;
 
-use crate::ranking::directly_related;
-use crate::{CopyState, DataCopy, Election, Message, ReplicationInfo};
+use crate::frame::LeaderSummary;
+use crate::ranking::{CopyRanking, LineageWeight, directly_related};
+use crate::{CopyState, DataCopy, Election, Message};
 
 impl Election {
     /// Whether this node ranks copies by terms now. It does not while it, or a node that it hears,
@@ -29,41 +30,47 @@ impl Election {
     }
 }
 
-/// The greater copy ranks first. Copies of the same history are compared by offset, others by
-/// weight.
-pub(crate) fn compare_by_offset(copies: &[DataCopy], a: &DataCopy, b: &DataCopy) -> Ordering {
-    let is_loading_unknown =
-        |copy: &DataCopy| copy.state == CopyState::Loading && copy.lineage.is_none();
-    if is_loading_unknown(a) || is_loading_unknown(b) {
-        return is_loading_unknown(a).cmp(&is_loading_unknown(b));
-    }
-    let has_data = |copy: &DataCopy| copy.state != CopyState::Empty;
-    match (has_data(a), has_data(b)) {
-        (true, true) if directly_related(a, b) => {
-            a.offset.cmp(&b.offset).then(a.state.cmp(&b.state))
+impl CopyRanking {
+    /// The greater copy ranks first. Copies of the same history are compared by offset, others by
+    /// weight.
+    pub(crate) fn compare_by_offset(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
+        let is_loading_unknown =
+            |copy: &DataCopy| copy.state == CopyState::Loading && copy.lineage.is_none();
+        if is_loading_unknown(a) || is_loading_unknown(b) {
+            return is_loading_unknown(a).cmp(&is_loading_unknown(b));
         }
-        (true, true) => legacy_lineage_weight(copies, a).cmp(&legacy_lineage_weight(copies, b)),
-        (a, b) => a.cmp(&b),
+        match (a.has_data(), b.has_data()) {
+            (true, true) if directly_related(a, b) => {
+                a.offset.cmp(&b.offset).then(a.state.cmp(&b.state))
+            }
+            (true, true) => {
+                legacy_lineage_weight(&self.copies, a).cmp(&legacy_lineage_weight(&self.copies, b))
+            }
+            (a, b) => a.cmp(&b),
+        }
     }
 }
 
-/// The weight of a history: MiB of data, then keys.
-type LegacyWeight = (u64, u64);
+impl LeaderSummary {
+    /// The weight of the master's lineage, as the first release computes it.
+    pub(crate) fn legacy_weight(&self) -> LineageWeight {
+        legacy_weight(self.keys, self.dataset_bytes)
+    }
+}
 
-fn legacy_weight(info: &ReplicationInfo) -> LegacyWeight {
-    (info.dataset_bytes >> 20, info.keys)
+/// MiB of data first, then keys.
+fn legacy_weight(keys: u64, bytes: u64) -> LineageWeight {
+    (bytes >> 20, keys)
 }
 
 /// The weight of this copy's history, which is that of its furthest reachable copy.
-fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LegacyWeight {
+fn legacy_lineage_weight(copies: &[DataCopy], copy: &DataCopy) -> LineageWeight {
     let furthest = copies
         .iter()
-        .filter(|other| other.state == CopyState::Complete && directly_related(copy, other))
+        .filter(|other| other.is_complete() && directly_related(copy, other))
         .max_by_key(|other| other.offset);
-    match furthest {
-        Some(other) if other.offset > copy.offset => legacy_weight(&other.info),
-        _ => legacy_weight(&copy.info),
-    }
+    let info = furthest.filter(|other| other.offset > copy.offset).unwrap_or(copy).info;
+    legacy_weight(info.keys, info.dataset_bytes)
 }
 
 impl Message {

@@ -131,27 +131,22 @@ pub fn election_status(leader: u8, master: u8) -> ElectionStatus {
     }
 }
 
-#[cfg(test)]
-pub(crate) const NODE_1: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
+pub const NODE_1: NodeId = NodeId { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), port: 1 };
 
-#[cfg(test)]
-pub(crate) const NODE_2: NodeId = NodeId { port: 2, ..NODE_1 };
+pub const NODE_2: NodeId = NodeId { port: 2, ..NODE_1 };
 
-#[cfg(test)]
-pub(crate) const MASTER: Master = Master {
+pub const MASTER: Master = Master {
     addr: RedisAddr::DETACHED,
     run_id: HexId([3; 20]),
     replid: HexId([4; 20]),
     lineage: HexId::NONE,
 };
 
-#[cfg(test)]
-pub(crate) const LEADERSHIP: Leadership =
+pub const LEADERSHIP: Leadership =
     Leadership { epoch: Epoch(4), leader: NODE_1, incarnation: Incarnation(2), master: MASTER };
 
 /// A complete copy on that master.
-#[cfg(test)]
-pub(crate) const INFO: ReplicationInfo = ReplicationInfo {
+pub const INFO: ReplicationInfo = ReplicationInfo {
     run_id: MASTER.run_id,
     version: Version { major: 7, minor: 2, patch: 0 },
     role: RedisRole::Master,

@@ -14,8 +14,8 @@ use crate::peers::KnownPeer;
 use crate::ranking::directly_related;
 use crate::role::{Role, TransitionReason};
 use crate::{
-    Action, Cause, CopyState, Election, Leadership, Master, NodeId, RedisRole, Route, Time,
-    WaitKind, WaitReason,
+    Action, Cause, Election, Leadership, Master, NodeId, RedisRole, Route, Time, WaitKind,
+    WaitReason,
 };
 
 /// What stands against following a leader at once.
@@ -148,7 +148,7 @@ impl Election {
     pub(crate) fn try_follow(&mut self) -> bool {
         let best = self.followable_leaders().into_iter().max_by(Leadership::precedence);
         let Some(leadership) = best else { return false };
-        if let Some(vote) = self.role.vote()
+        if let Some(vote) = self.role.vote
             && (vote.candidate != leadership.leader || vote.epoch > leadership.epoch)
         {
             return false;
@@ -207,13 +207,13 @@ impl Election {
 
     /// 4.7 and 2.8: what stands against following this leader.
     fn follow_obstacle(&self, leadership: &Leadership) -> Option<FollowObstacle> {
-        let own = self.local.copy().filter(|copy| copy.state == CopyState::Complete)?;
+        let own = self.local.copy().filter(|copy| copy.is_complete())?;
         let Master { addr, run_id, .. } = leadership.master;
-        let compared = own.info.link_up || self.local.replaceable_by() == Some(run_id);
+        let compared = own.info.link_up || self.local.replaceable_by == Some(run_id);
         if self.local.is_replica_of(addr) && compared {
             return None;
         }
-        if own.info.run_id == run_id || self.step_downs.preferred_master() == Some(run_id) {
+        if own.info.run_id == run_id || self.step_downs.preferred_master == Some(run_id) {
             return None;
         }
         let Some(master) = self.copy_of_master(leadership) else {
@@ -231,7 +231,7 @@ impl Election {
         let freshly_read = self
             .local
             .read_at()
-            .is_some_and(|freshly_read| freshly_read >= self.role.leader_lost_at());
+            .is_some_and(|freshly_read| freshly_read >= self.role.leader_lost_at);
         let foreign = !directly_related(&own, &master);
         let protected = ranking.is_protected_from(&own, &master) || (foreign && !freshly_read);
         if protected && !self.settings.ablation.no_lineage_guard {
@@ -245,12 +245,12 @@ impl Election {
     /// down.
     pub(crate) fn has_waited_for_step_down(&self) -> bool {
         let (now, limit) = (self.now(), self.settings.vote_timeout());
-        self.role.candidate().is_some_and(|candidate| now.since(candidate.started_at()) >= limit)
+        self.role.candidate().is_some_and(|candidate| now.since(candidate.started_at) >= limit)
     }
 
     /// Follows this leadership from now on.
     pub(crate) fn follow(&mut self, leadership: Leadership) {
-        let before = self.role.last_leadership();
+        let before = self.role.last_leadership;
         self.reset_lost_until_for_leader(leadership.leader, leadership.epoch);
         self.epochs.join(leadership.epoch);
         self.withdraw_vote_request(None);
@@ -277,7 +277,7 @@ impl Election {
             TransitionReason::LeaderHeard,
             self.now(),
         );
-        self.heartbeats.set_wait_reason(WaitReason::default());
+        self.event_log.wait_reason = WaitReason::default();
         self.open_route(leadership);
     }
 
@@ -286,7 +286,7 @@ impl Election {
     /// 4.3, 6: an order makes this node the leader, if it comes from the last leader and its epoch
     /// is above all known ones.
     pub(crate) fn handle_transfers(&mut self) {
-        for (from, transfer, acked_seq) in self.inbox.take_transfers() {
+        for (from, transfer, acked_seq) in core::mem::take(&mut self.inbox.transfers) {
             if self.is_transfer_valid(from, &transfer) {
                 self.accept_transfer(from, transfer, acked_seq);
             }
@@ -294,7 +294,7 @@ impl Election {
     }
 
     fn is_transfer_valid(&self, from: NodeId, transfer: &TransferLeadership) -> bool {
-        let followed = self.role.last_leadership().is_some_and(|last| {
+        let followed = self.role.last_leadership.is_some_and(|last| {
             last.leader == from
                 && last.epoch == transfer.previous.epoch
                 && transfer.previous.leader == from
@@ -309,10 +309,10 @@ impl Election {
                 && step_down.successor == Some(self.settings.me)
         });
         // With --sync-replicas all members know the epoch before the order.
-        let known = named_successor || self.sync.is_enabled();
-        let is_above_highest = transfer.epoch > self.epochs.highest()
-            || (known && transfer.epoch == self.epochs.highest());
-        let epoch_valid = is_above_highest && transfer.epoch > self.epochs.joined();
+        let known = named_successor || self.sync.enabled;
+        let is_above_highest = transfer.epoch > self.epochs.highest
+            || (known && transfer.epoch == self.epochs.highest);
+        let epoch_valid = is_above_highest && transfer.epoch > self.epochs.joined;
         followed && !is_leader && (epoch_valid || self.settings.ablation.no_transfer_epoch_check)
     }
 
@@ -324,9 +324,9 @@ impl Election {
     ) {
         let own = self.local.info();
         let own = own.filter(|own| own.run_id == transfer.master.run_id);
-        let Some(own) = own.filter(|_| {
-            transfer.master.addr == self.settings.redis && !self.shutdown.is_requested()
-        }) else {
+        let Some(own) =
+            own.filter(|_| transfer.master.addr == self.settings.redis && !self.shutdown.requested)
+        else {
             return;
         };
         // If the master stays the same (4.3), it must still be a master, because its data was not
@@ -349,7 +349,7 @@ impl Election {
             return self.promote_for_transfer(transfer);
         }
         self.withdraw_vote_request(None);
-        let election_timestamp = self.clock.wall();
+        let election_timestamp = self.clock.wall;
         self.become_leader(
             transfer.epoch,
             transfer.master,

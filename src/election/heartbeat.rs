@@ -7,13 +7,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::candidate::CandidateState;
 use crate::frame::{FollowedLeadership, Heartbeat, KnownLeader, LeaderSummary, StepDown, VotedFor};
 use crate::role::Role;
 use crate::timers::STEP_DOWN_GOSSIP_DURATION;
 use crate::{
-    Action, Election, Frame, Leadership, Message, NodeId, NodeProblems, NodeRole, Time, WaitReason,
-    WallTime,
+    Action, Election, Frame, Leadership, Message, NodeId, NodeProblems, NodeRole, Time, WallTime,
 };
 
 /// Maximum number of items of one kind that are passed on.
@@ -23,14 +21,14 @@ const MAX_GOSSIP_ITEMS: usize = 32;
 #[derive(Debug)]
 pub(crate) struct HeartbeatTracker {
     /// The number of the newest frame.
-    seq: u64,
+    pub(crate) seq: u64,
     /// The newest state message, without what changes all the time.
-    last_sent: Option<Heartbeat>,
+    pub(crate) last_sent: Option<Heartbeat>,
     last_sent_at: Time,
-    send_requested: bool,
+    pub(crate) send_requested: bool,
     /// The first frame after the start, or after the last long sleep.
-    first_seq_since_wake: u64,
-    wait_reason: WaitReason,
+    pub(crate) first_seq_since_wake: u64,
+
     problems: NodeProblems,
 }
 
@@ -38,7 +36,7 @@ impl Election {
     /// Reports the problems of this node to the others with the next heartbeat. No decision depends
     /// on them.
     pub fn set_problems(&mut self, problems: NodeProblems) {
-        self.heartbeats.set_problems(problems);
+        self.heartbeats.problems = problems;
     }
 
     /// Sends a message to one node.
@@ -63,7 +61,7 @@ impl Election {
         if self.heartbeats.is_due(&stable, self.settings.heartbeat_interval, now)
             || self.should_announce_lease()
         {
-            self.mark_lease_announced();
+            self.lease.announced = self.lease.expires_at;
             self.heartbeats.record_sent(stable, now);
             let frame = self.build_frame(Message::Heartbeat(Box::new(heartbeat)));
             self.actions.push(Action::Broadcast(frame));
@@ -75,20 +73,20 @@ impl Election {
         let candidate = self.role.candidate();
         let leaderless = self.leadership().is_none();
         Heartbeat {
-            epoch: self.epochs.highest(),
+            epoch: self.epochs.highest,
             role: self.role.kind(),
-            start_age_ms: now.since(self.clock.started_at()).as_millis() as u64,
-            stopping: self.shutdown.is_requested(),
+            start_age_ms: now.since(self.clock.started_at).as_millis() as u64,
+            stopping: self.shutdown.requested,
             wants_reply: candidate
-                .map_or(self.wants_heartbeat_reply(now), CandidateState::wants_reply),
+                .map_or(self.wants_heartbeat_reply(now), |candidate| candidate.wants_reply),
             witness: self.settings.witness,
             priority: self.settings.priority,
             failed_promotion: self.should_avoid_promotion(),
             redis: (!self.settings.witness).then_some(self.settings.redis),
             copy: self.local.copy(),
-            redis_responsive: self.local.is_responsive(),
+            redis_responsive: self.local.responsive,
             following: self.followed_leadership(now),
-            election_timestamp: candidate.map(CandidateState::election_timestamp),
+            election_timestamp: candidate.map(|candidate| candidate.election_timestamp),
             voted_for: self.voted_for(),
             surviving_master: if leaderless && self.are_probes_done() {
                 self.surviving_master()
@@ -100,21 +98,21 @@ impl Election {
             summaries: self.leader_summaries(now),
             heard_peers: self.peers.heard_peers(now),
             usable_peers: self.usable_peers(),
-            pause: self.pause.newest(),
+            pause: self.pause.newest,
             reach: u16::try_from(self.own_reach()).unwrap_or(u16::MAX),
-            wall_time: self.clock.wall(),
+            wall_time: self.clock.wall,
             version: self.settings.version,
-            problems: self.heartbeats.problems(),
+            problems: self.heartbeats.problems,
             supports_terms: !self.settings.ablation.no_terms,
             peers_support_terms: self.peers_support_terms(),
             term: None,
             master_term: self.master_term(),
             summary_terms: Vec::new(),
-            membership: self.members.own().clone(),
+            membership: self.membership.clone(),
             abstains: self.abstains(),
             sync: self.sync_state(),
             place: self.settings.place.clone(),
-            pause_left_ms: self.pause.left_ms(self.clock.boot()),
+            pause_left_ms: self.pause.left_ms(self.clock.boot),
             peer_timeout_ms: u32::try_from(self.settings.peer_timeout.as_millis())
                 .unwrap_or(u32::MAX),
             handed_over: self.pause.is_handed_over(),
@@ -124,16 +122,16 @@ impl Election {
     /// The claim that is not to be disturbed: another's, or the own one that stands on an order.
     fn voted_for(&self) -> Option<VotedFor> {
         let voted_for =
-            self.role.vote().map(|vote| VotedFor { epoch: vote.epoch, candidate: vote.candidate });
+            self.role.vote.map(|vote| VotedFor { epoch: vote.epoch, candidate: vote.candidate });
         voted_for.or(self.transfer_vote())
     }
 
     /// A node that has just started asks once, and with every heartbeat, to avoid a reply loop. So
     /// does a leader whose lease depends on the answers.
     fn wants_heartbeat_reply(&self, now: Time) -> bool {
-        let first = self.heartbeats.seq() < self.heartbeats.first_seq_since_wake();
+        let first = self.heartbeats.seq < self.heartbeats.first_seq_since_wake;
         let is_due = self.heartbeats.is_silent_for(self.settings.heartbeat_interval, now);
-        match self.role.current() {
+        match &self.role.current {
             Role::Starting => first || is_due,
             Role::Leading(_) => is_due && self.needs_quorum(),
             Role::Candidate(_) | Role::Following(_) => false,
@@ -166,8 +164,7 @@ impl Election {
     /// The facts of this leader and of leaders that are heard directly, which are passed on once
     /// (5).
     fn leader_summaries(&self, now: Time) -> Vec<LeaderSummary> {
-        let own =
-            self.role.leader().map_or(Vec::new(), |leader| leader.rivals.summaries().to_vec());
+        let own = self.role.leader().map_or(Vec::new(), |leader| leader.rivals.summaries.clone());
         let heard = self.peers.heartbeats(now).flat_map(|(node, _, heartbeat)| {
             heartbeat
                 .summaries
@@ -198,7 +195,7 @@ impl HeartbeatTracker {
             last_sent_at: now,
             send_requested: true,
             first_seq_since_wake: 1,
-            wait_reason: WaitReason::default(),
+
             problems: NodeProblems::default(),
         }
     }
@@ -209,19 +206,9 @@ impl HeartbeatTracker {
         self.seq
     }
 
-    /// The number of the newest frame.
-    pub(crate) fn seq(&self) -> u64 {
-        self.seq
-    }
-
     /// The number of the next frame. What answers it has heard what this node knows now.
     pub(crate) fn next_seq(&self) -> u64 {
         self.seq + 1
-    }
-
-    /// The state is to be sent at the end of this turn, changed or not.
-    pub(crate) fn request_send(&mut self) {
-        self.send_requested = true;
     }
 
     /// Whether a state message is due: somebody waits for it, this one is news, or a heartbeat has passed.
@@ -234,11 +221,6 @@ impl HeartbeatTracker {
     /// A state message was sent. `steady` is the part of it that would be news if it changed.
     pub(crate) fn record_sent(&mut self, stable: Heartbeat, now: Time) {
         (self.last_sent, self.last_sent_at, self.send_requested) = (Some(stable), now, false);
-    }
-
-    /// The newest state message, without what changes all the time.
-    pub(crate) fn last_sent(&self) -> Option<&Heartbeat> {
-        self.last_sent.as_ref()
     }
 
     /// Whether no state message was sent for this long.
@@ -255,33 +237,6 @@ impl HeartbeatTracker {
     pub(crate) fn wake(&mut self) {
         self.first_seq_since_wake = self.next_seq();
         self.send_requested = true;
-    }
-
-    /// The first frame after the start, or after the last long sleep.
-    pub(crate) fn first_seq_since_wake(&self) -> u64 {
-        self.first_seq_since_wake
-    }
-
-    /// What this node waits for, as it was last reported.
-    pub(crate) fn wait_reason(&self) -> &WaitReason {
-        &self.wait_reason
-    }
-
-    /// Notes what this node waits for. Returns `true` if that is news.
-    pub(crate) fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
-        let changed = self.wait_reason != reason;
-        self.wait_reason = reason;
-        changed
-    }
-
-    /// The problems of this node, which the others show.
-    pub(crate) fn problems(&self) -> NodeProblems {
-        self.problems
-    }
-
-    /// Replaces the problems of this node.
-    pub(crate) fn set_problems(&mut self, problems: NodeProblems) {
-        self.problems = problems;
     }
 }
 
@@ -317,24 +272,14 @@ fn without_volatile_fields(heartbeat: &Heartbeat) -> Heartbeat {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::WaitKind;
 
     #[test]
     fn after_a_sleep_only_new_frames_count() {
         let mut tracker = HeartbeatTracker::new(Time(0));
-        assert_eq!((tracker.first_seq_since_wake(), tracker.next_seq()), (1, 1));
+        assert_eq!((tracker.first_seq_since_wake, tracker.next_seq()), (1, 1));
         tracker.allocate_seq();
         tracker.allocate_seq();
         tracker.wake();
-        assert_eq!((tracker.first_seq_since_wake(), tracker.seq()), (3, 2));
-    }
-
-    #[test]
-    fn a_wait_reason_is_new_only_once() {
-        let mut tracker = HeartbeatTracker::new(Time(0));
-        assert!(!tracker.set_wait_reason(WaitReason::default()));
-        assert!(tracker.set_wait_reason(WaitKind::Dns.with_text("no answer")));
-        assert!(!tracker.set_wait_reason(WaitKind::Dns.with_text("no answer")));
-        assert_eq!(tracker.wait_reason().kind, WaitKind::Dns);
+        assert_eq!((tracker.first_seq_since_wake, tracker.seq), (3, 2));
     }
 }

@@ -22,9 +22,8 @@ use crate::timers::{
     STEP_DOWN_RETENTION,
 };
 use crate::{
-    Action, Cause, CopyState, Election, Epoch, Leadership, Master, Message, NodeId, NodeRole,
-    RedisAddr, RedisOrder, RedisRole, ReplicationInfo, Route, RunId, Term, Time, WaitReason,
-    WallTime,
+    Action, Cause, Election, Epoch, Leadership, Master, Message, NodeId, NodeRole, RedisAddr,
+    RedisOrder, RedisRole, ReplicationInfo, Route, RunId, Term, Time, WaitReason, WallTime,
 };
 
 /// Resignations that are remembered: twice as many as one message passes on.
@@ -73,7 +72,7 @@ pub(crate) struct StepDownLog {
     entries: Vec<(StepDown, Time)>,
     /// The last moment of pause mode.
     last_paused_at: Time,
-    preferred_master: Option<RunId>,
+    pub(crate) preferred_master: Option<RunId>,
     /// The copies that this node stepped down for: when, and how often before.
     backoffs: BTreeMap<CopyKey, (Time, u32)>,
     /// The newest one in favour of this node whose loss was reported.
@@ -112,12 +111,12 @@ impl Election {
         self.report_new_leader(EventKind::BecameLeader, leadership, None, reason);
         if master.addr == self.settings.redis {
             self.local.set_lineage(master.lineage);
-            self.local.set_deposed(false);
-            self.local.set_hive_master(true);
-            self.sync.mark_copy_counted();
+            self.local.deposed = false;
+            self.local.is_hive_master = true;
+            self.sync.lost_until = None;
         }
         let master_term = self.term_of(master.run_id);
-        self.heartbeats.set_wait_reason(WaitReason::default());
+        self.event_log.wait_reason = WaitReason::default();
         let role = Role::Leading(Box::new(LeaderState {
             leadership,
             election_timestamp,
@@ -158,7 +157,7 @@ impl Election {
         if self.switchover().is_some() {
             return;
         }
-        if self.is_paused() {
+        if self.pause.is_on() {
             // Of two leaders one has to step down nevertheless: both accept writes.
             if !self.tick_acting_leader() {
                 self.resolve_split_brain();
@@ -200,24 +199,20 @@ impl Election {
         let conceded = self.step_downs.all().find(|step_down| {
             step_down.successor == Some(me)
                 && step_down.epoch >= own_epoch
-                && !leader.rivals.is_handled(step_down)
+                && !leader.rivals.handled_step_downs.contains(step_down)
         });
         let conceded = conceded.copied();
         let ahead = self.peers.reachable(self.now()).find(|(_, _, heartbeat)| {
-            let follows_us = heartbeat.following.is_some_and(|following| {
-                following.leadership.leader == me && following.leadership.epoch == own_epoch
-            });
             // With a rival the later epoch is the rival's: the verdict comes first, else the two
             // outbid each other.
             no_rivals
-                && follows_us
+                && heartbeat.follows(&leader.leadership)
                 && heartbeat.epoch > own_epoch
                 && self.epochs.is_plausible(heartbeat.epoch)
         });
         let ahead = ahead.map(|(node, _, _)| node);
         // 8.3: a copy that is lost counts again in a later epoch, so none begins without a need.
-        let lost =
-            if no_rivals && !self.sync.is_enabled() { self.find_lost_replica() } else { None };
+        let lost = if no_rivals && !self.sync.enabled { self.find_lost_replica() } else { None };
         let readmitted = if no_rivals { self.find_readmittable() } else { None };
         let reason = match (&conceded, ahead, lost) {
             (Some(conceded), _, _) => {
@@ -240,7 +235,7 @@ impl Election {
         self.epochs.join(epoch);
         let Some(leader) = self.role.leader_mut() else { return };
         let cause = if conceded.is_some() { Cause::SplitBrain } else { Cause::NewEpoch };
-        conceded.into_iter().for_each(|conceded| leader.rivals.mark_handled(conceded));
+        leader.rivals.handled_step_downs.extend(conceded);
         leader.epoch_replicas.clear();
         let leadership = Leadership { epoch, ..leader.leadership };
         self.role.update_leadership(leadership);
@@ -264,11 +259,11 @@ impl Election {
 
     fn local_master_loss_reason(&self, master: &Master) -> Option<String> {
         let now = self.now();
-        if self.local.is_gone() {
+        if self.local.gone {
             return Some(String::from("the master's Redis is gone"));
         }
         let silent = |since| now.since(since) >= self.settings.redis_timeout;
-        if self.local.silent_since().is_some_and(silent) {
+        if self.local.silent_since.is_some_and(silent) {
             return Some(String::from("the master's Redis does not answer"));
         }
         if self.settings.ablation.keep_leading_after_restart {
@@ -286,7 +281,7 @@ impl Election {
 
     fn remote_master_loss_reason(&self, master: &Master) -> Option<String> {
         // What is known of another run says nothing about this one.
-        let watched = self.remote_copies.watched_run(master.run_id)?;
+        let watched = self.watch.of_run(master.run_id)?;
         let now = self.now();
         if watched.gone {
             return Some(format!("the master {} is gone or restarted", watched.master.addr));
@@ -324,9 +319,9 @@ impl Election {
         let leader = self.role.leader()?;
         let (ranking, now, me) = (self.ranking(), self.now(), self.settings.me);
         let found = self.peers.reachable(now).find_map(|(node, peer, heartbeat)| {
-            let copy = heartbeat.copy.filter(|copy| copy.state == CopyState::Complete)?;
+            let copy = heartbeat.copy.filter(|copy| copy.is_complete())?;
             let is_detached_or_candidate = match heartbeat.role {
-                NodeRole::Candidate => Election::is_leaderless(heartbeat),
+                NodeRole::Candidate => heartbeat.is_leaderless(),
                 NodeRole::Follower => copy.info.is_detached(),
                 NodeRole::Starting | NodeRole::Leader => false,
             };
@@ -338,8 +333,7 @@ impl Election {
                 .acked_seq(heartbeat)
                 .is_some_and(|acked_seq| acked_seq >= leader.first_seq);
             // A copy of the stream that this master writes can only be behind, whatever the two readings show.
-            let linked =
-                copy.info.upstream == Some(leader.leadership.master.addr) && copy.info.link_up;
+            let linked = copy.is_attached_to(&leader.leadership.master);
             let is_master = master.info.role == RedisRole::Master;
             let behind = linked || (is_master && copy.info.replid == master.info.replid);
             let stepped_down_for_us = heartbeat
@@ -376,7 +370,7 @@ impl Election {
             incarnation: leadership.incarnation,
             successor,
         };
-        self.step_downs.set_preferred_master(successor.and_then(|to| self.master_run_of(to)));
+        self.step_downs.preferred_master = successor.and_then(|to| self.master_run_of(to));
         let now = self.now();
         // 8: a resignation without a successor means that no node has a lease any more. If that is
         // not certain, nothing is announced, and the other nodes wait.
@@ -393,7 +387,7 @@ impl Election {
         if let Some(started_at) = self.switchover_hold_started_at() {
             self.hold.continue_after_transfer(&leadership, started_at);
         }
-        let lost_bytes = self.event_log.split_brain_loss();
+        let lost_bytes = self.event_log.split_brain_loss.flatten();
         self.report(EventKind::SteppedDown { cause, lost_bytes }, leadership.epoch, reason.clone());
         if hold_clients {
             self.set_route(Route::Hold);
@@ -411,7 +405,7 @@ impl Election {
         self.step_down(cause, reason, Some(successor), true);
         let is_master = self.local.info().is_some_and(|info| info.role == RedisRole::Master);
         if is_local && is_master {
-            self.local.set_deposed(true);
+            self.local.deposed = true;
             // The copy is saved before it is discarded, while it can still be read.
             let order = match self.settings.has_rescue_dir {
                 true => RedisOrder::Rescue,
@@ -431,11 +425,11 @@ impl Election {
     /// Remembers that a leadership ended.
     pub(crate) fn record_step_down(&mut self, step_down: StepDown, now: Time) {
         // 4.5: the node that received the vote has led and stepped down.
-        let fulfilled = self.role.vote().is_some_and(|vote| {
+        let fulfilled = self.role.vote.is_some_and(|vote| {
             vote.candidate == step_down.leader && vote.epoch <= step_down.epoch
         });
         if fulfilled {
-            self.role.clear_vote();
+            self.role.vote = None;
         }
         self.step_downs.record(step_down, now);
     }
@@ -457,7 +451,7 @@ impl Election {
         if self.transfer_to_master_node() {
             return true;
         }
-        if !self.is_paused() {
+        if !self.pause.is_on() {
             self.check_master_sidecar();
         }
         false
@@ -468,23 +462,23 @@ impl Election {
         let Some(leader) = self.role.leader() else { return false };
         let leadership = leader.leadership;
         let master_node = self.peers.reachable(self.now()).find(|(_, _, heartbeat)| {
-            let following = heartbeat.following.is_some_and(|following| {
-                following.leadership.leader == self.settings.me
-                    && following.leadership.epoch == leadership.epoch
-            });
             let is_master = heartbeat.copy.is_some_and(|copy| {
                 copy.info.run_id == leadership.master.run_id && copy.info.role == RedisRole::Master
             });
             heartbeat.redis == Some(leadership.master.addr)
-                && following
+                && heartbeat.follows(&leadership)
                 && is_master
                 && heartbeat.redis_responsive
                 && !heartbeat.stopping
         });
         let Some((successor, peer, _)) = master_node else { return false };
         // 8: the next leader has no lease unless this node has confirmed one of its frames.
-        let mut confirmed =
-            self.heartbeats.last_sent().into_iter().flat_map(|last_sent| &last_sent.heard_peers);
+        let mut confirmed = self
+            .heartbeats
+            .last_sent
+            .as_ref()
+            .into_iter()
+            .flat_map(|last_sent| &last_sent.heard_peers);
         let is_confirmed =
             confirmed.any(|it| it.node == successor && it.incarnation == peer.incarnation);
         if !is_confirmed || self.is_crash_looping(successor) {
@@ -628,17 +622,6 @@ impl StepDownLog {
     /// Whether a leadership is known to have ended.
     pub(crate) fn has_ended(&self, leadership: &Leadership) -> bool {
         self.ending(*leadership).next().is_some()
-    }
-
-    /// This node steps down in favour of this master, or of none.
-    pub(crate) fn set_preferred_master(&mut self, master: Option<RunId>) {
-        self.preferred_master = master;
-    }
-
-    /// The master whose copy was preferred to the own one (4.11, 5), until that is replaced. Another run at the same
-    /// address has another copy.
-    pub(crate) fn preferred_master(&self) -> Option<RunId> {
-        self.preferred_master
     }
 
     /// Whether this node may step down for this copy: it did not lately.

@@ -30,13 +30,13 @@ pub(crate) struct Lease {
     /// Whose lease this is.
     holder: Option<(NodeId, Incarnation)>,
     /// When it ends.
-    expires_at: Time,
+    pub(crate) expires_at: Time,
     /// The last lease that the proxies received.
     published: Option<Time>,
     /// The end that was last stated to others.
-    announced: Time,
+    pub(crate) announced: Time,
     /// The route that all threads must have first.
-    required_route: u64,
+    pub(crate) required_route: u64,
     /// The leaders that were heard, and until when each may have a lease because of this node.
     leader_leases: BTreeMap<NodeId, (Incarnation, Epoch, Time)>,
     /// The same for the receiver of the last vote.
@@ -94,18 +94,13 @@ impl Election {
         }
     }
 
-    /// Nothing is passed on before all threads have the route with this number.
-    pub(crate) fn require_route_for_lease(&mut self, route_id: u64) {
-        self.lease.required_route = route_id;
-    }
-
     fn refresh_lease(&mut self) {
         let Some(leadership) = self.leadership() else { return };
         let key = (leadership.leader, leadership.incarnation);
         if self.lease.holder != Some(key) {
             (self.lease.holder, self.lease.expires_at) = (Some(key), Time(0));
         }
-        let until = match self.role.current() {
+        let until = match &self.role.current {
             Role::Leading(_) => self.lease_end_from_acks(),
             _ => self.lease_end_from_heartbeats(),
         };
@@ -132,7 +127,7 @@ impl Election {
         let others = (self.settings.quorum as usize).saturating_sub(self.own_vote_count());
         let sent_at = match others.checked_sub(1) {
             Some(last) => self.frame_sent_at(*acked_seqs.get(last)?)?,
-            None => self.clock.boot(),
+            None => self.clock.boot,
         };
         Some(sent_at + self.settings.lease_duration())
     }
@@ -155,7 +150,7 @@ impl Election {
     /// Remembers when a frame was made.
     pub(crate) fn record_frame_sent(&mut self, seq: u64) {
         if self.needs_quorum() {
-            self.lease.sent_frames.push_back((seq, self.clock.boot()));
+            self.lease.sent_frames.push_back((seq, self.clock.boot));
             if self.lease.sent_frames.len() > MAX_SENT_FRAMES {
                 self.lease.sent_frames.pop_front();
             }
@@ -172,11 +167,7 @@ impl Election {
     pub(crate) fn lease_left(&self) -> Option<Duration> {
         let leadership = self.leadership().filter(|_| self.needs_quorum())?;
         let is_current = self.lease.holder == Some((leadership.leader, leadership.incarnation));
-        Some(if is_current {
-            self.lease.expires_at.since(self.clock.boot())
-        } else {
-            Duration::ZERO
-        })
+        Some(if is_current { self.lease.expires_at.since(self.clock.boot) } else { Duration::ZERO })
     }
 
     /// What is left of the lease, for frames.
@@ -187,7 +178,7 @@ impl Election {
 
     /// Whether the lease for the clients of this node has ended.
     pub(crate) fn is_lease_expired(&self) -> bool {
-        self.needs_quorum() && self.lease.expires_at <= self.clock.boot()
+        self.needs_quorum() && self.lease.expires_at <= self.clock.boot
     }
 
     /// Whether the lease of this node's own leadership is still valid.
@@ -195,7 +186,7 @@ impl Election {
         self.needs_quorum()
             && !self.settings.ablation.no_lease
             && self.lease.holder == Some((self.settings.me, self.settings.incarnation))
-            && self.lease.expires_at > self.clock.boot()
+            && self.lease.expires_at > self.clock.boot
     }
 
     /// Whether the lease has grown so much that the followers need it now. Their lease is as old as
@@ -205,22 +196,17 @@ impl Election {
         leads && self.lease.expires_at > self.lease.announced + self.settings.heartbeat_interval / 2
     }
 
-    /// A frame states the lease as it is.
-    pub(crate) fn mark_lease_announced(&mut self) {
-        self.lease.announced = self.lease.expires_at;
-    }
-
     /// When the lease ends, in time awake; or when this node may vote again.
     pub(crate) fn lease_deadline(&self) -> Option<Time> {
         if !self.needs_quorum() {
             return None;
         }
-        let boot = match self.role.current() {
+        let boot = match &self.role.current {
             Role::Leading(_) => Some(self.lease.expires_at),
             Role::Candidate(_) => self.vote_blocked_until(self.settings.me),
             Role::Starting | Role::Following(_) => None,
         };
-        boot.filter(|at| *at > self.clock.boot()).map(|at| self.now() + at.since(self.clock.boot()))
+        boot.filter(|at| *at > self.clock.boot).map(|at| self.now() + at.since(self.clock.boot))
     }
 
     // --- The end of the lease ---
@@ -246,7 +232,7 @@ impl Election {
         let is_local = leadership.master.addr == self.settings.redis;
         let order = RedisOrder::PauseWrites { ms: LEASE_PAUSE_MS };
         if is_local {
-            self.orders.mark_writes_paused();
+            self.orders.writes_paused = true;
             return self.send_local_order(order);
         }
         let (id, run_id) = (self.orders.next_id(), leadership.master.run_id);
@@ -257,9 +243,9 @@ impl Election {
     pub(crate) fn master_may_write(&self, master: RedisAddr) -> bool {
         if master == self.settings.redis {
             let role = self.local.info().map(|info| info.role);
-            return !self.local.is_gone() && role != Some(crate::RedisRole::Replica);
+            return !self.local.gone && role != Some(crate::RedisRole::Replica);
         }
-        self.remote_copies.watched().is_none_or(|watched| {
+        self.watch.current.is_none_or(|watched| {
             let demoted = watched.info.is_some_and(|(info, _)| info.role == RedisRole::Replica);
             !watched.gone && !demoted
         })
@@ -281,14 +267,14 @@ impl Election {
         let voted = self.lease.voted_lease.filter(|(to, _, _)| *to != node);
         let after_start = self.lease.started_at + self.settings.peer_timeout;
         let until = leases.chain(voted.map(|(_, _, until)| until)).chain([after_start]).max()?;
-        (until > self.clock.boot()).then_some(until)
+        (until > self.clock.boot).then_some(until)
     }
 
     fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
         if node == self.settings.me {
             return Some(self.settings.incarnation);
         }
-        self.peers.iter().find(|(other, _)| *other == node).map(|(_, peer)| peer.incarnation)
+        self.peers.get(node).map(|peer| peer.incarnation)
     }
 
     /// A leader that stepped down without a successor had no lease any more, or its master accepts
@@ -320,7 +306,7 @@ impl Election {
             && following.leadership.leader == from
         {
             let epoch = following.leadership.epoch;
-            let (boot, until) = (self.clock.boot(), self.max_lease_end(heartbeat));
+            let (boot, until) = (self.clock.boot, self.max_lease_end(heartbeat));
             self.lease
                 .leader_leases
                 .retain(|_, (_, _, until)| boot.since(*until) < LEADER_LEASE_RETENTION);
@@ -343,7 +329,7 @@ impl Election {
     pub(crate) fn record_vote_lease(&mut self, to: NodeId, epoch: Epoch) {
         let until =
             self.peers.heartbeat(to, self.now()).map(|heartbeat| self.max_lease_end(heartbeat));
-        let until = until.unwrap_or_else(|| self.clock.boot() + self.settings.peer_timeout);
+        let until = until.unwrap_or_else(|| self.clock.boot + self.settings.peer_timeout);
         self.lease.voted_lease = Some((to, epoch, until));
     }
 
@@ -356,6 +342,6 @@ impl Election {
     /// setting is changed node by node.
     fn max_lease_end(&self, heartbeat: &Heartbeat) -> Time {
         let peer_timeout = Duration::from_millis(heartbeat.peer_timeout_ms.into());
-        self.clock.boot() + self.settings.peer_timeout.max(peer_timeout)
+        self.clock.boot + self.settings.peer_timeout.max(peer_timeout)
     }
 }

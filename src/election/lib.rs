@@ -96,13 +96,15 @@ mod sync;
 mod timers;
 mod voter;
 
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use admin::PendingSwitchovers;
 pub use api::events::Cause;
 pub use api::frame::{AdminResult, Frame, Message, SyncState};
-use api::frame::{Hold, SwitchoverRequest, VoteRequest};
+use api::frame::{Hold, SwitchoverRequest, TransferLeadership};
 pub use api::settings::*;
 pub use api::status::*;
 pub use api::types::*;
@@ -118,19 +120,19 @@ use local_redis::{LocalRedis, MetadataCache};
 use pause::PauseState;
 pub use peers::MAX_ADDRESSES;
 use peers::{KnownPeers, PeerAddresses};
-use quorum::MembershipState;
 pub use ranking::{copy_state, lost_bytes};
 use reachability::{ReachTracker, RedisReachability};
 use reconcile::OrderTracker;
-use remote_redis::{ProbeCache, RemoteCopies};
+use remote_redis::{MasterWatch, ProbeCache};
 use report::EventLog;
+use restore::{PendingRestore, RestoredCopy};
 use role::{Epochs, Role, RoleState};
 use routes::{HoldState, RoutingState, SessionTracker};
-use shutdown::StopState;
+use shutdown::ShutdownState;
 use sync::{MarkerAcks, SyncTracker};
 use timers::ElectionClock;
 pub use timers::{MAX_LATENESS, MAX_PAUSE};
-use voter::{QueuedTransfer, QueuedVoteRequest};
+use voter::VoteRequestQueue;
 
 /// The state of the election on one node.
 #[derive(Debug)]
@@ -143,20 +145,26 @@ pub struct Election {
     peers: KnownPeers,
     /// The addresses at which nodes may be found.
     addresses: PeerAddresses,
-    /// The own settings of `--members`, and settings of other nodes that outvote them (8.2).
-    members: MembershipState,
+    /// This node's `--member-name`, `--quorum` and `--members`.
+    membership: Arc<Membership>,
+    /// The conflicting member settings of the last leader, while its side can still elect a leader. This node abstains until then (8.2).
+    outvoted_by: Option<Arc<Membership>>,
     /// The own Redis and its copy.
     local: LocalRedis,
     /// The texts that nodes store in their Redis (2.6).
     metadata: MetadataCache,
-    /// Copies elsewhere: the copy of the watched master, and when any copy was last known.
-    remote_copies: RemoteCopies,
+    watch: MasterWatch,
+    /// When this node last knew of a copy anywhere, or started. An empty hive waits `--bootstrap-timeout` from then on for silent addresses (2.7).
+    copy_seen_at: Time,
+    /// How much of the master's stream each peer had when it was last heard. It shows where the histories of two leaders separated.
+    peer_offsets: BTreeMap<NodeId, (ReplId, u64)>,
     /// Probes of Redis servers, and their answers (4.3).
     probes: ProbeCache,
     /// Whether other nodes can use the own Redis.
     reachability: RedisReachability,
     /// What came in and waits for a turn.
     inbox: Inbox,
+    vote_requests: VoteRequestQueue,
 
     /// The role, the last leadership, and the vote that is out.
     role: RoleState,
@@ -180,7 +188,7 @@ pub struct Election {
     /// Pause mode.
     pause: PauseState,
     /// How far a shutdown is.
-    shutdown: StopState,
+    shutdown: ShutdownState,
 
     /// Where the proxies send clients.
     routing: RoutingState,
@@ -189,9 +197,9 @@ pub struct Election {
     /// The orders to the own Redis, and their results.
     orders: OrderTracker,
     /// A file that the own Redis loads (2.11).
-    restore: Option<restore::PendingRestore>,
+    restore: Option<PendingRestore>,
     /// What it has loaded, until a leader takes it.
-    restored: Option<restore::RestoredCopy>,
+    restored: Option<RestoredCopy>,
     /// With `--restore-from`: no node has a backup (2.13).
     bootstrap_empty: bool,
     /// What was said to other nodes, and what is due.
@@ -205,80 +213,11 @@ pub struct Election {
 /// What waits for a turn.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    /// These may wait for several turns, until this node has probed for a living master.
-    vote_requests: Vec<QueuedVoteRequest>,
-    transfers: Vec<QueuedTransfer>,
+    /// With the newest frame of this node that the sender had received. The lease counts from that frame.
+    transfers: Vec<(NodeId, TransferLeadership, Option<u64>)>,
     holds: Vec<(NodeId, Hold)>,
     switchover_requests: Vec<(NodeId, SwitchoverRequest)>,
     admin_requests: Vec<(u64, AdminRequest)>,
-}
-
-impl Inbox {
-    /// A vote request, which replaces an earlier one of the same node.
-    pub(crate) fn push_vote_request(&mut self, from: NodeId, request: VoteRequest, now: Time) {
-        self.vote_requests.retain(|(node, _, _)| *node != from);
-        self.vote_requests.push((from, request, now));
-    }
-
-    /// A vote request was taken back.
-    pub(crate) fn remove_vote_request(&mut self, from: NodeId, epoch: Epoch) {
-        self.vote_requests.retain(|(node, request, _)| *node != from || request.epoch != epoch);
-    }
-
-    /// The vote requests, oldest first.
-    pub(crate) fn take_vote_requests(&mut self) -> Vec<QueuedVoteRequest> {
-        core::mem::take(&mut self.vote_requests)
-    }
-
-    /// A vote request that cannot be judged yet.
-    pub(crate) fn requeue_vote_request(&mut self, request: QueuedVoteRequest) {
-        self.vote_requests.push(request);
-    }
-
-    /// When the oldest vote request has waited for this long.
-    pub(crate) fn vote_request_deadline(&self, timeout: Duration) -> Option<Time> {
-        self.vote_requests.first().map(|(_, _, at)| *at + timeout)
-    }
-
-    /// An order to lead.
-    pub(crate) fn push_transfer(&mut self, transfer: QueuedTransfer) {
-        self.transfers.push(transfer);
-    }
-
-    /// The orders to lead.
-    pub(crate) fn take_transfers(&mut self) -> Vec<QueuedTransfer> {
-        core::mem::take(&mut self.transfers)
-    }
-
-    /// A leader asks this node to hold its clients, or to release them.
-    pub(crate) fn push_hold(&mut self, from: NodeId, hold: Hold) {
-        self.holds.push((from, hold));
-    }
-
-    /// What leaders said about holding clients.
-    pub(crate) fn take_holds(&mut self) -> Vec<(NodeId, Hold)> {
-        core::mem::take(&mut self.holds)
-    }
-
-    /// A peer passes on what a person asked for.
-    pub(crate) fn push_switchover_request(&mut self, from: NodeId, request: SwitchoverRequest) {
-        self.switchover_requests.push((from, request));
-    }
-
-    /// The requests that peers passed on.
-    pub(crate) fn take_switchover_requests(&mut self) -> Vec<(NodeId, SwitchoverRequest)> {
-        core::mem::take(&mut self.switchover_requests)
-    }
-
-    /// A person asks this node for something.
-    pub(crate) fn push_admin_request(&mut self, token: u64, request: AdminRequest) {
-        self.admin_requests.push((token, request));
-    }
-
-    /// What people asked this node for.
-    pub(crate) fn take_admin_requests(&mut self) -> Vec<(u64, AdminRequest)> {
-        core::mem::take(&mut self.admin_requests)
-    }
 }
 
 impl Election {
@@ -296,7 +235,9 @@ impl Election {
             ),
             local: LocalRedis::default(),
             metadata: MetadataCache::default(),
-            remote_copies: RemoteCopies::new(now),
+            watch: MasterWatch::default(),
+            copy_seen_at: now,
+            peer_offsets: BTreeMap::new(),
             sessions: SessionTracker::default(),
             probes: ProbeCache::default(),
             reachability: RedisReachability::default(),
@@ -305,6 +246,7 @@ impl Election {
             step_downs: StepDownLog::default(),
             routing: RoutingState::new(),
             inbox: Inbox::default(),
+            vote_requests: VoteRequestQueue::default(),
             orders: OrderTracker::default(),
             restore: None,
             restored: None,
@@ -312,12 +254,13 @@ impl Election {
             heartbeats: HeartbeatTracker::new(now),
             event_log: EventLog::default(),
             actions: Vec::new(),
-            shutdown: StopState::default(),
+            shutdown: ShutdownState::default(),
             pending_switchovers: PendingSwitchovers::default(),
             hold: HoldState::default(),
             pause: PauseState::default(),
             lease: Lease::new(clocks.boot),
-            members: MembershipState::new(Membership {
+            outvoted_by: None,
+            membership: Arc::new(Membership {
                 name: settings.member_name.clone(),
                 quorum: settings.quorum,
                 members: settings.members.clone(),
@@ -335,7 +278,7 @@ impl Election {
         self.clock.advance(clocks);
         match input {
             Input::Tick => {
-                self.clock.begin_tick();
+                self.clock.tick_requested = false;
                 self.tick();
                 self.check_invariants();
             }
@@ -345,7 +288,7 @@ impl Election {
                 self.handle_marker_ack(*frame);
             }
             input => {
-                self.clock.request_tick();
+                self.clock.tick_requested = true;
                 self.record_input(input);
             }
         }
@@ -361,13 +304,13 @@ impl Election {
 
     /// The copy of the local Redis, and whether that answers now.
     pub fn local_copy(&self) -> (Option<DataCopy>, bool) {
-        (self.local.copy(), self.local.is_responsive())
+        (self.local.copy(), self.local.responsive)
     }
 
     /// When the local Redis answered last, on the driver's clock. `None`: not since this process was last suspended for
     /// long. The first answer after that does not count: it may have waited in the socket.
     pub fn redis_answered_at(&self) -> Option<Time> {
-        let at = self.local.read_since(self.clock.woke_at())?;
+        let at = self.local.read_since(self.clock.woke_at)?;
         Some(self.clock.to_raw(at))
     }
 
@@ -385,7 +328,7 @@ impl Election {
         // becomes a candidate and follows its successor.
         for _ in 0..3 {
             let before = self.role.kind();
-            match self.role.current() {
+            match &self.role.current {
                 Role::Starting => self.tick_starting(),
                 Role::Candidate(_) => self.tick_candidate(gap),
                 Role::Following(_) => self.tick_follower(gap),
@@ -396,7 +339,7 @@ impl Election {
             }
             gap = Duration::ZERO;
         }
-        if self.shutdown.is_requested() {
+        if self.shutdown.requested {
             self.tick_shutdown();
         }
         self.handle_transfers();
@@ -454,8 +397,10 @@ impl Election {
                 self.record_sidecar_check(addr, run_id, has_sidecar)
             }
             Input::Marker { .. } => {}
-            Input::AdminRequest { token, request } => self.inbox.push_admin_request(token, request),
-            Input::Stop => self.shutdown.request(),
+            Input::AdminRequest { token, request } => {
+                self.inbox.admin_requests.push((token, request))
+            }
+            Input::Stop => self.shutdown.requested = true,
         }
     }
 
@@ -463,7 +408,7 @@ impl Election {
         if !self.settings.ablation.no_terms {
             frame.message.merge_terms();
         }
-        if !self.peers.accept(&mut frame, now) {
+        if !self.peers.accept(&frame, now) {
             return;
         }
         let from = frame.node;
@@ -472,12 +417,12 @@ impl Election {
             Message::Heartbeat(heartbeat) => {
                 self.epochs.observe(heartbeat.epoch);
                 if heartbeat.wants_reply {
-                    self.heartbeats.request_send();
+                    self.heartbeats.send_requested = true;
                 }
                 if let Some(voted_for) =
                     heartbeat.voted_for.filter(|voted_for| voted_for.candidate == from)
                 {
-                    self.event_log.record_peer_transfer(from, voted_for.epoch);
+                    self.event_log.transfer_target = Some((from, voted_for.epoch));
                 }
                 let ends = heartbeat.pause_left_ms.map(|ms| self.pause_end_after(ms));
                 self.pause.merge(heartbeat.pause, ends);
@@ -494,7 +439,7 @@ impl Election {
                 if let Some(candidate) = self.role.candidate_mut() {
                     candidate.record_vote_request(from, now);
                 }
-                self.inbox.push_vote_request(from, request, now);
+                self.vote_requests.push(from, request, now);
             }
             Message::Vote(vote) => self.record_vote(from, vote),
             Message::VoteRefusal(refusal) => self.record_vote_refusal(from, refusal),
@@ -505,12 +450,12 @@ impl Election {
                 // Its lease counts from what its sender had heard when it was written.
                 let heartbeat = self.peers.heartbeat(from, now);
                 let acked_seq = heartbeat.and_then(|heartbeat| self.peers.acked_seq(heartbeat));
-                self.inbox.push_transfer((from, transfer, acked_seq));
+                self.inbox.transfers.push((from, transfer, acked_seq));
             }
-            Message::Hold(hold) => self.inbox.push_hold(from, hold),
+            Message::Hold(hold) => self.inbox.holds.push((from, hold)),
             Message::Held(held) => self.record_held(from, held.epoch),
             Message::SwitchoverRequest(request) => {
-                self.inbox.push_switchover_request(from, request)
+                self.inbox.switchover_requests.push((from, request))
             }
             Message::SwitchoverResponse(response) => {
                 self.pending_switchovers.record_result(

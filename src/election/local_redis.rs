@@ -24,13 +24,13 @@ pub(crate) struct LocalRedis {
     /// When the reading before that one arrived. The latest one was requested afterwards.
     previous_read_at: Option<Time>,
     /// It answers orders now.
-    responsive: bool,
+    pub(crate) responsive: bool,
     /// Since when it has answered, or when it last began to.
-    responsive_since: Time,
+    pub(crate) responsive_since: Time,
     /// Since when it has accepted connections without answering.
-    silent_since: Option<Time>,
+    pub(crate) silent_since: Option<Time>,
     /// It refuses connections or cannot be used.
-    gone: bool,
+    pub(crate) gone: bool,
     lineage: Option<LineageId>,
     provisional_lineage: bool,
     /// When the link to the current master came up.
@@ -42,21 +42,21 @@ pub(crate) struct LocalRedis {
     /// What the leader had reported when the sync began (2.2).
     sync_origin: Option<SyncOrigin>,
     /// The term of its copy, if known (2.6).
-    term: Option<Term>,
+    pub(crate) term: Option<Term>,
     /// The term and the offset that the master of an epoch had. A copy that has reached it takes part in
     /// that epoch.
     term_target: Option<(Term, u64)>,
     /// When a load last made progress.
-    load_progress_at: Time,
+    pub(crate) load_progress_at: Time,
     /// When the previous reading showed the same offset from the same master.
     offset_unchanged_since: Option<Time>,
     /// It is the master of the last known leadership. Any other master is not in sync.
-    is_hive_master: bool,
+    pub(crate) is_hive_master: bool,
     /// The master whose copy may replace this one, because the two were compared or it already
     /// replicates from it.
-    replaceable_by: Option<RunId>,
+    pub(crate) replaceable_by: Option<RunId>,
     /// It is a master that lost against another one.
-    deposed: bool,
+    pub(crate) deposed: bool,
 }
 
 /// The master's copy from which a sync starts.
@@ -71,7 +71,7 @@ pub(crate) struct SyncOrigin {
 #[derive(Debug, Default)]
 pub(crate) struct MetadataCache {
     first_read: BTreeMap<RunId, Option<StoredMetadata>>,
-    local: Option<(RunId, Option<StoredMetadata>)>,
+    pub(crate) local: Option<(RunId, Option<StoredMetadata>)>,
     /// The latest text sent to the local Redis, and to the watched one.
     sent: [Option<(RunId, StoredMetadata)>; 2],
 }
@@ -116,15 +116,15 @@ impl Election {
     pub(crate) fn refresh_copy(&mut self, now: Time) {
         self.refresh_lineage();
         let run_id = self.local.run_id();
-        let last = self.role.last_leadership();
-        self.local.set_hive_master(last.is_some_and(|last| Some(last.master.run_id) == run_id));
+        let last = self.role.last_leadership;
+        self.local.is_hive_master = last.is_some_and(|last| Some(last.master.run_id) == run_id);
         if let Some((offset, at)) = self.reported_master_offset() {
             self.local.record_master_offset(offset, at);
         }
         let master = self.leadership().map(|leadership| leadership.master);
         if let Some(master) = master.filter(|master| self.local.is_replica_of(master.addr)) {
             if self.local.info().is_some_and(|info| info.link_up) {
-                self.local.set_replaceable_by(Some(master.run_id));
+                self.local.replaceable_by = Some(master.run_id);
             }
             // This node has restarted in the meantime: the master now has at least what it had
             // before.
@@ -132,21 +132,20 @@ impl Election {
                 self.record_sync_origin();
             }
         }
-        let has_data =
-            |copy: Option<DataCopy>| copy.is_some_and(|copy| copy.state != CopyState::Empty);
+        let has_data = |copy: Option<DataCopy>| copy.is_some_and(|copy| copy.has_data());
         let heard = self.peers.heartbeats(now).any(|(_, _, heartbeat)| has_data(heartbeat.copy));
         if heard || has_data(self.local.copy()) {
-            self.remote_copies.record_copy_seen(now);
+            self.copy_seen_at = now;
         }
     }
 
     /// A sync begins: the copy that comes will be worth what its leader states now (2.2).
     pub(crate) fn record_sync_origin(&mut self) {
-        let master = self.role.last_leadership().map(|last| last.master);
+        let master = self.role.last_leadership.map(|last| last.master);
         if let Some(master) = master {
             let offset = self.reported_master_offset().map_or(0, |(offset, _)| offset);
             let term = self.term_of(master.run_id);
-            self.local.set_sync_origin(SyncOrigin { lineage: master.lineage, offset, term });
+            self.local.sync_origin = Some(SyncOrigin { lineage: master.lineage, offset, term });
         }
     }
 
@@ -163,8 +162,8 @@ impl Election {
             return;
         }
         if is_local {
-            let known = self.metadata.local().is_some_and(|(stored_run, _)| stored_run == run_id);
-            self.metadata.set_local(run_id, metadata);
+            let known = self.metadata.local.is_some_and(|(stored_run, _)| stored_run == run_id);
+            self.metadata.local = Some((run_id, metadata));
             if known {
                 return;
             }
@@ -180,7 +179,7 @@ impl Election {
 
     /// The text that is known to be stored in the local Redis now.
     pub(crate) fn local_metadata(&self) -> Option<StoredMetadata> {
-        let (run_id, metadata) = self.metadata.local()?;
+        let (run_id, metadata) = self.metadata.local?;
         metadata.filter(|_| self.local.run_id() == Some(run_id))
     }
 
@@ -195,9 +194,9 @@ impl Election {
         if self.settings.ablation.no_terms {
             return;
         }
-        let epoch = self.epochs.highest();
+        let epoch = self.epochs.highest;
         if let Some(info) = self.local.info()
-            && self.local.is_responsive()
+            && self.local.responsive
             && !info.loading
             // The present text must be read first.
             && self.metadata.get(info.run_id).is_some()
@@ -205,7 +204,7 @@ impl Election {
         {
             let complete = copy_state(&info) == CopyState::Complete;
             let (replid, lineage) = (info.replid, self.local.certain_lineage());
-            let copy = self.local.term().filter(|_| complete);
+            let copy = self.local.term.filter(|_| complete);
             let copy = copy.map(|term| StoredCopy { replid, term, lineage });
             let mut copy = copy.or_else(|| self.restored_copy());
             if let Some(copy) = copy.as_mut().filter(|_| self.is_restore_unadopted()) {
@@ -243,7 +242,7 @@ impl Election {
         let ordered = matches!(self.orders.pending(), Some(RedisOrder::Follow(_)));
         let is_following = ordered || self.local.is_replica_of(leadership.master.addr);
         let is_incoming =
-            is_following && self.local.term().is_none_or(|term| term.epoch != leadership.epoch);
+            is_following && self.local.term.is_none_or(|term| term.epoch != leadership.epoch);
         let Master { run_id, replid, lineage, .. } = leadership.master;
         let term = self.term_of(run_id).filter(|_| is_incoming)?;
         Some(StoredCopy { replid, term, lineage: Some(lineage) })
@@ -328,64 +327,9 @@ impl LocalRedis {
         self.read_at().filter(|at| self.previous_read_at.unwrap_or(*at) >= since)
     }
 
-    /// Whether it answers orders now.
-    pub(crate) fn is_responsive(&self) -> bool {
-        self.responsive
-    }
-
-    /// Since when it has answered, or when it last began to.
-    pub(crate) fn responsive_since(&self) -> Time {
-        self.responsive_since
-    }
-
-    /// Since when it has accepted connections without answering.
-    pub(crate) fn silent_since(&self) -> Option<Time> {
-        self.silent_since
-    }
-
-    /// Whether it refuses connections or cannot be used.
-    pub(crate) fn is_gone(&self) -> bool {
-        self.gone
-    }
-
-    /// The term of its copy, if known (2.6).
-    pub(crate) fn term(&self) -> Option<Term> {
-        self.term
-    }
-
-    /// The term of its copy, as it was stored or forgotten.
-    pub(crate) fn set_term(&mut self, term: Option<Term>) {
-        self.term = term;
-    }
-
     /// Its copy takes part in this epoch, or in a later one already.
     pub(crate) fn raise_term(&mut self, term: Option<Term>) {
         self.term = self.term.max(term);
-    }
-
-    /// Whether it is the master of the last known leadership.
-    pub(crate) fn set_hive_master(&mut self, is_hive_master: bool) {
-        self.is_hive_master = is_hive_master;
-    }
-
-    /// The master whose copy may replace this one.
-    pub(crate) fn replaceable_by(&self) -> Option<RunId> {
-        self.replaceable_by
-    }
-
-    /// The copy of this master may replace this one from now on.
-    pub(crate) fn set_replaceable_by(&mut self, master: Option<RunId>) {
-        self.replaceable_by = master;
-    }
-
-    /// Whether it is a master that lost against another one: no node may treat it as a living master.
-    pub(crate) fn is_deposed(&self) -> bool {
-        self.deposed
-    }
-
-    /// It lost as a master against another one, or leads again.
-    pub(crate) fn set_deposed(&mut self, deposed: bool) {
-        self.deposed = deposed;
     }
 
     /// 2.6: the offset that the master with this term had at this time, if the link was already up.
@@ -443,11 +387,6 @@ impl LocalRedis {
     /// It has ended, and its data is gone.
     pub(crate) fn record_gone(&mut self) {
         *self = LocalRedis { gone: true, ..LocalRedis::default() };
-    }
-
-    /// The sync that begins now starts from the copy that this leader reports.
-    pub(crate) fn set_sync_origin(&mut self, origin: SyncOrigin) {
-        self.sync_origin = Some(origin);
     }
 
     /// The term of the leader's copy, which may arrive after the sync has begun.
@@ -515,15 +454,15 @@ impl LocalRedis {
         Some(DataCopy { info, state, lineage, provisional_lineage, offset, in_sync, term })
     }
 
+    /// The copy, if Redis answers now. Otherwise it can neither be frozen nor promoted.
+    pub(crate) fn responsive_copy(&self) -> Option<DataCopy> {
+        self.copy().filter(|_| self.responsive)
+    }
+
     /// Whether it was read twice after this time with the same offset: everything that its master
     /// had sent is in the copy.
     pub(crate) fn drained_since(&self, at: Time) -> bool {
         self.offset_unchanged_since.is_some_and(|before| before > at)
-    }
-
-    /// When a load last made progress. A load without progress is not waited for.
-    pub(crate) fn load_progress_at(&self) -> Time {
-        self.load_progress_at
     }
 
     /// The run id of this Redis.
@@ -559,16 +498,6 @@ impl MetadataCache {
             self.first_read.pop_first();
         }
         self.first_read.insert(run_id, metadata);
-    }
-
-    /// The text that is known to be in the local Redis now, and the run of that Redis.
-    pub(crate) fn local(&self) -> Option<(RunId, Option<StoredMetadata>)> {
-        self.local
-    }
-
-    /// The local Redis has this text.
-    pub(crate) fn set_local(&mut self, run_id: RunId, metadata: Option<StoredMetadata>) {
-        self.local = Some((run_id, metadata));
     }
 
     /// This text is to be stored. Returns `false` if the same one was sent last.
@@ -621,11 +550,11 @@ mod tests {
         let mut local = LocalRedis::default();
         local.record_info(INFO, Time(1));
         local.raise_term(Some(Term::from_number(3)));
-        local.set_deposed(true);
+        local.deposed = true;
         local.record_info(ReplicationInfo { run_id: HexId([7; 20]), ..INFO }, Time(2));
-        assert_eq!((local.term(), local.is_deposed()), (None, false));
+        assert_eq!((local.term, local.deposed), (None, false));
         local.record_gone();
-        assert!(local.is_gone() && local.copy().is_none() && !local.is_responsive());
+        assert!(local.gone && local.copy().is_none() && !local.responsive);
     }
 
     const RUN: RunId = HexId([1; 20]);

@@ -12,8 +12,7 @@ use crate::frame::{Heartbeat, Pause, SurvivingMaster};
 use crate::role::is_plausible;
 use crate::timers::MAX_PAUSE;
 use crate::{
-    Action, AdminResult, Election, Leadership, NodeId, RedisAddr, Time, WaitKind, WaitReason,
-    WallTime,
+    AdminResult, Election, Leadership, NodeId, RedisAddr, Time, WaitKind, WaitReason, WallTime,
 };
 
 /// By how much the counter grows. If somebody prolongs a pause while it ends on other nodes, the request counts.
@@ -24,7 +23,7 @@ const EXPIRY_INCREMENT: u64 = 1;
 /// The newest change of pause mode that this node knows.
 #[derive(Debug, Default)]
 pub(crate) struct PauseState {
-    newest: Option<Pause>,
+    pub(crate) newest: Option<Pause>,
     end: Option<PauseEnd>,
     handed_over: bool,
     reported: bool,
@@ -40,11 +39,6 @@ pub(crate) struct PauseEnd {
 }
 
 impl Election {
-    /// Whether pause mode is on.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.pause.is_on()
-    }
-
     /// Begins a pause, or changes its end.
     pub(crate) fn handle_pause(&mut self, token: u64, duration: Option<Duration>) {
         let duration = duration.map(|duration| duration.min(MAX_PAUSE));
@@ -58,7 +52,7 @@ impl Election {
             }
             Some(seconds) => format!("failovers are paused for {seconds} s"),
         };
-        self.actions.push(Action::AdminResponse { token, result: AdminResult::Done, message });
+        self.respond(token, AdminResult::Done, message);
     }
 
     /// Ends a pause.
@@ -67,29 +61,25 @@ impl Election {
             true => "pause mode is off",
             false => "failovers were not paused",
         };
-        self.actions.push(Action::AdminResponse {
-            token,
-            result: AdminResult::Done,
-            message: String::from(message),
-        });
+        self.respond(token, AdminResult::Done, message);
     }
 
     /// The time so many milliseconds from now.
     pub(crate) fn pause_end_after(&self, ms: u32) -> PauseEnd {
         let remaining_ms = u64::from(ms);
         PauseEnd {
-            at: self.clock.boot() + Duration::from_millis(remaining_ms),
-            wall_time: WallTime(self.clock.wall().0.saturating_add(remaining_ms)),
+            at: self.clock.boot + Duration::from_millis(remaining_ms),
+            wall_time: WallTime(self.clock.wall.0.saturating_add(remaining_ms)),
         }
     }
 
     /// Ends a pause whose time is over. Reports once that a pause began or ended, whichever node changed it.
     pub(crate) fn refresh_pause(&mut self) {
-        self.pause.expire(self.clock.boot(), self.settings.me);
+        self.pause.expire(self.clock.boot, self.settings.me);
         if let Some(on) = self.pause.take_change() {
-            self.heartbeats.request_send();
+            self.heartbeats.send_requested = true;
             let text = if on { "pause mode is on" } else { "pause mode is off" };
-            self.report(EventKind::Paused { on }, self.epochs.highest(), text);
+            self.report(EventKind::Paused { on }, self.epochs.highest, text);
             if !on {
                 self.report_wait_reason(WaitReason::default());
             }
@@ -101,7 +91,7 @@ impl Election {
     /// Whether a candidate may request votes. During a pause, it may only lead with the master that there is. Reports
     /// what would have happened otherwise.
     pub(crate) fn check_pause_allows_candidacy(&mut self) -> bool {
-        if !self.is_paused() {
+        if !self.pause.is_on() {
             return true;
         }
         let allowed = !self.pause_blocks_own_candidacy();
@@ -140,8 +130,7 @@ impl Election {
         let same_master = |last: Leadership| {
             last.master.run_id == surviving.master.run_id || last.epoch < surviving.epoch
         };
-        let same_master =
-            self.role.last_leadership().is_none_or(same_master) && self.ranks_by_term();
+        let same_master = self.role.last_leadership.is_none_or(same_master) && self.ranks_by_term();
         same_master || redis == Some(surviving.master.addr)
     }
 
@@ -150,11 +139,11 @@ impl Election {
     pub(crate) fn pause_blocks_new_master(&self) -> bool {
         let leaderless = |node: NodeId| {
             let heartbeat = self.peers.heartbeat(node, self.now());
-            node == self.settings.me || heartbeat.is_some_and(Election::is_leaderless)
+            node == self.settings.me || heartbeat.is_some_and(Heartbeat::is_leaderless)
         };
-        let last = self.role.last_leadership().filter(|_| !self.pause.is_handed_over());
+        let last = self.role.last_leadership.filter(|_| !self.pause.is_handed_over());
         let mut step_downs = last.into_iter().flat_map(|last| self.step_downs.ending(last));
-        self.is_paused() && !step_downs.any(|it| it.successor.is_some_and(leaderless))
+        self.pause.is_on() && !step_downs.any(|it| it.successor.is_some_and(leaderless))
     }
 
     // --- The pause after another hive has taken over the data ---
@@ -166,7 +155,7 @@ impl Election {
         let since = self.role.update_epoch_since(self.now());
         let own = self.local.info().zip(self.local.read_at());
         let own = own.filter(|(own, _)| own.run_id == master.run_id);
-        let watched = self.remote_copies.watched_run(master.run_id).and_then(|it| it.info);
+        let watched = self.watch.of_run(master.run_id).and_then(|it| it.info);
         if own.into_iter().chain(watched).any(|(info, at)| at > since && info.is_handed_over()) {
             self.pause.start(None, self.settings.me);
         }
@@ -174,12 +163,11 @@ impl Election {
 
     /// Remembers the handover until the pause ends. Nodes that restart learn of it from the others, like the pause.
     pub(crate) fn refresh_handed_over(&mut self) {
-        let pause = self.pause.newest();
+        let pause = self.pause.newest;
         let mut others = self.peers.heartbeats(self.now());
         let reported =
             others.any(|(_, _, heartbeat)| heartbeat.handed_over && heartbeat.pause == pause);
-        let heard =
-            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let heard = self.peers.copies(self.now());
         let mut copies = heard.chain(self.local.copy());
         let observed = copies.any(|copy| copy.info.is_handed_over());
         self.pause.record_handover(observed || reported, self.leadership().is_some());
@@ -190,11 +178,7 @@ impl Election {
     pub(crate) fn refuse_resume(&mut self, token: u64) {
         let message = "another hive has taken over the data of this one, and serves the clients. If that hive has failed, run \
                     `redis-hive resume --take-back`: this hive then continues with its data from before";
-        self.actions.push(Action::AdminResponse {
-            token,
-            result: AdminResult::Conflict,
-            message: message.into(),
-        });
+        self.respond(token, AdminResult::Conflict, message);
     }
 }
 
@@ -213,11 +197,6 @@ impl PauseState {
     /// node leads again.
     pub(crate) fn record_handover(&mut self, observed: bool, has_leader: bool) {
         self.handed_over = self.is_on() && !has_leader && (self.handed_over || observed);
-    }
-
-    /// The newest change, as it is passed on.
-    pub(crate) fn newest(&self) -> Option<Pause> {
-        self.newest
     }
 
     /// When it ends by itself, for people.
@@ -294,7 +273,7 @@ mod tests {
     fn the_newest_change_counts() {
         let mut pause = PauseState::default();
         assert!(pause.start(None, NODE_1) && !pause.start(None, NODE_1));
-        let old = pause.newest();
+        let old = pause.newest;
         pause.merge(Some(Pause { counter: 3, node: NODE_1, paused: false }), None);
         pause.merge(old, None);
         assert!(!pause.is_on());
@@ -318,14 +297,14 @@ mod tests {
     fn a_pause_ends_by_itself_unless_somebody_prolongs_it() {
         let (mut first, mut second) = (PauseState::default(), PauseState::default());
         first.start(at(50), NODE_1);
-        second.merge(first.newest(), at(50));
+        second.merge(first.newest, at(50));
         first.expire(Time(49_000), NODE_1);
         assert_eq!((first.is_on(), first.left_ms(Time(20_000))), (true, Some(30)));
         // At the same moment it ends here and is prolonged there.
         first.expire(Time(50_000), NODE_1);
         assert!(!first.is_on() && first.ends_at().is_none());
         second.start(at(90), NODE_1);
-        first.merge(second.newest(), at(90));
+        first.merge(second.newest, at(90));
         assert!(first.is_on());
         second.start(None, NODE_1);
         second.expire(Time(u64::MAX), NODE_1);

@@ -13,8 +13,8 @@ use core::time::Duration;
 use crate::frame::{HeardPeer, Heartbeat};
 use crate::timers::{ADDRESS_REFRESH_INTERVAL, DNS_EMPTY_TIMEOUT, PEER_RETENTION};
 use crate::{
-    Action, DialResult, Election, Frame, Incarnation, Leadership, Message, NodeId, NodeRole,
-    RedisAddr, Time,
+    Action, DataCopy, DialResult, Election, Frame, Incarnation, Leadership, Message, NodeId,
+    NodeRole, RedisAddr, Time,
 };
 
 /// Further addresses are ignored. No hive has as many nodes.
@@ -64,17 +64,10 @@ impl Election {
         if let Some(targets) = self.addresses.take_changed_targets() {
             self.actions.push(Action::Dial(targets));
         }
-        self.forget_silent_peers(now);
-    }
-
-    /// Hives that are gone for good and no longer listed leave the record.
-    fn forget_silent_peers(&mut self, now: Time) {
-        let gone = self.peers.iter().filter(|(node, peer)| {
-            now.since(peer.heard_at) > PEER_RETENTION && !self.addresses.is_target(*node)
+        // Forget nodes that have been silent for long and are no longer listed.
+        self.peers.map.retain(|node, peer| {
+            now.since(peer.heard_at) <= PEER_RETENTION || self.addresses.targets.contains(node)
         });
-        for node in gone.map(|(node, _)| node).collect::<Vec<_>>() {
-            self.peers.forget(node);
-        }
     }
 
     /// Whether a peer was heard since the process continued. Messages that had piled up do not
@@ -84,12 +77,12 @@ impl Election {
         let has_acked = self
             .peers
             .acked_seq(heartbeat)
-            .is_some_and(|acked_seq| acked_seq >= self.heartbeats.first_seq_since_wake());
+            .is_some_and(|acked_seq| acked_seq >= self.heartbeats.first_seq_since_wake);
         let slept = self.clock.has_slept();
-        peer.heartbeat_at >= self.clock.woke_at()
+        peer.heartbeat_at >= self.clock.woke_at
             && (!slept
                 || has_acked
-                || peer.heartbeat_at >= self.clock.woke_at() + self.settings.heartbeat_interval)
+                || peer.heartbeat_at >= self.clock.woke_at + self.settings.heartbeat_interval)
     }
 
     /// The address of the Redis of a node: as the node reports it, otherwise its IP address with
@@ -107,12 +100,6 @@ impl Election {
             peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.redis == Some(addr))
         });
         known.map_or(NodeId::new(addr.ip, self.settings.me.port), |(node, _)| node)
-    }
-
-    /// Whether a peer could be a candidate now: it has no leader.
-    pub(crate) fn is_leaderless(heartbeat: &Heartbeat) -> bool {
-        heartbeat.following.is_none()
-            && matches!(heartbeat.role, NodeRole::Candidate | NodeRole::Starting)
     }
 }
 
@@ -174,7 +161,7 @@ impl KnownPeers {
     }
 
     /// Takes a frame in. `false`: it is a ghost's, an old one or a stranger too many, and says nothing.
-    pub(crate) fn accept(&mut self, frame: &mut Frame, now: Time) -> bool {
+    pub(crate) fn accept(&mut self, frame: &Frame, now: Time) -> bool {
         let key = (frame.node, frame.incarnation);
         if self.replaced.contains(&key) || frame.node == self.me.0 {
             return false;
@@ -204,7 +191,7 @@ impl KnownPeers {
             (peer.seq, peer.heard_at) = (frame.seq, now);
             (peer.dead_since, peer.link_closed) = (None, false);
         }
-        if let Message::Heartbeat(heartbeat) = &mut frame.message {
+        if let Message::Heartbeat(heartbeat) = &frame.message {
             if frame.seq <= peer.heartbeat_seq {
                 return false;
             }
@@ -320,6 +307,11 @@ impl KnownPeers {
         self.all_heard(now).filter_map(|(node, peer)| Some((node, peer, peer.heartbeat.as_ref()?)))
     }
 
+    /// The copies that the heard nodes report.
+    pub(crate) fn copies(&self, now: Time) -> impl Iterator<Item = DataCopy> {
+        self.heartbeats(now).filter_map(|(_, _, heartbeat)| heartbeat.copy)
+    }
+
     /// All nodes that are reachable in both directions.
     pub(crate) fn reachable(
         &self,
@@ -366,9 +358,9 @@ impl KnownPeers {
         self.map.iter().map(|(node, peer)| (*node, peer))
     }
 
-    /// Forgets a node.
-    pub(crate) fn forget(&mut self, node: NodeId) {
-        self.map.remove(&node);
+    /// A known node, whether it is heard or not.
+    pub(crate) fn get(&self, node: NodeId) -> Option<&KnownPeer> {
+        self.map.get(&node)
     }
 }
 
@@ -400,13 +392,13 @@ pub(crate) struct PeerAddresses {
     /// There are fixed peers, and whether this node is one of them.
     fixed_lists_me: Option<bool>,
     /// DNS has answered in full at least once.
-    dns_answered: bool,
+    pub(crate) dns_answered: bool,
     /// The newest complete answer lists this node.
-    lists_me: bool,
+    pub(crate) lists_me: bool,
     /// Since when DNS has returned no address at all.
     dns_empty_since: Option<Time>,
     /// DNS lists more addresses than fit here.
-    overflows: bool,
+    pub(crate) overflows: bool,
     /// The addresses that the driver dials.
     targets: Vec<NodeId>,
     /// DNS has said something since the last update.
@@ -543,32 +535,12 @@ impl PeerAddresses {
         Some(self.targets.clone())
     }
 
-    /// Whether this address is dialled.
-    pub(crate) fn is_target(&self, node: NodeId) -> bool {
-        self.targets.contains(&node)
-    }
-
-    /// Whether DNS has answered in full at least once.
-    pub(crate) fn has_dns_answered(&self) -> bool {
-        self.dns_answered
-    }
-
-    /// Whether DNS lists more addresses than fit here.
-    pub(crate) fn overflows(&self) -> bool {
-        self.overflows
-    }
-
     /// The listed addresses, except for those of this node.
     pub(crate) fn listed(&self) -> impl Iterator<Item = (NodeId, &AddressEntry)> {
         self.map
             .iter()
             .filter(|(node, address)| address.listed && !self.is_me(**node))
             .map(|(node, address)| (*node, address))
-    }
-
-    /// 2.7: whether the newest complete answer lists this node.
-    pub(crate) fn lists_me(&self) -> bool {
-        self.lists_me
     }
 
     /// The node behind an address: the address itself, unless the node identified itself by another
@@ -646,8 +618,8 @@ mod tests {
     #[test]
     fn frames_of_a_replaced_incarnation_are_ignored() {
         let mut peers = KnownPeers::new(NODE_1, Incarnation(1), TIMEOUT);
-        assert!(peers.accept(&mut frame(1, 9), Time(0)) && peers.accept(&mut frame(2, 1), Time(1)));
-        assert!(!peers.accept(&mut frame(1, 10), Time(2)));
+        assert!(peers.accept(&frame(1, 9), Time(0)) && peers.accept(&frame(2, 1), Time(1)));
+        assert!(!peers.accept(&frame(1, 10), Time(2)));
         assert!(
             peers.was_replaced(NODE_2, Incarnation(1))
                 && !peers.is_stale_incarnation(NODE_2, Incarnation(2))
@@ -658,7 +630,7 @@ mod tests {
     #[test]
     fn a_node_is_dead_when_its_link_closed_and_a_new_one_is_refused() {
         let mut peers = KnownPeers::new(NODE_1, Incarnation(1), TIMEOUT);
-        peers.accept(&mut frame(1, 1), Time(0));
+        peers.accept(&frame(1, 1), Time(0));
         peers.record_refused(NODE_2, Time(1));
         assert!(peers.heard(NODE_2, Time(1)).is_some(), "another link still works");
         peers.record_link_down(NODE_2, Incarnation(1));
@@ -667,7 +639,7 @@ mod tests {
             (peers.dead_since(NODE_2), peers.heard(NODE_2, Time(2)).is_some()),
             (Some(Time(2)), false)
         );
-        peers.accept(&mut frame(1, 2), Time(3));
+        peers.accept(&frame(1, 2), Time(3));
         assert!(peers.heard(NODE_2, Time(3)).is_some(), "it speaks again");
     }
 
@@ -684,20 +656,20 @@ mod tests {
 
     #[test]
     fn fixed_peers_are_an_answer_where_dns_knows_no_name() {
-        let mut table = self::new_addresses(&[node(1)]);
+        let mut table = new_addresses(&[node(1)]);
         assert!(!table.dns_answered);
         table.record_dns_answer(&[], true, |_| false, NOW);
-        assert!(table.dns_answered && !table.lists_me(), "others may wait for the same name");
+        assert!(table.dns_answered && !table.lists_me, "others may wait for the same name");
         table.record_dns_answer(&[], true, |_| false, NOW + DNS_EMPTY_TIMEOUT);
-        assert!(table.lists_me());
+        assert!(table.lists_me);
 
-        let mut listed = self::new_addresses(&[node(0), node(1)]);
+        let mut listed = new_addresses(&[node(0), node(1)]);
         listed.record_dns_answer(&[], true, |_| false, NOW);
-        assert!(listed.dns_answered && listed.lists_me());
+        assert!(listed.dns_answered && listed.lists_me);
 
-        let mut alone = self::new_addresses(&[]);
+        let mut alone = new_addresses(&[]);
         alone.record_dns_answer(&[], true, |_| false, NOW + DNS_EMPTY_TIMEOUT);
-        assert!(!alone.dns_answered && !alone.lists_me());
+        assert!(!alone.dns_answered && !alone.lists_me);
     }
 
     #[test]

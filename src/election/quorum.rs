@@ -6,40 +6,10 @@
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::frame::Heartbeat;
 use crate::{DialResult, Election, Membership, MembershipStatus, NodeId, RedisState, Time};
-
-/// The own settings, and settings of other nodes that outvote them.
-#[derive(Debug)]
-pub(crate) struct MembershipState {
-    own: Arc<Membership>,
-    outvoted_by: Option<Arc<Membership>>,
-}
-
-impl MembershipState {
-    /// With these settings.
-    pub(crate) fn new(own: Membership) -> MembershipState {
-        MembershipState { own: Arc::new(own), outvoted_by: None }
-    }
-
-    /// The own settings.
-    pub(crate) fn own(&self) -> &Arc<Membership> {
-        &self.own
-    }
-
-    /// Settings that break the rule for changes, of nodes that can still elect a leader.
-    pub(crate) fn outvoted_by(&self) -> Option<&Arc<Membership>> {
-        self.outvoted_by.as_ref()
-    }
-
-    /// Replaces them.
-    pub(crate) fn set_outvoted_by(&mut self, theirs: Option<Arc<Membership>>) {
-        self.outvoted_by = theirs;
-    }
-}
 
 impl Election {
     /// Whether leases are needed at all.
@@ -67,8 +37,8 @@ impl Election {
 
     /// 1 if this node counts itself, else 0.
     pub(crate) fn own_vote_count(&self) -> usize {
-        let listed = || self.members.own().lists(&self.members.own().name) && !self.abstains();
-        let is_staying = || !self.needs_quorum() || !self.shutdown.is_requested();
+        let listed = || self.membership.lists(&self.membership.name) && !self.abstains();
+        let is_staying = || !self.needs_quorum() || !self.shutdown.requested;
         usize::from(if self.uses_member_list() { listed() } else { is_staying() })
     }
 
@@ -85,7 +55,7 @@ impl Election {
         let (reachable, quorum) =
             (others.count() + self.own_vote_count(), self.settings.quorum as usize);
         let unit = match self.uses_member_list() {
-            true => format!("of the {} --members", self.members.own().members.len()),
+            true => format!("of the {} --members", self.membership.members.len()),
             false => String::from("nodes"),
         };
         (reachable < quorum)
@@ -123,19 +93,19 @@ impl Election {
         }
         all.extend(self.peers.heartbeats(now).map(|(node, _, _)| node));
         let is_stopping = |node: &NodeId| {
-            let peer = self.peers.iter().find(|(other, _)| other == node).map(|(_, peer)| peer);
+            let peer = self.peers.get(*node);
             peer.and_then(|peer| peer.heartbeat.as_ref())
                 .is_some_and(|heartbeat| heartbeat.stopping)
         };
         all.retain(|node| *node != self.settings.me && !is_stopping(node));
-        all.len() + usize::from(!self.shutdown.is_requested())
+        all.len() + usize::from(!self.shutdown.requested)
     }
 
     // --- Counting members ---
 
     /// Whether this node has a list and a quorum.
     pub(crate) fn has_member_list(&self) -> bool {
-        self.needs_quorum() && !self.members.own().members.is_empty()
+        self.needs_quorum() && !self.membership.members.is_empty()
     }
 
     /// Whether members count instead of addresses: all nodes that are heard have a list too.
@@ -154,8 +124,8 @@ impl Election {
     /// Whether a peer is a member, the only one of its name, and has settings that overlap.
     pub(crate) fn counts_by_name(&self, node: NodeId, heartbeat: &Heartbeat) -> bool {
         let theirs = &heartbeat.membership;
-        self.members.own().lists(&theirs.name)
-            && self.members.own().overlaps(theirs)
+        self.membership.lists(&theirs.name)
+            && self.membership.overlaps(theirs)
             && !heartbeat.abstains
             && !self.is_name_taken(&theirs.name, node)
     }
@@ -164,21 +134,21 @@ impl Election {
     /// can still elect a leader without its own quorum noticing.
     pub(crate) fn abstains(&self) -> bool {
         self.has_member_list()
-            && (self.members.outvoted_by().is_some()
-                || self.is_name_taken(&self.members.own().name, self.settings.me))
+            && (self.outvoted_by.is_some()
+                || self.is_name_taken(&self.membership.name, self.settings.me))
     }
 
     /// Whether this node, or another one that is heard, has the same name as `node`.
     fn is_name_taken(&self, name: &str, node: NodeId) -> bool {
         let mut heard = self.peers.heartbeats(self.now());
-        (node != self.settings.me && name == self.members.own().name)
+        (node != self.settings.me && name == self.membership.name)
             || heard.any(|(other, _, heartbeat)| other != node && heartbeat.membership.name == name)
     }
 
     /// Whether a peer's settings break the rule for changes.
     pub(crate) fn has_conflicting_members(&self, heartbeat: &Heartbeat) -> bool {
         let theirs = &heartbeat.membership;
-        self.has_member_list() && !theirs.members.is_empty() && !self.members.own().overlaps(theirs)
+        self.has_member_list() && !theirs.members.is_empty() && !self.membership.overlaps(theirs)
     }
 
     /// Records settings that break the rule for changes. The side of the last leader continues. The
@@ -191,21 +161,21 @@ impl Election {
         if let Some(leadership) = self.leadership() {
             match self.peers.heartbeat(leadership.leader, self.now()) {
                 Some(heartbeat) if self.has_conflicting_members(heartbeat) => {
-                    self.members.set_outvoted_by(Some(heartbeat.membership.clone()));
+                    self.outvoted_by = Some(heartbeat.membership.clone());
                 }
-                Some(_) => self.members.set_outvoted_by(None),
-                None if leadership.leader == self.settings.me => self.members.set_outvoted_by(None),
+                Some(_) => self.outvoted_by = None,
+                None if leadership.leader == self.settings.me => self.outvoted_by = None,
                 None => {}
             }
         }
-        if self.members.outvoted_by().is_some_and(|theirs| !self.can_still_elect(theirs)) {
-            self.members.set_outvoted_by(None);
+        if self.outvoted_by.as_ref().is_some_and(|theirs| !self.can_still_elect(theirs)) {
+            self.outvoted_by = None;
         }
     }
 
     /// Whether enough members may still have these settings.
-    fn can_still_elect(&self, theirs: &Arc<Membership>) -> bool {
-        let own = self.members.own();
+    fn can_still_elect(&self, theirs: &Membership) -> bool {
+        let own = &self.membership;
         let changed = |name: &str| {
             let mut heard = self.peers.heartbeats(self.now());
             name == own.name
@@ -224,7 +194,7 @@ impl Election {
         if !self.has_member_list() {
             return None;
         }
-        let (own, now) = (self.members.own(), self.now());
+        let (own, now) = (&self.membership, self.now());
         let mut status = MembershipStatus {
             in_force: self.uses_member_list(),
             counted: self.counted_peers().len() + self.own_vote_count(),
@@ -248,7 +218,7 @@ impl Election {
             self.peers.heartbeats(now).filter(|(_, peer, _)| is_established(peer.first_heard_at));
         let heard = heard.map(|(node, _, heartbeat)| (node, &heartbeat.membership.name));
         let all: Vec<_> = heard
-            .chain(is_established(self.clock.started_at()).then_some((self.settings.me, &own.name)))
+            .chain(is_established(self.clock.started_at).then_some((self.settings.me, &own.name)))
             .collect();
         let shared = all.iter().filter(|(node, name)| {
             own.lists(name)

@@ -13,7 +13,6 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::cmp::{Ordering, Reverse};
 
-use crate::compat::compare_by_offset;
 use crate::frame::{Heartbeat, LeaderSummary};
 use crate::role::Role;
 use crate::timers::{LOAD_STALL_TIMEOUT, NEW_REPLICA_TIMEOUT, PROMOTION_FAILURE_RETENTION};
@@ -102,7 +101,7 @@ impl CopyRanking {
     /// 2.6 by data: the greater copy ranks first.
     pub(crate) fn compare(&self, a: &DataCopy, b: &DataCopy) -> Ordering {
         if !self.ranks_by_term {
-            return compare_by_offset(&self.copies, a, b);
+            return self.compare_by_offset(a, b);
         }
         let copies = self.with_updated(&[a, b]);
         // Copies of the same lineage have the same weight, so it is not needed.
@@ -121,7 +120,7 @@ impl CopyRanking {
     /// 2.8: whether `copy` must not be replaced by that of `master`: it is complete, has another
     /// lineage, and ranks first.
     pub(crate) fn is_protected_from(&self, copy: &DataCopy, master: &DataCopy) -> bool {
-        copy.state == CopyState::Complete
+        copy.is_complete()
             && !self.same_lineage(copy, master)
             && self.compare(copy, master) == Ordering::Greater
     }
@@ -199,7 +198,7 @@ fn copy_rank(copies: &[DataCopy], copy: &DataCopy, use_weight: bool) -> CopyRank
         return CopyRank { class, weight: (keys, 0), offset, ..CopyRank::default() };
     }
     let weight = if use_weight { lineage_weight(copies, copy) } else { LineageWeight::default() };
-    let complete = copy.state == CopyState::Complete;
+    let complete = copy.is_complete();
     CopyRank { complete, ..CopyRank::known(weight, effective_term(copies, copy), 0, copy.offset) }
 }
 
@@ -224,11 +223,10 @@ fn effective_term(copies: &[DataCopy], copy: &DataCopy) -> Term {
 /// Whether one copy contains the other: it is further in the same stream, or in the stream that
 /// continued it.
 fn contains_copy(copy: &DataCopy, other: &DataCopy) -> bool {
-    let complete = |copy: &DataCopy| copy.state == CopyState::Complete;
     let (ours, theirs) = (&copy.info, &other.info);
     let same = ours.replid == theirs.replid;
     let continued = ours.replid2 == theirs.replid && other.offset < ours.second_offset;
-    let known = complete(copy) && complete(other) && !theirs.replid.is_none();
+    let known = copy.is_complete() && other.is_complete() && !theirs.replid.is_none();
     known && (same || continued) && copy.offset >= other.offset
 }
 
@@ -271,7 +269,7 @@ fn lineage_members<'a>(copies: &'a [DataCopy], copy: &'a DataCopy) -> Vec<&'a Da
 
 /// What a node offers in an election.
 #[derive(Clone, Debug)]
-pub(crate) struct Rank {
+pub(crate) struct CandidateRank {
     /// The node.
     pub(crate) node: NodeId,
     /// It has found a living master (4.3).
@@ -292,22 +290,21 @@ pub(crate) struct Rank {
 /// 2.6 in full: the greater one ranks first.
 pub(crate) fn compare_ranks(
     ranking: &CopyRanking,
-    a: &Rank,
-    b: &Rank,
+    a: &CandidateRank,
+    b: &CandidateRank,
     ablation: &Ablation,
 ) -> Ordering {
-    let version = |rank: &Rank| rank.copy.map(|copy| copy.info.version);
-    let priority = |rank: &Rank| if rank.priority == 0 { u32::MAX } else { rank.priority };
+    let version = |rank: &CandidateRank| rank.copy.map(|copy| copy.info.version);
+    let priority = |rank: &CandidateRank| if rank.priority == 0 { u32::MAX } else { rank.priority };
     let by_data = || match (&a.copy, &b.copy) {
         _ if ablation.ignore_data_in_rank => Ordering::Equal,
         (Some(a), Some(b)) => ranking.compare(a, b),
         (a, b) => {
-            let has_data =
-                |copy: &Option<DataCopy>| copy.is_some_and(|copy| copy.state != CopyState::Empty);
+            let has_data = |copy: &Option<DataCopy>| copy.is_some_and(|copy| copy.has_data());
             has_data(a).cmp(&has_data(b))
         }
     };
-    let has_data = |rank: &Rank| rank.copy.is_some_and(|copy| copy.state != CopyState::Empty);
+    let has_data = |rank: &CandidateRank| rank.copy.is_some_and(|copy| copy.has_data());
     a.sees_surviving_master
         .cmp(&b.sees_surviving_master)
         // A node that failed to promote its copy still ranks before nodes without one.
@@ -333,8 +330,8 @@ pub(crate) fn compare_ranks(
 }
 
 /// What a peer brings into the election, by its state.
-fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> Rank {
-    Rank {
+fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
+    CandidateRank {
         node,
         sees_surviving_master: heartbeat.surviving_master.is_some(),
         cannot_promote: heartbeat.failed_promotion
@@ -360,7 +357,7 @@ pub(crate) fn rival_win_reason(
         let weight = match ranks_by_term {
             _ if same_lineage => (0, 0),
             true => data_weight(summary.keys, summary.dataset_bytes),
-            false => (summary.dataset_bytes >> 20, summary.keys),
+            false => summary.legacy_weight(),
         };
         let term = summary.term.filter(|_| ranks_by_term).unwrap_or_default();
         CopyRank::known(weight, term, summary.holders, summary.offset)
@@ -388,8 +385,7 @@ impl Election {
 
     /// All reachable copies, ranked by terms or not.
     pub(crate) fn ranking_with(&self, ranks_by_term: bool) -> CopyRanking {
-        let others =
-            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let others = self.peers.copies(self.now());
         CopyRanking::new(others.chain(self.local.copy()).collect(), ranks_by_term)
     }
 
@@ -400,24 +396,22 @@ impl Election {
             self.peers.reachable(self.now()).filter(|(_, _, heartbeat)| heartbeat.redis_responsive);
         let copies = others.filter_map(|(_, _, heartbeat)| heartbeat.copy).chain(self.local.copy());
         let counts = |copy: &DataCopy| Some(copy.info.replid) != excluded_replid;
-        let complete = copies.filter(|copy| copy.state == CopyState::Complete);
+        let complete = copies.filter(|copy| copy.is_complete());
         complete.filter(counts).max_by(|a, b| ranking.compare(a, b))
     }
 
     /// What this node offers in the election.
-    pub(crate) fn own_rank(&self) -> Rank {
-        let election_timestamp = self
-            .role
-            .candidate()
-            .map_or(self.clock.wall(), |candidate| candidate.election_timestamp());
-        Rank {
+    pub(crate) fn own_rank(&self) -> CandidateRank {
+        let election_timestamp =
+            self.role.candidate().map_or(self.clock.wall, |candidate| candidate.election_timestamp);
+        CandidateRank {
             node: self.settings.me,
             sees_surviving_master: self.surviving_master().is_some(),
             cannot_promote: self.should_avoid_promotion()
                 || self.settings.witness
-                || !self.local.is_responsive()
+                || !self.local.responsive
                 || self.is_local_load_stalled(),
-            stopping: self.shutdown.is_requested(),
+            stopping: self.shutdown.requested,
             copy: self.local.copy(),
             priority: self.settings.priority,
             election_timestamp,
@@ -425,12 +419,12 @@ impl Election {
     }
 
     /// The reachable nodes that can be elected.
-    pub(crate) fn peer_ranks(&self) -> impl Iterator<Item = Rank> {
+    pub(crate) fn peer_ranks(&self) -> impl Iterator<Item = CandidateRank> {
         let now = self.now();
         self.peers.reachable(now).filter_map(|(node, _, heartbeat)| {
-            let has_data = heartbeat.copy.is_some_and(|copy| copy.state != CopyState::Empty);
+            let has_data = heartbeat.copy.is_some_and(|copy| copy.has_data());
             let starting = heartbeat.role == NodeRole::Starting;
-            if !Election::is_leaderless(heartbeat)
+            if !heartbeat.is_leaderless()
                 || (starting && !has_data)
                 || self.pause_blocks_candidacy_of(heartbeat)
             {
@@ -442,17 +436,13 @@ impl Election {
 
     /// Whether its Redis should be no master while there is another one.
     pub(crate) fn should_avoid_promotion(&self) -> bool {
-        self.promotion_failed_recently() || self.is_redis_unreachable()
-    }
-
-    /// Whether this node recently failed to promote its Redis (2.6).
-    pub(crate) fn promotion_failed_recently(&self) -> bool {
         self.orders.promotion_failed_within(PROMOTION_FAILURE_RETENTION, self.now())
+            || self.is_redis_unreachable()
     }
 
     fn is_local_load_stalled(&self) -> bool {
         let loading = self.local.copy().is_some_and(|copy| copy.state == CopyState::Loading);
-        loading && self.now().since(self.local.load_progress_at()) >= LOAD_STALL_TIMEOUT
+        loading && self.now().since(self.local.load_progress_at) >= LOAD_STALL_TIMEOUT
     }
 
     // --- Lineages ---
@@ -469,7 +459,7 @@ impl Election {
         if !self.local.is_lineage_uncertain() {
             return;
         }
-        let last_matching = self.role.last_leadership().filter(|last| {
+        let last_matching = self.role.last_leadership.filter(|last| {
             last.master.run_id == info.run_id
                 || last.master.replid == info.replid
                 || last.master.replid == info.replid2
@@ -495,7 +485,7 @@ impl Election {
     /// 2.4: the lineage of a probed copy: a node with the same history knows it, or the text that is stored there names
     /// it. Otherwise it is the replication id.
     pub(crate) fn lineage_of(&self, info: &ReplicationInfo) -> HexId {
-        if let Some(last) = self.role.last_leadership()
+        if let Some(last) = self.role.last_leadership
             && last.master.run_id == info.run_id
         {
             return last.master.lineage;
@@ -516,9 +506,8 @@ impl Election {
         let metadata = self.metadata.get(info.run_id)??;
         // While no sidecar ran, a replica may have followed its master through more streams than it remembers. All of them
         // are of one lineage. Once there was a leader, the copy may be another one.
-        let fallback = || {
-            metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership().is_none())
-        };
+        let fallback =
+            || metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership.is_none());
         let copy = metadata.copy_matching(info).or_else(fallback)?;
         copy.lineage.filter(|_| !self.settings.ablation.forget_lineages)
     }
@@ -531,7 +520,7 @@ impl Election {
             return true;
         }
         let was_master =
-            self.role.last_leadership().is_some_and(|last| last.master.run_id == info.run_id);
+            self.role.last_leadership.is_some_and(|last| last.master.run_id == info.run_id);
         let shares_local_replid = self.local.info().is_some_and(|own| own.shares_replid(info));
         was_master
             || shares_local_replid
@@ -556,14 +545,14 @@ impl Election {
     /// replica has a newer term than its master. An acting leader does this for its master.
     pub(crate) fn refresh_term(&mut self, now: Time) {
         if self.settings.ablation.no_terms {
-            self.local.set_term(None);
+            self.local.term = None;
             return;
         }
         if let Some(info) = self.local.info()
-            && self.local.term().is_none()
+            && self.local.term.is_none()
             && copy_state(&info) == CopyState::Complete
         {
-            self.local.set_term(self.stored_copy(&info).map(|copy| copy.term));
+            self.local.term = self.stored_copy(&info).map(|copy| copy.term);
         }
         let Some(leadership) = self.leadership() else { return };
         let master_term = self.term_of(leadership.master.run_id);
@@ -574,7 +563,7 @@ impl Election {
         if self.has_in_sync_replica(&leadership, now) {
             let read_in_epoch = self.local.read_at().is_some_and(|read_at| read_at > since);
             if read_in_epoch && self.local.run_id() == Some(leadership.master.run_id) {
-                self.local.set_term(with_epoch(self.local.term()));
+                self.local.term = with_epoch(self.local.term);
             }
             if let Some(leader) = self.role.leader_mut() {
                 leader.master_term = with_epoch(leader.master_term);
@@ -594,11 +583,11 @@ impl Election {
     /// it for its master, else the last one reported.
     pub(crate) fn term_of(&self, run_id: RunId) -> Option<Term> {
         if self.local.run_id() == Some(run_id) {
-            return self.local.term();
+            return self.local.term;
         }
         let mut heard = self.peers.heartbeats(self.now());
         let reported = heard.find_map(|(_, _, heartbeat)| reported_term(heartbeat, run_id));
-        let as_leader = || match self.role.current() {
+        let as_leader = || match &self.role.current {
             Role::Leading(leader) if leader.leadership.master.run_id == run_id => {
                 leader.master_term
             }
@@ -619,14 +608,14 @@ impl Election {
 
     /// Whether a replica is in sync under this leader.
     fn has_in_sync_replica(&self, leadership: &Leadership, now: Time) -> bool {
-        let local = self.local.copy().filter(|_| self.local.is_responsive());
+        let local = self.local.responsive_copy();
         local.is_some_and(|copy| is_complete_replica(&copy, leadership) && copy.in_sync)
             || self.peers.reachable(now).any(|(_, _, heartbeat)| {
                 // A node whose Redis does not answer still reports that it was in sync with an
                 // earlier master.
                 let in_sync =
                     |copy: DataCopy| is_complete_replica(&copy, leadership) && copy.in_sync;
-                follows_leadership(heartbeat, leadership)
+                heartbeat.follows(leadership)
                     && heartbeat.redis_responsive
                     && heartbeat.copy.is_some_and(in_sync)
             })
@@ -637,14 +626,13 @@ impl Election {
     pub(crate) fn is_awaiting_replica(&self) -> bool {
         let Some(leader) = self.role.leader() else { return false };
         let (now, leadership) = (self.now(), leader.leadership);
-        let fresh =
-            now.since(self.role.epoch_since()) < NEW_REPLICA_TIMEOUT && self.ranks_by_term();
+        let fresh = now.since(self.role.epoch_since) < NEW_REPLICA_TIMEOUT && self.ranks_by_term();
         fresh
             && self.master_term().is_none_or(|term| term.epoch != leadership.epoch)
             && self.peers.reachable(now).any(|(_, _, heartbeat)| {
                 let attached =
                     |copy: DataCopy| is_complete_replica(&copy, &leadership) && copy.info.link_up;
-                follows_leadership(heartbeat, &leadership) && heartbeat.copy.is_some_and(attached)
+                heartbeat.follows(&leadership) && heartbeat.copy.is_some_and(attached)
             })
     }
 
@@ -670,7 +658,7 @@ impl Election {
     /// Whether no reachable node has heard this node for `--peer-timeout`. A sidecar that only
     /// restarts is back earlier.
     fn is_unheard_by_all(&self, node: NodeId, now: Time) -> bool {
-        let peer = self.peers.iter().find(|(other, _)| *other == node).map(|(_, peer)| peer);
+        let peer = self.peers.get(node);
         let mut others = self.peers.reachable(now).filter(|(other, _, _)| *other != node);
         peer.is_none_or(|peer| now.since(peer.heard_at) >= self.settings.peer_timeout)
             && !others.any(|(_, _, heartbeat)| {
@@ -689,7 +677,7 @@ fn reported_term(heartbeat: &Heartbeat, run_id: RunId) -> Option<Term> {
 
 /// Whether this is a complete copy that replicates from the master of this leader.
 fn is_complete_replica(copy: &DataCopy, leadership: &Leadership) -> bool {
-    copy.state == CopyState::Complete && copy.info.upstream == Some(leadership.master.addr)
+    copy.is_complete() && copy.info.upstream == Some(leadership.master.addr)
 }
 
 /// Whether the copy of this node takes part in the epoch of this leader, or may do so before the next message.
@@ -699,14 +687,7 @@ fn may_share_term(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
             && (copy.has_term_epoch(leadership.epoch)
                 || copy.info.upstream == Some(leadership.master.addr))
     };
-    follows_leadership(heartbeat, leadership) && heartbeat.copy.is_some_and(may_share)
-}
-
-fn follows_leadership(heartbeat: &Heartbeat, leadership: &Leadership) -> bool {
-    heartbeat.following.is_some_and(|following| {
-        following.leadership.leader == leadership.leader
-            && following.leadership.epoch == leadership.epoch
-    })
+    heartbeat.follows(leadership) && heartbeat.copy.is_some_and(may_share)
 }
 
 #[cfg(test)]

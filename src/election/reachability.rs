@@ -19,8 +19,8 @@ use crate::timers::{
     UNREACHABLE_GRACE,
 };
 use crate::{
-    Action, AdminResult, Cause, CopyState, DataCopy, Election, NodeId, RedisAddr, RedisState,
-    ReplicationInfo, RunId, Time,
+    Action, AdminResult, Cause, DataCopy, Election, NodeId, RedisAddr, RedisState, ReplicationInfo,
+    RunId, Time,
 };
 
 /// In a larger hive the other nodes are probed too rarely to report that one of them cannot be
@@ -90,7 +90,7 @@ impl Election {
         if run_id != self.reachability.run_id {
             self.reachability = RedisReachability { run_id, ..RedisReachability::default() };
         }
-        if run_id.is_none() || !self.local.is_responsive() {
+        if run_id.is_none() || !self.local.responsive {
             // Other rules cover a Redis that hangs, loads or is busy.
             self.reachability.unreachable_since = None;
             return;
@@ -215,8 +215,7 @@ impl Election {
     /// Whether replicas could copy the data from the Redis of another node. Clients can use a Redis
     /// that refuses replicas, so nodes that all have this fault serve and hand over as usual.
     fn has_other_replication_source(&self) -> bool {
-        let is_complete =
-            |copy: Option<DataCopy>| copy.is_some_and(|it| it.state == CopyState::Complete);
+        let is_complete = |copy: Option<DataCopy>| copy.is_some_and(|it| it.is_complete());
         let has_data = is_complete(self.local.copy());
         self.peers.reachable(self.now()).any(|(node, _, heartbeat)| {
             let usable = heartbeat.redis_responsive
@@ -280,8 +279,8 @@ impl Election {
         let (first, batch) = (self.reach.next_probe_index % all.len(), probe_batch_size(all.len()));
         for addr in all.iter().cycle().skip(first).take(batch.min(all.len())) {
             // The watched master is asked often enough.
-            if self.remote_copies.watched().is_none_or(|watched| watched.master.addr != *addr) {
-                self.probes.request(*addr, now, now, None, &mut self.actions);
+            if self.watch.current.is_none_or(|watched| watched.master.addr != *addr) {
+                self.probe(*addr, now);
             }
         }
         self.reach.next_probe_index = first + batch;
@@ -305,7 +304,7 @@ impl Election {
         let all = self.peers.reachable(now).count();
         let rounds = u32::try_from(all.div_ceil(probe_batch_size(all))).unwrap_or(u32::MAX);
         let max_age = PEER_PROBE_VALIDITY + PEER_PROBE_INTERVAL * rounds;
-        let usable = |addr: RedisAddr| match self.remote_copies.watched() {
+        let usable = |addr: RedisAddr| match self.watch.current {
             Some(watched) if watched.master.addr == addr => {
                 let heard = watched
                     .heard_at
@@ -322,7 +321,7 @@ impl Election {
             .heartbeats(now)
             .filter_map(|(node, _, heartbeat)| heartbeat.redis.is_some_and(usable).then_some(node));
         // A busy Redis counts as usable.
-        let local_usable = self.local.info().is_some() && self.local.silent_since().is_none();
+        let local_usable = self.local.info().is_some() && self.local.silent_since.is_none();
         let local_usable =
             local_usable && !self.is_redis_unreachable() && !self.reachability.refuses_replicas;
         let own = local_usable.then_some(self.settings.me);
@@ -359,7 +358,7 @@ impl Election {
     /// 4.11: hands over to a follower that has been in reach of more for a while.
     pub(crate) fn switch_over_for_reach(&mut self) {
         let now = self.now();
-        if self.is_paused() || self.shutdown.is_requested() || self.switchover().is_some() {
+        if self.pause.is_on() || self.shutdown.requested || self.switchover().is_some() {
             return;
         }
         // A master that does not answer is judged by --redis-timeout, not by its reach.
@@ -380,7 +379,7 @@ impl Election {
             .reach
             .last_switchover_at
             .is_some_and(|switched_at| now.since(switched_at) < REACH_SWITCHOVER_COOLDOWN)
-            && (self.is_receiving_data(node) || self.sync.is_enabled());
+            && (self.is_receiving_data(node) || self.sync.enabled);
         if now.since(since) < REACH_SWITCHOVER_DELAY
             || cooling_down
             || self.is_auto_switchover_blocked()
@@ -389,7 +388,7 @@ impl Election {
         }
         self.reach.last_switchover_at = Some(now);
         let text = format!("{node} {reason}");
-        self.report(EventKind::SwitchoverStep, self.epochs.joined(), text.clone());
+        self.report(EventKind::SwitchoverStep, self.epochs.joined, text.clone());
         match self.start_switchover(Some(node), SwitchoverInitiator::BetterReach) {
             Ok(()) => {}
             Err((AdminResult::Conflict, _)) => self.reach.last_switchover_at = None,
@@ -410,7 +409,7 @@ impl Election {
         let known = self.reach.best_follower.map(|(node, _)| node);
         let all = self.peers.reachable(now).filter_map(|(node, peer, heartbeat)| {
             let recently_in_sync = peer.in_sync_at.is_some_and(|at| now.since(at) < IN_SYNC_WINDOW);
-            let complete = heartbeat.copy.is_some_and(|copy| copy.state == CopyState::Complete);
+            let complete = heartbeat.copy.is_some_and(|copy| copy.is_complete());
             let eligible = heartbeat.priority > 0
                 && !heartbeat.witness
                 && !heartbeat.stopping
@@ -452,10 +451,10 @@ impl Election {
     /// more bytes.
     pub(crate) fn step_down_for_reach(&mut self, successor: NodeId, reason: String) {
         // 8.3: what this copy has and no other one may have been acknowledged.
-        if self.sync.is_enabled() {
+        if self.sync.enabled {
             return;
         }
-        self.orders.record_promotion_failure(self.now());
+        self.orders.promotion_failed_at = Some(self.now());
         let reason = format!("in favour of {successor}: {reason}");
         self.step_down_and_detach(Cause::BetterReach, reason, successor);
     }

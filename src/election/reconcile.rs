@@ -25,8 +25,8 @@ pub(crate) struct OrderTracker {
     pending: Option<SentOrder>,
     /// The last order that was refused or failed, and when.
     last_failure: Option<(RedisOrder, Time)>,
-    promotion_failed_at: Option<Time>,
-    writes_paused: bool,
+    pub(crate) promotion_failed_at: Option<Time>,
+    pub(crate) writes_paused: bool,
     /// The copy that was saved before it is overwritten: run and offset.
     rescued: Option<(RunId, u64)>,
     min_replicas: Option<(RunId, u32)>,
@@ -59,10 +59,10 @@ impl Election {
     fn reconcile_watch(&mut self) {
         let wanted = self
             .role
-            .last_leadership()
+            .last_leadership
             .map(|last| last.master)
             .filter(|master| master.addr != self.settings.redis);
-        if self.remote_copies.watch(wanted) {
+        if self.watch.set(wanted) {
             self.actions.push(Action::Watch(wanted));
         }
     }
@@ -71,7 +71,7 @@ impl Election {
 
     /// The order that the local Redis needs, if any.
     fn desired_order(&self) -> Option<RedisOrder> {
-        let info = self.local.info().filter(|info| self.local.is_responsive() && !info.loading)?;
+        let info = self.local.info().filter(|info| self.local.responsive && !info.loading)?;
         if let Some(order) = self.order_for_restore(&info) {
             return order;
         }
@@ -83,24 +83,24 @@ impl Election {
             .leadership()
             .is_some_and(|leadership| leadership.master.addr == self.settings.redis);
         let is_replica = info.role == RedisRole::Replica && self.leadership().is_some();
-        if self.orders.are_writes_paused() && (is_master || is_replica) {
+        if self.orders.writes_paused && (is_master || is_replica) {
             return Some(RedisOrder::ResumeWrites);
         }
         if self.should_detach_with_leader(&info) {
             return Some(RedisOrder::Detach);
         }
-        if self.is_paused() {
+        if self.pause.is_on() {
             return self.desired_order_in_pause(&info);
         }
-        match self.role.current() {
+        match &self.role.current {
             // 4.9: a starting node leaves its Redis as it is, unless that is about to copy a stranger.
             Role::Starting => self.is_upstream_silent_or_foreign().then_some(RedisOrder::Detach),
             Role::Candidate(candidate) => {
-                let own_candidacy = candidate.candidacy();
+                let own_candidacy = candidate.candidacy.as_ref();
                 if own_candidacy.is_some_and(|candidacy| candidacy.may_have_fenced()) {
                     return None;
                 }
-                let deposed = self.local.is_deposed() && info.role == RedisRole::Master;
+                let deposed = self.local.deposed && info.role == RedisRole::Master;
                 (deposed || self.should_detach_without_leader(own_candidacy.is_some()))
                     .then_some(RedisOrder::Detach)
             }
@@ -125,11 +125,11 @@ impl Election {
     /// master does not answer, and attached again when the master is back, or has moved, if it only has to continue
     /// its stream.
     fn desired_order_in_pause(&self, info: &ReplicationInfo) -> Option<RedisOrder> {
-        let master = match self.role.current() {
-            Role::Candidate(candidate) if candidate.candidacy().is_some() => return None,
+        let master = match &self.role.current {
+            Role::Candidate(candidate) if candidate.candidacy.is_some() => return None,
             // 5: the master of the leader that stepped down for another one.
             Role::Candidate(_) | Role::Following(_)
-                if self.local.is_deposed() && info.role == RedisRole::Master =>
+                if self.local.deposed && info.role == RedisRole::Master =>
             {
                 return Some(RedisOrder::Detach);
             }
@@ -158,7 +158,7 @@ impl Election {
         }
         // It still follows the master from before. What a person told it to follow in the pause stays.
         let master_changed =
-            self.local.replaceable_by().is_some_and(|run_id| run_id != master.run_id);
+            self.local.replaceable_by.is_some_and(|run_id| run_id != master.run_id);
         (master_changed && !self.local.is_replica_of(master.addr)).then_some(RedisOrder::Detach)
     }
 
@@ -172,7 +172,7 @@ impl Election {
         let complete = copy_state(&info) == CopyState::Complete;
         if self.local.is_replica_of(master.addr) {
             // It may have been pointed there when another Redis had that address, or another copy.
-            let compared = info.link_up || self.local.replaceable_by() == Some(master.run_id);
+            let compared = info.link_up || self.local.replaceable_by == Some(master.run_id);
             return (complete && !compared).then_some(RedisOrder::Detach);
         }
         if !self.is_master_verified(master) {
@@ -190,9 +190,9 @@ impl Election {
     /// Whether the local copy ranks, or may rank, before that of the leader's master: then it stays
     /// detached until the leader has stepped down for it (4.8).
     fn must_stay_detached(&self, master: &Master) -> bool {
-        let own = self.local.copy().filter(|copy| copy.state == CopyState::Complete);
+        let own = self.local.copy().filter(|copy| copy.is_complete());
         let (Some(own), Some(leadership)) = (own, self.leadership()) else { return false };
-        let yielded = self.step_downs.preferred_master() == Some(master.run_id);
+        let yielded = self.step_downs.preferred_master == Some(master.run_id);
         if yielded || self.settings.ablation.discard_unread {
             return false;
         }
@@ -211,7 +211,7 @@ impl Election {
     /// 2.10 for a node with a leader: its Redis replicates an address that belongs to no heard node, and cannot be attached
     /// to the master now. It would copy whatever uses that address next.
     fn should_detach_with_leader(&self, info: &ReplicationInfo) -> bool {
-        let Some(watched) = self.leadership().and(self.remote_copies.watched()) else {
+        let Some(watched) = self.leadership().and(self.watch.current) else {
             return false;
         };
         let is_lost = if info.upstream == Some(watched.master.addr) {
@@ -222,7 +222,7 @@ impl Election {
             // In a pause a person may have chosen any master, so only the address of a former node counts.
             let mut known = self.peers.iter().filter_map(|(_, peer)| peer.heartbeat.as_ref());
             let is_former_node =
-                self.is_paused() && known.any(|heartbeat| heartbeat.redis == info.upstream);
+                self.pause.is_on() && known.any(|heartbeat| heartbeat.redis == info.upstream);
             is_former_node || watched.gone || watched.silent_since.is_some()
         };
         let mut heard = self.peers.heartbeats(self.now());
@@ -238,7 +238,7 @@ impl Election {
     /// stranger.
     fn should_detach_without_leader(&self, immediately: bool) -> bool {
         let Some(info) = self.local.info() else { return false };
-        let replaced = self.remote_copies.watched().is_some_and(|watched| {
+        let replaced = self.watch.current.is_some_and(|watched| {
             info.upstream == Some(watched.master.addr)
                 && watched.replaced_at.is_some_and(|at| immediately || self.local.drained_since(at))
         });
@@ -251,7 +251,7 @@ impl Election {
             && self.are_probes_done()
             && self.surviving_master().is_none_or(|surviving| info.upstream != Some(surviving.master.addr))
             // What follows the successor of a planned change will be fed by it in a moment.
-            && !self.hold.is_active()
+            && !self.hold.active.is_some()
     }
 
     /// 2.10 for a node without a leader: the master of its Redis does not answer, or something that
@@ -260,9 +260,9 @@ impl Election {
     fn is_upstream_silent_or_foreign(&self) -> bool {
         let attached = self.local.info().filter(ReplicationInfo::is_attached);
         let Some(upstream) = attached.and_then(|info| info.upstream) else { return false };
-        let (now, since) = match self.role.current() {
-            Role::Candidate(candidate) => (self.now(), candidate.started_at()),
-            _ => (self.now(), self.clock.woke_at()),
+        let (now, since) = match &self.role.current {
+            Role::Candidate(candidate) => (self.now(), candidate.started_at),
+            _ => (self.now(), self.clock.woke_at),
         };
         let probe = self.probes.fresh(upstream, now).filter(|probe| probe.sent_at >= since);
         match probe.map(|probe| probe.state) {
@@ -283,9 +283,9 @@ impl Election {
         let id = self.orders.record_sent(order, self.now());
         if let RedisOrder::Follow(_) = order {
             self.record_sync_origin();
-            self.step_downs.set_preferred_master(None);
-            self.local
-                .set_replaceable_by(self.leadership().map(|leadership| leadership.master.run_id));
+            self.step_downs.preferred_master = None;
+            self.local.replaceable_by =
+                self.leadership().map(|leadership| leadership.master.run_id);
             // Its copy may be replaced.
             self.store_metadata();
         }
@@ -312,11 +312,11 @@ impl Election {
             let expected = self.role.candidacy().is_some_and(|candidacy| candidacy.is_promoting());
             // A master without a leader is detached by `steer`.
             if result.is_ok() && !expected {
-                self.local.set_deposed(true);
+                self.local.deposed = true;
             }
             if result.is_ok() {
                 let duration = now.since(sent_at);
-                self.report(EventKind::Promoted { duration }, self.epochs.joined(), "");
+                self.report(EventKind::Promoted { duration }, self.epochs.joined, "");
             }
             self.record_promotion(result);
         }
@@ -327,8 +327,8 @@ impl Election {
     /// Tells the master how many replicas a write needs now, when that changes.
     pub(crate) fn reconcile_min_replicas(&mut self) {
         // 8.3: Redis refuses a write that would not be confirmed.
-        let sync = if self.sync.is_enabled() { self.required_copies() } else { 0 };
-        let setting = self.orders.min_replicas().is_some_and(|(_, replicas)| replicas > 0);
+        let sync = if self.sync.enabled { self.required_copies() } else { 0 };
+        let setting = self.orders.min_replicas.is_some_and(|(_, replicas)| replicas > 0);
         if self.settings.min_replicas == 0 && sync == 0 && !setting {
             return;
         }
@@ -344,33 +344,33 @@ impl Election {
                 .is_some_and(|following| following.leadership.leader == leadership.leader);
             // A moment after a change of the master, a replica may still be in sync with the one before.
             let is_in_sync =
-                |copy: DataCopy| copy.in_sync && is_attached_to(&copy, &leadership.master);
+                |copy: DataCopy| copy.in_sync && copy.is_attached_to(&leadership.master);
             let counted =
                 heartbeat.redis_responsive && now.since(peer.healthy_since) >= REPLICA_COUNT_DELAY;
             following && counted && heartbeat.copy.is_some_and(is_in_sync)
         });
         let own = leadership.master.addr != self.settings.redis
-            && self.local.is_responsive()
-            && now.since(self.local.responsive_since()) >= REPLICA_COUNT_DELAY
+            && self.local.responsive
+            && now.since(self.local.responsive_since) >= REPLICA_COUNT_DELAY
             && self
                 .local
                 .copy()
-                .is_some_and(|copy| copy.in_sync && is_attached_to(&copy, &leadership.master));
+                .is_some_and(|copy| copy.in_sync && copy.is_attached_to(&leadership.master));
         let in_sync = followers.count() as u32 + u32::from(own);
         // The replicas of a new master come in a moment. Until then its writes wait for them in the proxies.
         let covers_master =
             |(run, replicas): (RunId, u32)| run == leadership.master.run_id && replicas >= sync;
-        let already_set = self.orders.min_replicas().is_some_and(covers_master);
+        let already_set = self.orders.min_replicas.is_some_and(covers_master);
         let leader_for = self.role.leader().map(|leader| now.since(leader.started_at));
         let delay_elapsed = leader_for >= Some(REPLICA_COUNT_DELAY);
         let sync = if delay_elapsed || already_set { sync } else { 0 };
         let configured = self.settings.min_replicas;
         let replicas = configured.min(in_sync).max(self.min_replicas_floor()).max(sync);
         let setting = Some((leadership.master.run_id, replicas));
-        if self.orders.min_replicas() == setting {
+        if self.orders.min_replicas == setting {
             return;
         }
-        self.orders.set_min_replicas(setting);
+        self.orders.min_replicas = setting;
         if replicas < configured {
             let text = format!(
                 "writes need only {replicas} replicas for now, not {configured}, because {in_sync} are in sync"
@@ -393,12 +393,12 @@ impl Election {
     fn reset_min_replicas(&mut self) {
         let own = self.local.info();
         let is_own = |(run_id, _): &(RunId, u32)| own.is_some_and(|own| own.run_id == *run_id);
-        let Some((run_id, replicas)) = self.orders.min_replicas().filter(is_own) else {
-            self.orders.set_min_replicas(None);
+        let Some((run_id, replicas)) = self.orders.min_replicas.filter(is_own) else {
+            self.orders.min_replicas = None;
             return;
         };
         if own.is_some_and(|own| own.role == RedisRole::Replica) {
-            self.orders.set_min_replicas(None);
+            self.orders.min_replicas = None;
             if replicas > 0 {
                 self.actions.push(Action::SetMinReplicas {
                     target: Target::Local,
@@ -488,24 +488,9 @@ impl OrderTracker {
         self.last_failure.is_some_and(|(failed, at)| failed == order && now.since(at) < window)
     }
 
-    /// The own Redis could not be promoted, or must not be for a while.
-    pub(crate) fn record_promotion_failure(&mut self, now: Time) {
-        self.promotion_failed_at = Some(now);
-    }
-
     /// Whether that was within this time.
     pub(crate) fn promotion_failed_within(&self, window: Duration, now: Time) -> bool {
         self.promotion_failed_at.is_some_and(|at| now.since(at) < window)
-    }
-
-    /// The writes of the own Redis are, or may be, paused (6, 8).
-    pub(crate) fn mark_writes_paused(&mut self) {
-        self.writes_paused = true;
-    }
-
-    /// Whether the writes of the own Redis may be paused.
-    pub(crate) fn are_writes_paused(&self) -> bool {
-        self.writes_paused
     }
 
     /// This copy was saved, or could not be.
@@ -517,21 +502,6 @@ impl OrderTracker {
     pub(crate) fn is_rescued(&self, copy: &ReplicationInfo) -> bool {
         self.rescued == Some((copy.run_id, copy.offset))
     }
-
-    /// The newest setting for the master: its run, and the number of replicas that a write needs.
-    pub(crate) fn min_replicas(&self) -> Option<(RunId, u32)> {
-        self.min_replicas
-    }
-
-    /// Notes that setting; `None`: this node does not lead.
-    pub(crate) fn set_min_replicas(&mut self, setting: Option<(RunId, u32)>) {
-        self.min_replicas = setting;
-    }
-}
-
-/// Whether the Redis with this copy is connected to this master as its replica.
-pub(crate) fn is_attached_to(copy: &DataCopy, master: &Master) -> bool {
-    copy.info.link_up && copy.info.upstream == Some(master.addr)
 }
 
 #[cfg(test)]
@@ -579,12 +549,12 @@ mod tests {
         let mut orders = OrderTracker::default();
         orders.record_switchover_order(RedisOrder::PauseWrites { ms: 1 });
         orders.record_switchover_order(DETACH);
-        assert!(orders.are_writes_paused());
+        assert!(orders.writes_paused);
         let id = orders.record_sent(RedisOrder::ResumeWrites, Time(0));
         orders.complete(id, false, Time(0));
-        assert!(!orders.are_writes_paused(), "even if it was refused");
-        orders.mark_writes_paused();
+        assert!(!orders.writes_paused, "even if it was refused");
+        orders.writes_paused = true;
         orders.record_redis_gone();
-        assert!(!orders.are_writes_paused());
+        assert!(!orders.writes_paused);
     }
 }

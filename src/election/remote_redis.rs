@@ -16,25 +16,23 @@ use crate::ranking::copy_state;
 use crate::role::Role;
 use crate::timers::{MAX_PROBE_AGE, PROBE_TIMEOUT};
 use crate::{
-    Action, CopyState, DataCopy, Election, Epoch, HexId, Leadership, Master, NodeId, RedisAddr,
-    RedisRole, RedisState, ReplId, ReplicationInfo, RunId, Time, Version,
+    Action, CopyState, DataCopy, Election, Epoch, HexId, Leadership, Master, RedisAddr, RedisRole,
+    RedisState, ReplicationInfo, RunId, Time, Version,
 };
 
 /// Number of Redis addresses that are probed at the same time. All are probed eventually: the most
 /// important ones first, the others in turn. The limit leaves room for single probes.
 const MAX_CONCURRENT_PROBES: usize = 56;
 
-/// The copies elsewhere.
-#[derive(Debug)]
-pub(crate) struct RemoteCopies {
-    watched: Option<WatchedMasterState>,
-    copy_seen_at: Time,
-    /// What each peer had of the own master's stream when it was last heard.
-    peer_offsets: BTreeMap<NodeId, (ReplId, u64)>,
+/// The last known master, which the driver watches over a permanent connection.
+#[derive(Debug, Default)]
+pub(crate) struct MasterWatch {
+    /// `None` before the first leadership, and while the master is the local Redis.
+    pub(crate) current: Option<WatchedMasterState>,
 }
 
 /// The master that is watched over an identified connection.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct WatchedMasterState {
     /// The run that is meant.
     pub(crate) master: Master,
@@ -89,7 +87,7 @@ impl Election {
     // --- The master of a leadership ---
 
     pub(crate) fn record_watched_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) {
-        if self.remote_copies.record_state(addr, state, now)
+        if self.watch.record_state(addr, state, now)
             && let RedisState::Up(info) = state
         {
             self.sessions.record_poll(&info, now);
@@ -110,7 +108,7 @@ impl Election {
     /// The newest one counts, so one that was read after the promotion comes before others.
     pub(crate) fn copy_of_master(&self, leadership: &Leadership) -> Option<DataCopy> {
         let master = leadership.master;
-        let watched = self.remote_copies.watched_info();
+        let watched = self.watch.info();
         let probed =
             self.probes.fresh(master.addr, self.now()).and_then(|probe| match probe.state {
                 RedisState::Up(info) => Some(info),
@@ -118,8 +116,7 @@ impl Election {
             });
         let observed = watched.map(|(info, _)| info).into_iter().chain(probed);
         let observed = observed.map(|info| self.copy_from_info(info, None));
-        let heartbeats = self.peers.heartbeats(self.now());
-        let reported = heartbeats.filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let reported = self.peers.copies(self.now());
         let of_run = observed.chain(reported).filter(|copy| copy.info.run_id == master.run_id);
         let newest = of_run.max_by_key(|copy| (copy.info.role == RedisRole::Master, copy.offset));
         let copy = newest?;
@@ -131,9 +128,8 @@ impl Election {
     /// The copy state of the run that is master, as far as it is known.
     pub(crate) fn master_info(&self, run_id: HexId) -> Option<ReplicationInfo> {
         let own = self.local.info();
-        let watched = self.remote_copies.watched_info();
-        let reported =
-            self.peers.heartbeats(self.now()).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let watched = self.watch.info();
+        let reported = self.peers.copies(self.now());
         own.into_iter()
             .chain(watched.map(|(info, _)| info))
             .chain(reported.map(|copy| copy.info))
@@ -142,12 +138,7 @@ impl Election {
 
     /// What the watched connection shows of this master.
     pub(crate) fn watched_info_of(&self, master: &Master) -> Option<ReplicationInfo> {
-        let watched = self.remote_copies.watched_run(master.run_id)?;
-        watched.info.map(|(info, _)| info)
-    }
-
-    fn watched_info_at(&self, addr: RedisAddr) -> Option<ReplicationInfo> {
-        let watched = self.remote_copies.watched().filter(|watched| watched.master.addr == addr)?;
+        let watched = self.watch.of_run(master.run_id)?;
         watched.info.map(|(info, _)| info)
     }
 
@@ -157,13 +148,13 @@ impl Election {
         if leadership.master.addr == self.settings.redis {
             return self.local.read_at();
         }
-        self.remote_copies.watched_info().map(|(_, at)| at)
+        self.watch.info().map(|(_, at)| at)
     }
 
     /// The newest reported offset of the master that this node follows, and when it arrived.
     pub(crate) fn reported_master_offset(&self) -> Option<(u64, Time)> {
         let leadership = self.leadership()?;
-        if let Some((info, at)) = self.remote_copies.watched_info()
+        if let Some((info, at)) = self.watch.info()
             && info.run_id == leadership.master.run_id
         {
             return Some((info.offset, at));
@@ -176,9 +167,9 @@ impl Election {
     /// Whether the master takes orders now.
     pub(crate) fn is_master_responsive(&self) -> bool {
         if !self.is_acting_leader() {
-            return self.local.is_responsive();
+            return self.local.responsive;
         }
-        self.remote_copies.watched().is_some_and(|watched| {
+        self.watch.current.is_some_and(|watched| {
             let info_at = watched.info.map(|(_, at)| at);
             !watched.gone && watched.silent_since.is_none() && info_at == watched.heard_at
         })
@@ -187,7 +178,7 @@ impl Election {
     /// 2.10: whether this run of Redis answers at the master's address. An announcement may be
     /// older than a stranger that uses the address by now.
     pub(crate) fn is_master_verified(&self, master: &Master) -> bool {
-        self.remote_copies.watched_run(master.run_id).is_some_and(|watched| {
+        self.watch.of_run(master.run_id).is_some_and(|watched| {
             watched.info.is_some() && !watched.gone && watched.silent_since.is_none()
         })
     }
@@ -204,6 +195,11 @@ impl Election {
         }
     }
 
+    /// Probes one Redis, unless a probe is running or one that was sent at `not_before` or later has an answer.
+    pub(crate) fn probe(&mut self, addr: RedisAddr, not_before: Time) {
+        self.probes.request(addr, not_before, self.now(), None, &mut self.actions);
+    }
+
     pub(crate) fn probed_state(&self, addr: RedisAddr) -> Option<RedisState> {
         self.probes.fresh(addr, self.now()).map(|probe| probe.state)
     }
@@ -213,7 +209,7 @@ impl Election {
     pub(crate) fn probe_targets(&self) -> ProbeTargets {
         let now = self.now();
         let mut likely_masters = BTreeSet::new();
-        likely_masters.extend(self.role.last_leadership().map(|last| last.master.addr));
+        likely_masters.extend(self.role.last_leadership.map(|last| last.master.addr));
         likely_masters.extend(self.local.info().and_then(|info| info.upstream));
         for (_, probe) in self.probes.all_fresh(now) {
             if let RedisState::Up(info) = probe.state {
@@ -335,11 +331,11 @@ impl Election {
 
     /// Whether the search for a living master has given what it can.
     pub(crate) fn are_probes_done(&self) -> bool {
-        match self.role.current() {
-            Role::Candidate(candidate) => candidate.probes_done(),
+        match &self.role.current {
+            Role::Candidate(candidate) => candidate.probes_done,
             Role::Starting => {
-                self.all_probed_since(self.clock.woke_at(), false)
-                    || self.now().since(self.clock.woke_at()) >= self.settings.election_timeout
+                self.all_probed_since(self.clock.woke_at, false)
+                    || self.now().since(self.clock.woke_at) >= self.settings.election_timeout
             }
             _ => true,
         }
@@ -347,11 +343,11 @@ impl Election {
 
     /// Answers to older questions say nothing about whether a master lives.
     pub(crate) fn oldest_valid_probe(&self) -> Time {
-        match self.role.current() {
+        match &self.role.current {
             Role::Starting => {
-                self.clock.woke_at().max(self.now() - self.settings.heartbeat_interval * 3)
+                self.clock.woke_at.max(self.now() - self.settings.heartbeat_interval * 3)
             }
-            Role::Candidate(candidate) => candidate.started_at(),
+            Role::Candidate(candidate) => candidate.started_at,
             Role::Following(_) | Role::Leading(_) => self.now() - MAX_PROBE_AGE,
         }
     }
@@ -368,7 +364,9 @@ impl Election {
         let found = fresh.filter_map(|(addr, probe)| {
             let info = match probe.state {
                 RedisState::Up(info) => info,
-                RedisState::Busy => self.watched_info_at(addr)?,
+                RedisState::Busy => {
+                    self.watch.current.filter(|watched| watched.master.addr == addr)?.info?.0
+                }
                 _ => return None,
             };
             self.as_surviving_master(addr, &info, probe.best_copy)
@@ -393,8 +391,8 @@ impl Election {
     fn local_surviving_master(&self) -> Option<SurvivingMaster> {
         let info = self.local.info()?;
         // A running order may still change the copy state.
-        let is_idle = self.orders.pending().is_none() && self.local.silent_since().is_none();
-        if self.local.is_deposed() || self.local.is_gone() || !is_idle {
+        let is_idle = self.orders.pending().is_none() && self.local.silent_since.is_none();
+        if self.local.deposed || self.local.gone || !is_idle {
             return None;
         }
         // A copy of the stream that this master writes can only be behind, whatever the two readings show.
@@ -431,7 +429,7 @@ impl Election {
     fn last_epoch_as_master(&self, run_id: HexId) -> Epoch {
         let own = self
             .role
-            .last_leadership()
+            .last_leadership
             .filter(|last| last.master.run_id == run_id)
             .map(|last| last.epoch);
         let others = self.peers.heartbeats(self.now()).flat_map(|(_, _, heartbeat)| {
@@ -450,7 +448,7 @@ impl Election {
     pub(crate) fn copy_of_surviving_master(&self, surviving: &SurvivingMaster) -> DataCopy {
         let (now, run_id) = (self.now(), surviving.master.run_id);
         let same = |copy: &DataCopy| copy.info.run_id == run_id;
-        let copies = self.peers.heartbeats(now).filter_map(|(_, _, heartbeat)| heartbeat.copy);
+        let copies = self.peers.copies(now);
         if let Some(reported) = copies.chain(self.local.copy()).find(same) {
             return reported;
         }
@@ -496,34 +494,24 @@ impl Election {
     }
 }
 
-impl RemoteCopies {
-    /// A node that starts knows nothing, and waits as if there had been a copy until now.
-    pub(crate) fn new(now: Time) -> RemoteCopies {
-        RemoteCopies { watched: None, copy_seen_at: now, peer_offsets: BTreeMap::new() }
-    }
-
-    /// The master that is watched.
-    pub(crate) fn watched(&self) -> Option<&WatchedMasterState> {
-        self.watched.as_ref()
-    }
-
+impl MasterWatch {
     /// The same, if it is this run.
-    pub(crate) fn watched_run(&self, run_id: RunId) -> Option<&WatchedMasterState> {
-        self.watched().filter(|watched| watched.master.run_id == run_id)
+    pub(crate) fn of_run(&self, run_id: RunId) -> Option<WatchedMasterState> {
+        self.current.filter(|watched| watched.master.run_id == run_id)
     }
 
     /// The newest copy state of the watched master, and when it arrived.
-    pub(crate) fn watched_info(&self) -> Option<(ReplicationInfo, Time)> {
-        self.watched()?.info
+    pub(crate) fn info(&self) -> Option<(ReplicationInfo, Time)> {
+        self.current?.info
     }
 
     /// Watches this master from now on. Returns `false` if it does already.
-    pub(crate) fn watch(&mut self, wanted: Option<Master>) -> bool {
+    pub(crate) fn set(&mut self, wanted: Option<Master>) -> bool {
         let run = |master: Master| (master.addr, master.run_id);
-        if wanted.map(run) == self.watched().map(|watched| run(watched.master)) {
+        if wanted.map(run) == self.current.map(|watched| run(watched.master)) {
             return false;
         }
-        self.watched = wanted.map(|master| WatchedMasterState {
+        self.current = wanted.map(|master| WatchedMasterState {
             master,
             info: None,
             heard_at: None,
@@ -536,7 +524,7 @@ impl RemoteCopies {
 
     /// What the connection to this address shows. Returns `true` if the watched run answered.
     pub(crate) fn record_state(&mut self, addr: RedisAddr, state: RedisState, now: Time) -> bool {
-        let Some(watched) = self.watched.as_mut().filter(|it| it.master.addr == addr) else {
+        let Some(watched) = self.current.as_mut().filter(|it| it.master.addr == addr) else {
             return false;
         };
         match state {
@@ -564,41 +552,11 @@ impl RemoteCopies {
 
     /// The copy state that an order left behind, if it went to the watched master.
     pub(crate) fn record_info(&mut self, info: ReplicationInfo, now: Time) {
-        if let Some(watched) = &mut self.watched
+        if let Some(watched) = &mut self.current
             && watched.master.run_id == info.run_id
         {
             (watched.info, watched.heard_at) = (Some((info, now)), Some(now));
         }
-    }
-
-    /// Some node, or this one, holds a copy (2.7).
-    pub(crate) fn record_copy_seen(&mut self, now: Time) {
-        self.copy_seen_at = now;
-    }
-
-    /// When that was last so.
-    pub(crate) fn copy_seen_at(&self) -> Time {
-        self.copy_seen_at
-    }
-
-    /// Notes how much of the stream of the own master each peer has.
-    pub(crate) fn record_peer_offsets(
-        &mut self,
-        replid: ReplId,
-        peers: impl Iterator<Item = (NodeId, ReplicationInfo)>,
-    ) {
-        for (node, info) in peers.filter(|(_, info)| info.replid == replid) {
-            self.peer_offsets.insert(node, (replid, info.offset));
-        }
-        self.peer_offsets.retain(|_, (peer_replid, _)| *peer_replid == replid);
-    }
-
-    /// How much of this stream a peer had when it still followed it.
-    pub(crate) fn peer_offset(&self, node: NodeId, replid: ReplId) -> Option<u64> {
-        self.peer_offsets
-            .get(&node)
-            .filter(|(peer_replid, _)| *peer_replid == replid)
-            .map(|(_, offset)| *offset)
     }
 }
 
@@ -690,15 +648,15 @@ mod tests {
 
     #[test]
     fn another_run_at_its_address_is_not_the_master() {
-        let mut copies = RemoteCopies::new(Time(0));
-        assert!(copies.watch(Some(MASTER)) && !copies.watch(Some(MASTER)));
-        copies.record_state(MASTER.addr, RedisState::Busy, Time(1));
-        assert_eq!(copies.watched().map(|it| (it.gone, it.heard_at)), Some((false, Some(Time(1)))));
-        copies.record_state(MASTER.addr, RedisState::Gone, Time(2));
-        assert!(copies.watched_run(MASTER.run_id).is_some_and(|it| it.gone));
-        assert!(copies.watched_run(HexId([2; 20])).is_none());
-        assert!(copies.watch(Some(Master { run_id: HexId([2; 20]), ..MASTER })));
-        assert!(copies.watched().is_some_and(|it| !it.gone && it.heard_at.is_none()));
+        let mut watch = MasterWatch::default();
+        assert!(watch.set(Some(MASTER)) && !watch.set(Some(MASTER)));
+        watch.record_state(MASTER.addr, RedisState::Busy, Time(1));
+        assert_eq!(watch.current.map(|it| (it.gone, it.heard_at)), Some((false, Some(Time(1)))));
+        watch.record_state(MASTER.addr, RedisState::Gone, Time(2));
+        assert!(watch.of_run(MASTER.run_id).is_some_and(|it| it.gone));
+        assert!(watch.of_run(HexId([2; 20])).is_none());
+        assert!(watch.set(Some(Master { run_id: HexId([2; 20]), ..MASTER })));
+        assert!(watch.current.is_some_and(|it| !it.gone && it.heard_at.is_none()));
     }
 
     #[test]

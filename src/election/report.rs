@@ -7,7 +7,6 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::candidate::CandidateState;
 use crate::events::{CopySummary, Event, EventKind, NewLeader, Phase};
 use crate::frame::VoteRefusalReason;
 use crate::peers::KnownPeer;
@@ -16,23 +15,25 @@ use crate::timers::{
     LEADERLESS_REPORT_DELAY, LEADERLESS_REPORT_DELAY_AT_START, LEADERLESS_REPORT_INTERVAL,
 };
 use crate::{
-    Cause, CopyState, DataCopy, Election, ElectionStatus, Epoch, Leadership, NodeId, NodeRole,
-    PeerState, RedisRole, ReplicationInfo, Time, Version, WaitReason,
+    Cause, DataCopy, Election, ElectionStatus, Epoch, Leadership, NodeId, NodeRole, PeerState,
+    RedisRole, ReplicationInfo, Time, Version, WaitReason,
 };
 
 /// The story of the present change.
 #[derive(Debug, Default)]
 pub(crate) struct EventLog {
     events: Vec<Event>,
-    cause: Option<Cause>,
+    pub(crate) cause: Option<Cause>,
+    /// What this node waits for, as it was last reported.
+    pub(crate) wait_reason: WaitReason,
     /// What the last master reported last, and how often data had been replaced on purpose by then.
     last_master: Option<(ReplicationInfo, u16)>,
     /// The bytes that the losing one of two leaders has alone, until there is another master. The inner `None`: unknown.
-    split_brain_loss: Option<Option<u64>>,
+    pub(crate) split_brain_loss: Option<Option<u64>>,
     /// When the lack of a leader was last reported.
     leaderless_reported_at: Option<Time>,
     /// The last peer that reported an order to lead, and the epoch of that order.
-    transfer_target: Option<(NodeId, Epoch)>,
+    pub(crate) transfer_target: Option<(NodeId, Epoch)>,
 }
 
 impl Election {
@@ -40,26 +41,26 @@ impl Election {
 
     /// The events since the last call, oldest first. To be called after [`Election::handle`].
     pub fn take_events(&mut self) -> Vec<Event> {
-        self.event_log.take()
+        core::mem::take(&mut self.event_log.events)
     }
 
     /// Adds an event.
     pub(crate) fn report(&mut self, kind: EventKind, epoch: Epoch, reason: impl Into<String>) {
-        self.event_log.push(Event { at: self.clock.wall(), epoch, kind, reason: reason.into() });
+        self.event_log.push(Event { at: self.clock.wall, epoch, kind, reason: reason.into() });
     }
 
     /// A phase of a change begins.
     pub(crate) fn report_phase(&mut self, phase: Phase) {
-        self.report(EventKind::Phase(phase), self.epochs.highest(), "");
+        self.report(EventKind::Phase(phase), self.epochs.highest, "");
     }
 
     /// Warns once per reason.
     pub(crate) fn report_wait_reason(&mut self, reason: WaitReason) {
         let text = reason.text.clone();
-        if self.heartbeats.set_wait_reason(reason) && !text.is_empty() {
-            let is_waiting = self.leadership().is_none() && !self.shutdown.is_requested();
+        if self.event_log.set_wait_reason(reason) && !text.is_empty() {
+            let is_waiting = self.leadership().is_none() && !self.shutdown.requested;
             let kind = if is_waiting { EventKind::Waiting } else { EventKind::Warning };
-            self.report(kind, self.epochs.highest(), text);
+            self.report(kind, self.epochs.highest, text);
         }
     }
 
@@ -72,9 +73,9 @@ impl Election {
         cause: Option<Cause>,
         reason: String,
     ) {
-        let previous_master = self.role.last_leadership().map(|last| last.master);
-        let cause = cause.or(self.event_log.cause());
-        let planned = match self.role.candidate().and_then(CandidateState::successor) {
+        let previous_master = self.role.last_leadership.map(|last| last.master);
+        let cause = cause.or(self.event_log.cause);
+        let planned = match self.role.candidate().and_then(|candidate| candidate.successor) {
             Some(successor) => successor == leadership.leader,
             None if leadership.leader == self.settings.me => cause == Some(Cause::Planned),
             // The request to hold clients was late, and the leader did not wait for this node.
@@ -124,10 +125,10 @@ impl Election {
 
     /// Notes what the master reports about its data. If it is a new one, reports what it lacks.
     pub(crate) fn report_lost_bytes(&mut self) {
-        let Some(last) = self.role.last_leadership() else { return };
+        let Some(last) = self.role.last_leadership else { return };
         let reported = self.peers.heartbeat(last.leader, self.now()).and_then(|leader| leader.copy);
         let reported = reported.map(|copy| copy.info);
-        let watched = self.remote_copies.watched_info().map(|(info, _)| info);
+        let watched = self.watch.info().map(|(info, _)| info);
         let known = [self.local.info(), watched, reported].into_iter().flatten();
         let restores = self.term_of(last.master.run_id).unwrap_or_default().restores;
         for info in
@@ -141,13 +142,13 @@ impl Election {
 
     /// Reports that there is no leader, if that lasts.
     pub(crate) fn report_leaderless(&mut self) {
-        let (now, since) = (self.now(), self.role.leader_lost_at());
-        let is_starting = self.role.last_leadership().is_none();
+        let (now, since) = (self.now(), self.role.leader_lost_at);
+        let is_starting = self.role.last_leadership.is_none();
         if self.leadership().is_none()
             && self.event_log.should_report_leaderless(since, is_starting, now)
         {
-            let (since, reason) = (now.since(since), self.heartbeats.wait_reason().text.clone());
-            self.report(EventKind::Leaderless { duration: since }, self.epochs.highest(), reason);
+            let (since, reason) = (now.since(since), self.event_log.wait_reason.text.clone());
+            self.report(EventKind::Leaderless { duration: since }, self.epochs.highest, reason);
         }
     }
 
@@ -162,7 +163,7 @@ impl Election {
             entry.map(|(_, copy)| copy.info.version)
         };
         let Some(version) = version(chosen) else { return String::new() };
-        let complete = copies.iter().filter(|(_, copy)| copy.state == CopyState::Complete);
+        let complete = copies.iter().filter(|(_, copy)| copy.is_complete());
         let mut others = complete.map(|(_, copy)| copy.info.version);
         match others.clone().min() {
             Some(oldest) if oldest < version => {
@@ -215,16 +216,16 @@ impl Election {
             role,
             epoch,
             leadership,
-            route: self.routing.current().clone(),
+            route: self.routing.route.clone(),
             copy: self.local.copy(),
-            redis_responsive: self.local.is_responsive(),
+            redis_responsive: self.local.responsive,
             peers: self.peers.iter().filter_map(peer).collect(),
             unheard_addresses: self.unheard_addresses(),
-            stopping: self.shutdown.is_requested(),
-            wait_reason: self.heartbeats.wait_reason().clone(),
+            stopping: self.shutdown.requested,
+            wait_reason: self.event_log.wait_reason.clone(),
             master_offset: self.master_copy().map(|copy| copy.info.offset),
-            election_timestamp: self.role.leaderless_since(),
-            paused: self.is_paused(),
+            election_timestamp: self.role.leaderless_since,
+            paused: self.pause.is_on(),
             handed_over: self.pause.is_handed_over(),
             pause_ends_at: self.pause.ends_at(),
             lease: self.lease_left().filter(|remaining| !remaining.is_zero()),
@@ -241,15 +242,12 @@ impl Election {
     /// The role, the epoch and the leadership, as [`Election::status`] shows them.
     pub fn role_summary(&self) -> (NodeRole, Epoch, Option<Leadership>) {
         let leadership = self.leadership();
-        let epoch = leadership.map_or(self.epochs.highest(), |leadership| leadership.epoch);
+        let epoch = leadership.map_or(self.epochs.highest, |leadership| leadership.epoch);
         (self.role.kind(), epoch, leadership)
     }
 
     fn unheard_addresses(&self) -> Vec<(NodeId, Duration)> {
-        let is_known = |addr| {
-            let node = self.addresses.node_at(addr);
-            self.peers.iter().any(|(other, _)| other == node)
-        };
+        let is_known = |addr| self.peers.get(self.addresses.node_at(addr)).is_some();
         let unheard = self.addresses.listed().filter(|(addr, _)| !is_known(*addr));
         unheard.map(|(addr, address)| (addr, self.now().since(address.added_at))).collect()
     }
@@ -262,8 +260,8 @@ impl Election {
                 switchover.successor,
                 switchover.describe_step()
             ),
-            None if self.shutdown.is_requested() && !self.shutdown.may_exit() => {
-                String::from(self.shutdown.blocked_reason())
+            None if self.shutdown.requested && !self.shutdown.may_exit => {
+                self.shutdown.blocked_reason.clone()
             }
             None => self.describe_acting_leader(),
         }
@@ -289,24 +287,11 @@ impl EventLog {
         self.events.push(event);
     }
 
-    /// The events since the last call.
-    pub(crate) fn take(&mut self) -> Vec<Event> {
-        core::mem::take(&mut self.events)
-    }
-
-    /// Why the last leadership ended, until there is a leader again.
-    pub(crate) fn cause(&self) -> Option<Cause> {
-        self.cause
-    }
-
-    /// The last leader ordered this node to lead, whatever happened before.
-    pub(crate) fn record_own_transfer(&mut self) {
-        self.cause = Some(Cause::Planned);
-    }
-
-    /// A peer reports that it was ordered to lead in this epoch.
-    pub(crate) fn record_peer_transfer(&mut self, peer: NodeId, epoch: Epoch) {
-        self.transfer_target = Some((peer, epoch));
+    /// Notes what this node waits for. Returns `true` if that is news.
+    pub(crate) fn set_wait_reason(&mut self, reason: WaitReason) -> bool {
+        let changed = self.wait_reason != reason;
+        self.wait_reason = reason;
+        changed
     }
 
     /// Whether the leader reported an order for this leadership.
@@ -317,16 +302,6 @@ impl EventLog {
     /// There is a leader again.
     pub(crate) fn record_leader_found(&mut self) {
         (self.cause, self.leaderless_reported_at) = (None, None);
-    }
-
-    /// Two leaders have compared their data, and this one loses.
-    pub(crate) fn set_split_brain_loss(&mut self, bytes: Option<u64>) {
-        self.split_brain_loss = Some(bytes);
-    }
-
-    /// What this node loses, if it knows that.
-    pub(crate) fn split_brain_loss(&self) -> Option<u64> {
-        self.split_brain_loss.flatten()
     }
 
     /// The master reports this. If it is another one than before, returns how many bytes it lacks. `restores` counts how
@@ -368,7 +343,7 @@ impl EventLog {
 mod tests {
     use super::*;
     use crate::examples::INFO;
-    use crate::{HexId, ReplId};
+    use crate::{HexId, ReplId, WaitKind};
 
     fn master(run: u8, offset: u64, continues: Option<(ReplId, u64)>) -> ReplicationInfo {
         let (replid2, second_offset) = continues.unwrap_or_default();
@@ -392,11 +367,20 @@ mod tests {
         for loss in [Some(2_707), None] {
             let mut log = EventLog::default();
             log.record_master_info(master(1, 1_000, None), 0);
-            log.set_split_brain_loss(loss);
-            assert_eq!(log.split_brain_loss(), loss);
+            log.split_brain_loss = Some(loss);
+            assert_eq!(log.split_brain_loss.flatten(), loss);
             assert_eq!(log.record_master_info(master(2, 5, None), 0), loss);
             assert_eq!(log.record_master_info(master(3, 5, None), 0), Some(5), "it counts once");
         }
+    }
+
+    #[test]
+    fn a_wait_reason_is_new_only_once() {
+        let mut log = EventLog::default();
+        assert!(!log.set_wait_reason(WaitReason::default()));
+        assert!(log.set_wait_reason(WaitKind::Dns.with_text("no answer")));
+        assert!(!log.set_wait_reason(WaitKind::Dns.with_text("no answer")));
+        assert_eq!(log.wait_reason.kind, WaitKind::Dns);
     }
 
     #[test]

@@ -14,8 +14,8 @@ use alloc::string::String;
 
 use crate::role::Role;
 use crate::{
-    Action, AdminResult, CopyState, Election, InitialData, LineageId, RedisAddr, RedisOrder,
-    ReplId, ReplicationInfo, RunId, StoredCopy, Term, WaitKind, WaitReason,
+    AdminResult, CopyState, Election, InitialData, LineageId, RedisAddr, RedisOrder, ReplId,
+    ReplicationInfo, RunId, StoredCopy, Term, WaitKind, WaitReason,
 };
 
 const SUSPENDED_MESSAGE: &str =
@@ -75,9 +75,7 @@ impl Election {
                 self.restore =
                     Some(PendingRestore { token, run_id, from, replid, lineage, kind, term });
             }
-            Err((result, message)) => {
-                self.actions.push(Action::AdminResponse { token, result, message })
-            }
+            Err((result, message)) => self.respond(token, result, message),
         }
     }
 
@@ -87,7 +85,7 @@ impl Election {
             Err(refusal) => refusal,
             Ok(_) => (AdminResult::Done, String::from("the local Redis can follow another server")),
         };
-        self.actions.push(Action::AdminResponse { token, result, message });
+        self.respond(token, result, message);
     }
 
     /// The data of the followed server replaces that of the hive.
@@ -103,7 +101,7 @@ impl Election {
             // Clients wait for this.
             self.refresh_restore();
         }
-        self.actions.push(Action::AdminResponse { token, result, message });
+        self.respond(token, result, message);
     }
 
     /// The hive, which has no copy, begins with this data.
@@ -135,7 +133,7 @@ impl Election {
                 (AdminResult::Conflict, String::from("the local Redis has restarted meanwhile"))
             }
         };
-        self.actions.push(Action::AdminResponse { token, result, message });
+        self.respond(token, result, message);
     }
 
     /// The file is not sent any longer. If Redis does not have all of it, it returns to its master. If no leader
@@ -149,8 +147,7 @@ impl Election {
             restored.reported_failed = true;
             self.refresh_restored_copy();
         }
-        let message = String::from("the local Redis receives no file");
-        self.actions.push(Action::AdminResponse { token, result: AdminResult::Done, message });
+        self.respond(token, AdminResult::Done, "the local Redis receives no file");
     }
 
     // --- What may prevent a request ---
@@ -173,13 +170,12 @@ impl Election {
             return refused("the local Redis receives other data already");
         }
         self.validate_data_replacement()?;
-        let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.is_responsive());
+        let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.responsive);
         let Some(copy) = copy else {
             return ineligible(format!("the copy of {} is not in sync", self.settings.me));
         };
         let incomplete = self.peers.heartbeats(self.now()).find(|(_, _, heartbeat)| {
-            !heartbeat.witness
-                && heartbeat.copy.is_none_or(|copy| copy.state != CopyState::Complete)
+            !heartbeat.witness && heartbeat.copy.is_none_or(|copy| !copy.is_complete())
         });
         match incomplete {
             Some((node, _, _)) => {
@@ -197,7 +193,7 @@ impl Election {
     /// loaded soon, and a hive without keys has no writers.
     fn validate_spare_copy(&self) -> Result<(), (AdminResult, String)> {
         let has_keys = self.master_copy().is_some_and(|copy| copy.info.keys > 0);
-        let needs_all = self.sync.is_enabled() && !self.settings.sync_preferred;
+        let needs_all = self.sync.enabled && !self.settings.sync_preferred;
         match self.sync_status().filter(|_| has_keys && needs_all) {
             Some(sync) if sync.confirming <= sync.required_copies => Err((
                 AdminResult::Ineligible,
@@ -214,10 +210,10 @@ impl Election {
     /// Whether the settings and the other nodes allow to replace the data.
     fn validate_data_replacement(&self) -> Result<(), (AdminResult, String)> {
         let refused = |reason: &str| Err((AdminResult::Conflict, String::from(reason)));
-        if self.is_paused() {
+        if self.pause.is_on() {
             return refused("failovers are paused: run `redis-hive resume` first");
         }
-        if self.shutdown.is_requested() {
+        if self.shutdown.requested {
             return refused("this node is stopping");
         }
         if !self.ranks_by_term() {
@@ -234,7 +230,7 @@ impl Election {
             return refused("the local Redis follows no other server");
         };
         self.validate_data_replacement()?;
-        let info = self.local.info().filter(|_| self.local.is_responsive());
+        let info = self.local.info().filter(|_| self.local.responsive);
         let has_data = |it: &ReplicationInfo| it.run_id == restore.run_id && it.replid == replid;
         match info.filter(|info| has_data(info) && !info.loading) {
             Some(_) => Ok(()),
@@ -247,17 +243,17 @@ impl Election {
 
     /// The local Redis, if the whole hive is empty, as far as it can be known.
     fn validate_bootstrap(&self) -> Result<ReplicationInfo, String> {
-        if !matches!(self.role.current(), Role::Candidate(_)) {
+        if !matches!(self.role.current, Role::Candidate(_)) {
             return Err(String::from("this node has just started, or has a leader"));
         }
-        if self.is_paused() || self.shutdown.is_requested() {
+        if self.pause.is_on() || self.shutdown.requested {
             return Err(String::from("failovers are paused, or this node is stopping"));
         }
         if let Some(surviving) = self.surviving_master() {
             return Err(format!("the master {} is alive", surviving.master.addr));
         }
         self.require_no_data_anywhere().map_err(|wait| wait.text)?;
-        let copy = self.local.copy().filter(|_| self.local.is_responsive());
+        let copy = self.local.responsive_copy();
         let empty = copy.filter(|copy| copy.state == CopyState::Empty);
         empty
             .map(|copy| copy.info)
@@ -291,16 +287,17 @@ impl Election {
         }
         let term = match restore.term {
             Some(term) => term,
-            None if is_bootstrap => self.bootstrap_term(),
+            // The lowest term: any data that the hive had before is worth more than a backup.
+            None if is_bootstrap => Term::default(),
             None => self.restored_term(),
         };
         if info.is_detached() {
             self.local.set_lineage(lineage);
-            self.local.set_term(Some(term));
+            self.local.term = Some(term);
             let replaces = term.restores > 0;
             if replaces {
                 // 8.3: nothing that was acknowledged before has to be in the data from now on.
-                self.sync.mark_copy_counted();
+                self.sync.lost_until = None;
             }
             if kind == RestoreKind::Restore && !replaces {
                 return self.fail_restore(SUSPENDED_MESSAGE);
@@ -310,12 +307,11 @@ impl Election {
                 self.restored = Some(RestoredCopy { run_id: info.run_id, reported_failed: false });
             }
             if let Some(restore) = self.restore.take() {
-                let message = String::from("the local Redis has the data of the file");
-                self.actions.push(Action::AdminResponse {
-                    token: restore.token,
-                    result: AdminResult::Done,
-                    message,
-                });
+                self.respond(
+                    restore.token,
+                    AdminResult::Done,
+                    "the local Redis has the data of the file",
+                );
             }
         } else if let Some(restore) = &mut self.restore {
             restore.term = Some(term);
@@ -331,7 +327,7 @@ impl Election {
         let info = self.local.info();
         let is_waiting = info.is_some_and(|it| it.run_id == run_id && it.is_detached());
         // While clients are held, the leader is handing over to this node.
-        let expired = (reported_failed || self.is_paused()) && !self.hold.is_active();
+        let expired = (reported_failed || self.pause.is_on()) && !self.hold.active.is_some();
         if is_waiting && expired {
             self.rank_local_copy_last();
         }
@@ -357,18 +353,13 @@ impl Election {
 
     fn fail_restore(&mut self, reason: &str) {
         if let Some(restore) = self.restore.take() {
-            let (token, message) = (restore.token, String::from(reason));
-            self.actions.push(Action::AdminResponse {
-                token,
-                result: AdminResult::Failed,
-                message,
-            });
+            self.respond(restore.token, AdminResult::Failed, reason);
         }
     }
 
     /// All other copies of the hive rank before the local one, so it is replaced by theirs.
     fn rank_local_copy_last(&mut self) {
-        self.local.set_term(Some(Term::default()));
+        self.local.term = Some(Term::default());
         self.sync.mark_copy_lost();
     }
 
@@ -377,12 +368,7 @@ impl Election {
         let ranking = self.ranking();
         let known = ranking.copies.iter().filter_map(|copy| copy.term).chain(self.master_term());
         let restores = known.map(|term| term.restores).max().unwrap_or_default();
-        Term { restores: restores.saturating_add(1), epoch: self.epochs.highest() }
-    }
-
-    /// The term of the first data: any data that was there before is worth more.
-    pub(crate) fn bootstrap_term(&self) -> Term {
-        Term::default()
+        Term { restores: restores.saturating_add(1), epoch: self.epochs.highest }
     }
 
     /// While the backup is loaded: why it must not replace anything any more.

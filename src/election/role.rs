@@ -68,38 +68,33 @@ pub(crate) const TRANSITIONS: [(NodeRole, NodeRole, TransitionReason, &str); 14]
 /// The role, and what stays when it changes.
 #[derive(Debug)]
 pub(crate) struct RoleState {
-    role: Role,
-    last_leadership: Option<Leadership>,
-    vote: Option<OwnVote>,
-    leader_lost_at: Time,
-    leaderless_since: WallTime,
+    pub(crate) current: Role,
+    pub(crate) last_leadership: Option<Leadership>,
+    pub(crate) vote: Option<OwnVote>,
+    pub(crate) leader_lost_at: Time,
+    pub(crate) leaderless_since: WallTime,
     /// Since when the present leadership is known, and its epoch.
-    epoch_since: (Epoch, Time),
+    epoch: Epoch,
+    pub(crate) epoch_since: Time,
 }
 
 impl RoleState {
     /// A node that starts now.
     pub(crate) fn new(now: Time, wall: WallTime) -> RoleState {
-        let role = Role::Starting;
-        let epoch_since = (Epoch(0), now);
         RoleState {
-            role,
+            current: Role::Starting,
             last_leadership: None,
             vote: None,
             leader_lost_at: now,
             leaderless_since: wall,
-            epoch_since,
+            epoch: Epoch(0),
+            epoch_since: now,
         }
-    }
-
-    /// The role with its timers.
-    pub(crate) fn current(&self) -> &Role {
-        &self.role
     }
 
     /// The role as it is stated to others.
     pub(crate) fn kind(&self) -> NodeRole {
-        match self.role {
+        match self.current {
             Role::Starting => NodeRole::Starting,
             Role::Candidate(_) => NodeRole::Candidate,
             Role::Following(_) => NodeRole::Follower,
@@ -111,7 +106,7 @@ impl RoleState {
     /// a vote back.
     pub(crate) fn transition(&mut self, to: Role, reason: TransitionReason, now: Time) {
         let from = self.kind();
-        self.role = to;
+        self.current = to;
         let to = self.kind();
         debug_assert!(
             TRANSITIONS
@@ -119,8 +114,8 @@ impl RoleState {
                 .any(|transition| (transition.0, transition.1, transition.2) == (from, to, reason)),
             "INV-5: from {from:?} to {to:?} because of {reason:?}"
         );
-        if let Role::Candidate(candidate) = &self.role {
-            self.leaderless_since = candidate.election_timestamp();
+        if let Role::Candidate(candidate) = &self.current {
+            self.leaderless_since = candidate.election_timestamp;
         }
         match self.leadership() {
             Some(leadership) => (self.last_leadership, self.vote) = (Some(leadership), None),
@@ -130,7 +125,7 @@ impl RoleState {
 
     /// What a node without a leader remembers.
     pub(crate) fn candidate(&self) -> Option<&CandidateState> {
-        match &self.role {
+        match &self.current {
             Role::Candidate(candidate) => Some(candidate),
             _ => None,
         }
@@ -138,7 +133,7 @@ impl RoleState {
 
     /// The same, to change it.
     pub(crate) fn candidate_mut(&mut self) -> Option<&mut CandidateState> {
-        match &mut self.role {
+        match &mut self.current {
             Role::Candidate(candidate) => Some(candidate),
             _ => None,
         }
@@ -146,17 +141,17 @@ impl RoleState {
 
     /// The vote request that is out.
     pub(crate) fn candidacy(&self) -> Option<&Candidacy> {
-        self.candidate()?.candidacy()
+        self.candidate()?.candidacy.as_ref()
     }
 
     /// The same, to change it.
     pub(crate) fn candidacy_mut(&mut self) -> Option<&mut Candidacy> {
-        self.candidate_mut()?.candidacy_mut()
+        self.candidate_mut()?.candidacy.as_mut()
     }
 
     /// What a leader remembers.
     pub(crate) fn leader(&self) -> Option<&LeaderState> {
-        match &self.role {
+        match &self.current {
             Role::Leading(leader) => Some(leader),
             _ => None,
         }
@@ -164,7 +159,7 @@ impl RoleState {
 
     /// The same, to change it.
     pub(crate) fn leader_mut(&mut self) -> Option<&mut LeaderState> {
-        match &mut self.role {
+        match &mut self.current {
             Role::Leading(leader) => Some(leader),
             _ => None,
         }
@@ -172,31 +167,26 @@ impl RoleState {
 
     /// Whether it leads.
     pub(crate) fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leading(_))
+        matches!(self.current, Role::Leading(_))
     }
 
     /// Whether it follows a leader.
     pub(crate) fn is_follower(&self) -> bool {
-        matches!(self.role, Role::Following(_))
+        matches!(self.current, Role::Following(_))
     }
 
     /// The leadership that this node follows or leads.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
-        match &self.role {
+        match &self.current {
             Role::Following(leadership) => Some(*leadership),
             Role::Leading(leader) => Some(leader.leadership),
             Role::Starting | Role::Candidate(_) => None,
         }
     }
 
-    /// The leadership that it last followed or led, until now.
-    pub(crate) fn last_leadership(&self) -> Option<Leadership> {
-        self.last_leadership
-    }
-
     /// This leader continues in a new epoch, or the stream of its master has another id.
     pub(crate) fn update_leadership(&mut self, leadership: Leadership) {
-        if let Role::Leading(leader) = &mut self.role {
+        if let Role::Leading(leader) = &mut self.current {
             leader.leadership = leadership;
             self.last_leadership = Some(leadership);
         }
@@ -205,26 +195,11 @@ impl RoleState {
     /// Notes since when the epoch of the present leadership is known, and returns that.
     pub(crate) fn update_epoch_since(&mut self, now: Time) -> Time {
         if let Some(leadership) = self.leadership()
-            && leadership.epoch != self.epoch_since.0
+            && leadership.epoch != self.epoch
         {
-            self.epoch_since = (leadership.epoch, now);
+            (self.epoch, self.epoch_since) = (leadership.epoch, now);
         }
-        self.epoch_since.1
-    }
-
-    /// As [`RoleState::led_since`], as it was last noted.
-    pub(crate) fn epoch_since(&self) -> Time {
-        self.epoch_since.1
-    }
-
-    /// When this node last lost its leader, started, or woke.
-    pub(crate) fn leader_lost_at(&self) -> Time {
-        self.leader_lost_at
-    }
-
-    /// The same on the wall clock.
-    pub(crate) fn leaderless_since(&self) -> WallTime {
-        self.leaderless_since
+        self.epoch_since
     }
 
     /// How long it has had no leader; zero while it has one.
@@ -232,26 +207,11 @@ impl RoleState {
         if self.leadership().is_some() { Duration::ZERO } else { now.since(self.leader_lost_at) }
     }
 
-    /// The vote that it gives, or has given.
-    pub(crate) fn vote(&self) -> Option<&OwnVote> {
-        self.vote.as_ref()
-    }
-
-    /// Gives a vote, in place of an earlier one.
-    pub(crate) fn set_vote(&mut self, vote: OwnVote) {
-        self.vote = Some(vote);
-    }
-
     /// The vote has come this far.
     pub(crate) fn set_vote_step(&mut self, step: VoteStep) {
         if let Some(vote) = &mut self.vote {
             vote.step = step;
         }
-    }
-
-    /// The vote binds this node no longer.
-    pub(crate) fn clear_vote(&mut self) {
-        self.vote = None;
     }
 
     /// INV-3: a node with a leader, or with a vote request of its own, has no vote out.
@@ -271,10 +231,10 @@ const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
 /// The epochs that this node knows.
 #[derive(Debug)]
 pub(crate) struct Epochs {
-    highest: Epoch,
-    joined: Epoch,
+    pub(crate) highest: Epoch,
+    pub(crate) joined: Epoch,
     /// The epoch that is being prepared, and the node that will lead it (8.3).
-    prepared: Option<(Epoch, NodeId)>,
+    pub(crate) prepared: Option<(Epoch, NodeId)>,
     accepts_any: bool,
 }
 
@@ -282,16 +242,6 @@ impl Epochs {
     /// Before any frame. With `believes_all`, which only tests set, every epoch is believed.
     pub(crate) fn new(accepts_any: bool) -> Epochs {
         Epochs { highest: Epoch(0), joined: Epoch(0), prepared: None, accepts_any }
-    }
-
-    /// The highest epoch seen anywhere.
-    pub(crate) fn highest(&self) -> Epoch {
-        self.highest
-    }
-
-    /// The highest epoch in which this node voted, asked for votes, led or followed.
-    pub(crate) fn joined(&self) -> Epoch {
-        self.joined
     }
 
     /// Counts on from an epoch that was mentioned, if it is believable.
@@ -311,11 +261,6 @@ impl Epochs {
     pub(crate) fn prepared_for(&self, leader: NodeId) -> Option<Epoch> {
         let (epoch, prepared_for) = self.prepared?;
         (prepared_for == leader && epoch >= self.highest && epoch > self.joined).then_some(epoch)
-    }
-
-    /// No epoch is being prepared.
-    pub(crate) fn cancel_prepared(&mut self) {
-        self.prepared = None;
     }
 
     /// Counts on from the epoch of a leadership that there is, or that a node asks for.
@@ -350,37 +295,23 @@ impl Election {
             || peer.heartbeat_at.since(peer.first_heard_at) >= self.settings.heartbeat_interval
     }
 
-    /// Checks the invariants of one node.
+    /// Checks INV-1 to INV-4 of docs/invariants.md. A violation is a bug in this crate, never the fault of a peer or a Redis. The panic ends the process and with it the proxies, so no client reaches a wrong master.
     pub(crate) fn check_invariants(&self) {
-        self.check_epoch_invariants();
-        self.check_route_invariant();
-        self.check_role_invariants();
-    }
-
-    /// INV-1: no epoch led, followed or granted is above the highest seen, nor above the limit.
-    fn check_epoch_invariants(&self) {
         self.epochs.check_invariants();
         if let Some(leadership) = self.leadership() {
-            assert!(leadership.epoch <= self.epochs.joined(), "INV-1: follows above the bound");
+            assert!(leadership.epoch <= self.epochs.joined, "INV-1: follows above the bound");
         }
-    }
-
-    /// INV-2: an open route goes to the master of the leadership last known, in its epoch.
-    fn check_route_invariant(&self) {
+        // INV-2: an open route leads to the master of the last known leadership, in its epoch.
         if let Route::Forward { epoch, master, run_id } | Route::Held { epoch, master, run_id } =
-            self.routing.current()
+            self.routing.route
         {
-            let last = self.role.last_leadership();
+            let last = self.role.last_leadership;
             let matches_last = last.is_some_and(|last| {
-                last.epoch == *epoch && last.master.addr == *master && last.master.run_id == *run_id
+                last.epoch == epoch && last.master.addr == master && last.master.run_id == run_id
             });
             assert!(matches_last, "INV-2: forwards to {master} in {epoch}, last knew {last:?}");
         }
-    }
-
-    /// INV-3: a node with a leader has no outstanding vote, and only a candidate requests votes.
-    /// INV-4: a leader leads under its own name.
-    fn check_role_invariants(&self) {
+        // INV-4: a leader leads under its own address and incarnation.
         if let Some(leader) = self.role.leader() {
             assert_eq!(leader.leadership.leader, self.settings.me, "INV-4: leads for another hive");
             assert_eq!(leader.leadership.incarnation, self.settings.incarnation, "INV-4");
@@ -418,16 +349,14 @@ mod tests {
     fn a_leader_ends_the_vote_and_is_remembered() {
         let mut role = RoleState::new(Time(5), WallTime(1));
         let (epoch, to) = (LEADERSHIP.epoch, LEADERSHIP.leader);
-        role.set_vote(OwnVote { epoch, candidate: to, expires_at: Time(9), step: VoteStep::Sent });
+        role.vote =
+            Some(OwnVote { epoch, candidate: to, expires_at: Time(9), step: VoteStep::Sent });
         role.transition(Role::Following(LEADERSHIP), TransitionReason::LeaderHeard, Time(7));
         role.check_invariants();
-        assert!(role.vote().is_none() && role.last_leadership() == Some(LEADERSHIP));
-        assert_eq!(
-            (role.leader_lost_at(), role.leaderless_for(Time(9))),
-            (Time(5), Duration::ZERO)
-        );
+        assert!(role.vote.is_none() && role.last_leadership == Some(LEADERSHIP));
+        assert_eq!((role.leader_lost_at, role.leaderless_for(Time(9))), (Time(5), Duration::ZERO));
         role.transition(Role::Starting, TransitionReason::Suspended, Time(8));
-        assert_eq!((role.leadership(), role.last_leadership()), (None, Some(LEADERSHIP)));
+        assert_eq!((role.leadership(), role.last_leadership), (None, Some(LEADERSHIP)));
         assert_eq!(role.leaderless_for(Time(9)), Time(9).since(Time(8)));
     }
 
@@ -446,24 +375,24 @@ mod tests {
         let mut epochs = Epochs::new(false);
         epochs.observe(Epoch(7));
         epochs.observe(Epoch(3));
-        assert_eq!((epochs.highest(), epochs.joined()), (Epoch(7), Epoch(0)));
+        assert_eq!((epochs.highest, epochs.joined), (Epoch(7), Epoch(0)));
         epochs.observe(Epoch::MAX);
-        assert_eq!(epochs.highest(), Epoch(7), "nobody counted to the last number");
+        assert_eq!(epochs.highest, Epoch(7), "nobody counted to the last number");
     }
 
     #[test]
     fn a_joined_epoch_counts_at_any_height() {
         let mut epochs = Epochs::new(false);
         epochs.prepare_for(Epoch(9), NODE_2);
-        assert_eq!((epochs.highest(), epochs.joined()), (Epoch(9), Epoch(0)));
+        assert_eq!((epochs.highest, epochs.joined), (Epoch(9), Epoch(0)));
         assert_eq!(
             (epochs.prepared_for(NODE_2), epochs.prepared_for(NODE_1)),
             (Some(Epoch(9)), None)
         );
         epochs.join(Epoch(u64::MAX));
-        assert_eq!((epochs.highest(), epochs.joined()), (Epoch::MAX, Epoch::MAX));
+        assert_eq!((epochs.highest, epochs.joined), (Epoch::MAX, Epoch::MAX));
         epochs.join(Epoch(1));
         epochs.check_invariants();
-        assert_eq!(epochs.joined(), Epoch::MAX, "they only grow");
+        assert_eq!(epochs.joined, Epoch::MAX, "they only grow");
     }
 }

@@ -13,14 +13,13 @@ use core::time::Duration;
 use crate::events::{EventKind, Phase};
 use crate::frame::{Held, Hold};
 use crate::ranking::lost_bytes;
-use crate::reconcile::is_attached_to;
 use crate::timers::{
     ElectionClock, HELD_OFFSET_TIMEOUT, MAX_HOLD, READ_TIME_MARGIN, REPLICA_ATTACH_TIMEOUT,
     SWITCHOVER_RETRY_DELAY,
 };
 use crate::{
-    Action, CopyState, DataCopy, Election, Epoch, Incarnation, Leadership, Master, Message,
-    MovePolicy, NodeId, RedisAddr, RedisRole, ReplicationInfo, Route, RunId, Time,
+    Action, DataCopy, Election, Epoch, Incarnation, Leadership, Master, Message, MovePolicy,
+    NodeId, RedisAddr, RedisRole, ReplicationInfo, Route, RunId, Time,
 };
 
 /// Offsets kept: the last ones may be beyond what a successor has.
@@ -29,7 +28,7 @@ const MAX_READINGS: usize = 4;
 /// The route of the proxies, and how many of its changes all their threads have.
 #[derive(Debug)]
 pub(crate) struct RoutingState {
-    route: Route,
+    pub(crate) route: Route,
     /// Grows with every route. 0: none was set yet.
     id: u64,
     confirmed_id: u64,
@@ -52,13 +51,13 @@ enum ClientFlow {
 /// The hold of this node's clients, and the wait after a switchover that failed.
 #[derive(Debug, Default)]
 pub(crate) struct HoldState {
-    active: Option<ActiveHold>,
-    retry_at: Option<Time>,
+    pub(crate) active: Option<ActiveHold>,
+    pub(crate) retry_at: Option<Time>,
 }
 
 /// A hold at a leader's word.
 #[derive(Clone, Copy, Debug)]
-struct ActiveHold {
+pub(crate) struct ActiveHold {
     leader: NodeId,
     incarnation: Incarnation,
     epoch: Epoch,
@@ -112,16 +111,16 @@ impl Election {
         if !self.routing.is_new(&route) {
             return;
         }
-        let master_changed = route.run_id() != self.routing.run_id();
+        let master_changed = route.run_id() != self.routing.route.run_id();
         let move_policy = self.move_policy_for(&route);
         if self.routing.record_hold_start(&route, self.now()) {
-            self.report(EventKind::ClientsHeld, self.epochs.highest(), "");
+            self.report(EventKind::ClientsHeld, self.epochs.highest, "");
         }
         let id = self.routing.set(route.clone());
         if master_changed {
             // The lease of one master is none for the clients of another: it begins when the last
             // thread has this route.
-            self.require_route_for_lease(id);
+            self.lease.required_route = id;
         }
         self.publish_lease();
         self.actions.push(Action::Route { id, route, move_policy });
@@ -130,7 +129,7 @@ impl Election {
     pub(crate) fn record_route_confirmed(&mut self, id: u64, now: Time) {
         let was_applied = self.routing.is_applied();
         self.routing.confirm(id);
-        if let Route::Forward { epoch, master, .. } = *self.routing.current()
+        if let Route::Forward { epoch, master, .. } = self.routing.route
             && !was_applied
             && self.routing.is_applied()
         {
@@ -146,15 +145,15 @@ impl Election {
         if needed == 0 {
             return false;
         }
-        let own = self.local.copy().filter(|_| self.local.is_responsive());
+        let own = self.local.responsive_copy();
         let others =
             self.peers.heartbeats(now).filter(|(_, _, heartbeat)| heartbeat.redis_responsive);
         let copies = others.filter_map(|(_, _, heartbeat)| heartbeat.copy).chain(own);
         // An empty Redis has to load all data first, which may take long.
-        let complete = copies
-            .filter(|copy| copy.state == CopyState::Complete && copy.info.run_id != master.run_id);
+        let complete =
+            copies.filter(|copy| copy.is_complete() && copy.info.run_id != master.run_id);
         let (attached, detached): (Vec<DataCopy>, Vec<DataCopy>) =
-            complete.partition(|copy| is_attached_to(copy, &master));
+            complete.partition(|copy| copy.is_attached_to(&master));
         let are_missing = attached.len() < needed && needed <= attached.len() + detached.len();
         self.routing.update_replica_wait(master.run_id, are_missing, now)
     }
@@ -164,7 +163,7 @@ impl Election {
     /// Does what leaders said about holding.
     pub(crate) fn handle_holds(&mut self) {
         let now = self.now();
-        for (from, hold) in self.inbox.take_holds() {
+        for (from, hold) in core::mem::take(&mut self.inbox.holds) {
             self.handle_hold(from, hold, now);
         }
         if let Some((leader, epoch)) = self.hold.pending_ack()
@@ -245,7 +244,7 @@ impl Election {
         let policy = match (route, route.run_id()) {
             (Route::Refuse { .. }, _) => MovePolicy::None,
             (_, None) => self.sessions.move_policy(None, &self.clock),
-            (_, next) if next == self.sessions.master() => {
+            (_, next) if next == self.sessions.master => {
                 MovePolicy::Switchover { replied_before: Time(u64::MAX) }
             }
             (_, Some(next)) => match self.master_info(next) {
@@ -269,19 +268,19 @@ impl Election {
     pub(crate) fn poll_held_offset(&mut self) -> bool {
         self.mark_sessions_held();
         let (Some(master), Some(held_since)) =
-            (self.routing.held_master(), self.sessions.held_since())
+            (self.routing.held_master(), self.sessions.held_since)
         else {
             return true;
         };
         let now = self.now();
-        self.probes.request(master, held_since, now, None, &mut self.actions);
+        self.probe(master, held_since);
         self.probes.has_outcome_since(master, held_since)
             || now.since(held_since) >= HELD_OFFSET_TIMEOUT
     }
 
     /// When the master is not waited for any longer.
     pub(crate) fn held_offset_deadline(&self) -> Option<Time> {
-        self.sessions.held_since().map(|held_since| held_since + HELD_OFFSET_TIMEOUT)
+        self.sessions.held_since.map(|held_since| held_since + HELD_OFFSET_TIMEOUT)
     }
 }
 
@@ -293,22 +292,12 @@ impl RoutingState {
         RoutingState { route, id: 0, confirmed_id: 0, forwarded_epoch, clients, replica_wait: None }
     }
 
-    /// The newest route.
-    pub(crate) fn current(&self) -> &Route {
-        &self.route
-    }
-
     /// The master whose clients are held where they are, if the newest route says so.
     pub(crate) fn held_master(&self) -> Option<RedisAddr> {
         match self.route {
             Route::Held { master, .. } => Some(master),
             _ => None,
         }
-    }
-
-    /// The master to which the newest route leads.
-    pub(crate) fn run_id(&self) -> Option<RunId> {
-        self.route.run_id()
     }
 
     /// Whether the proxies do not have this route yet.
@@ -399,11 +388,6 @@ impl HoldState {
         self.active.take().is_some()
     }
 
-    /// Whether there is a hold, over or not.
-    pub(crate) fn is_active(&self) -> bool {
-        self.active.is_some()
-    }
-
     /// When the hold ends by itself.
     pub(crate) fn until(&self) -> Option<Time> {
         self.active.map(|hold| hold.until)
@@ -434,11 +418,6 @@ impl HoldState {
     /// A switchover was undone, or could not begin.
     pub(crate) fn record_failure(&mut self, now: Time) {
         self.retry_at = Some(now + SWITCHOVER_RETRY_DELAY);
-    }
-
-    /// Until when no switchover begins by itself.
-    pub(crate) fn retry_at(&self) -> Option<Time> {
-        self.retry_at
     }
 
     /// This node begins to lead: nothing of the last leadership is left.
@@ -528,19 +507,9 @@ impl SessionTracker {
         }
     }
 
-    /// The master whose sessions these are.
-    pub(crate) fn master(&self) -> Option<RunId> {
-        self.master
-    }
-
     /// No thread passes on requests any more, while the clients are held for a planned change.
     pub(crate) fn mark_held(&mut self, now: Time) {
         self.held_since.get_or_insert(now);
-    }
-
-    /// Since when that is so.
-    pub(crate) fn held_since(&self) -> Option<Time> {
-        self.held_since
     }
 }
 
@@ -625,9 +594,9 @@ mod tests {
     fn a_new_leader_may_begin_a_switchover_at_once() {
         let mut state = HoldState::default();
         state.record_failure(Time(0));
-        assert_eq!(state.retry_at(), Some(Time(0) + SWITCHOVER_RETRY_DELAY));
+        assert_eq!(state.retry_at, Some(Time(0) + SWITCHOVER_RETRY_DELAY));
         state.reset();
-        assert_eq!(state.retry_at(), None);
+        assert_eq!(state.retry_at, None);
     }
 
     /// The next master continues the stream of the old one from this offset.

@@ -14,8 +14,8 @@ use crate::{Action, CopyState, DataCopy, Election, NodeRole, Time};
 
 /// How far a shutdown is, and why it waits.
 #[derive(Debug, Default)]
-pub(crate) struct StopState {
-    requested: bool,
+pub(crate) struct ShutdownState {
+    pub(crate) requested: bool,
     /// When the first turn after that was, in time awake.
     started_at: Option<Time>,
     /// Since when there has been a reason to stay.
@@ -24,8 +24,8 @@ pub(crate) struct StopState {
     progress_at: Option<Time>,
     transferred_bytes: u64,
     /// Why it stays.
-    blocked_reason: String,
-    may_exit: bool,
+    pub(crate) blocked_reason: String,
+    pub(crate) may_exit: bool,
     /// Since when it has only waited for the last confirmation.
     exit_requested_at: Option<Time>,
 }
@@ -36,7 +36,7 @@ impl Election {
     pub fn confirm_exit(&mut self) -> bool {
         let now = self.now();
         let since = self.shutdown.request_exit(now);
-        self.shutdown.may_exit()
+        self.shutdown.may_exit
             && (self.copy_needed_reason(since).is_none() || !self.is_within_last_copy_timeout(now))
     }
 
@@ -44,20 +44,20 @@ impl Election {
     pub(crate) fn tick_shutdown(&mut self) {
         let now = self.now();
         if self.shutdown.start(now) {
-            self.heartbeats.request_send();
-            self.report(EventKind::SwitchoverStep, self.epochs.highest(), "is stopping");
+            self.heartbeats.send_requested = true;
+            self.report(EventKind::SwitchoverStep, self.epochs.highest, "is stopping");
         }
         self.record_copy_progress(now);
         if self.role.is_leader()
             && !self.is_auto_switchover_blocked()
             && let Err((_, message)) = self.start_switchover(None, SwitchoverInitiator::Automatic)
         {
-            self.shutdown.set_blocked_reason(message);
+            self.shutdown.blocked_reason = message;
             self.hold.record_failure(now);
         }
         // 8.3: clients would wait for this copy until the others know that it no longer counts.
-        let started_at = self.shutdown.started_at().unwrap_or(now);
-        if !self.shutdown.may_exit()
+        let started_at = self.shutdown.started_at.unwrap_or(now);
+        if !self.shutdown.may_exit
             && self.must_announce_retired_copy()
             && now.since(started_at) < COPY_RETIRE_TIMEOUT
         {
@@ -74,7 +74,7 @@ impl Election {
 
     /// The process must not end now.
     fn block_exit(&mut self, reason: String) {
-        self.shutdown.set_blocked_reason(reason);
+        self.shutdown.blocked_reason = reason;
         if self.shutdown.set_may_exit(false) {
             self.actions.push(Action::CancelExit);
         }
@@ -85,10 +85,10 @@ impl Election {
         if !self.shutdown.set_may_exit(true) {
             return;
         }
-        self.heartbeats.request_send();
+        self.heartbeats.send_requested = true;
         if !reason.is_empty() {
             let text = format!("stopping without a successor: {reason}");
-            self.report(EventKind::Warning, self.epochs.highest(), text);
+            self.report(EventKind::Warning, self.epochs.highest, text);
         }
         self.actions.push(Action::Exit);
     }
@@ -98,28 +98,28 @@ impl Election {
         if self.switchover().is_some() {
             return Some(String::new());
         }
-        let since = self.shutdown.started_at()?;
+        let since = self.shutdown.started_at?;
         // If a switchover was undone, it is tried again first, as long as another node may take over.
         let may_switch_over =
-            self.role.is_leader() && !self.is_paused() && self.has_other_in_sync_copy(since);
+            self.role.is_leader() && !self.pause.is_on() && self.has_other_in_sync_copy(since);
         self.copy_needed_reason(since)
-            .or_else(|| may_switch_over.then(|| String::from(self.shutdown.blocked_reason())))
+            .or_else(|| may_switch_over.then(|| self.shutdown.blocked_reason.clone()))
     }
 
     /// Why the other nodes need the copy of this one, if they do, by what was heard after this time.
     fn copy_needed_reason(&self, since: Time) -> Option<String> {
         let own = self.local.copy()?;
         let is_loading = is_loading_from_master(&own);
-        if own.state != CopyState::Complete && !is_loading {
+        if !own.is_complete() && !is_loading {
             return None;
         }
         // The last copy state does not include writes of the last moment. A hung Redis keeps its
         // copy.
         let read_at = self.local.read_at();
-        if self.local.is_responsive() && read_at <= Some(since) {
+        if self.local.responsive && read_at <= Some(since) {
             return Some(String::new());
         }
-        if self.local.is_responsive() && own.info.keys == 0 && !is_loading {
+        if self.local.responsive && own.info.keys == 0 && !is_loading {
             return None;
         }
         let following = self.leadership().filter(|_| !self.role.is_leader());
@@ -137,7 +137,7 @@ impl Election {
     }
 
     /// Whether another reachable node holds a copy in sync. If several nodes stop at the same time, the leader stays: for
-    /// it, only nodes count that are not stopping.
+    /// it, only nodes count that are not shutdown.
     fn has_other_in_sync_copy(&self, since: Time) -> bool {
         let is_leader = self.role.is_leader();
         // Without a leader, a node that was suspended may still say that its old copy is in sync.
@@ -177,27 +177,12 @@ impl Election {
     }
 }
 
-impl StopState {
-    /// The process received a stop signal.
-    pub(crate) fn request(&mut self) {
-        self.requested = true;
-    }
-
-    /// Whether it received a stop signal.
-    pub(crate) fn is_requested(&self) -> bool {
-        self.requested
-    }
-
+impl ShutdownState {
     /// Begins the shutdown. Returns `false` if it has begun already.
     pub(crate) fn start(&mut self, now: Time) -> bool {
         let first = self.started_at.is_none();
         self.started_at.get_or_insert(now);
         first
-    }
-
-    /// When it began.
-    pub(crate) fn started_at(&self) -> Option<Time> {
-        self.started_at
     }
 
     /// The copies that other nodes receive now amount to this.
@@ -222,16 +207,6 @@ impl StopState {
             .map(|needed| self.progress_at.map_or(needed, |progress_at| progress_at.max(needed)))
     }
 
-    /// Notes why the process stays, if it does.
-    pub(crate) fn set_blocked_reason(&mut self, reason: String) {
-        self.blocked_reason = reason;
-    }
-
-    /// Why it stays, for people.
-    pub(crate) fn blocked_reason(&self) -> &str {
-        &self.blocked_reason
-    }
-
     /// The process may end as soon as its clients are gone, or not. Returns whether that is new.
     pub(crate) fn set_may_exit(&mut self, may_exit: bool) -> bool {
         let changed = self.may_exit != may_exit;
@@ -244,11 +219,6 @@ impl StopState {
     /// The clients are gone. Returns when this was first said.
     pub(crate) fn request_exit(&mut self, now: Time) -> Time {
         *self.exit_requested_at.get_or_insert(now)
-    }
-
-    /// Whether the process may end.
-    pub(crate) fn may_exit(&self) -> bool {
-        self.may_exit
     }
 }
 
@@ -263,28 +233,28 @@ mod tests {
 
     #[test]
     fn a_copy_that_grows_gives_it_more_time() {
-        let mut stopping = StopState::default();
-        assert!(stopping.start(Time(3)) && !stopping.start(Time(4)));
-        stopping.set_needed(true, Time(3));
-        stopping.record_transferred_bytes(0, Time(5));
-        assert_eq!(stopping.waiting_since(), Some(Time(3)));
-        stopping.record_transferred_bytes(9, Time(6));
-        stopping.record_transferred_bytes(9, Time(7));
-        assert_eq!(stopping.waiting_since(), Some(Time(6)));
-        stopping.record_transferred_bytes(0, Time(8));
-        assert_eq!(stopping.waiting_since(), Some(Time(6)), "it ended, or began anew");
+        let mut shutdown = ShutdownState::default();
+        assert!(shutdown.start(Time(3)) && !shutdown.start(Time(4)));
+        shutdown.set_needed(true, Time(3));
+        shutdown.record_transferred_bytes(0, Time(5));
+        assert_eq!(shutdown.waiting_since(), Some(Time(3)));
+        shutdown.record_transferred_bytes(9, Time(6));
+        shutdown.record_transferred_bytes(9, Time(7));
+        assert_eq!(shutdown.waiting_since(), Some(Time(6)));
+        shutdown.record_transferred_bytes(0, Time(8));
+        assert_eq!(shutdown.waiting_since(), Some(Time(6)), "it ended, or began anew");
     }
 
     #[test]
     fn the_wait_begins_when_the_node_is_needed_again() {
-        let mut stopping = StopState::default();
-        stopping.set_needed(true, Time(1));
-        stopping.set_needed(true, Time(2));
-        assert_eq!(stopping.waiting_since(), Some(Time(1)));
-        stopping.record_transferred_bytes(9, Time(3));
-        stopping.set_needed(false, Time(3));
-        assert_eq!(stopping.waiting_since(), None);
-        stopping.set_needed(true, Time(90));
-        assert_eq!(stopping.waiting_since(), Some(Time(90)));
+        let mut shutdown = ShutdownState::default();
+        shutdown.set_needed(true, Time(1));
+        shutdown.set_needed(true, Time(2));
+        assert_eq!(shutdown.waiting_since(), Some(Time(1)));
+        shutdown.record_transferred_bytes(9, Time(3));
+        shutdown.set_needed(false, Time(3));
+        assert_eq!(shutdown.waiting_since(), None);
+        shutdown.set_needed(true, Time(90));
+        assert_eq!(shutdown.waiting_since(), Some(Time(90)));
     }
 }

@@ -15,8 +15,8 @@ use crate::frame::{LeaderSummary, StepDown};
 use crate::ranking::{lost_bytes, rival_win_reason};
 use crate::timers::MAX_SPLIT_BRAIN_HOLD;
 use crate::{
-    Cause, CopyState, DataCopy, Election, Epoch, Incarnation, Leadership, NodeId, RedisState,
-    ReplicationInfo, Time,
+    Cause, DataCopy, Election, Epoch, Incarnation, Leadership, NodeId, RedisState, ReplicationInfo,
+    Time,
 };
 
 /// The other leaders that this one has met.
@@ -24,9 +24,9 @@ use crate::{
 pub(crate) struct RivalLeaders {
     first_seen: Vec<((NodeId, Incarnation), Time)>,
     /// The own facts for each of them, frozen when they were first asked for.
-    summaries: Vec<LeaderSummary>,
+    pub(crate) summaries: Vec<LeaderSummary>,
     /// The ones that stepped down in favour of this leader, and to which it has answered with a new epoch.
-    handled_step_downs: Vec<StepDown>,
+    pub(crate) handled_step_downs: Vec<StepDown>,
     /// The ones that do not hear this leader.
     one_way_since: Vec<(NodeId, Time)>,
 }
@@ -64,7 +64,7 @@ impl Election {
                     None => String::from("the writes of this side are discarded"),
                 };
                 let message = format!("two leaders: {winner} wins ({reason}); {lost}");
-                self.event_log.set_split_brain_loss(bytes);
+                self.event_log.split_brain_loss = Some(bytes);
                 return self.step_down_for_rival(rival, message);
             }
         }
@@ -132,14 +132,14 @@ impl Election {
             let following = heartbeat
                 .following
                 .is_some_and(|following| following.leadership.leader == self.settings.me);
-            following && heartbeat.copy.is_some_and(|copy| copy.state == CopyState::Complete)
+            following && heartbeat.copy.is_some_and(|copy| copy.is_complete())
         });
-        let own = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
+        let own = self.local.copy().is_some_and(|copy| copy.is_complete());
         let holders = followers.count() as u32 + u32::from(own);
         let term = self.ranks_by_term().then(|| self.ranking().effective_term(&copy));
         // The newer leadership began with every acknowledged write, and the older one has confirmed none
         // since (8.3).
-        let (holders, term) = if self.sync.is_enabled() {
+        let (holders, term) = if self.sync.enabled {
             (0, Some(term.unwrap_or_default().with_epoch(ours.epoch)))
         } else {
             (holders, term)
@@ -175,7 +175,7 @@ impl Election {
         let read = if master.addr == self.settings.redis {
             self.request_local_info_since(seen_at).map(RedisState::Up)
         } else {
-            self.probes.request(master.addr, seen_at, now, None, &mut self.actions);
+            self.probe(master.addr, seen_at);
             let probe =
                 self.probes.fresh(master.addr, now).filter(|probe| probe.sent_at >= seen_at);
             probe.map(|probe| probe.state)
@@ -220,7 +220,7 @@ impl Election {
             self.step_down_and_detach(Cause::SplitBrain, reason, winner.leader);
         }
         // A winner that only other nodes hear has not reported its master to this one.
-        self.step_downs.set_preferred_master(Some(winner.master.run_id));
+        self.step_downs.preferred_master = Some(winner.master.run_id);
     }
 
     /// Requests are held while two leaders compare, but not for longer than [`MAX_SPLIT_BRAIN_HOLD`].
@@ -248,10 +248,12 @@ impl Election {
     /// Notes how much of the own master's stream each peer has.
     fn record_peer_offsets(&mut self) {
         let Some(replid) = self.master_copy().map(|copy| copy.info.replid) else { return };
-        let heartbeats = self.peers.heartbeats(self.now());
-        let copies =
-            heartbeats.filter_map(|(node, _, heartbeat)| Some((node, heartbeat.copy?.info)));
-        self.remote_copies.record_peer_offsets(replid, copies);
+        for (node, _, heartbeat) in self.peers.heartbeats(self.now()) {
+            if let Some(copy) = heartbeat.copy.filter(|copy| copy.info.replid == replid) {
+                self.peer_offsets.insert(node, (replid, copy.info.offset));
+            }
+        }
+        self.peer_offsets.retain(|_, (peer_replid, _)| *peer_replid == replid);
     }
 
     /// The bytes that this leader's master has and the other one lacks; `None` if that is unknown.
@@ -264,15 +266,15 @@ impl Election {
         // A Redis only remembers one stream before its own. If the master on the other side has
         // changed twice, only the last report of the other leader about this stream shows where the
         // histories separated.
-        let shared_offset = self.remote_copies.peer_offset(rival.leader, ours.replid)?;
-        Some(ours.offset.saturating_sub(shared_offset))
+        let (replid, shared_offset) = *self.peer_offsets.get(&rival.leader)?;
+        (replid == ours.replid).then(|| ours.offset.saturating_sub(shared_offset))
     }
 
     /// Reports once the writes that only the losing leader had. After a switchover there are none.
     fn report_split_brain_loss(&mut self) {
         let Some(step_down) = self.step_downs.take_unreported(self.settings.me) else { return };
         if let Some(bytes @ 1..) = self.bytes_lost_by(step_down.leader) {
-            self.report(EventKind::BytesLost { bytes }, self.epochs.highest(), "");
+            self.report(EventKind::BytesLost { bytes }, self.epochs.highest, "");
         }
     }
 
@@ -314,11 +316,6 @@ impl RivalLeaders {
         self.summaries.push(summary);
     }
 
-    /// The own facts, as they are sent.
-    pub(crate) fn summaries(&self) -> &[LeaderSummary] {
-        &self.summaries
-    }
-
     /// Only these are left.
     pub(crate) fn retain(&mut self, rivals: &[Leadership]) {
         let is_rival = |node: NodeId| rivals.iter().any(|rival| rival.leader == node);
@@ -329,16 +326,6 @@ impl RivalLeaders {
     /// Whether clients are held because one of them was met a moment ago.
     pub(crate) fn should_hold_clients(&self, now: Time) -> bool {
         self.first_seen.iter().any(|(_, seen_at)| now.since(*seen_at) < MAX_SPLIT_BRAIN_HOLD)
-    }
-
-    /// Whether this resignation was answered with a new epoch.
-    pub(crate) fn is_handled(&self, step_down: &StepDown) -> bool {
-        self.handled_step_downs.contains(step_down)
-    }
-
-    /// The new epoch answers this resignation.
-    pub(crate) fn mark_handled(&mut self, step_down: StepDown) {
-        self.handled_step_downs.push(step_down);
     }
 
     /// `deaf` are the leaders that do not hear this one now. Returns the first of them that has not heard it for `span`

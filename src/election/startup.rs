@@ -38,8 +38,8 @@ impl Election {
         if self.try_follow() {
             return;
         }
-        self.probe_all(self.clock.woke_at().max(self.now() - self.settings.heartbeat_interval * 2));
-        let (now, woke_at) = (self.now(), self.clock.woke_at());
+        self.probe_all(self.clock.woke_at.max(self.now() - self.settings.heartbeat_interval * 2));
+        let (now, woke_at) = (self.now(), self.clock.woke_at);
         let heard =
             |node| self.peers.heard(node, now).is_some_and(|peer| self.is_heard_since_wake(peer));
         let timeout = self.settings.peer_timeout;
@@ -50,13 +50,12 @@ impl Election {
         // A node that was only stopped for a while knows its hive: it waits for DNS, but with a
         // limit.
         let slept = self.clock.has_slept() && late;
-        if !self.addresses.has_dns_answered() && !peer_is_up && !slept {
+        if !self.addresses.dns_answered && !peer_is_up && !slept {
             return self
                 .report_wait_reason(WaitKind::Dns.with_text("starting: DNS has not answered yet"));
         }
         let upstream_known = self.is_upstream_accounted_for();
-        let redis_known =
-            self.local.info().is_some() || self.local.is_gone() || self.settings.witness;
+        let redis_known = self.local.info().is_some() || self.local.gone || self.settings.witness;
         if self.addresses.all_accounted_for(heard, timeout, now)
             && (upstream_known || late)
             && (redis_known || late)
@@ -86,12 +85,12 @@ impl Election {
     /// 3, 4.9: after a stop of more than the peer timeout, a node knows as little as after its
     /// start.
     pub(crate) fn restart_after_suspend(&mut self) {
-        self.clock.wake();
+        self.clock.woke_at = self.now();
         self.heartbeats.wake();
-        self.addresses.reset_after_suspend(self.clock.woke_at());
-        self.role.transition(Role::Starting, TransitionReason::Suspended, self.clock.woke_at());
+        self.addresses.reset_after_suspend(self.clock.woke_at);
+        self.role.transition(Role::Starting, TransitionReason::Suspended, self.clock.woke_at);
         // Orders from before that time are outdated.
-        self.inbox.take_transfers();
+        self.inbox.transfers.clear();
         self.invalidate_restore();
         self.set_route(Route::Hold);
         self.actions.push(Action::Resolve);
@@ -111,16 +110,16 @@ impl Election {
     /// Whether no node and no Redis in reach has data, as far as it can be known; otherwise the reason.
     pub(crate) fn require_no_data_anywhere(&self) -> Result<(), WaitReason> {
         self.require_no_restore()?;
-        if !self.addresses.has_dns_answered() {
+        if !self.addresses.dns_answered {
             return Err(
                 WaitKind::Dns.with_text("the local Redis is empty, and DNS has not answered yet")
             );
         }
-        if !self.addresses.lists_me() {
+        if !self.addresses.lists_me {
             return Err(WaitKind::Dns
                 .with_text("the local Redis is empty, and DNS does not list this node yet"));
         }
-        if self.addresses.overflows() {
+        if self.addresses.overflows {
             return Err(WaitKind::Dns.with_text(format!(
                 "its Redis is empty, and DNS lists more than {MAX_ADDRESSES} addresses: a node with data may be among the ones that are left out"
             )));
@@ -139,8 +138,7 @@ impl Election {
                 AddressFinding::NoData => {}
                 AddressFinding::Unclear(reason) => return Err(WaitKind::Node.with_text(reason)),
                 AddressFinding::Silent(reason) | AddressFinding::MayStart(reason)
-                    if self.now().since(self.remote_copies.copy_seen_at())
-                        < self.settings.bootstrap_timeout =>
+                    if self.now().since(self.copy_seen_at) < self.settings.bootstrap_timeout =>
                 {
                     return Err(WaitKind::Node.with_text(reason));
                 }
@@ -164,7 +162,7 @@ impl Election {
                     WaitKind::Node.with_text(format!("{node} has not reported its copy yet"))
                 );
             };
-            if heartbeat.copy.is_some_and(|copy| copy.state != CopyState::Empty) {
+            if heartbeat.copy.is_some_and(|copy| copy.has_data()) {
                 return Err(WaitKind::Node
                     .with_text(format!("the local Redis is empty, and {node} has a copy")));
             }

@@ -23,9 +23,9 @@ use crate::timers::{
     SWITCHOVER_TIMEOUT,
 };
 use crate::{
-    Action, AdminResult, Cause, CopyState, DataCopy, Election, Epoch, Master, Message, NodeId,
-    OrderError, RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId, Target, Term,
-    Time, Version,
+    Action, AdminResult, Cause, DataCopy, Election, Epoch, Master, Message, NodeId, OrderError,
+    RedisAddr, RedisOrder, RedisRole, RedisState, ReplicationInfo, RunId, Target, Term, Time,
+    Version,
 };
 
 /// How many bytes the successor may be behind when the other nodes are asked to hold their clients.
@@ -126,7 +126,7 @@ impl Election {
         initiator: SwitchoverInitiator,
     ) -> Result<(), (AdminResult, String)> {
         let conflict = |text: String| Err((AdminResult::Conflict, text));
-        if self.is_paused() {
+        if self.pause.is_on() {
             return conflict(String::from("failovers are paused: run `redis-hive resume` first"));
         }
         let Some(leader) = self.role.leader() else {
@@ -155,10 +155,10 @@ impl Election {
             leader.switchover = Some(switchover);
         }
         // Its first step is taken by another tick, which nothing else may call for in time.
-        self.clock.request_tick();
+        self.clock.tick_requested = true;
         let description = format!("the master moves to {to}{}", self.describe_version_risk(to));
         self.report_phase(Phase::Prepare);
-        self.report(EventKind::SwitchoverStep, self.epochs.joined(), description);
+        self.report(EventKind::SwitchoverStep, self.epochs.joined, description);
         Ok(())
     }
 
@@ -196,7 +196,7 @@ impl Election {
             leader.switchover = Some(switchover);
         }
         let description = format!("the master moves to {successor}, which has restored data");
-        self.report(EventKind::SwitchoverStep, self.epochs.joined(), description);
+        self.report(EventKind::SwitchoverStep, self.epochs.joined, description);
         self.broadcast_hold(self.now());
         true
     }
@@ -206,9 +206,7 @@ impl Election {
         let restores = |term: Option<Term>| term.unwrap_or_default().restores;
         let master_restores = restores(self.master_term());
         let is_newer = |copy: DataCopy| {
-            copy.state == CopyState::Complete
-                && copy.info.is_detached()
-                && restores(copy.term) > master_restores
+            copy.is_complete() && copy.info.is_detached() && restores(copy.term) > master_restores
         };
         let mut heartbeats = self.peers.reachable(self.now());
         let found = heartbeats.find(|(node, _, heartbeat)| {
@@ -220,9 +218,9 @@ impl Election {
 
     /// Whether an automatic switchover has to wait because the last one was undone.
     pub(crate) fn is_auto_switchover_blocked(&self) -> bool {
-        self.is_paused()
+        self.pause.is_on()
             || self.switchover().is_some()
-            || self.hold.retry_at().is_some_and(|at| self.now() < at)
+            || self.hold.retry_at.is_some_and(|at| self.now() < at)
     }
 
     // --- Choosing the successor ---
@@ -263,7 +261,7 @@ impl Election {
         let others = self.peers.heartbeats(now).map(|(node, _, _)| node);
         for node in others.chain(me.into_iter().filter(|_| self.is_acting_leader())) {
             match self.check_eligibility(node) {
-                Ok(candidate) if candidate.low_priority && !self.shutdown.is_requested() => {
+                Ok(candidate) if candidate.low_priority && !self.shutdown.requested => {
                     reasons.push(format!("{node} is a standby (priority 0)"));
                 }
                 Ok(candidate) => eligible.push(candidate),
@@ -299,7 +297,7 @@ impl Election {
             return Err(reason);
         }
         let master = self.leadership().map(|leadership| leadership.master.addr);
-        let Some(copy) = heartbeat.copy.filter(|copy| copy.state == CopyState::Complete) else {
+        let Some(copy) = heartbeat.copy.filter(|copy| copy.is_complete()) else {
             return Err(format!("{node} has no complete copy"));
         };
         let attached = copy.info.link_up && copy.info.upstream == master;
@@ -329,7 +327,7 @@ impl Election {
         if reports_unreachable(node, heartbeat) && heartbeat.failed_promotion {
             return Some(format!("other nodes cannot use the Redis of {node}"));
         }
-        if self.sync.is_enabled() && heartbeat.sync.lost_until.is_some() {
+        if self.sync.enabled && heartbeat.sync.lost_until.is_some() {
             return Some(format!("the copy of {node} does not count yet"));
         }
         if self.has_conflicting_members(heartbeat) {
@@ -361,11 +359,11 @@ impl Election {
         if !self.is_acting_leader() {
             return Err(format!("{me} is already the leader"));
         }
-        let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.is_responsive());
+        let copy = self.local.copy().filter(|copy| copy.in_sync && self.local.responsive);
         match copy {
             Some(copy)
                 if !self.settings.witness
-                    && !self.shutdown.is_requested()
+                    && !self.shutdown.requested
                     && !self.should_avoid_promotion() =>
             {
                 Ok(EligibleSuccessor {
@@ -373,7 +371,7 @@ impl Election {
                     awaiting_sync: false,
                     version: copy.info.version,
                     low_priority: self.settings.priority == 0,
-                    start_age_ms: self.now().since(self.clock.started_at()).as_millis() as u64,
+                    start_age_ms: self.now().since(self.clock.started_at).as_millis() as u64,
                     priority: self.settings.priority,
                 })
             }
@@ -444,7 +442,7 @@ impl Election {
     /// Why the switchover cannot continue.
     fn switchover_failure_reason(&self, now: Time) -> Option<String> {
         let switchover = self.switchover()?;
-        if self.is_paused() {
+        if self.pause.is_on() {
             return Some(String::from("failovers were paused meanwhile"));
         }
         if switchover.step != SwitchoverStep::CheckingSuccessor
@@ -501,17 +499,11 @@ impl Election {
             (None, Some(RedisState::Up(info))) if info.run_id == run_id => info.offset,
             // It took too long: the next answer may come in time.
             (None, Some(RedisState::Silent)) => {
-                self.probes.request(
-                    redis,
-                    now - SUCCESSOR_PROBE_INTERVAL,
-                    now,
-                    None,
-                    &mut self.actions,
-                );
+                self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL);
                 return;
             }
             _ => {
-                self.probes.request(redis, started_at, now, None, &mut self.actions);
+                self.probe(redis, started_at);
                 return;
             }
         };
@@ -529,13 +521,7 @@ impl Election {
             return self.broadcast_hold(now);
         }
         // It is asked again: what it had may be old when it is fed.
-        self.probes.request(
-            redis,
-            now - SUCCESSOR_PROBE_INTERVAL * 5,
-            now,
-            None,
-            &mut self.actions,
-        );
+        self.probe(redis, now - SUCCESSOR_PROBE_INTERVAL * 5);
     }
 
     /// Whether the master sends the successor what it writes: a new replica is attached before that.
@@ -554,7 +540,7 @@ impl Election {
 
     /// 2. All nodes in reach hold their clients, and so do the own proxies.
     pub(crate) fn broadcast_hold(&mut self, now: Time) {
-        let epoch = self.epochs.joined();
+        let epoch = self.epochs.joined;
         let others: BTreeSet<NodeId> = self.peers.reachable(now).map(|(node, _, _)| node).collect();
         let hold = Hold { epoch, hold: true };
         others.iter().for_each(|node| self.send(*node, Message::Hold(hold)));
@@ -571,7 +557,7 @@ impl Election {
 
     /// Another node holds its clients.
     pub(crate) fn record_held(&mut self, from: NodeId, epoch: Epoch) {
-        let joined = self.epochs.joined();
+        let joined = self.epochs.joined;
         if let Some(Switchover { step: SwitchoverStep::HoldingClients(missing), .. }) =
             self.switchover_mut()
             && epoch == joined
@@ -661,7 +647,7 @@ impl Election {
         if let Some(redis) = self.switchover().map(|switchover| switchover.redis)
             && redis != self.settings.redis
         {
-            self.probes.request(redis, now, now, None, &mut self.actions);
+            self.probe(redis, now);
         }
     }
 
@@ -770,7 +756,7 @@ impl Election {
         if is_local {
             self.record_local_info(info, now);
         } else {
-            self.remote_copies.record_info(info, now);
+            self.watch.record_info(info, now);
         }
     }
 
@@ -780,7 +766,7 @@ impl Election {
     pub(crate) fn roll_back_switchover(&mut self, reason: String) {
         let demoted = self.switchover_may_have_demoted();
         let now = self.now();
-        let epoch = self.epochs.joined();
+        let epoch = self.epochs.joined;
         let Some(switchover) = self.switchover_mut() else { return };
         let needs_resume = !matches!(
             switchover.step,
@@ -818,7 +804,7 @@ impl Election {
             && !demoted
             && successor_present
             && !slow
-            && !self.is_paused()
+            && !self.pause.is_on()
         {
             self.step_down_for_reach(
                 successor,
@@ -843,7 +829,7 @@ impl Election {
             _ => {}
         }
         if rollback.needs_promote && !remaining.needs_promote {
-            self.report(EventKind::Promoted { duration }, self.epochs.joined(), "");
+            self.report(EventKind::Promoted { duration }, self.epochs.joined, "");
         }
         if !remaining.needs_promote && !remaining.needs_resume {
             self.end_switchover();
@@ -876,7 +862,7 @@ impl Election {
 
     /// Ends the hold on all nodes.
     pub(crate) fn end_switchover(&mut self) {
-        let epoch = self.epochs.joined();
+        let epoch = self.epochs.joined;
         let Some(leader) = self.role.leader_mut() else { return };
         let leadership = leader.leadership;
         if let Some(switchover) = leader.switchover.take() {

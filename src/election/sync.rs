@@ -25,10 +25,10 @@ use crate::{
 /// The copies that count. `lost`, `spared` and `needed` are as in [`SyncState`](crate::SyncState).
 #[derive(Debug)]
 pub(crate) struct SyncTracker {
-    enabled: bool,
+    pub(crate) enabled: bool,
     /// The run whose copy was judged by the text stored in that Redis.
     recovered_run: Option<RunId>,
-    lost_until: Option<Epoch>,
+    pub(crate) lost_until: Option<Epoch>,
     tolerated_losses: u32,
     required_copies: u32,
     /// Whether a leader has set both since this sidecar started.
@@ -94,7 +94,7 @@ impl Election {
         }
         // Without a leader the latest instruction stays valid. At the start, replies wait.
         let Some(leadership) = self.leadership() else { return };
-        let awaited = self.sync.is_enabled().then_some((leadership.epoch, leadership.master));
+        let awaited = self.sync.enabled.then_some((leadership.epoch, leadership.master));
         if self
             .marker_acks
             .set_awaited_master(awaited.map(|(epoch, master)| (epoch, master.run_id)))
@@ -105,9 +105,9 @@ impl Election {
 
     /// The own Redis has passed a marker on; its stream was `replid` after that.
     pub(crate) fn handle_marker(&mut self, marker: Marker, replid: ReplId) {
-        let Some(leadership) = self.leadership().filter(|_| self.sync.is_enabled()) else { return };
+        let Some(leadership) = self.leadership().filter(|_| self.sync.enabled) else { return };
         let always = self.settings.ablation.sync_confirms_always;
-        let newest = leadership.epoch == marker.epoch && self.epochs.highest() == leadership.epoch;
+        let newest = leadership.epoch == marker.epoch && self.epochs.highest == leadership.epoch;
         if leadership.master.run_id != marker.run_id
             || !(newest && self.is_voting_data_member() || always)
         {
@@ -127,7 +127,7 @@ impl Election {
         let Marker { incarnation, epoch, number, .. } = marker;
         let ack = MarkerAck { to: incarnation, epoch, number, required_copies };
         if marker.node == self.settings.me {
-            let name = self.members.own().name.clone();
+            let name = self.membership.name.clone();
             self.record_marker_ack(name, ack);
         } else {
             self.send(marker.node, Message::MarkerAck(ack));
@@ -137,14 +137,14 @@ impl Election {
     /// The master's data of this epoch is here: the copy takes part in the epoch (2.4). A marker shows this
     /// sooner than the offsets in heartbeats.
     fn adopt_term_from_marker(&mut self, epoch: Epoch, same_stream: bool) {
-        let complete = self.local.copy().is_some_and(|copy| copy.state == CopyState::Complete);
+        let complete = self.local.copy().is_some_and(|copy| copy.is_complete());
         // No replica takes part before its master does.
         let master =
             self.leadership().and_then(|leadership| self.term_of(leadership.master.run_id));
         let has_term = master.is_some_and(|term| term.epoch == epoch);
-        if complete && same_stream && has_term && self.local.term() < master {
+        if complete && same_stream && has_term && self.local.term < master {
             self.local.raise_term(master);
-            self.clock.request_tick();
+            self.clock.tick_requested = true;
         }
     }
 
@@ -154,22 +154,22 @@ impl Election {
         let required_copies = self.required_copies();
         let is_leader = self.role.is_leader() && !self.is_lease_expired();
         let term_stored = required_copies == 0 || self.has_stored_term(leadership.epoch);
-        (is_leader && self.sync.lost_until().is_none() && term_stored).then_some(required_copies)
+        (is_leader && self.sync.lost_until.is_none() && term_stored).then_some(required_copies)
     }
 
     /// Whether the copy counts, belongs to this stream, and a restarted sidecar would know that it took part in
     /// this epoch.
     fn may_ack_as_replica(&self, leadership: &Leadership, replid: ReplId) -> bool {
-        let copy = self.local.copy().filter(|copy| copy.state == CopyState::Complete);
+        let copy = self.local.copy().filter(|copy| copy.is_complete());
         let has_term = copy.is_some_and(|copy| copy.has_term_epoch(leadership.epoch))
             && self.has_stored_term(leadership.epoch);
-        has_term && self.sync.lost_until().is_none() && replid == leadership.master.replid
+        has_term && self.sync.lost_until.is_none() && replid == leadership.master.replid
     }
 
     /// Another node has confirmed a marker of this one.
-    pub(crate) fn handle_marker_ack(&mut self, mut frame: Frame) {
+    pub(crate) fn handle_marker_ack(&mut self, frame: Frame) {
         let now = self.now();
-        if !self.peers.accept(&mut frame, now) {
+        if !self.peers.accept(&frame, now) {
             return;
         }
         self.extend_leader_lease(frame.node);
@@ -191,7 +191,7 @@ impl Election {
 
     /// The number of other copies that must have a write before its reply is sent.
     pub(crate) fn required_copies(&self) -> u32 {
-        let required_copies = self.sync.required_copies();
+        let required_copies = self.sync.required_copies;
         let Some(leadership) = self.leadership().filter(|_| self.settings.sync_preferred) else {
             return required_copies;
         };
@@ -214,16 +214,16 @@ impl Election {
         if !self.has_member_list()
             || (configured == 0 && heard().all(|heartbeat| heartbeat.sync.tolerated_losses == 0))
         {
-            return self.sync.set_enabled(false);
+            self.sync.enabled = false;
+            return;
         }
         // Once in force, the rules apply until no member has the setting. One reachable node without it
         // does not end them.
-        let is_member =
-            |heartbeat: &Heartbeat| self.members.own().lists(&heartbeat.membership.name);
-        let established = self.sync.tolerated_losses() > 0
+        let is_member = |heartbeat: &Heartbeat| self.membership.lists(&heartbeat.membership.name);
+        let established = self.sync.tolerated_losses > 0
             || heard().any(|it| it.sync.tolerated_losses > 0 && is_member(it));
         let all = configured > 0 && heard().all(|heartbeat| heartbeat.sync.replicas > 0);
-        self.sync.set_enabled(all || established);
+        self.sync.enabled = all || established;
         if configured > 0 {
             self.record_lost_copies();
             self.recover_copy_state();
@@ -236,14 +236,13 @@ impl Election {
     fn record_lost_copies(&mut self) {
         let heard = self.heard_data_members();
         let heard = heard.iter().map(|(_, heartbeat)| {
-            let lost =
-                heartbeat.sync.lost_until.filter(|_| heartbeat.epoch <= self.epochs.highest());
+            let lost = heartbeat.sync.lost_until.filter(|_| heartbeat.epoch <= self.epochs.highest);
             (heartbeat.membership.name.clone(), lost, heartbeat.stopping)
         });
         for (name, lost, stopping) in heard.collect::<Vec<_>>() {
             self.sync.record_member(name, lost, stopping);
         }
-        if !self.sync.is_enabled() || !self.is_own_epoch(self.epochs.joined()) {
+        if !self.sync.enabled || !self.is_own_epoch(self.epochs.joined) {
             self.sync.clear_stopped();
         }
     }
@@ -252,7 +251,7 @@ impl Election {
     fn recover_copy_state(&mut self) {
         let Some(info) = self.local.info() else { return };
         let run_id = info.run_id;
-        let stored = self.metadata.local().is_some_and(|(run, _)| run == run_id);
+        let stored = self.metadata.local.is_some_and(|(run, _)| run == run_id);
         if !stored || self.sync.has_recovered(run_id) {
             return;
         }
@@ -292,7 +291,7 @@ impl Election {
         if retiring && sync.is_some_and(|sync| sync.lost) {
             self.sync.mark_copy_lost();
         }
-        let (Some(leadership), Some(counts_from)) = (self.leadership(), self.sync.lost_until())
+        let (Some(leadership), Some(counts_from)) = (self.leadership(), self.sync.lost_until)
         else {
             return;
         };
@@ -303,19 +302,19 @@ impl Election {
             {
                 return;
             }
-            self.sync.set_lost_until(self.epochs.highest().max(leadership.epoch).next());
+            self.sync.set_lost_until(self.epochs.highest.max(leadership.epoch).next());
             if !self.settings.ablation.sync_counts_at_once {
                 return;
             }
         }
-        let Some(copy) = copy.filter(|copy| copy.state == CopyState::Complete) else { return };
+        let Some(copy) = copy.filter(|copy| copy.is_complete()) else { return };
         let info = copy.info;
         let is_master = info.run_id == leadership.master.run_id && info.role == RedisRole::Master;
         let too_early =
             leadership.epoch < counts_from && !self.settings.ablation.sync_counts_at_once;
         let has_term = is_master || copy.has_term_epoch(leadership.epoch);
-        if !too_early && has_term && self.epochs.highest() == leadership.epoch && !retiring {
-            self.sync.mark_copy_counted();
+        if !too_early && has_term && self.epochs.highest == leadership.epoch && !retiring {
+            self.sync.lost_until = None;
         }
     }
 
@@ -323,7 +322,7 @@ impl Election {
     /// node voted for.
     pub(crate) fn reset_lost_until_for_leader(&mut self, leader: NodeId, epoch: Epoch) {
         let same = self.leadership().is_some_and(|leadership| leadership.leader == leader);
-        if self.sync.lost_until() != Some(epoch) && !same {
+        if self.sync.lost_until != Some(epoch) && !same {
             self.sync.set_lost_until(Epoch(0));
         }
     }
@@ -333,31 +332,29 @@ impl Election {
         // Without a leader no node knows whether another copy has all data of this one.
         let is_follower =
             self.leadership().is_some_and(|leadership| leadership.leader != self.settings.me);
-        self.sync.is_enabled()
-            && self.shutdown.is_requested()
-            && self.settings.sync_preferred
-            && is_follower
+        self.sync.enabled && self.shutdown.requested && self.settings.sync_preferred && is_follower
     }
 
     /// Whether the others have not yet heard that the copy of this stopping node no longer counts.
     pub(crate) fn must_announce_retired_copy(&self) -> bool {
         let announced = self
             .heartbeats
-            .last_sent()
+            .last_sent
+            .as_ref()
             .is_some_and(|announced| announced.sync.lost_until.is_some());
-        self.is_retiring_copy() && self.local.is_responsive() && !announced
+        self.is_retiring_copy() && self.local.responsive && !announced
     }
 
     /// Whether this node has the only copy that counts, because all other nodes with a Redis have stopped. No epoch can
     /// begin without this copy, so that remains true until another run of one of them is heard.
     fn has_only_copy(&self) -> bool {
-        self.sync.lost_until().is_none()
+        self.sync.lost_until.is_none()
             && self.other_data_members().all(|name| self.sync.has_stopped(name))
     }
 
     /// A follower whose lost copy is in sync, and counts again in the next epoch.
     pub(crate) fn find_readmittable(&self) -> Option<NodeId> {
-        let leadership = self.leadership().filter(|_| self.sync.is_enabled())?;
+        let leadership = self.leadership().filter(|_| self.sync.enabled)?;
         let heard = self.heard_data_members();
         let readmittable = heard.iter().find(|(_, heartbeat)| {
             let is_following =
@@ -376,17 +373,13 @@ impl Election {
     /// The leader decides, and the others use its values.
     fn refresh_required_copies(&mut self) {
         let configured = self.settings.sync_replicas;
-        self.sync.set_replicas(
-            self.sync.required_copies(),
-            self.sync.tolerated_losses(),
-            configured,
-        );
+        self.sync.set_replicas(self.sync.required_copies, self.sync.tolerated_losses, configured);
         let Some(leadership) =
-            self.leadership().filter(|leadership| leadership.epoch >= self.epochs.highest())
+            self.leadership().filter(|leadership| leadership.epoch >= self.epochs.highest)
         else {
             return;
         };
-        self.sync.mark_set_by_leader();
+        self.sync.set_by_leader = true;
         if leadership.leader != self.settings.me {
             if let Some(leader) = self.peers.heartbeat(leadership.leader, self.now()) {
                 self.sync.set_replicas(
@@ -407,14 +400,15 @@ impl Election {
         if heard.len() + own_count < self.data_member_count() {
             // A member that is not heard may still use the earlier value.
             let before = reported().map(|sync| sync.required_copies).max().unwrap_or(0);
-            self.sync.set_required_copies(self.sync.required_copies().max(most).max(before));
-            return self.sync.cancel_raise();
+            self.sync.required_copies = self.sync.required_copies.max(most).max(before);
+            self.sync.raise = None;
+            return;
         }
         if reported().all(|sync| sync.tolerated_losses <= most) {
-            self.sync.set_required_copies(most);
+            self.sync.required_copies = most;
         }
         let at_once =
-            least <= self.sync.tolerated_losses() || self.settings.ablation.sync_raises_at_once;
+            least <= self.sync.tolerated_losses || self.settings.ablation.sync_raises_at_once;
         if at_once || self.is_raise_complete(least, leadership.epoch) {
             self.sync.set_tolerated_losses(least);
         }
@@ -443,23 +437,23 @@ impl Election {
     /// The epoch after all that are known in which this node may lead. With `--sync-replicas` every member has
     /// epochs of its own, so that no two begin the same one.
     pub(crate) fn next_epoch(&self, leader: NodeId) -> Epoch {
-        let next = self.epochs.highest().next();
-        let members = &self.members.own().members;
+        let next = self.epochs.highest.next();
+        let members = &self.membership.members;
         let name = match leader == self.settings.me {
-            true => Some(&self.members.own().name),
+            true => Some(&self.membership.name),
             false => {
                 self.peers.heartbeat(leader, self.now()).map(|heartbeat| &heartbeat.membership.name)
             }
         };
         let index = members.iter().position(|member| Some(&member.name) == name);
-        let Some(index) = index.filter(|_| self.sync.is_enabled()) else { return next };
+        let Some(index) = index.filter(|_| self.sync.enabled) else { return next };
         let (index, total) = (index as u64, members.len() as u64);
         Epoch(next.0 + (index + total - next.0 % total) % total)
     }
 
     /// Whether only this node can have begun this epoch, or tried to.
     pub(crate) fn is_own_epoch(&self, epoch: Epoch) -> bool {
-        let own = self.members.own();
+        let own = &self.membership;
         let index = own.members.iter().position(|member| member.name == own.name);
         index.is_some_and(|index| epoch.0 % own.members.len() as u64 == index as u64)
     }
@@ -467,11 +461,11 @@ impl Election {
     /// The epoch in which this node may lead from now on, or hand the leadership to another one. `None`:
     /// not yet. The members have to know it first, and to have stored it.
     pub(crate) fn try_begin_epoch(&mut self, leader: NodeId) -> Option<Epoch> {
-        if !self.sync.is_enabled() || self.settings.ablation.sync_any_epoch {
+        if !self.sync.enabled || self.settings.ablation.sync_any_epoch {
             return Some(self.next_epoch(leader));
         }
         if self.copy_shortage_reason(&self.epoch_participants(Epoch(0), leader)).is_some() {
-            self.epochs.cancel_prepared();
+            self.epochs.prepared = None;
             return None;
         }
         let epoch = match self.epochs.prepared_for(leader) {
@@ -514,11 +508,11 @@ impl Election {
 
     /// The copy of this node, as it counts here.
     fn own_participant(&self, epoch: Epoch) -> Option<Participant> {
-        let copy = self.local.copy().filter(|_| self.local.is_responsive())?;
+        let copy = self.local.responsive_copy()?;
         let participates = self.is_voting_data_member() && self.has_stored_epoch(epoch);
-        let copy_counts = self.sync.lost_until().is_none() && copy.state == CopyState::Complete;
+        let copy_counts = self.sync.lost_until.is_none() && copy.is_complete();
         participates
-            .then_some(Participant { copy_counts, tolerated_losses: self.sync.tolerated_losses() })
+            .then_some(Participant { copy_counts, tolerated_losses: self.sync.tolerated_losses })
     }
 
     /// Why these members together may lack an acknowledged write, if so.
@@ -539,10 +533,10 @@ impl Election {
 
     /// Why a vote request has no chance now, if so.
     pub(crate) fn copies_unreachable_reason(&self) -> Option<String> {
-        if !self.sync.is_enabled() || self.settings.ablation.sync_any_epoch {
+        if !self.sync.enabled || self.settings.ablation.sync_any_epoch {
             return None;
         }
-        if !self.is_data_member(&self.members.own().name) && !self.settings.witness {
+        if !self.is_data_member(&self.membership.name) && !self.settings.witness {
             return Some(String::from("only --members lead with --sync-replicas"));
         }
         let heard = self.heard_data_members();
@@ -553,7 +547,7 @@ impl Election {
 
     /// Why the votes of these nodes are not enough, if so.
     pub(crate) fn vote_shortage_reason(&self) -> Option<String> {
-        let candidacy = self.role.candidacy().filter(|_| self.sync.is_enabled())?;
+        let candidacy = self.role.candidacy().filter(|_| self.sync.enabled)?;
         if self.settings.ablation.sync_any_epoch {
             return None;
         }
@@ -570,11 +564,11 @@ impl Election {
 
     /// The part of the stored text that `--sync-replicas` needs.
     pub(crate) fn sync_state_to_store(&self) -> Option<StoredSyncState> {
-        let lost = self.sync.lost_until().is_some()
+        let lost = self.sync.lost_until.is_some()
             || self.is_retiring_copy()
             || self.is_restore_unadopted();
         let (tolerated_losses, required_copies) =
-            (self.sync.tolerated_losses(), self.sync.required_copies());
+            (self.sync.tolerated_losses, self.sync.required_copies);
         let only_copy = !lost && self.has_only_copy();
         (self.settings.sync_replicas > 0).then_some(StoredSyncState {
             lost,
@@ -596,7 +590,7 @@ impl Election {
     /// does not count.
     pub(crate) fn has_stored_epoch(&self, epoch: Epoch) -> bool {
         let stores =
-            self.settings.sync_replicas > 0 && !self.settings.witness && self.local.is_responsive();
+            self.settings.sync_replicas > 0 && !self.settings.witness && self.local.responsive;
         !stores || self.settings.ablation.sync_forgets || self.sync_state().stored_epoch >= epoch
     }
 
@@ -612,9 +606,9 @@ impl Election {
             .map_or(0, |stored| stored.tolerated_losses);
         SyncState {
             replicas: self.settings.sync_replicas,
-            tolerated_losses: self.sync.tolerated_losses().max(stored),
-            required_copies: self.sync.required_copies(),
-            lost_until: self.sync.lost_until(),
+            tolerated_losses: self.sync.tolerated_losses.max(stored),
+            required_copies: self.sync.required_copies,
+            lost_until: self.sync.lost_until,
             stored_epoch: self.local_metadata().map_or(Epoch(0), |stored| stored.epoch),
         }
     }
@@ -644,29 +638,29 @@ impl Election {
             replicas,
             required_copies: self.required_copies(),
             confirming: confirming.count() as u32 + u32::from(own),
-            in_force: self.sync.is_enabled() && self.sync.tolerated_losses() > 0,
+            in_force: self.sync.enabled && self.sync.tolerated_losses > 0,
         })
     }
 
     // --- The members that have a Redis ---
 
     pub(crate) fn is_data_member(&self, name: &str) -> bool {
-        self.members.own().members.iter().any(|member| !member.witness && member.name == name)
+        self.membership.members.iter().any(|member| !member.witness && member.name == name)
     }
 
     /// Whether this node is a data member, and the only one of its name.
     pub(crate) fn is_voting_data_member(&self) -> bool {
-        self.is_data_member(&self.members.own().name) && !self.abstains()
+        self.is_data_member(&self.membership.name) && !self.abstains()
     }
 
     /// The number of members that have a Redis.
     pub(crate) fn data_member_count(&self) -> usize {
-        self.members.own().members.iter().filter(|member| !member.witness).count()
+        self.membership.members.iter().filter(|member| !member.witness).count()
     }
 
     /// The names of the other members that have a Redis.
     fn other_data_members(&self) -> impl Iterator<Item = &str> {
-        let own = self.members.own();
+        let own = &self.membership;
         let others =
             own.members.iter().filter(move |member| !member.witness && member.name != own.name);
         others.map(|member| member.name.as_str())
@@ -694,26 +688,6 @@ impl SyncTracker {
             raise: None,
             lost_copies: BTreeMap::new(),
         }
-    }
-
-    /// Whether the rules apply now.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.enabled
-    }
-
-    /// The rules apply from now on, or do not.
-    pub(crate) fn set_enabled(&mut self, enabled: bool) {
-        self.enabled = enabled;
-    }
-
-    /// The epoch in which the lost copy of this node counts again, 0 if that is not known; `None`: it counts.
-    pub(crate) fn lost_until(&self) -> Option<Epoch> {
-        self.lost_until
-    }
-
-    /// The copy of this node counts: its election knew what all copies held.
-    pub(crate) fn mark_copy_counted(&mut self) {
-        self.lost_until = None;
     }
 
     /// The copy of this node does not count any more.
@@ -755,16 +729,6 @@ impl SyncTracker {
         }
     }
 
-    /// The number of other copies that a write needs.
-    pub(crate) fn required_copies(&self) -> u32 {
-        self.required_copies
-    }
-
-    /// The number of copies that a new epoch does not need.
-    pub(crate) fn tolerated_losses(&self) -> u32 {
-        self.tolerated_losses
-    }
-
     /// Sets both numbers, within the setting of this node.
     pub(crate) fn set_replicas(
         &mut self,
@@ -776,24 +740,9 @@ impl SyncTracker {
             (required_copies.max(configured), tolerated_losses.min(configured));
     }
 
-    /// There is a leader, which decides both numbers.
-    pub(crate) fn mark_set_by_leader(&mut self) {
-        self.set_by_leader = true;
-    }
-
-    /// From now on a write needs so many copies.
-    pub(crate) fn set_required_copies(&mut self, replicas: u32) {
-        self.required_copies = replicas;
-    }
-
     /// From now on a new epoch does not need so many copies.
     pub(crate) fn set_tolerated_losses(&mut self, replicas: u32) {
         (self.tolerated_losses, self.raise) = (replicas, None);
-    }
-
-    /// No larger number is to come into force.
-    pub(crate) fn cancel_raise(&mut self) {
-        self.raise = None;
     }
 
     /// A larger number comes into force for elections when enough copies have the data that this returns. `master`
@@ -874,7 +823,7 @@ fn to_participant(heartbeat: &Heartbeat, copy: Option<DataCopy>) -> Option<Parti
     let copy = copy.filter(|_| heartbeat.redis_responsive)?;
     let same_run = heartbeat.copy.is_some_and(|reported| reported.info.run_id == copy.info.run_id);
     let counts = heartbeat.sync.replicas > 0 && heartbeat.sync.lost_until.is_none() && same_run;
-    let copy_counts = counts && copy.state == CopyState::Complete;
+    let copy_counts = counts && copy.is_complete();
     Some(Participant { copy_counts, tolerated_losses: heartbeat.sync.tolerated_losses })
 }
 
@@ -888,14 +837,14 @@ mod tests {
     fn a_lost_copy_counts_again_in_the_epoch_that_knows_it() {
         let mut sync = SyncTracker::new();
         sync.set_lost_until(Epoch(4));
-        assert_eq!(sync.lost_until(), Some(Epoch(4)));
+        assert_eq!(sync.lost_until, Some(Epoch(4)));
         sync.mark_copy_lost();
-        assert_eq!(sync.lost_until(), Some(Epoch(4)), "it was lost before");
-        sync.mark_copy_counted();
+        assert_eq!(sync.lost_until, Some(Epoch(4)), "it was lost before");
+        sync.lost_until = None;
         sync.set_lost_until(Epoch(5));
-        assert_eq!(sync.lost_until(), None, "it was not lost");
+        assert_eq!(sync.lost_until, None, "it was not lost");
         sync.mark_copy_lost();
-        assert_eq!(sync.lost_until(), Some(Epoch(0)));
+        assert_eq!(sync.lost_until, Some(Epoch(0)));
     }
 
     #[test]

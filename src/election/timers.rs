@@ -13,16 +13,16 @@ impl Election {
     /// When a tick is wanted next, in time awake.
     pub(crate) fn next_deadline(&self) -> Time {
         let now = self.now();
-        if self.clock.is_tick_requested() {
+        if self.clock.tick_requested {
             return now;
         }
         let heartbeat = self.heartbeats.deadline(self.settings.heartbeat_interval);
         let candidate = self.candidate_deadline();
-        let vote_expiry = self.role.vote().map(|vote| vote.expires_at);
+        let vote_expiry = self.role.vote.map(|vote| vote.expires_at);
         let silence = self.peers.silence_deadline(now);
         let starting = (self.role.kind() == NodeRole::Starting)
-            .then_some(self.clock.woke_at() + self.settings.peer_timeout);
-        let vote_request = self.inbox.vote_request_deadline(self.settings.election_timeout / 2);
+            .then_some(self.clock.woke_at + self.settings.peer_timeout);
+        let vote_request = self.vote_requests.deadline(self.settings.election_timeout / 2);
         let early_probe = self.early_probe_deadline();
         let all = [
             candidate,
@@ -38,7 +38,7 @@ impl Election {
             self.lease_deadline(),
             self.sidecar_check_deadline(),
             self.reach_deadline(),
-            self.hold.retry_at(),
+            self.hold.retry_at,
             self.routing.replica_wait_deadline(),
         ];
         let next = all.into_iter().flatten().filter(|at| *at > now).min();
@@ -61,13 +61,13 @@ pub(crate) struct ElectionClock {
     deadline: Option<Time>,
     /// Gaps since the last tick.
     pending_gap: Duration,
-    wall: WallTime,
-    boot: Time,
+    pub(crate) wall: WallTime,
+    pub(crate) boot: Time,
     counts_gaps: bool,
-    started_at: Time,
-    woke_at: Time,
+    pub(crate) started_at: Time,
+    pub(crate) woke_at: Time,
     /// A turn is wanted at once.
-    tick_requested: bool,
+    pub(crate) tick_requested: bool,
     rng_state: u64,
 }
 
@@ -120,49 +120,9 @@ impl ElectionClock {
         self.raw - self.skipped
     }
 
-    /// The wall clock.
-    pub(crate) fn wall(&self) -> WallTime {
-        self.wall
-    }
-
-    /// The clock that runs through every sleep.
-    pub(crate) fn boot(&self) -> Time {
-        self.boot
-    }
-
-    /// When this node started.
-    pub(crate) fn started_at(&self) -> Time {
-        self.started_at
-    }
-
-    /// The end of the last long sleep, or the start.
-    pub(crate) fn woke_at(&self) -> Time {
-        self.woke_at
-    }
-
     /// Whether it slept for long since its start.
     pub(crate) fn has_slept(&self) -> bool {
         self.woke_at > self.started_at
-    }
-
-    /// A long sleep ends now.
-    pub(crate) fn wake(&mut self) {
-        self.woke_at = self.awake();
-    }
-
-    /// An input came, or this turn leaves something to do: the next turn follows at once.
-    pub(crate) fn request_tick(&mut self) {
-        self.tick_requested = true;
-    }
-
-    /// A turn begins.
-    pub(crate) fn begin_tick(&mut self) {
-        self.tick_requested = false;
-    }
-
-    /// Whether the next turn is to follow at once.
-    pub(crate) fn is_tick_requested(&self) -> bool {
-        self.tick_requested
     }
 
     /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again and again.

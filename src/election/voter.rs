@@ -5,14 +5,16 @@
 //! no longer grow, so the candidate can tell for certain which copy is best.
 
 use alloc::format;
+use alloc::vec::Vec;
 use core::cmp::Ordering;
+use core::time::Duration;
 
 use crate::events::{EventKind, Phase};
 use crate::frame::{
-    SurvivingMaster, TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest,
-    VoteRequestWithdrawal, VotedFor,
+    SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
+    VotedFor,
 };
-use crate::ranking::{Rank, compare_ranks};
+use crate::ranking::{CandidateRank, compare_ranks};
 use crate::{
     CopyState, DataCopy, Election, Epoch, Leadership, Message, NodeId, NodeRole, RedisOrder,
     ReplicationInfo, Route, Time,
@@ -20,9 +22,6 @@ use crate::{
 
 /// A vote request, its sender, and when it came.
 pub(crate) type QueuedVoteRequest = (NodeId, VoteRequest, Time);
-
-/// An order to lead, its sender, and the own frame that the sender had heard when it wrote the order.
-pub(crate) type QueuedTransfer = (NodeId, TransferLeadership, Option<u64>);
 
 /// A vote. It is given once an epoch, with the own copy frozen first (4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,20 +56,52 @@ pub(crate) enum VoteStep {
     Sent,
 }
 
+/// Vote requests that have no answer yet, oldest first. A request may wait for several ticks, until this node has probed for a surviving master.
+#[derive(Debug, Default)]
+pub(crate) struct VoteRequestQueue(Vec<QueuedVoteRequest>);
+
+impl VoteRequestQueue {
+    /// A vote request, which replaces an earlier one of the same node.
+    pub(crate) fn push(&mut self, from: NodeId, request: VoteRequest, now: Time) {
+        self.0.retain(|(node, _, _)| *node != from);
+        self.0.push((from, request, now));
+    }
+
+    /// A vote request was taken back.
+    pub(crate) fn remove(&mut self, from: NodeId, epoch: Epoch) {
+        self.0.retain(|(node, request, _)| *node != from || request.epoch != epoch);
+    }
+
+    /// The vote requests, oldest first.
+    pub(crate) fn take(&mut self) -> Vec<QueuedVoteRequest> {
+        core::mem::take(&mut self.0)
+    }
+
+    /// A vote request that cannot be judged yet.
+    pub(crate) fn requeue(&mut self, request: QueuedVoteRequest) {
+        self.0.push(request);
+    }
+
+    /// When the oldest vote request has waited for this long.
+    pub(crate) fn deadline(&self, timeout: Duration) -> Option<Time> {
+        self.0.first().map(|(_, _, at)| *at + timeout)
+    }
+}
+
 impl Election {
     // --- Deciding on a vote request ---
 
     /// Answers vote requests that can be judged now.
     pub(crate) fn handle_vote_requests(&mut self) {
         let now = self.now();
-        for (from, request, received_at) in self.inbox.take_vote_requests() {
+        for (from, request, received_at) in self.vote_requests.take() {
             if now.since(received_at) >= self.settings.vote_timeout() {
                 continue;
             }
             let probing = !self.are_probes_done()
                 && now.since(received_at) < self.settings.election_timeout / 2;
             if probing && self.leadership().is_none() {
-                self.inbox.requeue_vote_request((from, request, received_at));
+                self.vote_requests.requeue((from, request, received_at));
                 continue;
             }
             match self.validate_vote_request(from, &request) {
@@ -125,7 +156,7 @@ impl Election {
         if self.pause_blocks_new_master() && !keeps_master {
             return Err(VoteRefusalReason::NotReady);
         }
-        if let Some(vote) = self.role.vote()
+        if let Some(vote) = self.role.vote
             && !self.settings.ablation.vote_twice
         {
             if vote.candidate == from && vote.epoch == request.epoch {
@@ -138,10 +169,10 @@ impl Election {
                 }));
             }
         }
-        if request.epoch <= self.epochs.joined() && !self.settings.ablation.vote_twice {
-            let own = self.own_vote_request().is_some_and(|own| own.epoch == request.epoch);
+        if request.epoch <= self.epochs.joined && !self.settings.ablation.vote_twice {
+            let own = self.role.candidacy().is_some_and(|own| own.request.epoch == request.epoch);
             if !own {
-                return Err(VoteRefusalReason::StaleEpoch(self.epochs.highest()));
+                return Err(VoteRefusalReason::StaleEpoch(self.epochs.highest));
             }
         }
         if let Some(surviving) = self.surviving_master()
@@ -156,7 +187,7 @@ impl Election {
         {
             return Err(VoteRefusalReason::BetterCandidate(self.settings.me));
         }
-        let candidate = Rank {
+        let candidate = CandidateRank {
             node: from,
             sees_surviving_master: request.surviving_master.is_some(),
             cannot_promote: heartbeat.failed_promotion,
@@ -170,7 +201,7 @@ impl Election {
 
     /// 4.3: whether the own complete copy ranks before that of a living master.
     fn outranks_surviving_master(&self, proposed: &SurvivingMaster, ranks_by_term: bool) -> bool {
-        let Some(own) = self.local.copy().filter(|own| own.state == CopyState::Complete) else {
+        let Some(own) = self.local.copy().filter(|own| own.is_complete()) else {
             return false;
         };
         // What its replica has it has too: the claimer only looked earlier.
@@ -188,7 +219,7 @@ impl Election {
     /// Both use the ranking of the claim.
     fn validate_candidate_rank(
         &self,
-        candidate: &Rank,
+        candidate: &CandidateRank,
         ranks_by_term: bool,
     ) -> Result<(), VoteRefusalReason> {
         let own = self.own_rank();
@@ -206,14 +237,12 @@ impl Election {
                     false
                 }
                 (Some(own), Some(other)) => ranking.compare(own, other) == Ordering::Greater,
-                (Some(own), None) => own.state != CopyState::Empty,
+                (Some(own), None) => own.has_data(),
                 (None, _) => false,
             },
         };
         let can_lead = own.sees_surviving_master
-            || own
-                .copy
-                .is_some_and(|copy| copy.state == CopyState::Complete && !own.cannot_promote);
+            || own.copy.is_some_and(|copy| copy.is_complete() && !own.cannot_promote);
         let loading =
             own.copy.is_some_and(|copy| copy.state == CopyState::Loading) && !own.cannot_promote;
         let is_empty =
@@ -233,7 +262,7 @@ impl Election {
     /// Grants a vote: withdraws its own request, closes the route, detaches Redis, and then
     /// answers.
     fn start_vote(&mut self, candidate: NodeId, request: &VoteRequest) {
-        if let Some(vote) = self.role.vote().filter(|vote| vote.is_for(candidate, request.epoch)) {
+        if let Some(vote) = self.role.vote.filter(|vote| vote.is_for(candidate, request.epoch)) {
             if vote.step == VoteStep::Sent {
                 self.send_vote();
             }
@@ -244,7 +273,7 @@ impl Election {
         self.epochs.join(request.epoch);
         self.sync.set_lost_until(request.epoch);
         let freeze = !keeps_master && !self.settings.ablation.no_detach_before_vote;
-        self.role.set_vote(OwnVote {
+        self.role.vote = Some(OwnVote {
             epoch: request.epoch,
             candidate,
             expires_at: self.now() + self.settings.vote_timeout(),
@@ -267,12 +296,12 @@ impl Election {
     /// Moves a consent on, and ends it when its time has come.
     pub(crate) fn advance_vote(&mut self) {
         let now = self.now();
-        let Some(vote) = self.role.vote() else { return };
+        let Some(vote) = self.role.vote else { return };
         let expired = now >= vote.expires_at && !self.settings.ablation.no_vote_expiry;
         if expired || self.leadership().is_some() {
-            self.role.clear_vote();
+            self.role.vote = None;
             // The election continues: this node asks again.
-            self.heartbeats.request_send();
+            self.heartbeats.send_requested = true;
             return;
         }
         match vote.step {
@@ -290,7 +319,7 @@ impl Election {
         let needs_detach = |info: &ReplicationInfo| {
             !info.is_detached() && !info.loading && !info.is_loading_from_sidecar()
         };
-        let can_detach = self.local.is_responsive()
+        let can_detach = self.local.responsive
             && !rescuing
             && self.local.info().is_some_and(|info| needs_detach(&info));
         if can_detach {
@@ -306,7 +335,7 @@ impl Election {
         let detached = self.local.info().is_some_and(|info| info.is_detached());
         let timeout = self.settings.election_timeout;
         let refused = self.orders.failed_within(RedisOrder::Detach, timeout, self.now());
-        if detached || refused || !self.local.is_responsive() {
+        if detached || refused || !self.local.responsive {
             self.send_vote();
         } else {
             self.detach_for_vote();
@@ -314,14 +343,14 @@ impl Election {
     }
 
     fn send_vote(&mut self) {
-        let Some(vote) = self.role.vote() else { return };
+        let Some(vote) = self.role.vote else { return };
         let (epoch, candidate) = (vote.epoch, vote.candidate);
         if !self.has_stored_epoch(epoch) {
             return self.role.set_vote_step(VoteStep::StoringEpoch);
         }
         self.role.set_vote_step(VoteStep::Sent);
         self.record_vote_lease(candidate, epoch);
-        let copy = self.local.copy().filter(|_| self.local.is_responsive());
+        let copy = self.local.responsive_copy();
         self.report_vote_answer(self.settings.me, candidate, epoch, None, copy);
         self.send(candidate, Message::Vote(Vote { epoch, copy, term: None }));
     }
@@ -332,21 +361,17 @@ impl Election {
         from: NodeId,
         withdrawal: VoteRequestWithdrawal,
     ) {
-        self.inbox.remove_vote_request(from, withdrawal.epoch);
+        self.vote_requests.remove(from, withdrawal.epoch);
         self.release_vote_lease(from, withdrawal.epoch);
-        if self.role.vote().is_some_and(|vote| vote.is_for(from, withdrawal.epoch)) {
-            self.role.clear_vote();
+        if self.role.vote.is_some_and(|vote| vote.is_for(from, withdrawal.epoch)) {
+            self.role.vote = None;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-    use core::time::Duration;
-
     use super::*;
-    use crate::Inbox;
     use crate::examples::{NODE_1, NODE_2};
 
     fn vote_request(epoch: u64) -> VoteRequest {
@@ -363,23 +388,23 @@ mod tests {
 
     #[test]
     fn a_node_has_one_vote_request_at_a_time() {
-        let mut inbox = Inbox::default();
-        inbox.push_vote_request(NODE_1, vote_request(1), Time(1));
-        inbox.push_vote_request(NODE_2, vote_request(1), Time(2));
-        inbox.push_vote_request(NODE_1, vote_request(2), Time(3));
-        inbox.remove_vote_request(NODE_1, Epoch(1));
+        let mut queue = VoteRequestQueue::default();
+        queue.push(NODE_1, vote_request(1), Time(1));
+        queue.push(NODE_2, vote_request(1), Time(2));
+        queue.push(NODE_1, vote_request(2), Time(3));
+        queue.remove(NODE_1, Epoch(1));
         let remaining: Vec<_> =
-            inbox.take_vote_requests().iter().map(|(node, it, _)| (*node, it.epoch)).collect();
+            queue.take().iter().map(|(node, it, _)| (*node, it.epoch)).collect();
         assert_eq!(remaining, [(NODE_2, Epoch(1)), (NODE_1, Epoch(2))]);
-        assert!(inbox.take_vote_requests().is_empty());
+        assert!(queue.take().is_empty());
     }
 
     #[test]
     fn the_oldest_vote_request_waits_longest() {
-        let mut inbox = Inbox::default();
-        assert_eq!(inbox.vote_request_deadline(Duration::ZERO), None);
-        inbox.requeue_vote_request((NODE_1, vote_request(1), Time(5)));
-        inbox.push_vote_request(NODE_2, vote_request(1), Time(9));
-        assert_eq!(inbox.vote_request_deadline(Duration::from_micros(2)), Some(Time(7)));
+        let mut queue = VoteRequestQueue::default();
+        assert_eq!(queue.deadline(Duration::ZERO), None);
+        queue.requeue((NODE_1, vote_request(1), Time(5)));
+        queue.push(NODE_2, vote_request(1), Time(9));
+        assert_eq!(queue.deadline(Duration::from_micros(2)), Some(Time(7)));
     }
 }

@@ -146,6 +146,21 @@ pub struct Heartbeat {
     pub handed_over: bool,
 }
 
+impl Heartbeat {
+    /// Whether the sender has no leader, and so takes part in elections.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        self.following.is_none() && matches!(self.role, NodeRole::Candidate | NodeRole::Starting)
+    }
+
+    /// Whether the sender follows this leader in this epoch.
+    pub(crate) fn follows(&self, leadership: &Leadership) -> bool {
+        self.following.is_some_and(|following| {
+            following.leadership.leader == leadership.leader
+                && following.leadership.epoch == leadership.epoch
+        })
+    }
+}
+
 /// The leadership that a node follows.
 #[derive(Clone, Copy, Debug, PartialEq, Hash)]
 pub struct FollowedLeadership {

@@ -309,6 +309,20 @@ pub struct DataCopy {
 }
 
 impl DataCopy {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.state == CopyState::Complete
+    }
+
+    /// Whether the copy is complete, or will be when it has loaded.
+    pub(crate) fn has_data(&self) -> bool {
+        self.state != CopyState::Empty
+    }
+
+    /// Whether its Redis has a working replication link to this master.
+    pub(crate) fn is_attached_to(&self, master: &Master) -> bool {
+        self.info.link_up && self.info.upstream == Some(master.addr)
+    }
+
     /// Whether it was in sync with another copy in this epoch, and in no later one.
     pub fn has_term_epoch(&self, epoch: Epoch) -> bool {
         self.term.is_some_and(|term| term.epoch == epoch)
