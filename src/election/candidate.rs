@@ -41,10 +41,10 @@ pub(crate) struct CandidateState {
     pub(crate) successor: Option<NodeId>,
     pub(crate) wants_reply: bool,
     pub(crate) probes_done: bool,
-    better_candidate: Option<(NodeId, Time)>,
+    pub(crate) better_candidate: Option<(NodeId, Time)>,
     /// With the frame number that each node has to hear first.
     excluded: BTreeMap<NodeId, u64>,
-    retry_at: Option<Time>,
+    pub(crate) retry_at: Option<Time>,
     vetoes: Vec<Veto>,
     pub(crate) candidacy: Option<Candidacy>,
 }
@@ -371,25 +371,6 @@ impl Election {
     /// The frame number that has to be heard for an answer to be one to this campaign.
     pub(crate) fn campaign_first_seq(&self) -> u64 {
         self.role.candidate().map_or(0, |candidate| candidate.first_seq)
-    }
-
-    /// When a candidate has something to do next.
-    pub(crate) fn candidate_deadline(&self) -> Option<Time> {
-        let candidate = self.role.candidate()?;
-        let now = self.now();
-        let timeout = self.settings.election_timeout;
-        let requested_at = candidate.candidacy.as_ref().map(|candidacy| candidacy.started_at);
-        let better = candidate.better_candidate.map(|(_, since)| since + timeout * 2);
-        let times = [
-            Some(candidate.started_at + timeout),
-            Some(candidate.started_at + timeout * 2),
-            candidate.retry_at,
-            better,
-            better.map(|at| at + self.settings.peer_timeout),
-            requested_at.map(|at| at + timeout),
-            requested_at.map(|at| at + timeout * 2),
-        ];
-        times.into_iter().flatten().filter(|at| *at > now).min()
     }
 
     // --- The vote request ---

@@ -70,13 +70,6 @@ impl Election {
         }
     }
 
-    /// When the leader will have been silent for long enough to look ahead.
-    pub(crate) fn early_probe_deadline(&self) -> Option<Time> {
-        let leadership = self.leadership().filter(|_| self.role.is_follower())?;
-        let peer = self.peers.heard(leadership.leader, self.now())?;
-        Some(peer.heard_at + self.settings.early_probe_delay())
-    }
-
     /// 4.1: why this leader is lost, if it is.
     fn leader_loss_reason(&self, leadership: &Leadership) -> Option<(Cause, String)> {
         let now = self.now();

@@ -24,7 +24,7 @@ pub(crate) struct HeartbeatTracker {
     pub(crate) seq: u64,
     /// The newest state message, without what changes all the time.
     pub(crate) last_sent: Option<Heartbeat>,
-    last_sent_at: Time,
+    pub(crate) last_sent_at: Time,
     pub(crate) send_requested: bool,
     /// The first frame after the start, or after the last long sleep.
     pub(crate) first_seq_since_wake: u64,
@@ -226,11 +226,6 @@ impl HeartbeatTracker {
     /// Whether no state message was sent for this long.
     pub(crate) fn is_silent_for(&self, duration: Duration, now: Time) -> bool {
         now.since(self.last_sent_at) >= duration
-    }
-
-    /// When the next heartbeat is due.
-    pub(crate) fn deadline(&self, interval: Duration) -> Time {
-        self.last_sent_at + interval
     }
 
     /// A long sleep has ended: answers to earlier frames say nothing about now.

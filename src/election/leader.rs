@@ -60,7 +60,7 @@ pub(crate) struct LeaderState {
 /// What the master reports about its sidecar.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SidecarCheck {
-    requested_at: Option<Time>,
+    pub(crate) requested_at: Option<Time>,
     /// Since when the sidecar is known to have no connection to the master.
     dead_since: Option<Time>,
 }
@@ -556,15 +556,6 @@ impl Election {
 
     fn is_crash_looping(&self, node: NodeId) -> bool {
         self.peers.recent_deaths(node, self.now(), CRASH_LOOP_WINDOW) >= CRASH_LOOP_DEATHS
-    }
-
-    /// When the state of the sidecar beside the master has to be checked again.
-    pub(crate) fn sidecar_check_deadline(&self) -> Option<Time> {
-        let leader = self.role.leader()?;
-        if !self.is_acting_leader() {
-            return None;
-        }
-        leader.sidecar_check.requested_at.map(|requested_at| requested_at + SIDECAR_CHECK_INTERVAL)
     }
 }
 

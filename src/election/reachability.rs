@@ -70,7 +70,7 @@ enum PortState {
 #[derive(Debug, Default)]
 pub(crate) struct ReachTracker {
     /// The follower that is ahead of this leader, and since when.
-    best_follower: Option<(NodeId, Time)>,
+    pub(crate) best_follower: Option<(NodeId, Time)>,
     /// The offset of that one's copy, and since when it has not grown.
     follower_progress: (u64, Time),
     /// When the leadership last moved for this reason.
@@ -457,12 +457,6 @@ impl Election {
         self.orders.promotion_failed_at = Some(self.now());
         let reason = format!("in favour of {successor}: {reason}");
         self.step_down_and_detach(Cause::BetterReach, reason, successor);
-    }
-
-    /// When a follower will have been ahead for long enough.
-    pub(crate) fn reach_deadline(&self) -> Option<Time> {
-        let ahead = self.reach.best_follower.map(|(_, since)| since + REACH_SWITCHOVER_DELAY);
-        ahead.filter(|at| *at > self.now())
     }
 }
 

@@ -76,7 +76,7 @@ pub(crate) struct SessionTracker {
     /// When the last answer came that was not asked for by the core.
     last_polled_at: Option<Time>,
     /// Since when no thread passes on requests, while the clients are held for a planned change.
-    held_since: Option<Time>,
+    pub(crate) held_since: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -229,14 +229,6 @@ impl Election {
                 .is_some_and(|started_at| self.now() < started_at + MAX_HOLD)
     }
 
-    /// When a hold ends.
-    pub(crate) fn hold_deadline(&self) -> Option<Time> {
-        let own = self.switchover_hold_started_at().map(|started_at| started_at + MAX_HOLD);
-        let requested = self.hold.until();
-        let ack_deadline = self.hold.pending_ack().and_then(|_| self.held_offset_deadline());
-        own.into_iter().chain(requested).chain(ack_deadline).filter(|at| *at > self.now()).min()
-    }
-
     // --- Which sessions move to the next master ---
 
     /// Which of the present sessions live on under this route, which is about to be set.
@@ -276,11 +268,6 @@ impl Election {
         self.probe(master, held_since);
         self.probes.has_outcome_since(master, held_since)
             || now.since(held_since) >= HELD_OFFSET_TIMEOUT
-    }
-
-    /// When the master is not waited for any longer.
-    pub(crate) fn held_offset_deadline(&self) -> Option<Time> {
-        self.sessions.held_since.map(|held_since| held_since + HELD_OFFSET_TIMEOUT)
     }
 }
 

@@ -238,11 +238,6 @@ impl Election {
         self.role.leader().is_some_and(|leader| leader.rivals.should_hold_clients(self.now()))
     }
 
-    /// When this leader has something to do about another one next.
-    pub(crate) fn split_brain_deadline(&self) -> Option<Time> {
-        self.role.leader()?.rivals.deadline(self.settings.peer_timeout, self.now())
-    }
-
     // --- Counting the lost bytes ---
 
     /// Notes how much of the own master's stream each peer has.

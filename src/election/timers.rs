@@ -7,167 +7,151 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-use crate::{Clocks, Election, NodeRole, Time, WallTime};
+use crate::{Clocks, Election, NodeRole, Settings, Time, WallTime};
+
+/// Every reason for a tick other than an input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Timer {
+    /// The next heartbeat is due.
+    Heartbeat,
+    /// The next peer has been silent for `--peer-timeout`.
+    PeerSilence,
+    /// A starting node stops waiting for silent addresses (4.9).
+    StartupWait,
+    /// The leader has been silent for so long that its follower probes for the master (4.1).
+    EarlyProbe,
+    /// A candidate stops waiting for the replies of peers and for probes (4.4).
+    CampaignReplies,
+    /// A candidate stops waiting for a named successor (6.4), or for a leader with a worse copy to step down (4.7).
+    CampaignPatience,
+    /// A candidate stops waiting for a better one to request votes (4.4).
+    BetterCandidate,
+    /// The same for a better candidate that is still starting, and so gets more time.
+    StartingBetterCandidate,
+    /// A candidate may request votes again after a failed attempt (4.5).
+    VoteRequestRetry,
+    /// A candidate continues without the missing votes, if it has enough others (4.4).
+    MissingVotes,
+    /// This node's vote request expires (4.6).
+    VoteRequestExpiry,
+    /// Another node's vote request is answered although the probes are not done.
+    QueuedVoteRequest,
+    /// The vote that this node gave stops binding it (4.5).
+    VoteExpiry,
+    /// A leader's lease ends, or older leases stop blocking a candidate (8).
+    Lease,
+    /// A leader releases the clients that it held for a rival, or steps down for a rival that does not hear it (5).
+    SplitBrain,
+    /// An acting leader asks its master again whether the sidecar there is connected (4.3).
+    SidecarCheck,
+    /// A follower has been better connected than its leader for long enough to take over (4.11).
+    BetterReach,
+    /// The current step of a switchover times out or is repeated (6).
+    SwitchoverStep,
+    /// An automatic switchover may start again after one has failed.
+    SwitchoverRetry,
+    /// An operator's request for a switchover times out.
+    SwitchoverRequest,
+    /// A leader stops holding its own clients for its switchover (6.2).
+    LeaderHold,
+    /// A node stops holding its clients for the switchover of its last leader (6.2).
+    FollowerHold,
+    /// A follower acknowledges a hold although the master has not reported its offset.
+    HoldAck,
+    /// Clients stop waiting for the replicas of a new master (4.6).
+    ReplicaWait,
+}
+
+impl Timer {
+    const ALL: [Timer; 24] = [
+        Timer::Heartbeat,
+        Timer::PeerSilence,
+        Timer::StartupWait,
+        Timer::EarlyProbe,
+        Timer::CampaignReplies,
+        Timer::CampaignPatience,
+        Timer::BetterCandidate,
+        Timer::StartingBetterCandidate,
+        Timer::VoteRequestRetry,
+        Timer::MissingVotes,
+        Timer::VoteRequestExpiry,
+        Timer::QueuedVoteRequest,
+        Timer::VoteExpiry,
+        Timer::Lease,
+        Timer::SplitBrain,
+        Timer::SidecarCheck,
+        Timer::BetterReach,
+        Timer::SwitchoverStep,
+        Timer::SwitchoverRetry,
+        Timer::SwitchoverRequest,
+        Timer::LeaderHold,
+        Timer::FollowerHold,
+        Timer::HoldAck,
+        Timer::ReplicaWait,
+    ];
+}
 
 impl Election {
-    /// When a tick is wanted next, in time awake.
+    /// When the next tick is due, in time awake.
     pub(crate) fn next_deadline(&self) -> Time {
         let now = self.now();
         if self.clock.tick_requested {
             return now;
         }
-        let heartbeat = self.heartbeats.deadline(self.settings.heartbeat_interval);
-        let candidate = self.candidate_deadline();
-        let vote_expiry = self.role.vote.map(|vote| vote.expires_at);
-        let silence = self.peers.silence_deadline(now);
-        let starting = (self.role.kind() == NodeRole::Starting)
-            .then_some(self.clock.woke_at + self.settings.peer_timeout);
-        let vote_request = self.vote_requests.deadline(self.settings.election_timeout / 2);
-        let early_probe = self.early_probe_deadline();
-        let all = [
-            candidate,
-            vote_expiry,
-            silence,
-            starting,
-            vote_request,
-            early_probe,
-            self.split_brain_deadline(),
-            self.switchover_deadline(),
-            self.hold_deadline(),
-            self.pending_switchovers.deadline(),
-            self.lease_deadline(),
-            self.sidecar_check_deadline(),
-            self.reach_deadline(),
-            self.hold.retry_at,
-            self.routing.replica_wait_deadline(),
-        ];
-        let next = all.into_iter().flatten().filter(|at| *at > now).min();
-        next.unwrap_or(heartbeat).min(heartbeat).max(now)
-    }
-}
-
-/// Gaps that are remembered.
-const MAX_GAPS: usize = 8;
-
-/// The clock of this node: the raw time without gaps.
-#[derive(Debug)]
-pub(crate) struct ElectionClock {
-    raw: Time,
-    /// The sum of all gaps.
-    skipped: Duration,
-    /// The last gaps: when they were, in time awake, and the sum of those before.
-    gaps: VecDeque<(Time, Duration)>,
-    /// When the driver was asked to come back.
-    deadline: Option<Time>,
-    /// Gaps since the last tick.
-    pending_gap: Duration,
-    pub(crate) wall: WallTime,
-    pub(crate) boot: Time,
-    counts_gaps: bool,
-    pub(crate) started_at: Time,
-    pub(crate) woke_at: Time,
-    /// A turn is wanted at once.
-    pub(crate) tick_requested: bool,
-    rng_state: u64,
-}
-
-impl ElectionClock {
-    /// The clock of a node that starts now. `seed` is for the random waits.
-    pub(crate) fn new(clocks: Clocks, counts_gaps: bool, seed: u64) -> ElectionClock {
-        ElectionClock {
-            raw: clocks.now,
-            skipped: Duration::ZERO,
-            gaps: VecDeque::new(),
-            deadline: None,
-            pending_gap: Duration::ZERO,
-            wall: clocks.wall,
-            boot: clocks.boot,
-            counts_gaps,
-            started_at: clocks.now,
-            woke_at: clocks.now,
-            tick_requested: true,
-            rng_state: seed | 1,
-        }
+        // An expired timer has had its tick, and asking for another would make the driver spin. Only an overdue heartbeat is due at once, because every tick sends it.
+        let pending = Timer::ALL.into_iter().filter_map(|timer| {
+            self.expiry(timer).filter(|at| *at > now || timer == Timer::Heartbeat)
+        });
+        pending.min().unwrap_or(now).max(now)
     }
 
-    /// Moves on. What the turn is late by more than [`MAX_LATENESS`] is taken out before anything is judged.
-    pub(crate) fn advance(&mut self, clocks: Clocks) {
-        // The driver's clock stands still while the machine sleeps.
-        let slept = clocks.boot.since(self.boot).saturating_sub(clocks.now.since(self.raw));
-        if slept > MAX_LATENESS && self.counts_gaps {
-            self.pending_gap += slept;
-        }
-        self.raw = self.raw.max(clocks.now);
-        self.wall = clocks.wall;
-        self.boot = self.boot.max(clocks.boot);
-        if let Some(deadline) = self.deadline.take() {
-            let lateness = self.raw.since(deadline);
-            if lateness > MAX_LATENESS && self.counts_gaps {
-                let gap = lateness - MAX_LATENESS;
-                if self.gaps.len() == MAX_GAPS {
-                    self.gaps.pop_front();
-                }
-                self.gaps.push_back((deadline + MAX_LATENESS - self.skipped, self.skipped));
-                self.skipped += gap;
-                self.pending_gap += gap;
+    /// When this timer expires; `None` if it is not running. The time is derived from the state, so no code has to start or cancel a timer.
+    fn expiry(&self, timer: Timer) -> Option<Time> {
+        let (settings, candidate) = (&self.settings, self.role.candidate());
+        Some(match timer {
+            Timer::Heartbeat => self.heartbeats.last_sent_at + settings.heartbeat_interval,
+            Timer::PeerSilence => self.peers.silence_deadline(self.now())?,
+            Timer::StartupWait => {
+                (self.role.kind() == NodeRole::Starting).then_some(self.clock.woke_at)?
+                    + settings.peer_timeout
             }
-        }
-    }
-
-    /// The time during which this process was running. All timers of the election use it, except
-    /// for leases.
-    pub(crate) fn awake(&self) -> Time {
-        self.raw - self.skipped
-    }
-
-    /// Whether it slept for long since its start.
-    pub(crate) fn has_slept(&self) -> bool {
-        self.woke_at > self.started_at
-    }
-
-    /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again and again.
-    pub(crate) fn random_backoff(&mut self) -> Duration {
-        self.rng_state ^= self.rng_state << 13;
-        self.rng_state ^= self.rng_state >> 7;
-        self.rng_state ^= self.rng_state << 17;
-        Duration::from_millis(5 + self.rng_state % 36)
-    }
-
-    /// How far another clock is ahead of this one, in milliseconds. It showed `clock` at the time
-    /// `ago` before now. `None` if the node does not report its clock.
-    pub(crate) fn skew_ms(&self, clock: WallTime, ago: Duration) -> Option<i64> {
-        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
-        let local_ms = i64::try_from(self.wall.0.saturating_sub(ago)).ok()?;
-        let remote_ms = i64::try_from(clock.0).ok().filter(|remote_ms| *remote_ms > 0)?;
-        Some(remote_ms.saturating_sub(local_ms))
-    }
-
-    /// Converts a time to the clock of the event loop, or to an earlier time if the gaps since then
-    /// are no longer known.
-    pub(crate) fn to_raw(&self, awake: Time) -> Time {
-        let later = self.gaps.iter().position(|(at, _)| *at > awake);
-        match later {
-            None => awake + self.skipped,
-            Some(0) if self.gaps.len() == MAX_GAPS => awake,
-            Some(first) => awake + self.gaps.get(first).map_or(Duration::ZERO, |(_, sum)| *sum),
-        }
-    }
-
-    /// The gaps since this was last asked.
-    pub(crate) fn take_gap(&mut self) -> Duration {
-        core::mem::take(&mut self.pending_gap)
-    }
-
-    /// When the driver was asked to come back, on its own clock.
-    pub(crate) fn deadline(&self) -> Time {
-        self.deadline.unwrap_or(self.raw)
-    }
-
-    /// Notes when the driver shall come back, given in awake time, and gives it in the driver's own.
-    pub(crate) fn set_deadline(&mut self, awake: Time) -> Time {
-        let raw = (awake + self.skipped).max(self.raw);
-        self.deadline = Some(raw);
-        raw
+            Timer::EarlyProbe => {
+                let leadership = self.leadership().filter(|_| self.role.is_follower())?;
+                self.peers.heard(leadership.leader, self.now())?.heard_at
+                    + settings.early_probe_delay()
+            }
+            Timer::CampaignReplies => candidate?.started_at + settings.election_timeout,
+            Timer::CampaignPatience => candidate?.started_at + settings.vote_timeout(),
+            Timer::BetterCandidate => candidate?.better_candidate?.1 + settings.vote_timeout(),
+            Timer::StartingBetterCandidate => {
+                candidate?.better_candidate?.1 + settings.vote_timeout() + settings.peer_timeout
+            }
+            Timer::VoteRequestRetry => candidate?.retry_at?,
+            Timer::MissingVotes => self.role.candidacy()?.started_at + settings.election_timeout,
+            Timer::VoteRequestExpiry => self.role.candidacy()?.started_at + settings.vote_timeout(),
+            Timer::QueuedVoteRequest => {
+                self.vote_requests.deadline(settings.election_timeout / 2)?
+            }
+            Timer::VoteExpiry => self.role.vote?.expires_at,
+            Timer::Lease => self.lease_deadline()?,
+            Timer::SplitBrain => {
+                self.role.leader()?.rivals.deadline(settings.peer_timeout, self.now())?
+            }
+            Timer::SidecarCheck => {
+                let leader = self.role.leader().filter(|_| self.is_acting_leader())?;
+                leader.sidecar_check.requested_at? + SIDECAR_CHECK_INTERVAL
+            }
+            Timer::BetterReach => self.reach.best_follower?.1 + REACH_SWITCHOVER_DELAY,
+            Timer::SwitchoverStep => self.switchover_deadline()?,
+            Timer::SwitchoverRetry => self.hold.retry_at?,
+            Timer::SwitchoverRequest => self.pending_switchovers.deadline()?,
+            Timer::LeaderHold => self.switchover_hold_started_at()? + MAX_HOLD,
+            Timer::FollowerHold => self.hold.until()?,
+            Timer::HoldAck => {
+                self.hold.pending_ack().and(self.sessions.held_since)? + HELD_OFFSET_TIMEOUT
+            }
+            Timer::ReplicaWait => self.routing.replica_wait_deadline()?,
+        })
     }
 }
 
@@ -334,6 +318,150 @@ pub(crate) const RESCUE_TIMEOUT: Duration = Duration::from_secs(3600);
 pub(crate) const LEASE_PAUSE_MS: u32 = 2_000;
 /// The last frame of a leader matters for its lease until then; every lease is much shorter.
 pub(crate) const LEADER_LEASE_RETENTION: Duration = Duration::from_secs(60);
+
+impl Settings {
+    /// 4.4 to 4.6: how long a vote, a vote request and a named successor bind others. Then they ask anew.
+    pub(crate) fn vote_timeout(&self) -> Duration {
+        self.election_timeout * 2
+    }
+
+    /// 8: a lease is worth this much from the send time of the frame on which it stands. It ends well before the
+    /// voters forget it, which they do after `--peer-timeout`.
+    pub(crate) fn lease_duration(&self) -> Duration {
+        self.peer_timeout * 6 / 10
+    }
+
+    /// 4.1: the silence of a leader after which its master is probed, so that the answers are there when the leader
+    /// is lost.
+    pub(crate) fn early_probe_delay(&self) -> Duration {
+        self.peer_timeout.saturating_sub(self.election_timeout * 2)
+    }
+}
+
+/// Gaps that are remembered.
+const MAX_GAPS: usize = 8;
+
+/// The clock of this node: the raw time without gaps.
+#[derive(Debug)]
+pub(crate) struct ElectionClock {
+    raw: Time,
+    /// The sum of all gaps.
+    skipped: Duration,
+    /// The last gaps: when they were, in time awake, and the sum of those before.
+    gaps: VecDeque<(Time, Duration)>,
+    /// When the driver was asked to come back.
+    deadline: Option<Time>,
+    /// Gaps since the last tick.
+    pending_gap: Duration,
+    pub(crate) wall: WallTime,
+    pub(crate) boot: Time,
+    counts_gaps: bool,
+    pub(crate) started_at: Time,
+    pub(crate) woke_at: Time,
+    /// A turn is wanted at once.
+    pub(crate) tick_requested: bool,
+    rng_state: u64,
+}
+
+impl ElectionClock {
+    /// The clock of a node that starts now. `seed` is for the random waits.
+    pub(crate) fn new(clocks: Clocks, counts_gaps: bool, seed: u64) -> ElectionClock {
+        ElectionClock {
+            raw: clocks.now,
+            skipped: Duration::ZERO,
+            gaps: VecDeque::new(),
+            deadline: None,
+            pending_gap: Duration::ZERO,
+            wall: clocks.wall,
+            boot: clocks.boot,
+            counts_gaps,
+            started_at: clocks.now,
+            woke_at: clocks.now,
+            tick_requested: true,
+            rng_state: seed | 1,
+        }
+    }
+
+    /// Moves on. What the turn is late by more than [`MAX_LATENESS`] is taken out before anything is judged.
+    pub(crate) fn advance(&mut self, clocks: Clocks) {
+        // The driver's clock stands still while the machine sleeps.
+        let slept = clocks.boot.since(self.boot).saturating_sub(clocks.now.since(self.raw));
+        if slept > MAX_LATENESS && self.counts_gaps {
+            self.pending_gap += slept;
+        }
+        self.raw = self.raw.max(clocks.now);
+        self.wall = clocks.wall;
+        self.boot = self.boot.max(clocks.boot);
+        if let Some(deadline) = self.deadline.take() {
+            let lateness = self.raw.since(deadline);
+            if lateness > MAX_LATENESS && self.counts_gaps {
+                let gap = lateness - MAX_LATENESS;
+                if self.gaps.len() == MAX_GAPS {
+                    self.gaps.pop_front();
+                }
+                self.gaps.push_back((deadline + MAX_LATENESS - self.skipped, self.skipped));
+                self.skipped += gap;
+                self.pending_gap += gap;
+            }
+        }
+    }
+
+    /// The time during which this process was running. All timers of the election use it, except
+    /// for leases.
+    pub(crate) fn awake(&self) -> Time {
+        self.raw - self.skipped
+    }
+
+    /// Whether it slept for long since its start.
+    pub(crate) fn has_slept(&self) -> bool {
+        self.woke_at > self.started_at
+    }
+
+    /// A wait of 5 to 40 ms (4.5), so that two nodes do not ask for votes at the same moment again and again.
+    pub(crate) fn random_backoff(&mut self) -> Duration {
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 7;
+        self.rng_state ^= self.rng_state << 17;
+        Duration::from_millis(5 + self.rng_state % 36)
+    }
+
+    /// How far another clock is ahead of this one, in milliseconds. It showed `clock` at the time
+    /// `ago` before now. `None` if the node does not report its clock.
+    pub(crate) fn skew_ms(&self, clock: WallTime, ago: Duration) -> Option<i64> {
+        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        let local_ms = i64::try_from(self.wall.0.saturating_sub(ago)).ok()?;
+        let remote_ms = i64::try_from(clock.0).ok().filter(|remote_ms| *remote_ms > 0)?;
+        Some(remote_ms.saturating_sub(local_ms))
+    }
+
+    /// Converts a time to the clock of the event loop, or to an earlier time if the gaps since then
+    /// are no longer known.
+    pub(crate) fn to_raw(&self, awake: Time) -> Time {
+        let later = self.gaps.iter().position(|(at, _)| *at > awake);
+        match later {
+            None => awake + self.skipped,
+            Some(0) if self.gaps.len() == MAX_GAPS => awake,
+            Some(first) => awake + self.gaps.get(first).map_or(Duration::ZERO, |(_, sum)| *sum),
+        }
+    }
+
+    /// The gaps since this was last asked.
+    pub(crate) fn take_gap(&mut self) -> Duration {
+        core::mem::take(&mut self.pending_gap)
+    }
+
+    /// When the driver was asked to come back, on its own clock.
+    pub(crate) fn deadline(&self) -> Time {
+        self.deadline.unwrap_or(self.raw)
+    }
+
+    /// Notes when the driver shall come back, given in awake time, and gives it in the driver's own.
+    pub(crate) fn set_deadline(&mut self, awake: Time) -> Time {
+        let raw = (awake + self.skipped).max(self.raw);
+        self.deadline = Some(raw);
+        raw
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -62,25 +62,6 @@ pub struct Settings {
     pub ablation: Ablation,
 }
 
-impl Settings {
-    /// 4.4 to 4.6: how long a vote, a vote request and a named successor bind others. Then they ask anew.
-    pub(crate) fn vote_timeout(&self) -> Duration {
-        self.election_timeout * 2
-    }
-
-    /// 8: a lease is worth this much from the send time of the frame on which it stands. It ends well before the
-    /// voters forget it, which they do after `--peer-timeout`.
-    pub(crate) fn lease_duration(&self) -> Duration {
-        self.peer_timeout * 6 / 10
-    }
-
-    /// 4.1: the silence of a leader after which its master is probed, so that the answers are there when the leader
-    /// is lost.
-    pub(crate) fn early_probe_delay(&self) -> Duration {
-        self.peer_timeout.saturating_sub(self.election_timeout * 2)
-    }
-}
-
 /// Where a node runs, for people. No decision depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Place {
