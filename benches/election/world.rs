@@ -332,7 +332,6 @@ impl World {
             has_rescue_dir: false,
             has_restore_source: false,
             seed: self.next(),
-            ablation: Default::default(),
         }
     }
 

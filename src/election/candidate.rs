@@ -20,7 +20,7 @@ use crate::frame::{
     TransferLeadership, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
 };
-use crate::ranking::{CandidateRank, compare_ranks, copy_state};
+use crate::ranking::{CandidateRank, copy_state};
 use crate::role::{Role, TransitionReason};
 use crate::timers::{LOAD_STALL_TIMEOUT, PROMOTION_RETRY_DELAY};
 use crate::{
@@ -321,10 +321,9 @@ impl Election {
         let candidate = self.role.candidate()?;
         let ranking = self.ranking();
         let others = self.peer_ranks().filter(|other| !candidate.is_excluded(other.node));
-        let above = others.filter(|other| {
-            compare_ranks(&ranking, other, own, &self.settings.ablation) == Ordering::Greater
-        });
-        above.max_by(|a, b| compare_ranks(&ranking, a, b, &self.settings.ablation))
+        let above =
+            others.filter(|other| self.compare_ranks(&ranking, other, own) == Ordering::Greater);
+        above.max_by(|a, b| self.compare_ranks(&ranking, a, b))
     }
 
     fn defer_to_candidate(&mut self, best: CandidateRank, now: Time) {
@@ -619,7 +618,7 @@ impl Election {
         for node in &gone {
             candidacy.voters.remove(node);
         }
-        let skip_waiting = self.settings.ablation.promote_before_votes;
+        let skip_waiting = ablated!(self, promote_before_votes);
         if !waiting.is_empty() && !skip_waiting {
             return self.exclude_peers(gone);
         }
@@ -698,7 +697,7 @@ impl Election {
 
     fn voter_with_better_copy(&self, own: &DataCopy) -> Option<NodeId> {
         let candidacy = self.role.candidacy()?;
-        if self.settings.ablation.no_frozen_copies || self.settings.ablation.ignore_data_in_rank {
+        if ablated!(self, no_frozen_copies) || ablated!(self, ignore_data_in_rank) {
             return None;
         }
         let ranking = self.ranking_with(candidacy.request.ranks_by_term);

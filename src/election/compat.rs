@@ -15,7 +15,7 @@ impl Election {
     /// hears a node that reports no terms: with two rankings at the same time no node could win an
     /// election.
     pub(crate) fn ranks_by_term(&self) -> bool {
-        !self.settings.ablation.no_terms
+        !ablated!(self, no_terms)
             && self
                 .peers
                 .heartbeats(self.now())
@@ -25,8 +25,7 @@ impl Election {
     /// Whether all nodes that are heard report terms.
     pub(crate) fn peers_support_terms(&self) -> bool {
         let mut heartbeats = self.peers.heartbeats(self.now());
-        !self.settings.ablation.no_terms
-            && heartbeats.all(|(_, _, heartbeat)| heartbeat.supports_terms)
+        !ablated!(self, no_terms) && heartbeats.all(|(_, _, heartbeat)| heartbeat.supports_terms)
     }
 }
 

@@ -36,7 +36,7 @@ impl Election {
             // Nothing is forwarded until the leader is heard again.
             return self.restart_after_suspend();
         }
-        if self.settings.ablation.leave_heard_leader
+        if ablated!(self, leave_heard_leader)
             && let Some(other) =
                 self.followable_leaders().into_iter().max_by(Leadership::precedence)
             && other.precedence(&leadership) == Ordering::Greater
@@ -172,7 +172,7 @@ impl Election {
         // After a pause of the process, only messages since then count.
         let direct = self.peers.all_heard(now).filter(|(_, peer)| self.is_heard_since_wake(peer));
         let direct = direct.filter(|(node, _)| {
-            !self.settings.ablation.no_one_way_deference || self.peers.is_reachable(*node, now)
+            !ablated!(self, no_one_way_deference) || self.peers.is_reachable(*node, now)
         });
         let direct = direct.filter_map(|(node, peer)| {
             peer.own_leadership(node)
@@ -212,7 +212,7 @@ impl Election {
         let Some(master) = self.copy_of_master(leadership) else {
             // Not known yet what is there: a copy that could be lost waits until it is.
             let same_lineage = own.lineage == Some(leadership.master.lineage);
-            let protected = !same_lineage && !self.settings.ablation.no_lineage_guard;
+            let protected = !same_lineage && !ablated!(self, no_lineage_guard);
             return Some(if protected {
                 FollowObstacle::ProtectedLineage
             } else {
@@ -227,7 +227,7 @@ impl Election {
             .is_some_and(|freshly_read| freshly_read >= self.role.leader_lost_at);
         let foreign = !directly_related(&own, &master);
         let protected = ranking.is_protected_from(&own, &master) || (foreign && !freshly_read);
-        if protected && !self.settings.ablation.no_lineage_guard {
+        if protected && !ablated!(self, no_lineage_guard) {
             return Some(FollowObstacle::ProtectedLineage);
         }
         let better = ranking.compare(&own, &master) == Ordering::Greater;
@@ -306,7 +306,7 @@ impl Election {
         let is_above_highest = transfer.epoch > self.epochs.highest
             || (known && transfer.epoch == self.epochs.highest);
         let epoch_valid = is_above_highest && transfer.epoch > self.epochs.joined;
-        followed && !is_leader && (epoch_valid || self.settings.ablation.no_transfer_epoch_check)
+        followed && !is_leader && (epoch_valid || ablated!(self, no_transfer_epoch_check))
     }
 
     fn accept_transfer(

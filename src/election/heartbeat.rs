@@ -103,7 +103,7 @@ impl Election {
             wall_time: self.clock.wall,
             version: self.settings.version,
             problems: self.heartbeats.problems,
-            supports_terms: !self.settings.ablation.no_terms,
+            supports_terms: !ablated!(self, no_terms),
             peers_support_terms: self.peers_support_terms(),
             term: None,
             master_term: self.master_term(),

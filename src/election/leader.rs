@@ -266,7 +266,7 @@ impl Election {
         if self.local.silent_since.is_some_and(silent) {
             return Some(String::from("the master's Redis does not answer"));
         }
-        if self.settings.ablation.keep_leading_after_restart {
+        if ablated!(self, keep_leading_after_restart) {
             return None;
         }
         let info = self.local.info()?;
@@ -307,9 +307,8 @@ impl Election {
     /// master by data: a candidate, or a follower that keeps its copy detached. Both copies must
     /// have been read after the promotion, and that of the master after the other one.
     fn find_better_copy(&mut self) -> Option<(NodeId, String)> {
-        let ablation = &self.settings.ablation;
-        if ablation.no_step_down_for_better_copy
-            || ablation.ignore_data_in_rank
+        if ablated!(self, no_step_down_for_better_copy)
+            || ablated!(self, ignore_data_in_rank)
             || self.is_awaiting_replica()
         {
             return None;

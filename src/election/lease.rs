@@ -87,7 +87,7 @@ impl Election {
         } else {
             self.lease.expires_at
         };
-        let published = if self.settings.ablation.no_lease { Time(u64::MAX >> 1) } else { until };
+        let published = if ablated!(self, no_lease) { Time(u64::MAX >> 1) } else { until };
         if self.lease.published != Some(published) {
             self.lease.published = Some(published);
             self.actions.push(Action::Lease(Some(published)));
@@ -184,7 +184,7 @@ impl Election {
     /// Whether the lease of this node's own leadership is still valid.
     pub(crate) fn holds_lease(&self) -> bool {
         self.needs_quorum()
-            && !self.settings.ablation.no_lease
+            && !ablated!(self, no_lease)
             && self.lease.holder == Some((self.settings.me, self.settings.incarnation))
             && self.lease.expires_at > self.clock.boot
     }
@@ -213,7 +213,7 @@ impl Election {
 
     /// Why a leader must step down: its lease has ended, or no node may lead.
     pub(crate) fn lease_loss_reason(&mut self) -> Option<String> {
-        if !self.needs_quorum() || self.settings.ablation.no_lease {
+        if !self.needs_quorum() || ablated!(self, no_lease) {
             return None;
         }
         self.refresh_lease();
@@ -256,7 +256,7 @@ impl Election {
     /// When this node may vote for `node`; `None`: now. A node that led with its vote, or received
     /// its vote, may continue for a while without hearing from others.
     pub(crate) fn vote_blocked_until(&self, node: NodeId) -> Option<Time> {
-        if !self.needs_quorum() || self.settings.ablation.no_lease {
+        if !self.needs_quorum() || ablated!(self, no_lease) {
             return None;
         }
         let leases = self.lease.leader_leases.iter().filter(|(leader, (incarnation, epoch, _))| {

@@ -66,6 +66,17 @@
 
 extern crate alloc;
 
+/// Whether a test has switched this rule off: `ablated!(self, no_lease)` reads that field of `Ablation`. Without the feature `testing` it is the constant `false`.
+macro_rules! ablated {
+    ($owner:expr, $rule:ident) => {{
+        #[cfg(feature = "testing")]
+        let ablated = $owner.ablation.$rule;
+        #[cfg(not(feature = "testing"))]
+        let ablated = false;
+        ablated
+    }};
+}
+
 mod admin;
 mod api;
 mod candidate;
@@ -208,6 +219,9 @@ pub struct Election {
     event_log: EventLog,
     /// What the driver has to do, in this order.
     actions: Vec<Action>,
+
+    #[cfg(feature = "testing")]
+    ablation: Ablation,
 }
 
 /// What waits for a turn.
@@ -223,7 +237,7 @@ pub(crate) struct Inbox {
 impl Election {
     /// A node that has just started.
     pub fn new(settings: Settings, clocks: Clocks) -> Election {
-        let clock = ElectionClock::new(clocks, !settings.ablation.no_gap_counting, settings.seed);
+        let clock = ElectionClock::new(clocks, settings.seed);
         let now = clock.awake();
         Election {
             peers: KnownPeers::new(settings.me, settings.incarnation, settings.peer_timeout),
@@ -241,7 +255,7 @@ impl Election {
             sessions: SessionTracker::default(),
             probes: ProbeCache::default(),
             reachability: RedisReachability::default(),
-            epochs: Epochs::new(settings.ablation.accepts_any_epoch),
+            epochs: Epochs::default(),
             role: RoleState::new(now, clocks.wall),
             step_downs: StepDownLog::default(),
             routing: RoutingState::new(),
@@ -270,7 +284,17 @@ impl Election {
             reach: ReachTracker::default(),
             clock,
             settings,
+            #[cfg(feature = "testing")]
+            ablation: Ablation::default(),
         }
+    }
+
+    /// The same node with some rules switched off.
+    #[cfg(feature = "testing")]
+    #[must_use]
+    pub fn with_ablation(mut self, ablation: Ablation) -> Election {
+        (self.ablation, self.clock.ablation, self.epochs.ablation) = (ablation, ablation, ablation);
+        self
     }
 
     /// Takes one input in. Whatever has to be done is pushed to `out`, in the order to do it.
@@ -405,7 +429,7 @@ impl Election {
     }
 
     fn record_frame(&mut self, mut frame: Frame, now: Time) {
-        if !self.settings.ablation.no_terms {
+        if !ablated!(self, no_terms) {
             frame.message.merge_terms();
         }
         if !self.peers.accept(&frame, now) {

@@ -158,7 +158,7 @@ impl Election {
         metadata: Option<StoredMetadata>,
         is_local: bool,
     ) {
-        if self.settings.ablation.no_terms || self.settings.ablation.forget_terms {
+        if ablated!(self, no_terms) || ablated!(self, forget_terms) {
             return;
         }
         if is_local {
@@ -191,7 +191,7 @@ impl Election {
     /// Stores the present knowledge in the local Redis. An acting leader does this for its master while no sidecar
     /// runs beside it.
     pub(crate) fn store_metadata(&mut self) {
-        if self.settings.ablation.no_terms {
+        if ablated!(self, no_terms) {
             return;
         }
         let epoch = self.epochs.highest;

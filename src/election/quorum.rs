@@ -155,7 +155,7 @@ impl Election {
     /// other nodes vote again when so many members have changed their settings that the first side
     /// can no longer elect a leader.
     pub(crate) fn refresh_members(&mut self) {
-        if !self.has_member_list() || self.settings.ablation.no_members_rule {
+        if !self.has_member_list() || ablated!(self, no_members_rule) {
             return;
         }
         if let Some(leadership) = self.leadership() {

@@ -1,5 +1,5 @@
 //! Which data is best (ELECTION 2.4, 2.6): the order of copies ([`CopyRanking`]), of candidates
-//! ([`compare_ranks`]) and of two leaders ([`rival_win_reason`]), and the lineages and terms on
+//! ([`Election::compare_ranks`]) and of two leaders ([`rival_win_reason`]), and the lineages and terms on
 //! which these orders depend.
 //!
 //! A *lineage* identifies a data set since its first write. Offsets of different lineages cannot be
@@ -17,8 +17,8 @@ use crate::frame::{Heartbeat, LeaderSummary};
 use crate::role::Role;
 use crate::timers::{LOAD_STALL_TIMEOUT, NEW_REPLICA_TIMEOUT, PROMOTION_FAILURE_RETENTION};
 use crate::{
-    Ablation, CopyState, DataCopy, Election, HexId, Leadership, LineageId, NodeId, NodeRole,
-    RedisAddr, RedisRole, ReplicationInfo, RunId, Term, Time, WallTime,
+    CopyState, DataCopy, Election, HexId, Leadership, LineageId, NodeId, NodeRole, RedisAddr,
+    RedisRole, ReplicationInfo, RunId, Term, Time, WallTime,
 };
 
 /// 2.2: the state of the copy that `INFO` shows.
@@ -287,48 +287,6 @@ pub(crate) struct CandidateRank {
     pub(crate) election_timestamp: WallTime,
 }
 
-/// 2.6 in full: the greater one ranks first.
-pub(crate) fn compare_ranks(
-    ranking: &CopyRanking,
-    a: &CandidateRank,
-    b: &CandidateRank,
-    ablation: &Ablation,
-) -> Ordering {
-    let version = |rank: &CandidateRank| rank.copy.map(|copy| copy.info.version);
-    let priority = |rank: &CandidateRank| if rank.priority == 0 { u32::MAX } else { rank.priority };
-    let by_data = || match (&a.copy, &b.copy) {
-        _ if ablation.ignore_data_in_rank => Ordering::Equal,
-        (Some(a), Some(b)) => ranking.compare(a, b),
-        (a, b) => {
-            let has_data = |copy: &Option<DataCopy>| copy.is_some_and(|copy| copy.has_data());
-            has_data(a).cmp(&has_data(b))
-        }
-    };
-    let has_data = |rank: &CandidateRank| rank.copy.is_some_and(|copy| copy.has_data());
-    a.sees_surviving_master
-        .cmp(&b.sees_surviving_master)
-        // A node that failed to promote its copy still ranks before nodes without one.
-        .then_with(|| {
-            if ablation.ignore_data_in_rank {
-                Ordering::Equal
-            } else {
-                has_data(a).cmp(&has_data(b))
-            }
-        })
-        .then_with(|| b.cannot_promote.cmp(&a.cannot_promote))
-        .then_with(by_data)
-        .then_with(|| b.stopping.cmp(&a.stopping))
-        .then_with(|| version(b).cmp(&version(a)))
-        .then_with(|| priority(b).cmp(&priority(a)))
-        .then_with(|| b.election_timestamp.cmp(&a.election_timestamp))
-        .then_with(|| {
-            if ablation.ips_as_text {
-                return b.node.to_string().cmp(&a.node.to_string());
-            }
-            b.node.cmp(&a.node)
-        })
-}
-
 /// What a peer brings into the election, by its state.
 fn peer_rank(node: NodeId, heartbeat: &Heartbeat) -> CandidateRank {
     CandidateRank {
@@ -398,6 +356,49 @@ impl Election {
         let counts = |copy: &DataCopy| Some(copy.info.replid) != excluded_replid;
         let complete = copies.filter(|copy| copy.is_complete());
         complete.filter(counts).max_by(|a, b| ranking.compare(a, b))
+    }
+
+    /// 2.6 in full: the greater one ranks first.
+    pub(crate) fn compare_ranks(
+        &self,
+        ranking: &CopyRanking,
+        a: &CandidateRank,
+        b: &CandidateRank,
+    ) -> Ordering {
+        let version = |rank: &CandidateRank| rank.copy.map(|copy| copy.info.version);
+        let priority =
+            |rank: &CandidateRank| if rank.priority == 0 { u32::MAX } else { rank.priority };
+        let by_data = || match (&a.copy, &b.copy) {
+            _ if ablated!(self, ignore_data_in_rank) => Ordering::Equal,
+            (Some(a), Some(b)) => ranking.compare(a, b),
+            (a, b) => {
+                let has_data = |copy: &Option<DataCopy>| copy.is_some_and(|copy| copy.has_data());
+                has_data(a).cmp(&has_data(b))
+            }
+        };
+        let has_data = |rank: &CandidateRank| rank.copy.is_some_and(|copy| copy.has_data());
+        a.sees_surviving_master
+            .cmp(&b.sees_surviving_master)
+            // A node that failed to promote its copy still ranks before nodes without one.
+            .then_with(|| {
+                if ablated!(self, ignore_data_in_rank) {
+                    Ordering::Equal
+                } else {
+                    has_data(a).cmp(&has_data(b))
+                }
+            })
+            .then_with(|| b.cannot_promote.cmp(&a.cannot_promote))
+            .then_with(by_data)
+            .then_with(|| b.stopping.cmp(&a.stopping))
+            .then_with(|| version(b).cmp(&version(a)))
+            .then_with(|| priority(b).cmp(&priority(a)))
+            .then_with(|| b.election_timestamp.cmp(&a.election_timestamp))
+            .then_with(|| {
+                if ablated!(self, ips_as_text) {
+                    return b.node.to_string().cmp(&a.node.to_string());
+                }
+                b.node.cmp(&a.node)
+            })
     }
 
     /// What this node offers in the election.
@@ -509,7 +510,7 @@ impl Election {
         let fallback =
             || metadata.next_copy.or(metadata.copy).filter(|_| self.role.last_leadership.is_none());
         let copy = metadata.copy_matching(info).or_else(fallback)?;
-        copy.lineage.filter(|_| !self.settings.ablation.forget_lineages)
+        copy.lineage.filter(|_| !ablated!(self, forget_lineages))
     }
 
     /// 2.10 and 7: a Redis belongs to this hive if its run was known as a master, if a reachable
@@ -544,7 +545,7 @@ impl Election {
     /// sync under that leader, and the replica once it has what its master had at that time. So no
     /// replica has a newer term than its master. An acting leader does this for its master.
     pub(crate) fn refresh_term(&mut self, now: Time) {
-        if self.settings.ablation.no_terms {
+        if ablated!(self, no_terms) {
             self.local.term = None;
             return;
         }

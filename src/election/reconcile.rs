@@ -193,14 +193,14 @@ impl Election {
         let own = self.local.copy().filter(|copy| copy.is_complete());
         let (Some(own), Some(leadership)) = (own, self.leadership()) else { return false };
         let yielded = self.step_downs.preferred_master == Some(master.run_id);
-        if yielded || self.settings.ablation.discard_unread {
+        if yielded || ablated!(self, discard_unread) {
             return false;
         }
         match self.copy_of_master(&leadership) {
             Some(copy) if copy.info.role == RedisRole::Master => {
                 let same_lineage =
                     own.lineage == Some(master.lineage) || directly_related(&own, &copy);
-                (same_lineage || !self.settings.ablation.no_lineage_guard)
+                (same_lineage || !ablated!(self, no_lineage_guard))
                     && self.ranking().compare(&own, &copy) == Ordering::Greater
             }
             // Not read since its promotion.

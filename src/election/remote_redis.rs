@@ -356,7 +356,7 @@ impl Election {
 
     /// 4.3: the living master that this node sees: the one with the highest epoch, then by data.
     pub(crate) fn surviving_master(&self) -> Option<SurvivingMaster> {
-        if self.settings.ablation.no_surviving_master {
+        if ablated!(self, no_surviving_master) {
             return None;
         }
         let (now, since) = (self.now(), self.oldest_valid_probe());

@@ -229,21 +229,17 @@ const ALWAYS_PLAUSIBLE_BELOW: u64 = 1 << 47;
 const MAX_PLAUSIBLE_JUMP: u64 = 1 << 32;
 
 /// The epochs that this node knows.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Epochs {
     pub(crate) highest: Epoch,
     pub(crate) joined: Epoch,
     /// The epoch that is being prepared, and the node that will lead it (8.3).
     pub(crate) prepared: Option<(Epoch, NodeId)>,
-    accepts_any: bool,
+    #[cfg(feature = "testing")]
+    pub(crate) ablation: crate::Ablation,
 }
 
 impl Epochs {
-    /// Before any frame. With `believes_all`, which only tests set, every epoch is believed.
-    pub(crate) fn new(accepts_any: bool) -> Epochs {
-        Epochs { highest: Epoch(0), joined: Epoch(0), prepared: None, accepts_any }
-    }
-
     /// Counts on from an epoch that was mentioned, if it is believable.
     pub(crate) fn observe(&mut self, epoch: Epoch) {
         if self.is_plausible(epoch) {
@@ -271,7 +267,7 @@ impl Epochs {
 
     /// Whether nodes can have counted to this epoch.
     pub(crate) fn is_plausible(&self, epoch: Epoch) -> bool {
-        self.accepts_any || is_plausible(epoch.0, self.highest.0)
+        ablated!(self, accepts_any_epoch) || is_plausible(epoch.0, self.highest.0)
     }
 
     /// INV-1: no epoch led, followed or voted for is above the highest seen, nor above the limit.
@@ -372,7 +368,7 @@ mod tests {
 
     #[test]
     fn an_observed_epoch_counts_only_if_plausible() {
-        let mut epochs = Epochs::new(false);
+        let mut epochs = Epochs::default();
         epochs.observe(Epoch(7));
         epochs.observe(Epoch(3));
         assert_eq!((epochs.highest, epochs.joined), (Epoch(7), Epoch(0)));
@@ -382,7 +378,7 @@ mod tests {
 
     #[test]
     fn a_joined_epoch_counts_at_any_height() {
-        let mut epochs = Epochs::new(false);
+        let mut epochs = Epochs::default();
         epochs.prepare_for(Epoch(9), NODE_2);
         assert_eq!((epochs.highest, epochs.joined), (Epoch(9), Epoch(0)));
         assert_eq!(

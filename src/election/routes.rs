@@ -596,7 +596,7 @@ mod tests {
     #[test]
     fn sessions_move_if_the_next_master_has_all_that_they_saw() {
         let clock =
-            ElectionClock::new(Clocks { now: Time(0), boot: Time(0), wall: WallTime(0) }, true, 1);
+            ElectionClock::new(Clocks { now: Time(0), boot: Time(0), wall: WallTime(0) }, 1);
         let route =
             Route::Forward { epoch: LEADERSHIP.epoch, master: MASTER.addr, run_id: MASTER.run_id };
         let mut sessions = SessionTracker::default();

@@ -100,7 +100,7 @@ impl Election {
 
     /// Whether this empty node may make the first master; otherwise the reason.
     pub(crate) fn require_bootstrap_allowed(&self) -> Result<(), WaitReason> {
-        if self.settings.ablation.empty_bootstraps_at_once {
+        if ablated!(self, empty_bootstraps_at_once) {
             return Ok(());
         }
         self.require_no_data_anywhere()?;

@@ -106,7 +106,7 @@ impl Election {
     /// The own Redis has passed a marker on; its stream was `replid` after that.
     pub(crate) fn handle_marker(&mut self, marker: Marker, replid: ReplId) {
         let Some(leadership) = self.leadership().filter(|_| self.sync.enabled) else { return };
-        let always = self.settings.ablation.sync_confirms_always;
+        let always = ablated!(self, sync_confirms_always);
         let newest = leadership.epoch == marker.epoch && self.epochs.highest == leadership.epoch;
         if leadership.master.run_id != marker.run_id
             || !(newest && self.is_voting_data_member() || always)
@@ -303,15 +303,14 @@ impl Election {
                 return;
             }
             self.sync.set_lost_until(self.epochs.highest.max(leadership.epoch).next());
-            if !self.settings.ablation.sync_counts_at_once {
+            if !ablated!(self, sync_counts_at_once) {
                 return;
             }
         }
         let Some(copy) = copy.filter(|copy| copy.is_complete()) else { return };
         let info = copy.info;
         let is_master = info.run_id == leadership.master.run_id && info.role == RedisRole::Master;
-        let too_early =
-            leadership.epoch < counts_from && !self.settings.ablation.sync_counts_at_once;
+        let too_early = leadership.epoch < counts_from && !ablated!(self, sync_counts_at_once);
         let has_term = is_master || copy.has_term_epoch(leadership.epoch);
         if !too_early && has_term && self.epochs.highest == leadership.epoch && !retiring {
             self.sync.lost_until = None;
@@ -407,8 +406,7 @@ impl Election {
         if reported().all(|sync| sync.tolerated_losses <= most) {
             self.sync.required_copies = most;
         }
-        let at_once =
-            least <= self.sync.tolerated_losses || self.settings.ablation.sync_raises_at_once;
+        let at_once = least <= self.sync.tolerated_losses || ablated!(self, sync_raises_at_once);
         if at_once || self.is_raise_complete(least, leadership.epoch) {
             self.sync.set_tolerated_losses(least);
         }
@@ -461,7 +459,7 @@ impl Election {
     /// The epoch in which this node may lead from now on, or hand the leadership to another one. `None`:
     /// not yet. The members have to know it first, and to have stored it.
     pub(crate) fn try_begin_epoch(&mut self, leader: NodeId) -> Option<Epoch> {
-        if !self.sync.enabled || self.settings.ablation.sync_any_epoch {
+        if !self.sync.enabled || ablated!(self, sync_any_epoch) {
             return Some(self.next_epoch(leader));
         }
         if self.copy_shortage_reason(&self.epoch_participants(Epoch(0), leader)).is_some() {
@@ -533,7 +531,7 @@ impl Election {
 
     /// Why a vote request has no chance now, if so.
     pub(crate) fn copies_unreachable_reason(&self) -> Option<String> {
-        if !self.sync.enabled || self.settings.ablation.sync_any_epoch {
+        if !self.sync.enabled || ablated!(self, sync_any_epoch) {
             return None;
         }
         if !self.is_data_member(&self.membership.name) && !self.settings.witness {
@@ -548,7 +546,7 @@ impl Election {
     /// Why the votes of these nodes are not enough, if so.
     pub(crate) fn vote_shortage_reason(&self) -> Option<String> {
         let candidacy = self.role.candidacy().filter(|_| self.sync.enabled)?;
-        if self.settings.ablation.sync_any_epoch {
+        if ablated!(self, sync_any_epoch) {
             return None;
         }
         let heard = self.heard_data_members();
@@ -583,7 +581,7 @@ impl Election {
         let metadata =
             self.local_metadata().filter(|metadata| metadata.sync.is_some_and(|sync| !sync.lost));
         let term = metadata.and_then(|metadata| metadata.copy).map(|copy| copy.term);
-        term.is_some_and(|term| term.epoch == epoch) || self.settings.ablation.sync_forgets
+        term.is_some_and(|term| term.epoch == epoch) || ablated!(self, sync_forgets)
     }
 
     /// Whether the local Redis has stored this epoch. If it does not answer, it stores nothing, and its copy
@@ -591,7 +589,7 @@ impl Election {
     pub(crate) fn has_stored_epoch(&self, epoch: Epoch) -> bool {
         let stores =
             self.settings.sync_replicas > 0 && !self.settings.witness && self.local.responsive;
-        !stores || self.settings.ablation.sync_forgets || self.sync_state().stored_epoch >= epoch
+        !stores || ablated!(self, sync_forgets) || self.sync_state().stored_epoch >= epoch
     }
 
     /// What this node reports.

@@ -355,17 +355,19 @@ pub(crate) struct ElectionClock {
     pending_gap: Duration,
     pub(crate) wall: WallTime,
     pub(crate) boot: Time,
-    counts_gaps: bool,
+
     pub(crate) started_at: Time,
     pub(crate) woke_at: Time,
     /// A turn is wanted at once.
     pub(crate) tick_requested: bool,
     rng_state: u64,
+    #[cfg(feature = "testing")]
+    pub(crate) ablation: crate::Ablation,
 }
 
 impl ElectionClock {
     /// The clock of a node that starts now. `seed` is for the random waits.
-    pub(crate) fn new(clocks: Clocks, counts_gaps: bool, seed: u64) -> ElectionClock {
+    pub(crate) fn new(clocks: Clocks, seed: u64) -> ElectionClock {
         ElectionClock {
             raw: clocks.now,
             skipped: Duration::ZERO,
@@ -374,11 +376,13 @@ impl ElectionClock {
             pending_gap: Duration::ZERO,
             wall: clocks.wall,
             boot: clocks.boot,
-            counts_gaps,
+
             started_at: clocks.now,
             woke_at: clocks.now,
             tick_requested: true,
             rng_state: seed | 1,
+            #[cfg(feature = "testing")]
+            ablation: crate::Ablation::default(),
         }
     }
 
@@ -386,7 +390,7 @@ impl ElectionClock {
     pub(crate) fn advance(&mut self, clocks: Clocks) {
         // The driver's clock stands still while the machine sleeps.
         let slept = clocks.boot.since(self.boot).saturating_sub(clocks.now.since(self.raw));
-        if slept > MAX_LATENESS && self.counts_gaps {
+        if slept > MAX_LATENESS && !ablated!(self, no_gap_counting) {
             self.pending_gap += slept;
         }
         self.raw = self.raw.max(clocks.now);
@@ -394,7 +398,7 @@ impl ElectionClock {
         self.boot = self.boot.max(clocks.boot);
         if let Some(deadline) = self.deadline.take() {
             let lateness = self.raw.since(deadline);
-            if lateness > MAX_LATENESS && self.counts_gaps {
+            if lateness > MAX_LATENESS && !ablated!(self, no_gap_counting) {
                 let gap = lateness - MAX_LATENESS;
                 if self.gaps.len() == MAX_GAPS {
                     self.gaps.pop_front();
@@ -474,7 +478,7 @@ mod tests {
     /// A sleep of three seconds adds 100 ms to everybody's silence, whoever calls first after it.
     #[test]
     fn a_gap_adds_at_most_100_ms() {
-        let mut clock = ElectionClock::new(at(0), true, 1);
+        let mut clock = ElectionClock::new(at(0), 1);
         clock.set_deadline(Time(200_000));
         clock.advance(at(3200));
         assert_eq!(clock.awake(), Time(300_000));
@@ -485,7 +489,7 @@ mod tests {
     /// What proxies have noted on the driver's clock is compared with what was noted awake.
     #[test]
     fn time_awake_converts_to_the_drivers_clock() {
-        let mut clock = ElectionClock::new(at(0), true, 1);
+        let mut clock = ElectionClock::new(at(0), 1);
         clock.set_deadline(Time(200_000));
         clock.advance(at(3200));
         assert_eq!(clock.to_raw(Time(250_000)), Time(250_000), "before the gap");
@@ -502,7 +506,7 @@ mod tests {
     /// What was said some time ago is compared with what this clock said then.
     #[test]
     fn another_clock_is_ahead_or_behind() {
-        let clock = ElectionClock::new(Clocks { wall: WallTime(10_000), ..at(0) }, true, 1);
+        let clock = ElectionClock::new(Clocks { wall: WallTime(10_000), ..at(0) }, 1);
         let ago = Duration::from_millis(200);
         assert_eq!(clock.skew_ms(WallTime(9_800), ago), Some(0));
         assert_eq!(clock.skew_ms(WallTime(12_000), ago), Some(2_200));
@@ -515,7 +519,7 @@ mod tests {
     /// All other nodes went on meanwhile.
     #[test]
     fn a_sleep_of_the_machine_is_a_gap_and_no_time_awake() {
-        let mut clock = ElectionClock::new(at(0), true, 1);
+        let mut clock = ElectionClock::new(at(0), 1);
         clock.set_deadline(Time(200_000));
         clock.advance(Clocks { boot: Time(5_200_000), ..at(200) });
         assert_eq!(clock.awake(), Time(200_000));
@@ -527,7 +531,7 @@ mod tests {
     /// Waking by an input before the deadline is no gap, and small lateness is real time.
     #[test]
     fn time_awake_counts_in_full() {
-        let mut clock = ElectionClock::new(at(0), true, 1);
+        let mut clock = ElectionClock::new(at(0), 1);
         clock.set_deadline(Time(200_000));
         clock.advance(at(150));
         assert_eq!(clock.awake(), Time(150_000));
@@ -540,7 +544,7 @@ mod tests {
     #[test]
     fn random_waits_are_short_and_differ() {
         let waits = |seed| {
-            let mut clock = ElectionClock::new(at(0), true, seed);
+            let mut clock = ElectionClock::new(at(0), seed);
             [(); 8].map(|()| clock.random_backoff())
         };
         assert_ne!(waits(2), waits(4));

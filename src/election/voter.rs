@@ -14,7 +14,7 @@ use crate::frame::{
     SurvivingMaster, Vote, VoteRefusal, VoteRefusalReason, VoteRequest, VoteRequestWithdrawal,
     VotedFor,
 };
-use crate::ranking::{CandidateRank, compare_ranks};
+use crate::ranking::CandidateRank;
 use crate::{
     CopyState, DataCopy, Election, Epoch, Leadership, Message, NodeId, NodeRole, RedisOrder,
     ReplicationInfo, Route, Time,
@@ -157,7 +157,7 @@ impl Election {
             return Err(VoteRefusalReason::NotReady);
         }
         if let Some(vote) = self.role.vote
-            && !self.settings.ablation.vote_twice
+            && !ablated!(self, vote_twice)
         {
             if vote.candidate == from && vote.epoch == request.epoch {
                 return Ok(());
@@ -169,7 +169,7 @@ impl Election {
                 }));
             }
         }
-        if request.epoch <= self.epochs.joined && !self.settings.ablation.vote_twice {
+        if request.epoch <= self.epochs.joined && !ablated!(self, vote_twice) {
             let own = self.role.candidacy().is_some_and(|own| own.request.epoch == request.epoch);
             if !own {
                 return Err(VoteRefusalReason::StaleEpoch(self.epochs.highest));
@@ -180,7 +180,7 @@ impl Election {
         {
             return Err(VoteRefusalReason::SurvivingMaster(surviving));
         }
-        let ranks_by_term = request.ranks_by_term && !self.settings.ablation.no_terms;
+        let ranks_by_term = request.ranks_by_term && !ablated!(self, no_terms);
         if request
             .surviving_master
             .is_some_and(|proposed| self.outranks_surviving_master(&proposed, ranks_by_term))
@@ -210,8 +210,7 @@ impl Election {
         }
         let (ranking, master) =
             (self.ranking_with(ranks_by_term), self.copy_of_surviving_master(proposed));
-        let comparable =
-            ranking.same_lineage(&own, &master) || !self.settings.ablation.no_lineage_guard;
+        let comparable = ranking.same_lineage(&own, &master) || !ablated!(self, no_lineage_guard);
         comparable && ranking.compare(&own, &master) == Ordering::Greater
     }
 
@@ -226,13 +225,12 @@ impl Election {
         let ranking = self.ranking_with(ranks_by_term);
         let better = match self.role.kind() {
             NodeRole::Candidate => {
-                compare_ranks(&ranking, &own, candidate, &self.settings.ablation)
-                    == Ordering::Greater
+                self.compare_ranks(&ranking, &own, candidate) == Ordering::Greater
             }
             _ => match (&own.copy, &candidate.copy) {
                 _ if own.cannot_promote
                     || candidate.sees_surviving_master
-                    || self.settings.ablation.ignore_data_in_rank =>
+                    || ablated!(self, ignore_data_in_rank) =>
                 {
                     false
                 }
@@ -272,7 +270,7 @@ impl Election {
         let keeps_master = request.surviving_master.is_some();
         self.epochs.join(request.epoch);
         self.sync.set_lost_until(request.epoch);
-        let freeze = !keeps_master && !self.settings.ablation.no_detach_before_vote;
+        let freeze = !keeps_master && !ablated!(self, no_detach_before_vote);
         self.role.vote = Some(OwnVote {
             epoch: request.epoch,
             candidate,
@@ -297,7 +295,7 @@ impl Election {
     pub(crate) fn advance_vote(&mut self) {
         let now = self.now();
         let Some(vote) = self.role.vote else { return };
-        let expired = now >= vote.expires_at && !self.settings.ablation.no_vote_expiry;
+        let expired = now >= vote.expires_at && !ablated!(self, no_vote_expiry);
         if expired || self.leadership().is_some() {
             self.role.vote = None;
             // The election continues: this node asks again.

@@ -265,7 +265,6 @@ fn election_settings(config: &Config, me: NodeId, incarnation: Incarnation) -> S
         has_rescue_dir: config.rescue.is_some() && !config.witness,
         has_restore_source: config.restore_from.is_some() && !config.witness,
         seed: hive_net::random_u64(),
-        ablation: Default::default(),
     }
 }
 

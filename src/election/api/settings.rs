@@ -58,8 +58,6 @@ pub struct Settings {
     pub has_restore_source: bool,
     /// Seeds the few random waits (5 to 40 ms between two claims).
     pub seed: u64,
-    /// Rules switched off, to show that the simulator notices.
-    pub ablation: Ablation,
 }
 
 /// Where a node runs, for people. No decision depends on it.
@@ -108,6 +106,7 @@ impl Membership {
 
 /// Rules that a test can switch off, and bugs that it can add. All are off in a running node: no
 /// flag and no message can change them.
+#[cfg(feature = "testing")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ablation {
     /// 4.3: no living master is looked for.

@@ -138,7 +138,10 @@ impl World {
         let (me, incarnation) = (settings.me, settings.incarnation);
         let clock_offset = self.rng.between(0, 1 << 40);
         let clocks = Clocks { now: Time(self.now + clock_offset), ..self.clocks(host) };
-        let mut election = Election::new(settings, clocks);
+        let mut ablation = self.config.ablation;
+        ablation.no_terms |= self.hosts[host].old_version;
+        ablation.accepts_any_epoch |= self.hosts[host].accepts_any_epoch;
+        let mut election = Election::new(settings, clocks).with_ablation(ablation);
         if self.config.with_problems {
             election.set_problems(NodeProblems(u32::MAX << host));
         }
@@ -201,10 +204,7 @@ impl World {
     }
 
     pub fn settings(&mut self, host: usize) -> Settings {
-        let mut ablation = self.config.ablation;
         let old_version = self.hosts[host].old_version;
-        ablation.no_terms |= old_version;
-        ablation.accepts_any_epoch |= self.hosts[host].accepts_any_epoch;
         Settings {
             me: self.node_id(host),
             incarnation: Incarnation(self.rng.next_u64()),
@@ -234,7 +234,6 @@ impl World {
             has_rescue_dir: self.config.rescue,
             has_restore_source: self.config.restores,
             seed: self.rng.next_u64(),
-            ablation,
         }
     }
 
